@@ -1,4 +1,4 @@
-use super::connection::{Connection, Refusal};
+use super::connection::{Connection, Refusal, check_in_sync};
 
 /// Lets a service do what a coordinator asks for once, and in an order that makes sense.
 ///
@@ -58,6 +58,7 @@ impl Barrier {
     /// The database refused, for instance because two calls wait for each other. The service then
     /// answers with an error, and the call comes again.
     pub async fn enter<C: Connection>(&self, connection: &mut C) -> Result<bool, Refusal> {
+        check_in_sync(connection).await?;
         let origin = match &*self.operation {
             "undo" => Some("do"),
             // What was announced, and never tried, cannot be used either.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use tokio::time::timeout;
 
-use super::connection::{Connection, Refusal};
+use super::connection::{Connection, Refusal, check_in_sync};
 use super::database::{Database, Home, PATIENCE, Resolver};
 use super::dialect::SESSION_RESET;
 use super::id::{BranchId, TransactionId};
@@ -106,16 +106,25 @@ impl<C: Connection> Branch<C> {
     }
 
     async fn run(&mut self, statements: &str) -> Result<(), Refusal> {
-        let gone = || Refusal { code: None, message: "its connection is gone".to_owned() };
-        let connection = self.connection.as_mut().ok_or_else(gone)?;
-        let answer = timeout(PATIENCE, connection.run(statements)).await;
-        let silent = || Refusal { code: None, message: "it does not answer".to_owned() };
-        let answer = answer.unwrap_or_else(|_| Err(silent()));
+        let answer = timeout(PATIENCE, self.open_connection()?.run(statements)).await;
+        let answer = answer.unwrap_or_else(|_| Err(Refusal::timed_out()));
         let answer = answer.map_err(|refusal| C::DIALECT.judge(refusal));
         if answer.as_ref().is_err_and(|it| it.code.is_none() || it.is(SESSION_RESET)) {
             self.abandon();
         }
         answer.map(|_| ())
+    }
+
+    fn open_connection(&mut self) -> Result<&mut C, Refusal> {
+        let gone = || Refusal { code: None, message: "its connection is gone".to_owned() };
+        self.connection.as_mut().ok_or_else(gone)
+    }
+
+    /// Takes the connection back from the program, which may have cancelled a statement on it. A
+    /// connection that is out of sync is closed, and the server rolls the branch back.
+    async fn reclaim(&mut self) -> Result<(), Refusal> {
+        let checked = timeout(PATIENCE, check_in_sync(self.open_connection()?)).await;
+        checked.unwrap_or_else(|_| Err(Refusal::timed_out())).inspect_err(|_| self.abandon())
     }
 
     /// Leaves the connection, so that the server ends what is open there.
@@ -126,6 +135,9 @@ impl<C: Connection> Branch<C> {
     }
 
     async fn reply(&mut self, statements: &str) -> Reply {
+        if let Err(refusal) = self.reclaim().await {
+            return Reply::Refused(C::DIALECT.explain(self.home.name(), &refusal));
+        }
         let Err(refusal) = self.run(statements).await else {
             self.is_open = false;
             return Reply::Done;
@@ -144,9 +156,13 @@ impl<C: Connection> Branch<C> {
             true => vec![C::DIALECT.end_reading().to_owned()],
             false => C::DIALECT.undo(&self.id),
         };
+        let mut undone = self.reclaim().await;
         for statement in statements {
             // The first may say that there is nothing to end; after the last nothing is open.
-            let _ = self.run(&statement).await;
+            undone = self.run(&statement).await;
+        }
+        if undone.is_err() {
+            self.abandon();
         }
     }
 }
@@ -195,7 +211,9 @@ impl<C: Connection> Part for Branch<C> {
     }
 
     async fn finish(&mut self, is_commit: bool) -> bool {
-        self.run(&C::DIALECT.finish(&self.id, is_commit)).await.is_ok()
+        let finished = self.run(&C::DIALECT.finish(&self.id, is_commit)).await;
+        // After an error the prepared branch may still be attached to the connection.
+        finished.inspect_err(|_| self.abandon()).is_ok()
     }
 
     async fn leave(&mut self) {

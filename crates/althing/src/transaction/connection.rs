@@ -24,7 +24,8 @@ pub trait Connection: Send + Sync + 'static {
         false
     }
 
-    /// Whether it is of no use any more.
+    /// Whether it is unusable: closed, or waiting for the response to a cancelled statement that
+    /// the driver cannot skip.
     fn is_closed(&self) -> bool;
 
     /// Leaves it with a transaction that is open. Closing it ends that; a connection that goes back
@@ -33,6 +34,50 @@ pub trait Connection: Send + Sync + 'static {
     where
         Self: Sized,
     {
+    }
+}
+
+/// Checks that the next response on a connection belongs to the next statement.
+///
+/// After a cancelled statement, a MySQL driver can return each response for the statement that
+/// follows it. The PostgreSQL drivers skip the responses to cancelled statements.
+pub(super) async fn check_in_sync<C: Connection>(connection: &mut C) -> Result<(), Refusal> {
+    if C::DIALECT != Dialect::MySql {
+        return Ok(());
+    }
+    let nonce = format!("{:x}", rand::random::<u64>());
+    match connection.run(&format!("SELECT '{nonce}'")).await {
+        Ok(rows) if rows == [[nonce]] => Ok(()),
+        Ok(_) => Err(Refusal::out_of_sync()),
+        // An error code can belong to the cancelled statement.
+        Err(refusal) => Err(Refusal { code: None, ..refusal }),
+    }
+}
+
+/// A connection with a statement in flight. Dropping it abandons the connection, so that an error
+/// or a cancelled call cannot return it to a pool.
+pub(super) struct InFlight<C: Connection>(Option<C>);
+
+impl<C: Connection> InFlight<C> {
+    pub(super) const fn new(connection: C) -> Self {
+        Self(Some(connection))
+    }
+
+    pub(super) const fn connection(&mut self) -> &mut C {
+        self.0.as_mut().expect("only `finish` and `drop` take it")
+    }
+
+    /// Returns the connection after its last response has arrived.
+    pub(super) fn finish(mut self) -> C {
+        self.0.take().expect("only `finish` and `drop` take it")
+    }
+}
+
+impl<C: Connection> Drop for InFlight<C> {
+    fn drop(&mut self) {
+        if let Some(connection) = self.0.take() {
+            connection.abandon();
+        }
     }
 }
 
@@ -74,6 +119,15 @@ pub struct Refusal {
 }
 
 impl Refusal {
+    pub(super) fn out_of_sync() -> Self {
+        let message = "a statement was cancelled or interrupted before its response arrived";
+        Self { code: None, message: message.to_owned() }
+    }
+
+    pub(super) fn timed_out() -> Self {
+        Self { code: None, message: "it does not answer".to_owned() }
+    }
+
     /// Whether the database said this.
     pub(crate) fn is(&self, code: &str) -> bool {
         self.code.as_deref() == Some(code)
@@ -174,6 +228,7 @@ pub use postgres::Pooled;
 
 #[cfg(feature = "mysql")]
 mod mysql {
+    use futures_util::future::FutureExt as _;
     use mysql_async::prelude::Queryable as _;
     use mysql_async::{Conn, Value};
 
@@ -184,6 +239,9 @@ mod mysql {
         const DIALECT: Dialect = Dialect::MySql;
 
         async fn run(&mut self, statements: &str) -> Result<Vec<Vec<String>>, Refusal> {
+            if self.is_disconnected() {
+                return Err(Refusal::out_of_sync());
+            }
             let refusal = |error: mysql_async::Error| match error {
                 mysql_async::Error::Server(said) => {
                     Refusal { code: Some(said.code.to_string()), message: said.message }
@@ -207,7 +265,13 @@ mod mysql {
         }
 
         fn is_closed(&self) -> bool {
-            false
+            // The driver also reports this from a cancelled statement until the next one.
+            self.is_disconnected()
+        }
+
+        fn abandon(self) {
+            // The first poll marks the connection as closed, so that its pool discards it.
+            let _ = self.disconnect().now_or_never();
         }
     }
 

@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use tokio::time::timeout;
 
-use super::connection::{Connection, Refusal};
+use super::connection::{Connection, InFlight, Refusal, check_in_sync};
 use super::dialect::{Dialect, FORGOTTEN_AT_ONCE};
 use super::id::{BranchId, TransactionId};
 use crate::{Error, ErrorKind};
@@ -130,7 +130,8 @@ impl<C: Connection> Database<C> {
 impl<C: Connection> Home<C> {
     /// Makes what is missing, and looks what there is.
     async fn install(&self) -> Result<(Abilities, Vec<String>), Error> {
-        let (mut connection, _) = self.connection().await?;
+        let mut in_flight = InFlight::new(self.connection().await?.0);
+        let connection = in_flight.connection();
         let failed = |refusal: Refusal| {
             let message = format!("{} cannot take part in transactions: {refusal}", self.name);
             Error::new(ErrorKind::Server, message).caused_by(refusal)
@@ -163,6 +164,7 @@ impl<C: Connection> Home<C> {
             .await
             .map_err(|refusal| failed(refusal).hint("grant the user XA_RECOVER_ADMIN"))?;
         let forgetful = connection.run(C::DIALECT.list_forgetful()).await.map_err(failed)?.concat();
+        let connection = in_flight.finish();
         // It was not set up, for want of a table.
         if !abilities.is_own {
             self.give_back(connection);
@@ -191,14 +193,20 @@ impl<C: Connection> Home<C> {
             }
         }
         let dialed = async {
-            let mut connection = (self.dial)().await?;
+            let mut in_flight = InFlight::new((self.dial)().await?);
+            let connection = in_flight.connection();
+            // A connection from the program's pool has an unknown history.
+            check_in_sync(connection).await.map_err(|refusal| {
+                let message = format!("a connection to {} is unusable: {refusal}", self.name);
+                Error::new(ErrorKind::Unreachable, message).caused_by(refusal)
+            })?;
             if self.abilities.is_own {
                 connection.run(&C::DIALECT.set_up()).await.map_err(|refusal| {
                     let message = format!("{} gives no session of our own: {refusal}", self.name);
                     Error::new(ErrorKind::Server, message).caused_by(refusal)
                 })?;
             }
-            Ok((connection, true))
+            Ok((in_flight.finish(), true))
         };
         timeout(PATIENCE, dialed).await.unwrap_or_else(|_| {
             let message = format!("{} cannot be reached", self.name);
@@ -250,15 +258,16 @@ impl<C: Connection> Home<C> {
         // The first connection may have died unnoticed; then there is a second try.
         for attempt in 0.. {
             let connection = self.connection().await;
-            let (mut connection, _) = connection.map_err(|error| broken(error.to_string()))?;
-            let answer = timeout(PATIENCE, connection.run(statements)).await;
-            let answer = answer.unwrap_or_else(|_| Err(broken("it does not answer".to_owned())));
+            let (connection, _) = connection.map_err(|error| broken(error.to_string()))?;
+            let mut in_flight = InFlight::new(connection);
+            let answer = timeout(PATIENCE, in_flight.connection().run(statements)).await;
+            let answer = answer.unwrap_or_else(|_| Err(Refusal::timed_out()));
             let answer = answer.map_err(|refusal| C::DIALECT.judge(refusal));
             match answer {
                 Err(Refusal { code: None, .. }) if attempt == 0 => self.forget_idle(),
                 Err(Refusal { code: None, message }) => return Err(broken(message)),
                 answer => {
-                    self.give_back(connection);
+                    self.give_back(in_flight.finish());
                     return answer;
                 }
             }

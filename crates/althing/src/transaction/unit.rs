@@ -37,6 +37,9 @@ pub enum Protocol {
 ///
 /// Dropped, it is rolled back by the databases, as their connections are closed.
 /// [`Transaction::rollback`] keeps the connections.
+///
+/// A `mysql_async` statement that is cancelled, for example by a timeout, aborts the transaction.
+/// Roll back immediately: that driver returns wrong results for later statements of the part.
 pub struct Transaction {
     id: TransactionId,
     protocol: Protocol,

@@ -1,6 +1,7 @@
 //! Transactions over PostgreSQL and MariaDB, while their coordinator, the databases and the network
 //! fail at every moment that there is.
 
+mod cancelled;
 mod crashes;
 mod deciders;
 mod network;
@@ -63,6 +64,7 @@ const TESTS: &[(&str, Test)] = tests![
     Together traps::errors_of_later_statements_are_told,
     Together traps::databases_of_sqlx_take_part,
     Together traps::a_barrier_lets_each_call_through_once,
+    Alone cancelled::a_cancelled_statement_affects_no_other_transaction,
 ];
 
 fn main() -> ExitCode {
