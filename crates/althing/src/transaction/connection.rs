@@ -54,6 +54,25 @@ pub(super) async fn check_in_sync<C: Connection>(connection: &mut C) -> Result<(
     }
 }
 
+/// Runs statements outside a branch and leaves the session's settings unchanged.
+///
+/// With `autocommit = 0`, MySQL would leave a transaction open and refuse the next `XA` statement.
+pub(super) async fn run_autocommitted<C: Connection>(
+    connection: &mut C,
+    statements: &str,
+) -> Result<Vec<Vec<String>>, Refusal> {
+    if C::DIALECT != Dialect::MySql {
+        return connection.run(statements).await;
+    }
+    let enable = "SET @althing_autocommit = @@autocommit, autocommit = 1";
+    let answer = connection.run(&format!("{enable}; {statements}")).await;
+    if !matches!(answer, Err(Refusal { code: None, .. })) {
+        let restored = connection.run("SET autocommit = @althing_autocommit").await;
+        restored.map_err(|refusal| Refusal { code: None, ..refusal })?;
+    }
+    answer
+}
+
 /// A connection with a statement in flight. Dropping it abandons the connection, so that an error
 /// or a cancelled call cannot return it to a pool.
 pub(super) struct InFlight<C: Connection>(Option<C>);

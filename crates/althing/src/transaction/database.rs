@@ -6,7 +6,7 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use tokio::time::timeout;
 
-use super::connection::{Connection, InFlight, Refusal, check_in_sync};
+use super::connection::{Connection, InFlight, Refusal, check_in_sync, run_autocommitted};
 use super::dialect::{Dialect, FORGOTTEN_AT_ONCE};
 use super::id::{BranchId, TransactionId};
 use crate::{Error, ErrorKind};
@@ -148,11 +148,11 @@ impl<C: Connection> Home<C> {
             Dialect::Sqlite => Abilities::default(),
         };
         // Whoever may not make tables may still use one that is there.
-        if connection.run(&C::DIALECT.find(&[])).await.is_err() {
+        if run_autocommitted(connection, &C::DIALECT.find(&[])).await.is_err() {
             let made = connection.run(&C::DIALECT.alone(C::DIALECT.install())).await;
             if let Err(refusal) = made {
                 // Two that make it at once get in each other's way.
-                connection.run(&C::DIALECT.find(&[])).await.map_err(|_| {
+                run_autocommitted(connection, &C::DIALECT.find(&[])).await.map_err(|_| {
                     let hint = format!("run this as its owner: {}", C::DIALECT.install());
                     failed(refusal).hint(hint)
                 })?;
@@ -260,7 +260,8 @@ impl<C: Connection> Home<C> {
             let connection = self.connection().await;
             let (connection, _) = connection.map_err(|error| broken(error.to_string()))?;
             let mut in_flight = InFlight::new(connection);
-            let answer = timeout(PATIENCE, in_flight.connection().run(statements)).await;
+            let answer = run_autocommitted(in_flight.connection(), statements);
+            let answer = timeout(PATIENCE, answer).await;
             let answer = answer.unwrap_or_else(|_| Err(Refusal::timed_out()));
             let answer = answer.map_err(|refusal| C::DIALECT.judge(refusal));
             match answer {

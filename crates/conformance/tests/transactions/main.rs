@@ -5,6 +5,7 @@ mod cancelled;
 mod crashes;
 mod deciders;
 mod network;
+mod recovery;
 mod refusals;
 mod traps;
 
@@ -65,6 +66,7 @@ const TESTS: &[(&str, Test)] = tests![
     Together traps::databases_of_sqlx_take_part,
     Together traps::a_barrier_lets_each_call_through_once,
     Alone cancelled::a_cancelled_statement_affects_no_other_transaction,
+    Alone recovery::outcomes_are_known_without_autocommit,
 ];
 
 fn main() -> ExitCode {
