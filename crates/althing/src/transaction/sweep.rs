@@ -77,8 +77,10 @@ pub(super) async fn sweep(shared: &Shared) -> Result<Findings, Error> {
     let mut sweep = Sweep { shared, silent: Mutex::default(), findings: Findings::default() };
     // The order matters.
     let prepared = sweep.list().await;
-    let active: BTreeSet<TransactionId> = shared.active().keys().copied().collect();
+    let mut active: BTreeSet<TransactionId> = shared.active().keys().copied().collect();
     let mut committed = shared.log().unfinished().await?;
+    // A transaction can begin and be decided while the log is read.
+    active.extend(shared.active().keys());
     committed.retain(|id, _| !active.contains(id));
     let mut leftovers = Vec::new();
     for (database, found) in prepared {

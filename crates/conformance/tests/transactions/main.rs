@@ -67,6 +67,7 @@ const TESTS: &[(&str, Test)] = tests![
     Together traps::a_barrier_lets_each_call_through_once,
     Alone cancelled::a_cancelled_statement_affects_no_other_transaction,
     Alone recovery::outcomes_are_known_without_autocommit,
+    Together recovery::a_sweep_skips_a_transaction_that_began_during_it,
 ];
 
 fn main() -> ExitCode {

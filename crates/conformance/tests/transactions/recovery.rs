@@ -1,7 +1,18 @@
 //! Outcomes, sweeps and manual resolution under unusual settings, names and timing.
 
-use althing::transaction::{Connection, Outcome, Protocol};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use althing::transaction::{
+    Connection, Database, Dialect, Outcome, Protocol, Refusal, Transactions,
+};
+use althing_conformance::PATIENCE;
 use althing_conformance::bank::{Bank, Decider, Teller};
+use async_trait::async_trait;
+use futures_util::future::FutureExt as _;
+use tokio::sync::SetOnce;
+use tokio_postgres::{Client, NoTls};
 
 pub(crate) async fn outcomes_are_known_without_autocommit(bank: Bank) {
     bank.in_mysql("SET GLOBAL autocommit = 0").await;
@@ -21,4 +32,73 @@ pub(crate) async fn outcomes_are_known_without_autocommit(bank: Bank) {
     let id = transaction.id();
     transaction.commit().await.expect("a commit").everywhere().await.expect("a commit");
     assert_eq!(transactions.outcome(id).await.expect("a response"), Outcome::Committed);
+}
+
+pub(crate) async fn a_sweep_skips_a_transaction_that_began_during_it(bank: &Bank) {
+    let gate = Arc::new(Gate::default());
+    let (url, shared) = (bank.postgres.url(), gate.clone());
+    let dial = move || {
+        let (url, gate) = (url.clone(), shared.clone());
+        Box::pin(async move {
+            let (client, connection) =
+                tokio_postgres::connect(&url, NoTls).await.expect("a server");
+            tokio::spawn(connection);
+            Ok(Gated(client, gate))
+        }) as _
+    };
+    let database = Database::open("gated", 4, dial).await.expect("a database");
+    let opening = Transactions::with_log(bank.log("gated")).database(&database);
+    let transactions = opening.sweeps_every(100 * PATIENCE).open().await.expect("a new log");
+    let pause = || tokio::time::sleep(Duration::from_millis(1));
+    // Opening the database lists once, and so does the first background sweep.
+    while gate.lists.load(Ordering::SeqCst) < 2 {
+        pause().await;
+    }
+    // The poll that completes the list stops where the sweep waits for the decision log.
+    let sweep = transactions.sweep().shared();
+    while gate.lists.load(Ordering::SeqCst) < 3 {
+        pause().await;
+        sweep.clone().now_or_never();
+    }
+    let mut transaction = transactions.begin(Protocol::TwoPhase);
+    transaction.on_both(&database, &database).await.expect("two parts");
+    let committed = transaction.commit().await.expect("a commit");
+    while gate.commits.load(Ordering::SeqCst) < 2 {
+        pause().await;
+    }
+    let findings = sweep.await.expect("the log is readable");
+    gate.open.set(()).expect("it opens once");
+    assert_eq!(findings.committed, 0, "the sweep committed parts of a live transaction");
+    committed.everywhere().await.expect("both parts are committed");
+}
+
+/// Counts lists of prepared transactions, and delays the first two commits until it opens.
+#[derive(Default)]
+struct Gate {
+    lists: AtomicUsize,
+    commits: AtomicUsize,
+    open: SetOnce<()>,
+}
+
+struct Gated(Client, Arc<Gate>);
+
+#[async_trait]
+impl Connection for Gated {
+    const DIALECT: Dialect = Dialect::Postgres;
+
+    async fn run(&mut self, statements: &str) -> Result<Vec<Vec<String>>, Refusal> {
+        let Self(client, gate) = self;
+        if statements.starts_with("COMMIT") && gate.commits.fetch_add(1, Ordering::SeqCst) < 2 {
+            gate.open.wait().await;
+        }
+        let answer = client.run(statements).await;
+        if statements.contains("pg_prepared_xacts") {
+            gate.lists.fetch_add(1, Ordering::SeqCst);
+        }
+        answer
+    }
+
+    fn is_closed(&self) -> bool {
+        self.0.is_closed()
+    }
 }
