@@ -7,6 +7,7 @@
 
 use super::connection::Refusal;
 use super::id::{BranchId, TransactionId};
+use super::xid::{FORMAT, RECOVER, Xid};
 use crate::{Error, ErrorKind};
 
 /// The table of witnesses, in whatever schema or database the URL leads to.
@@ -31,9 +32,6 @@ pub(super) const FORGOTTEN_AT_ONCE: usize = 1000;
 
 /// What follows from a database that cannot prepare.
 pub(super) const ONLY_ONE: &str = "only one that cannot can write in a transaction";
-
-/// The format of our names in MySQL: what others have prepared has another one.
-const FORMAT: &str = "1634497640";
 
 impl Dialect {
     /// Sets up a session of PostgreSQL that is ours alone, and fails where it is not.
@@ -140,7 +138,7 @@ impl Dialect {
     pub(super) fn finish(self, branch: &BranchId, is_commit: bool) -> String {
         let verb = if is_commit { "COMMIT" } else { "ROLLBACK" };
         match self {
-            Self::Postgres => format!("{verb} PREPARED '{}'", branch.global()),
+            Self::Postgres => format!("{verb} PREPARED {}", literal(&branch.global())),
             Self::MySql => format!("XA {verb} {}", xid(branch)),
             // Nothing is prepared there that could be committed, and that is what it answers.
             Self::Sqlite => "ROLLBACK".to_owned(),
@@ -182,7 +180,7 @@ impl Dialect {
                 "SELECT gid, floor(1000 * extract(epoch FROM clock_timestamp() - prepared)) \
                  FROM pg_prepared_xacts WHERE database = current_database()"
             }
-            Self::MySql => "XA RECOVER",
+            Self::MySql => RECOVER,
             Self::Sqlite => "SELECT '' WHERE false",
         }
     }
@@ -196,24 +194,10 @@ impl Dialect {
                 let branch = BranchId::parse(column(0)).ok_or_else(|| column(0).to_owned());
                 (branch, column(1).parse().ok())
             }
-            Self::MySql => {
-                let data = column(3);
-                let length = column(1).parse::<usize>().unwrap_or_default();
-                let ours = data
-                    .split_at_checked(length)
-                    .filter(|_| column(0) == FORMAT)
-                    .and_then(|(transaction, branch)| BranchId::of(transaction, branch));
-                let hex = |part: &str| {
-                    let bytes = part.bytes().map(|byte| format!("{byte:02X}"));
-                    format!("X'{}'", bytes.collect::<String>())
-                };
-                // As a literal that the server takes back.
-                let foreign = || {
-                    let (transaction, branch) = data.split_at_checked(length).unwrap_or((data, ""));
-                    format!("{},{},{}", hex(transaction), hex(branch), column(0))
-                };
-                (ours.ok_or_else(foreign), None)
-            }
+            Self::MySql => match Xid::parse(row) {
+                Some(xid) => (xid.branch().ok_or_else(|| xid.to_string()), None),
+                None => (Err(column(3).to_owned()), None),
+            },
         }
     }
 
@@ -279,7 +263,7 @@ impl Dialect {
         }
         let verb = if is_commit { "COMMIT" } else { "ROLLBACK" };
         match self {
-            Self::Postgres => Some(format!("{verb} PREPARED '{}'", name.replace('\'', "''"))),
+            Self::Postgres => Some(format!("{verb} PREPARED {}", literal(name))),
             Self::MySql => {
                 let is_plain =
                     name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"',".contains(&byte));
@@ -423,6 +407,11 @@ fn witness_of(name: &str, is_own: bool) -> String {
         "CASE WHEN {is_same} THEN CASE current_setting('synchronous_commit') WHEN 'off' \
          THEN left(set_config('synchronous_commit', 'on', true), 0) || {name} ELSE {name} END END"
     )
+}
+
+/// A PostgreSQL string literal that does not depend on `standard_conforming_strings`.
+fn literal(text: &str) -> String {
+    format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }
 
 fn xid(branch: &BranchId) -> String {

@@ -69,6 +69,7 @@ mod sqlite;
 mod sqlx;
 mod sweep;
 mod unit;
+mod xid;
 
 pub use barrier::Barrier;
 #[cfg(feature = "postgres")]

@@ -68,6 +68,7 @@ const TESTS: &[(&str, Test)] = tests![
     Alone cancelled::a_cancelled_statement_affects_no_other_transaction,
     Alone recovery::outcomes_are_known_without_autocommit,
     Together recovery::a_sweep_skips_a_transaction_that_began_during_it,
+    Alone recovery::any_prepared_name_is_listed_and_resolved,
 ];
 
 fn main() -> ExitCode {

@@ -8,7 +8,7 @@ use althing::transaction::{
     Connection, Database, Dialect, Outcome, Protocol, Refusal, Transactions,
 };
 use althing_conformance::PATIENCE;
-use althing_conformance::bank::{Bank, Decider, Teller};
+use althing_conformance::bank::{Bank, Decider, Teller, insist};
 use async_trait::async_trait;
 use futures_util::future::FutureExt as _;
 use tokio::sync::SetOnce;
@@ -32,6 +32,24 @@ pub(crate) async fn outcomes_are_known_without_autocommit(bank: Bank) {
     let id = transaction.id();
     transaction.commit().await.expect("a commit").everywhere().await.expect("a commit");
     assert_eq!(transactions.outcome(id).await.expect("a response"), Outcome::Committed);
+}
+
+pub(crate) async fn any_prepared_name_is_listed_and_resolved(bank: Bank) {
+    const WRITE: &str = "INSERT INTO journal VALUES ('foreign', 0)";
+    let (postgres, mysql) = bank.databases().await;
+    for name in ["X'FF00C3',X'80FE',7", "X'612762',X'2C',1", "X'615C62',X'',1", "X'6162',X'63',0"] {
+        bank.in_mysql(&format!("XA START {name}; {WRITE}; XA END {name}; XA PREPARE {name}")).await;
+        let listed = async || mysql.prepared().await.expect("a list").pop().ok_or("not prepared");
+        assert_eq!(insist(listed).await.name(), name);
+        // The branch is attached to its connection until the server has closed that.
+        insist(async || mysql.resolve(name, false).await).await;
+    }
+    for name in [r"it's a \", "althing:0000000000000001-0000000000000002-3:1@x'; SELECT '"] {
+        bank.in_postgres(&format!("BEGIN; {WRITE}; PREPARE TRANSACTION $${name}$$")).await;
+        assert_eq!(postgres.prepared().await.expect("a list")[0].name(), name);
+        postgres.resolve(name, false).await.expect(name);
+    }
+    assert_eq!(bank.prepared().await, [""; 0]);
 }
 
 pub(crate) async fn a_sweep_skips_a_transaction_that_began_during_it(bank: &Bank) {

@@ -1,0 +1,72 @@
+//! Names of XA branches, as MySQL and MariaDB list and accept them.
+
+use std::fmt;
+
+use super::id::BranchId;
+
+/// The format ID of Althing's branches.
+pub(super) const FORMAT: &str = "1634497640";
+
+/// Lists prepared branches with their names encoded as text, because a name can hold any bytes.
+/// MariaDB executes only the first comment, and MySQL only the second.
+pub(super) const RECOVER: &str = "XA RECOVER /*M!100303 FORMAT='SQL' */ /*!50705 CONVERT XID */";
+
+/// The name of a prepared branch. It displays as an SQL literal.
+pub(super) struct Xid<'a> {
+    format: &'a str,
+    global: Vec<u8>,
+    qualifier: Vec<u8>,
+}
+
+impl<'a> Xid<'a> {
+    /// Parses a row of [`RECOVER`].
+    pub(super) fn parse(row: &'a [String]) -> Option<Self> {
+        let [format, global_length, _, data] = row else { return None };
+        // MariaDB uses hexadecimal for any name that contains a quote.
+        let quoted = || data.split('\'').skip(1).step_by(2).collect::<String>();
+        let bytes = match data.as_bytes() {
+            [b'0', b'x', ..] => from_hex(&data[2..])?,
+            [b'X', b'\'', ..] => from_hex(&quoted())?,
+            [b'\'', ..] => quoted().into_bytes(),
+            // Older servers execute neither comment.
+            raw => raw.to_vec(),
+        };
+        let (global, qualifier) = bytes.split_at_checked(global_length.parse().ok()?)?;
+        Some(Self { format, global: global.to_vec(), qualifier: qualifier.to_vec() })
+    }
+
+    /// The branch, if Althing prepared it.
+    pub(super) fn branch(&self) -> Option<BranchId> {
+        let (global, qualifier) = (str::from_utf8(&self.global), str::from_utf8(&self.qualifier));
+        BranchId::of(global.ok()?, qualifier.ok()?).filter(|_| self.format == FORMAT)
+    }
+}
+
+impl fmt::Display for Xid<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        for part in [&self.global, &self.qualifier] {
+            f.write_str("X'")?;
+            part.iter().try_for_each(|byte| write!(f, "{byte:02X}"))?;
+            f.write_str("',")?;
+        }
+        f.write_str(self.format)
+    }
+}
+
+fn from_hex(digits: &str) -> Option<Vec<u8>> {
+    let byte = |at| u8::from_str_radix(digits.get(at..at + 2)?, 16).ok();
+    (0..digits.len()).step_by(2).map(byte).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_encodings_of_all_servers_give_the_same_name() {
+        for data in ["0x616263", "X'6162',X'63',7", "'ab','c',7", "abc"] {
+            let row = ["7", "2", "1", data].map(str::to_owned);
+            assert_eq!(Xid::parse(&row).expect(data).to_string(), "X'6162',X'63',7");
+        }
+    }
+}
