@@ -64,7 +64,7 @@ impl Error {
     }
 
     /// The same with another kind.
-    #[cfg(feature = "etcd")]
+    #[cfg(any(feature = "etcd", feature = "transactions"))]
     pub(crate) fn with_kind(mut self, kind: ErrorKind) -> Self {
         self.0.kind = kind;
         self

@@ -66,7 +66,7 @@ impl FileLog {
         })?;
         let unfinished = Arc::new(Mutex::new(unfinished));
         let last = opened.recovered.entries.last().map_or(opened.recovered.begin, |last| last.id);
-        let mut scribe = Scribe {
+        let scribe = Scribe {
             wal: opened.wal,
             snapshots: opened.snapshots,
             unfinished: unfinished.clone(),
@@ -76,7 +76,10 @@ impl FileLog {
         let (sender, orders) = sync_channel(ORDERS_MAX);
         let thread = std::thread::Builder::new()
             .name("althing-decisions".to_owned())
-            .spawn(move || scribe.serve(&orders))
+            .spawn(move || {
+                scribe.serve(&orders);
+                abort_remaining(&orders);
+            })
             .map_err(|error| {
                 Error::new(ErrorKind::Server, "the system starts no thread").caused_by(error)
             })?;
@@ -173,7 +176,7 @@ struct Scribe {
 }
 
 impl Scribe {
-    fn serve(&mut self, orders: &Receiver<Order>) {
+    fn serve(mut self, orders: &Receiver<Order>) {
         /// Whoever reads the log later looks for the witnesses of what has not ended by it, and
         /// they are not kept for ever.
         const SILENCE_MAX: Duration = Duration::from_secs(60);
@@ -206,7 +209,6 @@ impl Scribe {
                     let _ = answer.send(written.clone());
                 }
                 if written.is_err() || self.shorten().is_err() {
-                    // With the receiver gone, everybody who comes after is told.
                     return;
                 }
             }
@@ -217,6 +219,8 @@ impl Scribe {
         }
         // What is not written now costs a look at the databases at the next start.
         let _ = self.write(&[], &mut ended);
+        // Without the closing mark, damage to the last decision looks like a torn write.
+        let _ = self.wal.close();
     }
 
     fn write(&mut self, commits: &[Waiting], ended: &mut Vec<TransactionId>) -> Result<(), Error> {
@@ -265,6 +269,15 @@ impl Scribe {
     }
 }
 
+/// Refuses the orders that follow a disk failure. These commits were never written.
+fn abort_remaining(orders: &Receiver<Order>) {
+    for order in orders {
+        if let Order::Commit((_, _, answer)) = order {
+            let _ = answer.send(Err(closed().with_kind(ErrorKind::Aborted)));
+        }
+    }
+}
+
 const fn log_id(index: Index) -> LogId {
     LogId::new(Ballot::unvoted(1), index)
 }
@@ -294,9 +307,9 @@ impl DecisionLog for FileLog {
     async fn commit(&self, id: TransactionId, places: Places) -> Result<(), Error> {
         let (answer, written) = oneshot::channel();
         // Nothing was written then: this is no case of doubt.
-        let aborted = |error: Error| Error::new(ErrorKind::Aborted, error.message().to_owned());
+        let aborted = |error: Error| error.with_kind(ErrorKind::Aborted);
         self.order(Order::Commit((id, places, answer))).await.map_err(aborted)?;
-        written.await.unwrap_or_else(|_| Err(closed()))
+        written.await.unwrap_or_else(|_| Err(closed().with_kind(ErrorKind::Unknown)))
     }
 
     fn end(&self, id: TransactionId) {
@@ -326,5 +339,38 @@ impl Drop for FileLog {
             // A panic there has been told already.
             let _ = thread.join();
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::PathBuf;
+
+    use super::*;
+
+    fn files(path: PathBuf) -> Vec<PathBuf> {
+        let Ok(entries) = std::fs::read_dir(&path) else { return vec![path] };
+        entries.flatten().flat_map(|entry| files(entry.path())).collect()
+    }
+
+    #[tokio::test]
+    async fn damage_to_the_last_decision_is_reported() {
+        const NAME: &str = "last-decision";
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let open = || FileLog::open(folder.path().to_str().expect("UTF-8"));
+        let log = open().expect("a new log");
+        let id = TransactionId { owner: log.owner(), run: 1, number: 1 };
+        log.commit(id, Places::from([(1, NAME.to_owned())])).await.expect("a write");
+        drop(log);
+        for file in files(folder.path().to_owned()) {
+            let mut bytes = std::fs::read(&file).expect("a file");
+            let mut start = bytes.windows(NAME.len()).take(1 << 16);
+            if let Some(at) = start.position(|window| window == NAME.as_bytes()) {
+                bytes[at] ^= 1;
+                std::fs::write(&file, bytes).expect("a file");
+            }
+        }
+        let error = open().expect_err("the decision must not count as never made");
+        assert!(error.message().contains("damaged"), "{error}");
     }
 }
