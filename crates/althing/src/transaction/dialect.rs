@@ -164,7 +164,7 @@ impl Dialect {
             }
             Self::MySql => {
                 "SELECT 'innodb_flush_log_at_trx_commit' FROM DUAL \
-                 WHERE @@innodb_flush_log_at_trx_commit <> 1 \
+                 WHERE @@innodb_flush_log_at_trx_commit NOT IN (1, 3) \
                  UNION SELECT 'sync_binlog' FROM DUAL WHERE @@log_bin AND @@sync_binlog <> 1"
             }
             // Its own setting is made with each branch.
@@ -351,11 +351,12 @@ impl Dialect {
             Self::Postgres => code.starts_with("08") || code.starts_with("57"),
             // A server that stops, a network that fails, a statement or session that was killed,
             // and a binary log that cannot be written, after which the server may find it
-            // committed.
-            Self::MySql => {
-                ["1053", "1158", "1159", "1160", "1161", "1317", "1598", "1927", "2006", "2013"]
-                    .contains(&code)
-            }
+            // committed. XAER_RMERR (1401) leaves the state of the branch undefined.
+            Self::MySql => [
+                "1053", "1158", "1159", "1160", "1161", "1317", "1401", "1598", "1927", "2006",
+                "2013",
+            ]
+            .contains(&code),
             Self::Sqlite => false,
         };
         if is_of_connection { Refusal { code: None, ..refusal } } else { refusal }

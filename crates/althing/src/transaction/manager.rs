@@ -82,6 +82,9 @@ impl Transactions {
 
     /// What became of a transaction whose outcome was unknown.
     ///
+    /// The databases keep the record of a commit for 30 days. After that a committed transaction is
+    /// reported as [`Outcome::Aborted`].
+    ///
     /// # Errors
     /// It is of another decision log; or the log or a database cannot be asked now.
     pub async fn outcome(&self, id: TransactionId) -> Result<Outcome, Error> {
