@@ -138,7 +138,7 @@ impl Althing {
 /// Refuses an engine with a grave weakness that nobody has accepted.
 fn judge(guarantees: &Guarantees, accepted: &str) -> Result<(), Error> {
     for Weakness { word, found, remedy, is_grave } in &guarantees.weaknesses {
-        if accepted.split(',').any(|accepted| accepted == *word) {
+        if accepted.split(',').any(|accepted| accepted.trim().eq_ignore_ascii_case(word)) {
             continue;
         }
         if *is_grave {

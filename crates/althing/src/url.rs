@@ -10,7 +10,8 @@ use crate::{Error, ErrorKind};
 /// `scheme:path` for one that is a file.
 ///
 /// A type of our own, since no URL of the standards names more than one host. Everything but the
-/// hosts may be percent-encoded. Shown, it has no password.
+/// hosts may be percent-encoded. Shown, it has no password. Surrounding whitespace and a byte
+/// order mark are ignored.
 #[derive(Clone, PartialEq, Eq)]
 pub struct EngineUrl {
     scheme: String,
@@ -19,6 +20,8 @@ pub struct EngineUrl {
     hosts: Vec<Host>,
     path: String,
     options: BTreeMap<String, String>,
+    /// Whether the name of an unknown option can be a part of a password that was not encoded.
+    hides_options: bool,
 }
 
 /// One server: a name or an address, and perhaps a port.
@@ -43,6 +46,7 @@ impl EngineUrl {
             hosts,
             path: String::new(),
             options: BTreeMap::new(),
+            hides_options: false,
         }
     }
 
@@ -107,9 +111,16 @@ impl EngineUrl {
     /// Some option was not taken; the message names it.
     pub fn finish(&self) -> Result<(), Error> {
         let Some(option) = self.options.keys().next() else { return Ok(()) };
+        if self.hides_options {
+            let message = format!("the URL has an option that `{}:` does not know", self.scheme);
+            return Err(wrong(message).hint(ENCODE));
+        }
         Err(wrong(format!("a URL of `{}:` has no option `{option}`", self.scheme)))
     }
 }
+
+const ENCODE: &str = "write `scheme://user:password@host/path`; within a part write `@` as %40, \
+                      `/` as %2F, `?` as %3F, `&` as %26 and `%` as %25";
 
 fn wrong(message: String) -> Error {
     Error::new(ErrorKind::Input, message)
@@ -122,43 +133,66 @@ impl FromStr for EngineUrl {
         if text.len() > Self::BYTES_MAX {
             return Err(wrong(format!("a URL has at most {} bytes", Self::BYTES_MAX)));
         }
-        let Some((scheme, rest)) = text.split_once(':') else {
+        let text = text.trim_start_matches('\u{feff}').trim();
+        // An invisible character would name another file or prefix, and so another lock.
+        if text.contains(|c: char| c.is_control() || "\u{200b}\u{2060}\u{feff}".contains(c)) {
+            let message = "the URL contains a control character or an invisible character";
+            return Err(wrong(message.to_owned()).hint("remove it, or percent-encode it"));
+        }
+        let is_scheme = |c: char| c.is_ascii_alphanumeric() || "+-._".contains(c);
+        let parts = text.split_once(':').filter(|(scheme, _)| scheme.chars().all(is_scheme));
+        let Some((scheme, rest)) = parts else {
             let hint = "as in `redis://localhost` or `sqlite:locks.db`";
             return Err(wrong("the URL of an engine begins with its scheme".to_owned()).hint(hint));
         };
-        let (rest, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
+        let (authority, path) = split_authority(location);
         let mut url = Self::new(&scheme.to_ascii_lowercase(), Vec::new());
-        url.options = options(query)?;
-        let Some(rest) = rest.strip_prefix("//") else {
-            url.path = decode(rest)?;
-            return Ok(url);
-        };
-        let (authority, path) = rest.split_once('/').unwrap_or((rest, ""));
+
+        // A `/` or `?` in a password moves the `@` that ends it into the path or the query. The
+        // host is a part of the password then, and must reach neither a message nor the DNS.
+        let is_local = matches!(url.scheme(), "sqlite" | "file" | "mem");
+        let has_login = !is_local && rest.rsplit_once('@').is_some_and(|(it, _)| it.contains(':'));
+        let mut names = query.split('&').filter_map(|pair| pair.split('=').next());
+        let unclear = || wrong("the end of the URL's password is unclear".to_owned()).hint(ENCODE);
+        if has_login && (path.contains('@') || names.any(|name| name.contains('@'))) {
+            return Err(unclear());
+        }
+        url.hides_options = has_login && query.contains('@') || query.contains("password=");
+        match url.read(authority, path, query) {
+            Ok(()) => Ok(url),
+            Err(_) if url.hides_options => Err(wrong("the URL is invalid".to_owned()).hint(ENCODE)),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+impl EngineUrl {
+    fn read(&mut self, authority: &str, path: &str, query: &str) -> Result<(), Error> {
+        (self.path, self.options) = (decode(path)?, options(query)?);
+        let (login, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
+        let (user, password) =
+            login.split_once(':').map_or((login, None), |(user, password)| (user, Some(password)));
+        self.user = Some(decode(user)?).filter(|user| !user.is_empty());
+        self.password = password.map(decode).transpose()?;
+        // libpq's form for the port of a Unix socket: `//:5433/app?host=/run/postgresql`.
+        if let Some(port) = hosts.strip_prefix(':').filter(|_| self.options.contains_key("host")) {
+            self.options.entry("port".to_owned()).or_insert_with(|| port.to_owned());
+            return Ok(());
+        }
+        let hosts = hosts.split(',').map(str::trim).filter(|host| !host.is_empty());
+        self.hosts = hosts.map(str::parse).collect::<Result<_, _>>()?;
+        Ok(())
+    }
+}
+
+/// Splits the text between the scheme and the query into authority and path.
+fn split_authority(location: &str) -> (&str, &str) {
+    let Some(rest) = location.strip_prefix("//") else { return ("", location) };
+    match rest.split_once('/') {
         // With no host between them, the third slash is that of an absolute path.
-        let is_absolute = authority.is_empty() && !path.is_empty();
-        url.path = decode(if is_absolute { &rest[authority.len()..] } else { path })?;
-        let hosts = match authority.rsplit_once('@') {
-            None => authority,
-            Some((who, hosts)) => {
-                let (user, password) = who
-                    .split_once(':')
-                    .map_or((who, None), |(user, password)| (user, Some(password)));
-                url.user = Some(decode(user)?).filter(|user| !user.is_empty());
-                url.password = password.map(decode).transpose()?;
-                hosts
-            }
-        };
-        // What stands where the hosts should be may be the beginning of a password, for nobody to
-        // see.
-        let is_cut = text.contains('@') && !authority.contains('@');
-        let cut = |_| {
-            let hint = "in a password write `/` as %2F, `?` as %3F and `%` as %25";
-            wrong("the URL has no host before its first `/` or `?`".to_owned()).hint(hint)
-        };
-        let named = hosts.split(',').filter(|host| !host.is_empty()).map(str::parse);
-        let hosts = named.collect::<Result<_, _>>();
-        url.hosts = if is_cut { hosts.map_err(cut)? } else { hosts? };
-        Ok(url)
+        Some(("", path)) if !path.is_empty() => ("", rest),
+        parts => parts.unwrap_or((rest, "")),
     }
 }
 
@@ -166,7 +200,7 @@ fn options(query: &str) -> Result<BTreeMap<String, String>, Error> {
     let mut options = BTreeMap::new();
     for pair in query.split('&').filter(|pair| !pair.is_empty()) {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
-        let name = decode(name)?;
+        let name = decode(name.trim())?;
         if options.insert(name.clone(), decode(value)?).is_some() {
             return Err(wrong(format!("the URL has the option `{name}` twice")));
         }
@@ -183,8 +217,14 @@ impl FromStr for Host {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
-        let no_host =
-            || wrong(format!("`{text}` is no host; write `name`, `name:port` or `[::1]:port`"));
+        let no_host = || {
+            // In `user:password` without a host, the password stands in place of the port.
+            let shown = match text.split_once(':') {
+                Some((name, _)) if !name.starts_with('[') => format!("{name}:***"),
+                _ => text.to_owned(),
+            };
+            wrong(format!("`{shown}` is no host; write `name`, `name:port` or `[::1]:port`"))
+        };
         let (name, port) = match text.strip_prefix('[') {
             Some(rest) => {
                 let (name, after) = rest.split_once(']').ok_or_else(no_host)?;
@@ -300,10 +340,25 @@ mod tests {
     }
 
     #[test]
+    fn surrounding_whitespace_is_ignored_and_invisible_characters_are_refused() {
+        assert_eq!(url("\u{feff} sqlite:locks.db\r\n"), url("sqlite:locks.db"));
+        assert_eq!(url("etcd://a:1 , b:2,"), url("etcd://a:1,b:2"));
+        for text in ["sqlite:locks\r.db", "sqlite:locks.db\u{200b}"] {
+            assert!(text.parse::<EngineUrl>().expect_err(text).message().contains("invisible"));
+        }
+    }
+
+    #[test]
+    fn an_at_sign_is_allowed_in_a_file_name_and_in_an_option() {
+        assert_eq!(url("sqlite:/a:b@c.db").path(), "/a:b@c.db");
+        assert_eq!(url("postgres://db:1/app?user=a@b").take("user").as_deref(), Some("a@b"));
+    }
+
+    #[test]
     fn what_cannot_be_read_is_named() {
         for (text, named) in [
             ("localhost", "scheme"),
-            ("redis://a:port", "`a:port`"),
+            ("redis://a:port", "`a:***`"),
             ("redis://a b", "`a b`"),
             ("redis://[::1", "`[::1`"),
             ("redis://a?x=1&x=2", "`x` twice"),

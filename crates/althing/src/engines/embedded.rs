@@ -166,7 +166,8 @@ fn plan(url: &mut EngineUrl) -> Result<(Settings, Listeners), Error> {
     let client = listen(url.take("clients").as_deref().unwrap_or("127.0.0.1:0"))?;
     let (members, name, peer) = match url.take("members") {
         Some(members) => {
-            let members = members.split(',').map(member).collect::<Result<Vec<_>, _>>()?;
+            let members = members.split(',').filter(|member| !member.trim().is_empty());
+            let members = members.map(member).collect::<Result<Vec<_>, _>>()?;
             let name = url.take("name").unwrap_or_default();
             let Some(own) = members.iter().find(|member| member.name == name) else {
                 return Err(wrong(format!(
@@ -222,7 +223,7 @@ fn member(text: &str) -> Result<MemberAddress, Error> {
         let message = format!("`{text}` is no member; write `name=host:port`");
         return Err(Error::new(ErrorKind::Input, message));
     };
-    Ok(MemberAddress { name: name.to_owned(), peer: peer.to_owned() })
+    Ok(MemberAddress { name: name.trim().to_owned(), peer: peer.trim().to_owned() })
 }
 
 fn listen(address: &str) -> Result<TcpListener, Error> {

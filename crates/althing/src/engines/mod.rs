@@ -18,6 +18,8 @@ mod memory;
 pub(crate) mod mysql;
 #[cfg(any(feature = "etcd", feature = "zookeeper"))]
 mod names;
+#[cfg(any(feature = "etcd", feature = "mysql", feature = "postgres", feature = "redis"))]
+mod pem;
 #[cfg(feature = "postgres")]
 pub(crate) mod postgres;
 #[cfg(feature = "redis")]

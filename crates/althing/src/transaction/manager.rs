@@ -16,7 +16,7 @@ use super::keyspace::Keyspace;
 use super::log::{self, DecisionLog};
 use super::sweep::{Doubt, Findings, sweep};
 use super::unit::{Protocol, Transaction};
-use crate::{Error, ErrorKind};
+use crate::{EngineUrl, Error, ErrorKind};
 
 /// Coordinates transactions over several databases, and resolves what was left of earlier ones.
 /// Clones share everything.
@@ -268,7 +268,9 @@ impl fmt::Debug for Shared {
 
 impl fmt::Debug for Opening {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Opening").field("log", &self.log).finish_non_exhaustive()
+        // The parsed URL is shown without its password.
+        let log = self.log.parse::<EngineUrl>().ok();
+        f.debug_struct("Opening").field("log", &log).finish_non_exhaustive()
     }
 }
 

@@ -1,7 +1,6 @@
 //! How the members of a cluster are reached: where, under TLS or not, and as whom.
 
 use std::fmt;
-use std::path::Path;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -14,6 +13,7 @@ use tonic::transport::{self, Certificate, ClientTlsConfig, Endpoint, Identity};
 use tonic::{Code, Request, Status};
 
 use super::refusal;
+use crate::engines::pem;
 use crate::url::EngineUrl;
 use crate::{Error, ErrorKind};
 
@@ -29,7 +29,6 @@ const PORT: u16 = 2379;
 pub(super) type Channel = InterceptedService<transport::Channel, Pass>;
 
 /// The members, and what it takes to be let in.
-#[derive(Debug)]
 pub(super) struct Members {
     addresses: Vec<String>,
     tls: Option<ClientTlsConfig>,
@@ -154,10 +153,10 @@ impl fmt::Debug for Pass {
     }
 }
 
-/// Without the password.
-impl fmt::Debug for User {
+/// Without the password and the private key.
+impl fmt::Debug for Members {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_tuple("User").field(&self.signs_in.as_ref().map(|user| &user.0)).finish()
+        f.debug_struct("Members").field("addresses", &self.addresses).finish_non_exhaustive()
     }
 }
 
@@ -166,7 +165,7 @@ fn tls(url: &mut EngineUrl) -> Result<ClientTlsConfig, Error> {
     let [authorities, certificate, key] = ["cacert", "cert", "key"].map(|option| url.take(option));
     let tls = match authorities {
         Some(path) => {
-            let pem = read(&path, "cacert", "CERTIFICATE-----")?;
+            let pem = pem::read(&path, "cacert", "CERTIFICATE")?;
             ClientTlsConfig::new().ca_certificate(Certificate::from_pem(pem))
         }
         None => ClientTlsConfig::new().with_native_roots(),
@@ -174,8 +173,8 @@ fn tls(url: &mut EngineUrl) -> Result<ClientTlsConfig, Error> {
     match (certificate, key) {
         (None, None) => Ok(tls),
         (Some(certificate), Some(key)) => Ok(tls.identity(Identity::from_pem(
-            read(&certificate, "cert", "CERTIFICATE-----")?,
-            read(&key, "key", "PRIVATE KEY-----")?,
+            pem::read(&certificate, "cert", "CERTIFICATE")?,
+            pem::read(&key, "key", "PRIVATE KEY")?,
         ))),
         (certificate, _) => {
             let missing = if certificate.is_some() { "key" } else { "cert" };
@@ -183,19 +182,6 @@ fn tls(url: &mut EngineUrl) -> Result<ClientTlsConfig, Error> {
                 .hint("a certificate is of no use without its key, nor a key without it"))
         }
     }
-}
-
-/// The file of an option, which must have a block in PEM whose title ends like this.
-fn read(path: &str, option: &str, title: &str) -> Result<String, Error> {
-    let path = Path::new(path);
-    let pem = std::fs::read_to_string(path).map_err(|error| {
-        wrong(format!("cannot read {} of the option `{option}`", path.display())).caused_by(error)
-    })?;
-    if !pem.contains(title) {
-        let message = format!("{} of the option `{option}` has none in PEM", path.display());
-        return Err(wrong(message));
-    }
-    Ok(pem)
 }
 
 fn wrong(message: impl Into<String>) -> Error {

@@ -26,7 +26,7 @@ impl MySql {
         const PORT: u16 = 3306;
         let database = url.path().trim_matches('/').to_owned();
         if database.is_empty() {
-            let message = format!("`{url}` names no database");
+            let message = "the URL names no database";
             return Err(Error::new(ErrorKind::Input, message).hint("as in `mysql://host/app`"));
         }
         let (tls, may_be_plain) = tls(url)?;

@@ -18,6 +18,7 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 use super::bells::{Bells, Listener};
 use super::failure;
 use crate::engines::anchor::Anchor;
+use crate::engines::pem;
 use crate::url::{EngineUrl, Host};
 use crate::{Error, ErrorKind};
 
@@ -250,7 +251,7 @@ fn client(url: &mut EngineUrl) -> Result<(Client, String), Error> {
     let (address, port) = (host.with_port(PORT), host.port.unwrap_or(PORT));
     let database = match url.path() {
         "" => 0,
-        path => path.parse().map_err(|_| wrong(format!("`{path}` is no number of a database")))?,
+        path => path.parse().map_err(|_| wrong("the URL's database is not a number".to_owned()))?,
     };
     let mut settings =
         RedisConnectionInfo::default().set_protocol(ProtocolVersion::RESP3).set_db(database);
@@ -274,10 +275,7 @@ fn client(url: &mut EngineUrl) -> Result<(Client, String), Error> {
         Some(_) if !is_secret => {
             return Err(wrong("the option `ca` is for a URL of `rediss:`".to_owned()));
         }
-        Some(file) => {
-            let read = std::fs::read(&file);
-            Some(read.map_err(|error| wrong(format!("`{file}` cannot be read")).caused_by(error))?)
-        }
+        Some(file) => Some(pem::read(&file, "ca", "CERTIFICATE")?.into_bytes()),
         None => None,
     };
     let client = if is_secret {

@@ -1,0 +1,31 @@
+//! Reads the certificate and key files that a URL names. Errors never quote their contents, which
+//! the errors of PEM parsers do.
+
+use crate::{Error, ErrorKind};
+
+/// Reads the file of a URL option. It must hold a PEM block whose label ends with `label`.
+pub(super) fn read(path: &str, option: &str, label: &str) -> Result<String, Error> {
+    if path.contains("-----BEGIN") {
+        let message = format!("the option `{option}` holds PEM text instead of a file name");
+        return Err(Error::new(ErrorKind::Input, message).hint("save the text in a file"));
+    }
+    let invalid = |fault: &str| {
+        Error::new(ErrorKind::Input, format!("the file {path} of the option `{option}` {fault}"))
+    };
+    let bytes = std::fs::read(path).map_err(|error| invalid("cannot be read").caused_by(error))?;
+    if matches!(bytes[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
+        return Err(invalid("is UTF-16").hint("save it as UTF-8"));
+    }
+    // Concatenated files can have a byte order mark each.
+    let text = String::from_utf8_lossy(&bytes).replace('\u{feff}', "");
+    let headers = text.split(['\r', '\n']).filter_map(|line| line.strip_prefix("-----BEGIN "));
+    let mut has_label = false;
+    for header in headers {
+        let Some((found, "")) = header.trim_end().split_once("-----") else {
+            let hint = "replace each `\\n` or blank between its lines with a line break";
+            return Err(invalid("has a PEM block without line breaks").hint(hint));
+        };
+        has_label |= found.ends_with(label);
+    }
+    if has_label { Ok(text) } else { Err(invalid(&format!("has no {label} block in PEM"))) }
+}
