@@ -1,6 +1,10 @@
 //! What goes wrong with files, and must be said.
 
+use std::time::Duration;
+
 use althing::{Althing, ErrorKind};
+use althing_conformance::PATIENCE;
+use tokio::time::timeout;
 
 #[tokio::test]
 async fn a_file_that_cannot_be_is_refused() {
@@ -10,7 +14,7 @@ async fn a_file_that_cannot_be_is_refused() {
     for (url, kind) in [
         ("sqlite:".to_owned(), ErrorKind::Input),
         ("sqlite::memory:".to_owned(), ErrorKind::Input),
-        (path("nowhere/locks.db"), ErrorKind::Denied),
+        (path("nowhere/locks.db"), ErrorKind::Input),
         (path("letter"), ErrorKind::Server),
         (path("locks.db?mode=memory"), ErrorKind::Input),
     ] {
@@ -33,9 +37,27 @@ async fn a_restart_of_the_machine_frees_everything() {
     let other = Althing::connect(&url).await.expect("a file");
     assert!(other.lock("lock").try_acquire().await.expect("an answer").is_none());
     let connection = rusqlite::Connection::open(&file).expect("a file");
-    connection.busy_timeout(althing_conformance::PATIENCE).expect("a time");
+    connection.busy_timeout(PATIENCE).expect("a time");
     let day = "UPDATE althing_leases SET begins = begins + 86400000000, ends = ends + 86400000000";
     connection.execute(day, []).expect("it is a table");
     let next = other.lock("lock").try_acquire().await.expect("an answer").expect("it is free");
     assert!(next.token() > guard.token());
+}
+
+#[tokio::test]
+async fn a_deleted_or_replaced_file_ends_the_lease() {
+    for (name, is_replaced) in [("db", false), ("db", true), ("db-wal", false), ("db-shm", false)] {
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let url = format!("sqlite:{}", folder.path().join("db").display());
+        let lock = Althing::connect(&url).await.expect("a file").lock("lock");
+        let guard = lock.acquire().lease(Duration::from_secs(2)).await.expect("it is free");
+        let (file, moved) = (folder.path().join(name), folder.path().join("moved"));
+        std::fs::rename(&file, &moved).expect(name);
+        if is_replaced {
+            std::fs::copy(moved, file).expect(name);
+        }
+        timeout(PATIENCE, guard.lost()).await.expect("the holder notices");
+        let refused = lock.acquire().await.expect_err("the old file excludes no other process");
+        assert!(refused.message().contains("deleted or replaced"), "{refused}");
+    }
 }

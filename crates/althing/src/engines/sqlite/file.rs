@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use rusqlite::{Connection, ErrorCode, Transaction, TransactionBehavior};
 use tokio::sync::{mpsc, oneshot};
 
+use super::identity::Identity;
 use super::routines;
 use crate::engines::sql::{Row, Value};
 use crate::{Error, ErrorKind};
@@ -20,6 +21,7 @@ const PATIENCE: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(super) struct File {
     prefix: String,
+    identity: Identity,
     reader: Mutex<Connection>,
     writer: mpsc::Sender<Call>,
 }
@@ -51,12 +53,17 @@ impl File {
             let message = format!("the log beside the file {} cannot be opened", path.display());
             Error::new(ErrorKind::Denied, message).caused_by(error)
         })?;
+        let identity = Identity::of(path, connection.path().expect("it is a file"));
+        let identity = identity.map_err(|error| {
+            let message = format!("the file {} disappeared while it was opened", path.display());
+            Error::new(ErrorKind::Server, message).caused_by(error)
+        })?;
         let (writer, calls) = mpsc::channel(Self::CALLS_MAX);
         let (keeper, kept) = std::sync::mpsc::sync_channel(Self::CALLS_MAX);
         let owned = prefix.to_owned();
         spawn(move || write(connection, &owned, calls, &keeper))?;
         spawn(move || keep(&log, &kept))?;
-        Ok(Self { prefix: prefix.to_owned(), reader, writer })
+        Ok(Self { prefix: prefix.to_owned(), identity, reader, writer })
     }
 
     /// Does what a routine does, in one transaction.
@@ -65,6 +72,11 @@ impl File {
         routine: &'static str,
         arguments: &[Value],
     ) -> Result<Vec<Row>, Error> {
+        if let Err(error) = self.identity.check() {
+            // An empty result says that the lease or the claim no longer exists.
+            let is_about_lease = ["renew", "revoke", "look", "leave", "say"].contains(&routine);
+            return if is_about_lease { Ok(Vec::new()) } else { Err(error) };
+        }
         let arguments = arguments.to_vec();
         if routines::only_reads(routine) {
             let (file, arguments) = (self.clone(), arguments.clone());
@@ -286,8 +298,9 @@ pub(super) fn ending() -> Error {
 
 /// Whether a file is on another machine, as far as the system tells.
 pub(super) fn is_on_network(path: &Path) -> bool {
-    /// NFS, SMB of three ages, 9P, AFS, Ceph, Lustre, GFS2 and OCFS2, as Linux numbers them.
-    const NETWORK: [u32; 10] = [
+    /// NFS, SMB of three ages, 9P, AFS, Ceph, Lustre, GFS2, OCFS2, Coda and NCP, as Linux numbers
+    /// them. FUSE is missing because it serves local file systems too.
+    const NETWORK: [u32; 12] = [
         0x6969,
         0x517b,
         0xff53_4d42,
@@ -298,6 +311,8 @@ pub(super) fn is_on_network(path: &Path) -> bool {
         0x0bd0_0bd0,
         0x0116_1970,
         0x7461_636f,
+        0x7375_7245,
+        0x564c,
     ];
     #[cfg(target_os = "linux")]
     let is_on_network =
