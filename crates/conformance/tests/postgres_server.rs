@@ -496,3 +496,41 @@ async fn connections_that_hang_lose_no_lock() {
     let Some((deployment, _)) = start(&[]).await else { return };
     outlast_connections_that_hang(&deployment).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn roles_with_different_search_paths_share_their_locks() {
+    let Some((deployment, administrator)) = start(&[]).await else { return };
+    let roles = r#"CREATE SCHEMA "Ann's; x"; CREATE ROLE ann LOGIN SUPERUSER;
+                   ALTER ROLE ann SET search_path TO "Ann's; x"; CREATE ROLE ben LOGIN"#;
+    administrator.batch_execute(roles).await.expect("it may");
+    let Some(pooler) = servers::pgbouncer(&deployment, "") else { return };
+    self::administrator(&pooler.addresses()[0]).await;
+    let url_of = |role: &str| deployment.url().replace("postgres@", &format!("{role}@"));
+    let lock = connect(&url_of("ann")).await.lock("lock");
+    let guard = lock.acquire().await.expect("it is free");
+    for url in [deployment.url(), pooler.url()] {
+        let other = connect(&url).await;
+        assert!(other.lock("lock").try_acquire().await.expect("an answer").is_none(), "{url}");
+        assert_eq!(other.lines().await.expect("an answer").len(), 1);
+        hands_over(&url, "other").await;
+    }
+    hands_over(&format!("{}?mode=advisory", deployment.url()), "other").await;
+    let refused = Althing::connect(&url_of("ben")).await.expect_err("no right to the schema");
+    assert!(
+        refused.kind() == ErrorKind::Denied && refused.message().contains("Ann's"),
+        "{refused}"
+    );
+
+    let racing = ["ann", "postgres"].map(|role| format!("{}?prefix=race", url_of(role)));
+    let racing = join_all(racing.iter().map(|url| connect(url))).await;
+    let _held = racing[0].lock("lock").acquire().await.expect("it is free");
+    assert!(racing[1].lock("lock").try_acquire().await.expect("an answer").is_none());
+
+    // An older client creates a second set under its own search path.
+    administrator.batch_execute("CREATE TABLE althing_leases ()").await.expect("it may");
+    timeout(PATIENCE, guard.lost()).await.expect("the next renewal notices");
+    for refused in [lock.acquire().await.err(), Althing::connect(&deployment.url()).await.err()] {
+        let refused = refused.expect("two sets are refused");
+        assert!(refused.message().contains(r#""Ann's; x" and public"#), "{refused}");
+    }
+}

@@ -1,14 +1,11 @@
-//! What a server must be, and what is made there when it is opened.
+//! What a server must be.
 
 use std::sync::Arc;
 
 use super::driver::Postgres;
-use super::failure;
 use crate::engine::{Durability, Guarantees, Reach, Wakes, Weakness};
 use crate::engines::sql::{LEASE, Pool};
 use crate::{Error, ErrorKind};
-
-const SCHEMA: &str = include_str!("schema.sql");
 
 /// The oldest version that has all that is used.
 const OLDEST: i64 = 120_000;
@@ -97,31 +94,4 @@ fn weaknesses(is_unsynced: bool, standbys: i64) -> Vec<Weakness> {
         is_grave: false,
     });
     unsynced.into_iter().chain(asynchronous).collect()
-}
-
-/// Makes the tables and functions where they are missing.
-pub(super) async fn install(pool: &Arc<Pool<Postgres>>, prefix: &str) -> Result<(), Error> {
-    let is_there = format!(
-        "SELECT count(to_regclass(name)) = 4 AND to_regprocedure('{prefix}_schema_5()') IS NOT NULL
-           FROM unnest(ARRAY['{prefix}_numbers', '{prefix}_leases', '{prefix}_places',
-                             '{prefix}_entries']) name"
-    );
-    if matches!(&pool.run(is_there).await?[..], [row] if row.flag(0)?) {
-        return Ok(());
-    }
-    let schema = SCHEMA.replace("{prefix}", prefix);
-    // Of several who start at once, the others find everything made.
-    let lock = format!("SELECT pg_advisory_xact_lock(hashtextextended('{prefix} schema', 0));");
-    let made = pool.run(format!("{lock} {schema}")).await;
-    made.map(|_| ()).map_err(|error| {
-        if failure::code(&error) != Some("42501") {
-            return error;
-        }
-        let message = "the role may not make Althing's tables in this database";
-        let hint = format!(
-            "let somebody run this who may, and grant the role all rights on what it makes:\n\
-             {schema}"
-        );
-        Error::new(ErrorKind::Denied, message).hint(hint).caused_by(error)
-    })
 }

@@ -5,8 +5,7 @@ use std::time::Duration;
 
 use tokio::task::AbortHandle;
 
-use super::driver::Postgres;
-use crate::engines::sql::Pool;
+use super::schema::Schema;
 
 /// How long releases are gathered, so that one write to the disk makes all of them certain.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -19,9 +18,7 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// before that, nobody renews the lease.
 #[derive(Debug)]
 pub(super) struct Departures {
-    pool: Arc<Pool<Postgres>>,
-    /// What makes them certain, as a query with one argument.
-    settle: String,
+    schema: Arc<Schema>,
     recent: Arc<Mutex<Recent>>,
 }
 
@@ -33,9 +30,8 @@ struct Recent {
 }
 
 impl Departures {
-    pub(super) fn new(pool: Arc<Pool<Postgres>>, prefix: &str) -> Self {
-        let settle = format!("SELECT * FROM {prefix}_settle($1)");
-        Self { pool, settle, recent: Arc::default() }
+    pub(super) fn new(schema: Arc<Schema>) -> Self {
+        Self { schema, recent: Arc::default() }
     }
 
     /// A claim has left.
@@ -43,8 +39,7 @@ impl Departures {
         let mut recent = lock(&self.recent);
         recent.claims.push(claim);
         if recent.settler.as_ref().is_none_or(AbortHandle::is_finished) {
-            let (pool, settle) = (self.pool.clone(), self.settle.clone());
-            let settler = tokio::spawn(settle_all(pool, settle, self.recent.clone()));
+            let settler = tokio::spawn(settle_all(self.schema.clone(), self.recent.clone()));
             recent.settler = Some(settler.abort_handle());
         }
     }
@@ -55,7 +50,7 @@ fn lock(recent: &Mutex<Recent>) -> MutexGuard<'_, Recent> {
 }
 
 /// Makes sure of what has left until nothing is left to be sure of.
-async fn settle_all(pool: Arc<Pool<Postgres>>, settle: String, recent: Arc<Mutex<Recent>>) {
+async fn settle_all(schema: Arc<Schema>, recent: Arc<Mutex<Recent>>) {
     loop {
         tokio::time::sleep(PAUSE).await;
         let claims = {
@@ -66,7 +61,7 @@ async fn settle_all(pool: Arc<Pool<Postgres>>, settle: String, recent: Arc<Mutex
             }
             recent.claims.clone()
         };
-        let settled = pool.ask(settle.clone(), vec![claims.join(",").into()], false).await;
+        let settled = schema.call("settle", &[claims.join(",").into()]).await;
         if let Err(error) = settled {
             tracing::debug!(%error, "releases may not be on the disk yet");
             // Any other error stays as it is, and what has left ends with its lease.

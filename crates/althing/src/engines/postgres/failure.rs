@@ -61,7 +61,7 @@ pub(super) fn of_asking(error: tokio_postgres::Error) -> Error {
         "25P04" | "57P01" | "57P02" | "57P05" => Error::new(ErrorKind::Unknown, message),
         "42501" => Error::new(ErrorKind::Denied, message)
             .hint("grant the role all rights on Althing's tables, its sequence and its functions"),
-        "42P01" | "42883" => Error::new(ErrorKind::Server, message)
+        "42P01" | "42883" | "3F000" => Error::new(ErrorKind::Server, message)
             .hint("Althing's tables or functions are gone; they are made again at the next start"),
         "53100" => Error::new(ErrorKind::Server, message).hint("make room on its disk"),
         _ => Error::new(ErrorKind::Server, message),

@@ -23,6 +23,7 @@ mod departures;
 mod driver;
 mod failure;
 mod listener;
+mod schema;
 mod tls;
 
 use std::sync::Arc;
@@ -39,12 +40,13 @@ use crate::{Error, ErrorKind};
 use advisory::Advisory;
 use departures::Departures;
 use listener::Listener;
+use schema::Schema;
 
 /// The functions of one prefix in one database.
 #[derive(Debug)]
 struct Functions {
     pool: Arc<Pool<driver::Postgres>>,
-    prefix: String,
+    schema: Arc<Schema>,
     listener: Listener,
     departures: Departures,
     guarantees: Guarantees,
@@ -57,11 +59,11 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
     let (server, place) = server(url)?;
     let pool = Pool::new(server);
     let guarantees = checks::examine(&pool, &place, is_advisory).await?;
-    checks::install(&pool, &prefix).await?;
-    let channel = (guarantees.wakes == Wakes::Told).then_some(&*prefix);
+    let schema = Arc::new(Schema::open(pool.clone(), prefix).await?);
+    let channel = (guarantees.wakes == Wakes::Told).then_some(schema.prefix());
     let listener = Listener::new(pool.clone(), channel);
-    let departures = Departures::new(pool.clone(), &prefix);
-    let functions = Functions { pool, prefix, listener, departures, guarantees };
+    let departures = Departures::new(schema.clone());
+    let functions = Functions { pool, schema, listener, departures, guarantees };
     if is_advisory {
         return Ok(Arc::new(Advisory::new(functions)?));
     }
@@ -142,9 +144,7 @@ impl Server for Functions {
     }
 
     async fn call(&self, routine: &'static str, arguments: &[Value]) -> Result<Vec<Row>, Error> {
-        let places: Vec<String> = (1..=arguments.len()).map(|place| format!("${place}")).collect();
-        let query = format!("SELECT * FROM {}_{routine}({})", self.prefix, places.join(","));
-        let rows = self.pool.ask(query, arguments.to_vec(), routine == "renew").await?;
+        let rows = self.schema.call(routine, arguments).await?;
         if let ("leave", [_, _, Value::Text(claim)]) = (routine, arguments)
             && !rows.is_empty()
         {

@@ -84,8 +84,8 @@ impl Advisory {
         let lease = (guarantees.lease.0, LEASE_MAX);
         let durability = Durability::Process;
         let guarantees = Guarantees { durability, lease, ends_with_connection: true, ..guarantees };
-        let (pool, sessions) = (rows.pool.clone(), Sessions::new(rows.pool.clone(), &rows.prefix));
-        let sessions = Arc::new(sessions);
+        let pool = rows.pool.clone();
+        let sessions = Arc::new(Sessions::new(pool.clone(), rows.schema.clone()));
         let (holds, leases) = (Arc::default(), Mutex::default());
         Ok(Self { rows: Database(rows), pool, sessions, holds, leases, guarantees })
     }
@@ -129,7 +129,7 @@ impl Advisory {
     async fn wait(&self, hold: &Arc<Hold>, turn: Option<Turn>) {
         self.holds.have_told(|| {
             let (pool, holds) = (self.pool.clone(), Arc::downgrade(&self.holds));
-            let telling = waits::tell(pool, self.rows.0.prefix.clone(), holds);
+            let telling = waits::tell(pool, self.rows.0.schema.clone(), holds);
             tokio::spawn(telling).abort_handle()
         });
         Question::new(hold, turn, &self.sessions).await;
@@ -208,7 +208,7 @@ impl Advisory {
     /// Every place of a line, those that hold the lock first; but of those whom another process has
     /// wait, the first one alone.
     async fn seen(&self, line: &Line) -> Result<Vec<Place>, Error> {
-        let key = Key::new(&self.rows.0.prefix, line).text();
+        let key = Key::new(self.rows.0.schema.prefix(), line).text();
         let rows = self.rows.0.call("sessions", &[key.into()]).await?;
         let place = |row: &Row| {
             let payload = row.text(2)?.into_bytes();

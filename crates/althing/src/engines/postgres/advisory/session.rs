@@ -17,6 +17,7 @@ use tokio_postgres::{Client, Row, Statement};
 
 use super::super::driver::Postgres;
 use super::super::failure;
+use super::super::schema::Schema;
 use super::key::Key;
 use crate::engine::{Claim, Token};
 use crate::engines::sql::{PATIENCE, Pool};
@@ -69,7 +70,7 @@ impl Drop for Connection {
 }
 
 impl Session {
-    async fn open(pool: &Pool<Postgres>, prefix: &str, ttl: Duration) -> Result<Self, Error> {
+    async fn open(pool: &Pool<Postgres>, schema: &Schema, ttl: Duration) -> Result<Self, Error> {
         let (client, connection) = pool.driver().dial().await?;
         let (sender, alive) = watch::channel(());
         let connected = async move {
@@ -78,9 +79,11 @@ impl Session {
             let _ = connection.await;
         };
         let connection = Connection(tokio::spawn(connected).abort_handle());
+        let prefix = schema.prefix();
+        let set = format!("{SET}; SET search_path TO {}", schema.search_path());
         let attend = format!("SELECT {prefix}_attend({})", ttl.as_millis());
         let prepared = async {
-            client.batch_execute(SET).await?;
+            client.batch_execute(&set).await?;
             let process = client.query_one(&attend, &[]).await?.try_get(0)?;
             Ok((process, client.prepare("SELECT pg_advisory_unlock_all()").await?))
         };
@@ -307,7 +310,7 @@ async fn watch_over(session: Weak<Session>) {
 #[derive(Debug)]
 pub(super) struct Sessions {
     pool: Arc<Pool<Postgres>>,
-    prefix: String,
+    schema: Arc<Schema>,
     idle: Mutex<Vec<Arc<Session>>>,
     opening: Semaphore,
 }
@@ -317,9 +320,9 @@ impl Sessions {
     /// at a time none would be done before somebody's patience ends.
     const OPENING_MAX: usize = 32;
 
-    pub(super) fn new(pool: Arc<Pool<Postgres>>, prefix: &str) -> Self {
+    pub(super) fn new(pool: Arc<Pool<Postgres>>, schema: Arc<Schema>) -> Self {
         let opening = Semaphore::new(Self::OPENING_MAX);
-        Self { pool, prefix: prefix.to_owned(), idle: Mutex::default(), opening }
+        Self { pool, schema, idle: Mutex::default(), opening }
     }
 
     /// One of this runtime, which the server keeps for this long without hearing of it.
@@ -342,7 +345,7 @@ impl Sessions {
         if let Some(session) = self.idle(ttl) {
             return Ok(session);
         }
-        let opened = timeout(PATIENCE, Session::open(&self.pool, &self.prefix, ttl)).await;
+        let opened = timeout(PATIENCE, Session::open(&self.pool, &self.schema, ttl)).await;
         let session = Arc::new(opened.unwrap_or_else(|_| Err(self.pool.unreachable()))?);
         tokio::spawn(watch_over(Arc::downgrade(&session)));
         Ok(session)

@@ -8,6 +8,7 @@ use std::time::Duration;
 use tokio::time::sleep;
 
 use super::super::driver::Postgres;
+use super::super::schema::Schema;
 use super::hold::Hold;
 use super::holds::Holds;
 use crate::engines::sql::Pool;
@@ -24,7 +25,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 const PART: u32 = 50;
 
 /// Tells each claim its place, with one question for all of them, while anybody waits.
-pub(super) async fn tell(pool: Arc<Pool<Postgres>>, prefix: String, holds: Weak<Holds>) {
+pub(super) async fn tell(pool: Arc<Pool<Postgres>>, schema: Arc<Schema>, holds: Weak<Holds>) {
     let mut pause = LONG;
     loop {
         sleep(pause).await;
@@ -35,7 +36,7 @@ pub(super) async fn tell(pool: Arc<Pool<Postgres>>, prefix: String, holds: Weak<
             continue;
         }
         let asked = clock::now();
-        match ask(&pool, &prefix, &unsettled).await {
+        match ask(&schema, &unsettled).await {
             Ok(()) => unsettled.iter().for_each(|hold| hold.is_ignored()),
             Err(error) => tracing::debug!(%error, "who waits is not known yet"),
         }
@@ -51,11 +52,7 @@ pub(super) async fn tell(pool: Arc<Pool<Postgres>>, prefix: String, holds: Weak<
     }
 }
 
-async fn ask(
-    pool: &Arc<Pool<Postgres>>,
-    prefix: &str,
-    unsettled: &[Arc<Hold>],
-) -> Result<(), Error> {
+async fn ask(schema: &Schema, unsettled: &[Arc<Hold>]) -> Result<(), Error> {
     let session = |hold: &Arc<Hold>| hold.session().map(|session| (session, hold.clone()));
     let sessions = unsettled.iter().filter_map(session);
     let asking: BTreeMap<_, _> = sessions.map(|asking| (asking.0.process(), asking)).collect();
@@ -63,8 +60,7 @@ async fn ask(
         return Ok(());
     }
     let processes: Vec<_> = asking.keys().map(ToString::to_string).collect();
-    let query = format!("SELECT * FROM {prefix}_waits($1)");
-    for row in pool.ask(query, vec![processes.join(",").into()], false).await? {
+    for row in schema.call("waits", &[processes.join(",").into()]).await? {
         if let Some((session, hold)) = asking.get(&row.number(0)?) {
             hold.waits_there(session, row.token(1)?);
         }
