@@ -153,6 +153,7 @@ impl Link {
     fn unreachable(&self) -> Error {
         let all = self.members.addresses().join(", ");
         Error::new(ErrorKind::Unreachable, format!("cannot reach a member at {all}"))
+            .hint(refusal::NOT_RUNNING)
     }
 
     /// How many members there are.

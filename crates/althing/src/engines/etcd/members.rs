@@ -189,5 +189,5 @@ fn wrong(message: impl Into<String>) -> Error {
 }
 
 fn unreachable(address: &str) -> Error {
-    Error::new(ErrorKind::Unreachable, format!("cannot reach {address}"))
+    Error::new(ErrorKind::Unreachable, format!("cannot reach {address}")).hint(refusal::NOT_RUNNING)
 }

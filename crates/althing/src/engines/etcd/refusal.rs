@@ -115,6 +115,8 @@ fn was_never_sent(status: &Status) -> bool {
 /// Where that happens again and again, the two sides don't speak alike.
 const HUNG_UP: &str = "a server under TLS needs `etcds://`, and perhaps `?cert=FILE&key=FILE`";
 
+pub(super) const NOT_RUNNING: &str = "is etcd or Althing running there? Check the host and port";
+
 const NO_MAJORITY: &str = "more than half of the members must run and reach each other";
 
 struct Known {

@@ -11,8 +11,9 @@ pub(super) const DEADLOCK: u16 = 1213;
 /// An error while connecting: nothing was done.
 pub(super) fn of_connecting(error: mysql_async::Error, place: &str) -> Error {
     let mysql_async::Error::Server(said) = &error else {
-        let message = format!("the database at {place} cannot be reached: {error}");
-        return Error::new(ErrorKind::Unreachable, message).caused_by(error);
+        let message = format!("the database at {place} cannot be reached");
+        let hint = "is MySQL or MariaDB running there? Check the host, the port and `ssl-mode`";
+        return Error::new(ErrorKind::Unreachable, message).hint(hint).caused_by(error);
     };
     let message = format!("the database at {place} said: {}", said.message);
     let found = match said.code {

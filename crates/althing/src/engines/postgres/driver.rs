@@ -6,12 +6,11 @@ use tokio::task::AbortHandle;
 #[cfg(feature = "transactions")]
 use tokio_postgres::config::TargetSessionAttrs;
 use tokio_postgres::error::SqlState;
-use tokio_postgres::tls::MakeTlsConnect;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Config, Connection, Socket};
-use tokio_postgres_rustls::MakeRustlsConnect;
 
 use super::failure;
+use super::tls::{Stream, Tls};
 use crate::Error;
 use crate::engines::sql::{Driver, Row, Value};
 
@@ -21,12 +20,10 @@ const REFUSALS: [SqlState; 2] = [SqlState::PROTOCOL_VIOLATION, SqlState::FEATURE
 /// How connections to one server, or one of several, are made.
 pub(crate) struct Postgres {
     config: Config,
-    tls: MakeRustlsConnect,
+    tls: Tls,
     server: String,
     is_pooled: AtomicBool,
 }
-
-type Stream = <MakeRustlsConnect as MakeTlsConnect<Socket>>::Stream;
 
 /// A connection, and what reads from and writes to its socket.
 pub(crate) struct Connected {
@@ -35,7 +32,7 @@ pub(crate) struct Connected {
 }
 
 impl Postgres {
-    pub(super) fn new(config: Config, tls: MakeRustlsConnect, place: &str) -> Self {
+    pub(super) fn new(config: Config, tls: Tls, place: &str) -> Self {
         let server = format!("PostgreSQL at {place}");
         Self { config, tls, server, is_pooled: AtomicBool::new(false) }
     }
@@ -58,8 +55,11 @@ impl Postgres {
     ) -> Result<(Client, Connection<Socket, Stream>), Error> {
         if !self.is_pooled() {
             let mut config = self.config.clone();
-            config.options(options);
-            match config.connect(self.tls.clone()).await {
+            // The last value of a setting applies, so these override the URL's.
+            config.options(
+                format!("{} {options}", self.config.get_options().unwrap_or_default()).trim(),
+            );
+            match self.tls.connect(config).await {
                 // A pooler refuses what it cannot give to whoever gets the connection next.
                 Err(error) if error.code().is_some_and(|code| REFUSALS.contains(code)) => {
                     self.is_pooled.store(true, Ordering::Relaxed);
@@ -67,7 +67,7 @@ impl Postgres {
                 connected => return connected.map_err(|error| self.failed(error)),
             }
         }
-        self.config.connect(self.tls.clone()).await.map_err(|error| self.failed(error))
+        self.tls.connect(self.config.clone()).await.map_err(|error| self.failed(error))
     }
 
     /// A session that is ours alone and writes nothing outside of a transaction, or any where that

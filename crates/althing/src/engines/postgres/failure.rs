@@ -27,14 +27,21 @@ pub(super) fn of_connecting(error: tokio_postgres::Error, server: &str) -> Error
             let hint = "put it into the URL, or into the environment as PGPASSWORD";
             Error::new(ErrorKind::Denied, message).hint(hint)
         }
-        "" => {
-            let cause = error.source().map_or_else(|| error.to_string(), ToString::to_string);
-            let message = format!("{server} cannot be reached: {cause}");
-            Error::new(ErrorKind::Unreachable, message)
+        "" if is_untrusted(&error) => {
+            Error::new(ErrorKind::Denied, format!("the certificate of {server} is not trusted"))
+                .hint("check `sslrootcert`, and with `sslmode=verify-full` the host name")
         }
+        "" => Error::new(ErrorKind::Unreachable, format!("{server} cannot be reached"))
+            .hint("is PostgreSQL running there? Check the host, the port and `sslmode`"),
         _ => Error::new(ErrorKind::Unreachable, format!("{server}: {said}")),
     };
     found.caused_by(error)
+}
+
+/// Whether the server's certificate failed verification.
+pub(super) fn is_untrusted(error: &tokio_postgres::Error) -> bool {
+    let cause = error.source().and_then(|cause| cause.downcast_ref::<std::io::Error>()?.get_ref());
+    matches!(cause.and_then(|it| it.downcast_ref()), Some(rustls::Error::InvalidCertificate(_)))
 }
 
 /// The driver has no other sign of it than its words.

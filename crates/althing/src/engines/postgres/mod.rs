@@ -19,6 +19,7 @@
 
 mod advisory;
 mod checks;
+mod config;
 mod departures;
 mod driver;
 mod failure;
@@ -27,13 +28,10 @@ mod schema;
 mod tls;
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use async_trait::async_trait;
-use tokio_postgres::Config;
-use tokio_postgres::config::TargetSessionAttrs;
 
-use super::sql::{Database, PATIENCE, Pool, Row, Server, Subscription, Topic, Value, prefix};
+use super::sql::{Database, Pool, Row, Server, Subscription, Topic, Value, prefix};
 use crate::engine::{Engine, Guarantees, Wakes};
 use crate::url::EngineUrl;
 use crate::{Error, ErrorKind};
@@ -72,14 +70,10 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
 
 /// The server of a URL, and where it is. Nobody is connected yet.
 pub(crate) fn server(url: &mut EngineUrl) -> Result<(driver::Postgres, String), Error> {
-    // Who names no host may name the folder of a socket, as with PostgreSQL's own programs.
-    let local = if url.hosts().is_empty() { url.take("host") } else { None };
-    let local = local.unwrap_or_else(|| "localhost".to_owned());
-    let mut config = config(url, &local);
-    let tls = tls::configure(url, &mut config)?;
+    let config = config::read(url)?;
+    let tls = tls::Tls::read(url, &config)?;
     url.finish()?;
-    let hosts: Vec<String> = url.hosts().iter().map(ToString::to_string).collect();
-    let place = if hosts.is_empty() { local } else { hosts.join(",") };
+    let place = config::servers(&config);
     Ok((driver::Postgres::new(config, tls, &place), place))
 }
 
@@ -93,42 +87,6 @@ fn is_advisory(url: &mut EngineUrl) -> Result<bool, Error> {
             Err(Error::new(ErrorKind::Input, message).hint("it is `advisory`, or left out"))
         }
     }
-}
-
-fn config(url: &EngineUrl, local: &str) -> Config {
-    const PORT: u16 = 5432;
-    let mut config = Config::new();
-    for host in url.hosts() {
-        config.host(&host.name).port(host.port.unwrap_or(PORT));
-    }
-    if url.hosts().len() > 1 {
-        config.target_session_attrs(TargetSessionAttrs::ReadWrite);
-    }
-    if url.hosts().is_empty() {
-        config.host(local);
-    }
-    if let Some(user) = url.user() {
-        config.user(user);
-    }
-    let password = url.password().map(str::to_owned).or_else(|| std::env::var("PGPASSWORD").ok());
-    if let Some(password) = password {
-        config.password(password);
-    }
-    let database = url.path().trim_start_matches('/');
-    if !database.is_empty() {
-        config.dbname(database);
-    }
-    // One that says nothing leaves time for the next.
-    let hosts = u32::try_from(url.hosts().len()).unwrap_or(u32::MAX).max(1);
-    let connect_timeout = Duration::from_secs(3).min(PATIENCE / hosts);
-    config
-        .application_name("althing")
-        .connect_timeout(connect_timeout)
-        .keepalives_idle(Duration::from_secs(10))
-        .keepalives_interval(Duration::from_secs(5))
-        .keepalives_retries(3)
-        .tcp_user_timeout(Duration::from_secs(20));
-    config
 }
 
 #[async_trait]

@@ -1,16 +1,27 @@
 //! `sslmode` and `sslrootcert`, with the meaning that they have for PostgreSQL's own programs.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, ring, verify_tls12_signature, verify_tls13_signature};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{
+    WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature,
+};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme};
-use tokio_postgres::Config;
-use tokio_postgres::config::SslMode;
+use rustls::server::ParsedCertificate;
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
+};
+use tokio_postgres::config::{Host, SslMode};
+use tokio_postgres::error::SqlState;
+use tokio_postgres::tls::MakeTlsConnect;
+use tokio_postgres::{Client, Config, Connection, Socket};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
+use super::failure;
+use crate::engines::pem;
 use crate::url::EngineUrl;
 use crate::{Error, ErrorKind};
 
@@ -18,68 +29,178 @@ use crate::{Error, ErrorKind};
 const SYSTEM: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 
-/// Sets whether TLS is spoken, and gives what speaks it. Without `verify-full` the server's
-/// certificate is not checked.
-pub(super) fn configure(
-    url: &mut EngineUrl,
-    config: &mut Config,
-) -> Result<MakeRustlsConnect, Error> {
-    let (mode, roots) = (url.take("sslmode"), url.take("sslrootcert"));
-    config.ssl_mode(match mode.as_deref() {
-        Some("disable") => SslMode::Disable,
-        None | Some("prefer") => SslMode::Prefer,
-        Some("require" | "verify-full") => SslMode::Require,
-        Some(other) => {
-            let message = format!("the option `sslmode` of the URL cannot be `{other}`");
-            let hint = "it is disable, prefer, require or verify-full";
+pub(super) type Stream = <MakeRustlsConnect as MakeTlsConnect<Socket>>::Stream;
+
+/// The TLS settings of a URL.
+pub(super) struct Tls {
+    mode: Mode,
+    connector: MakeRustlsConnect,
+}
+
+/// The values of `sslmode`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    Disable,
+    Allow,
+    Prefer,
+    Require,
+    VerifyCa,
+    VerifyFull,
+}
+
+impl Tls {
+    /// Takes the TLS options out of a URL. libpq's environment variables are their defaults.
+    pub(super) fn read(url: &mut EngineUrl, config: &Config) -> Result<Self, Error> {
+        let mut setting = |option, variable| {
+            let value = url.take(option).or_else(|| std::env::var(variable).ok())?;
+            Some(value.trim().to_owned()).filter(|value| !value.is_empty())
+        };
+        let file = setting("sslrootcert", "PGSSLROOTCERT");
+        let is_system = file.as_deref() == Some("system");
+        let default = if is_system { Mode::VerifyFull } else { Mode::Prefer };
+        let mut mode =
+            setting("sslmode", "PGSSLMODE").as_deref().map_or(Ok(default), Mode::parse)?;
+        if is_system && mode != Mode::VerifyFull {
+            let message = "`sslrootcert=system` needs `sslmode=verify-full`";
+            let hint = "public authorities sign for any host, so the host name must be verified";
             return Err(Error::new(ErrorKind::Input, message).hint(hint));
         }
-    });
-    let provider = Arc::new(ring::default_provider());
-    let client = ClientConfig::builder_with_provider(provider.clone())
-        .with_safe_default_protocol_versions()
-        .expect("the provider has every version");
-    let client = if mode.as_deref() == Some("verify-full") {
-        client.with_root_certificates(read(roots.as_deref())?)
-    } else {
-        client.dangerous().with_custom_certificate_verifier(Arc::new(Anybody(provider)))
-    };
-    Ok(MakeRustlsConnect::new(client.with_no_client_auth()))
+        let is_socket = |host: &Host| matches!(host, Host::Unix(_));
+        if config.get_hostaddrs().is_empty() && config.get_hosts().iter().all(is_socket) {
+            mode = Mode::Disable;
+        }
+        let provider = ring::default_provider();
+        let verifier = Verifier {
+            roots: root_file(mode, file)?.as_deref().map(Roots::read).transpose()?,
+            checks_name: mode == Mode::VerifyFull,
+            algorithms: provider.signature_verification_algorithms,
+        };
+        let mut client = ClientConfig::builder_with_provider(Arc::new(provider))
+            .with_safe_default_protocol_versions()
+            .expect("the provider has every version")
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier))
+            .with_no_client_auth();
+        // The server requires this with `sslnegotiation=direct`.
+        client.alpn_protocols = vec![b"postgresql".to_vec()];
+        Ok(Self { mode, connector: MakeRustlsConnect::new(client) })
+    }
+
+    /// Connects. `allow` and `prefer` try the other transport if the first one is rejected.
+    pub(super) async fn connect(
+        &self,
+        mut config: Config,
+    ) -> Result<(Client, Connection<Socket, Stream>), tokio_postgres::Error> {
+        let (first, second) = match self.mode {
+            Mode::Disable => (SslMode::Disable, None),
+            Mode::Allow => (SslMode::Disable, Some(SslMode::Require)),
+            Mode::Prefer => (SslMode::Prefer, Some(SslMode::Disable)),
+            Mode::Require | Mode::VerifyCa | Mode::VerifyFull => (SslMode::Require, None),
+        };
+        let error = match config.ssl_mode(first).connect(self.connector.clone()).await {
+            Ok(connected) => return Ok(connected),
+            Err(error) => error,
+        };
+        let is_untrusted = failure::is_untrusted(&error);
+        let is_rejected = error.code() == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION);
+        let Some(second) = second.filter(|_| is_rejected || is_untrusted) else {
+            return Err(error);
+        };
+        if is_untrusted {
+            tracing::warn!("PostgreSQL's certificate is not trusted; `sslmode=prefer` omits TLS");
+        }
+        config.ssl_mode(second).connect(self.connector.clone()).await.map_err(|_| error)
+    }
 }
 
-fn read(file: Option<&str>) -> Result<RootCertStore, Error> {
-    let system = SYSTEM.into_iter().find(|file| std::path::Path::new(file).is_file());
-    let Some(file) = file.filter(|file| *file != "system").or(system) else {
-        let message = "this system has no file of certificates that it trusts";
-        return Err(Error::new(ErrorKind::Input, message).hint("name one as `sslrootcert`"));
-    };
-    let wrong = |error: rustls::pki_types::pem::Error| {
-        let message = format!("the certificates in `{file}` cannot be read");
-        Error::new(ErrorKind::Input, message).caused_by(error)
-    };
-    let mut roots = RootCertStore::empty();
-    for certificate in CertificateDer::pem_file_iter(file).map_err(wrong)? {
-        roots.add_parsable_certificates([certificate.map_err(wrong)?]);
+impl Mode {
+    fn parse(text: &str) -> Result<Self, Error> {
+        Ok(match &*text.to_ascii_lowercase() {
+            "disable" => Self::Disable,
+            "allow" => Self::Allow,
+            "prefer" => Self::Prefer,
+            "require" => Self::Require,
+            "verify-ca" => Self::VerifyCa,
+            "verify-full" => Self::VerifyFull,
+            _ => {
+                let message = format!("the option `sslmode` of the URL cannot be `{text}`");
+                let hint = "it is disable, allow, prefer, require, verify-ca or verify-full";
+                return Err(Error::new(ErrorKind::Input, message).hint(hint));
+            }
+        })
     }
-    if roots.is_empty() {
-        return Err(Error::new(ErrorKind::Input, format!("`{file}` has no certificate")));
-    }
-    Ok(roots)
 }
 
-/// Trusts whoever answers, as `sslmode=require` does.
+/// The file of root certificates. If there is one, every mode that uses TLS verifies against it.
+fn root_file(mode: Mode, named: Option<String>) -> Result<Option<String>, Error> {
+    let exists = |file: &String| Path::new(file).is_file();
+    let personal = std::env::var("HOME").ok().map(|home| format!("{home}/.postgresql/root.crt"));
+    let file = named.or_else(|| personal.filter(exists)).filter(|file| file != "system");
+    let mut system = std::env::var("SSL_CERT_FILE").into_iter().chain(SYSTEM.map(str::to_owned));
+    let required = match mode {
+        Mode::Disable => return Ok(None),
+        Mode::Allow | Mode::Prefer | Mode::Require => return Ok(file),
+        Mode::VerifyCa => file,
+        Mode::VerifyFull => file.or_else(|| system.find(exists)),
+    };
+    required.map(Some).ok_or_else(|| {
+        let message = "there is no root certificate to verify the server against";
+        Error::new(ErrorKind::Input, message).hint("name its file as `sslrootcert`")
+    })
+}
+
 #[derive(Debug)]
-struct Anybody(Arc<CryptoProvider>);
+struct Roots {
+    certificates: Vec<CertificateDer<'static>>,
+    store: RootCertStore,
+}
 
-impl ServerCertVerifier for Anybody {
+impl Roots {
+    fn read(file: &str) -> Result<Self, Error> {
+        let text = pem::read(file, "sslrootcert", "CERTIFICATE")?;
+        let parsed = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
+        let certificates = parsed.unwrap_or_default();
+        let mut store = RootCertStore::empty();
+        store.add_parsable_certificates(certificates.iter().cloned());
+        if store.is_empty() {
+            let message = format!("the certificates in `{file}` cannot be read");
+            return Err(Error::new(ErrorKind::Input, message));
+        }
+        Ok(Self { certificates, store })
+    }
+}
+
+/// Verifies as much of a server's certificate as the mode asks for.
+#[derive(Debug)]
+struct Verifier {
+    roots: Option<Roots>,
+    checks_name: bool,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for Verifier {
     fn verify_server_cert(
         &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
         _: &[u8],
-        _: UnixTime,
+        now: UnixTime,
     ) -> Result<ServerCertVerified, rustls::Error> {
+        let Some(Roots { certificates, store }) = &self.roots else {
+            return Ok(ServerCertVerified::assertion());
+        };
+        let (parsed, all) = (ParsedCertificate::try_from(certificate)?, self.algorithms.all);
+        match verify_server_cert_signed_by_trust_anchor(&parsed, store, intermediates, now, all) {
+            // `openssl req -x509` marks a self-signed certificate as a CA. libpq accepts it as its
+            // own root. rustls rejects it with this error, after checking the validity period.
+            Err(rustls::Error::InvalidCertificate(CertificateError::Other(_)))
+                if certificates.iter().any(|root| root == certificate) => {}
+            verified => verified?,
+        }
+        if self.checks_name {
+            verify_server_name(&parsed, name)?;
+        }
         Ok(ServerCertVerified::assertion())
     }
 
@@ -89,8 +210,7 @@ impl ServerCertVerifier for Anybody {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let algorithms = &self.0.signature_verification_algorithms;
-        verify_tls12_signature(message, certificate, signed, algorithms)
+        verify_tls12_signature(message, certificate, signed, &self.algorithms)
     }
 
     fn verify_tls13_signature(
@@ -99,11 +219,10 @@ impl ServerCertVerifier for Anybody {
         certificate: &CertificateDer<'_>,
         signed: &DigitallySignedStruct,
     ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        let algorithms = &self.0.signature_verification_algorithms;
-        verify_tls13_signature(message, certificate, signed, algorithms)
+        verify_tls13_signature(message, certificate, signed, &self.algorithms)
     }
 
     fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.signature_verification_algorithms.supported_schemes()
+        self.algorithms.supported_schemes()
     }
 }

@@ -5,13 +5,15 @@ use redis::{ErrorKind as Kind, RedisError};
 use super::server::Server;
 use crate::{Error, ErrorKind};
 
+const NOT_RUNNING: &str = "is Redis running there? Check the host and the port";
+
 /// Nobody could be reached in time.
 pub(super) fn no_way(server: &Server) -> Error {
     let error =
         Error::new(ErrorKind::Unreachable, format!("{} cannot be reached", server.address()));
     match server.is_secret() {
         true => error.hint("does it speak TLS on that port? A URL without it begins with `redis:`"),
-        false => error,
+        false => error.hint(NOT_RUNNING),
     }
 }
 
@@ -38,7 +40,7 @@ pub(super) fn explain(server: &Server, error: RedisError, was_asked: bool) -> Er
             "has a certificate that nobody here vouches for",
             "name the file with the one that it comes from: `?ca=FILE`",
         ),
-        Kind::Io => (ErrorKind::Unreachable, "cannot be reached", ""),
+        Kind::Io => (ErrorKind::Unreachable, "cannot be reached", NOT_RUNNING),
         Kind::AuthenticationFailed => by_code("WRONGPASS"),
         Kind::RESP3NotSupported => {
             (ErrorKind::Unsupported, "is too old", "Althing needs Redis 6.0 or Valkey")
