@@ -10,7 +10,7 @@ use tracing::Instrument as _;
 use crate::client::Client;
 use crate::engine::{Access, Claim, Line};
 use crate::guard::Guard;
-use crate::presence::{Presence, Trouble};
+use crate::presence::{Presence, Trouble, warn_if_persistent};
 use crate::session::{Length, Session};
 use crate::{Error, ErrorKind, boxed, clock, observe, owner};
 
@@ -165,12 +165,14 @@ impl Acquire {
     /// line.
     async fn stand_in_line(&self, line: &Line, trouble: &Trouble) -> Result<Guard, Error> {
         let waits = self.patience != Patience::None;
-        let mut is_second_try = false;
+        let (mut is_second_try, mut failures) = (false, 0);
         loop {
             let session = match self.client.sessions().of(self.length).await {
                 Ok(session) => session,
                 Err(error) if error.is_transient() && waits => {
                     tracing::debug!(%error, %line, "asking again");
+                    failures += 1;
+                    warn_if_persistent(failures, line, &error);
                     trouble.note(&error);
                     tokio::time::sleep(PAUSE).await;
                     continue;

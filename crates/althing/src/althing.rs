@@ -137,8 +137,10 @@ impl Althing {
 
 /// Refuses an engine with a grave weakness that nobody has accepted.
 fn judge(guarantees: &Guarantees, accepted: &str) -> Result<(), Error> {
+    let accepts = |word| accepted.split(',').any(|it| it.trim().eq_ignore_ascii_case(word));
     for Weakness { word, found, remedy, is_grave } in &guarantees.weaknesses {
-        if accepted.split(',').any(|accepted| accepted.trim().eq_ignore_ascii_case(word)) {
+        // A server that never syncs has the weaker guarantee of the two.
+        if accepts(word) || *word == "full-page-writes" && accepts("fsync") {
             continue;
         }
         if *is_grave {

@@ -183,7 +183,7 @@ impl Presence {
 
     /// Takes a place, asking again until there is an answer.
     async fn enter(&mut self) -> Result<Option<Standing>, Error> {
-        let mut has_failed = false;
+        let mut failures = 0_u64;
         loop {
             let unanswered = self.entering.get_mut().unwrap_or_else(PoisonError::into_inner);
             let entering = unanswered.get_or_insert_with(|| {
@@ -197,10 +197,11 @@ impl Presence {
                 Err(error) => {
                     self.is_uncertain |= error.kind() == ErrorKind::Unknown;
                     // A connection that has broken since its last use is worth a second try.
-                    let has_failed = std::mem::replace(&mut has_failed, true);
-                    if has_failed && !self.claim.waits {
+                    failures += 1;
+                    if failures > 1 && !self.claim.waits {
                         return Err(error);
                     }
+                    warn_if_persistent(failures, &self.claim.line, &error);
                     self.pause_after(error).boxed().await?;
                 }
             }
@@ -371,6 +372,14 @@ async fn leave(session: &Session, claim: &Arc<Claim>, may_arrive: bool) -> Resul
             return Ok(true);
         }
         tokio::time::sleep(term.pause().max(PAUSE_MIN)).await;
+    }
+}
+
+/// Logs an error that keeps a wait from succeeding, at doubling intervals. A wait without a limit
+/// would otherwise never report it.
+pub(crate) fn warn_if_persistent(failures: u64, line: &Line, error: &Error) {
+    if failures >= 8 && failures.is_power_of_two() {
+        tracing::warn!("still waiting for {line} after {failures} failed attempts: {error}");
     }
 }
 

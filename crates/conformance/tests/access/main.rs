@@ -1,6 +1,7 @@
 //! How clients reach each engine: URLs, TLS, permissions, connection limits and replaced stores.
 
 mod secrets;
+mod settings;
 mod tls;
 mod urls;
 

@@ -10,16 +10,22 @@ use crate::{Error, ErrorKind};
 /// The oldest version that has all that is used.
 const OLDEST: i64 = 120_000;
 
+/// WAL archivers and logical subscribers, which connect to a database, are not standbys.
 const QUESTION: &str = "
   SELECT split_part(current_setting('server_version'), ' ', 1),
          current_setting('server_version_num')::bigint,
          pg_is_in_recovery() OR current_setting('default_transaction_read_only') = 'on',
-         current_setting('fsync') = 'off' OR current_setting('full_page_writes') = 'off',
+         current_setting('fsync') = 'off',
          current_setting('default_transaction_isolation'), pg_encoding_to_char(encoding)::text,
          (SELECT source = 'client' FROM pg_settings WHERE name = 'default_transaction_isolation'),
          (SELECT count(*) FROM pg_stat_replication WHERE
             coalesce(sync_state, CASE current_setting('synchronous_standby_names')
-                                 WHEN '' THEN 'async' ELSE 'sync' END) = 'async')
+                                 WHEN '' THEN 'async' ELSE 'sync' END) = 'async'
+            AND application_name !~ '^(pg_receivewal|pg_basebackup|barman_)'
+            AND pid NOT IN (SELECT pid FROM pg_stat_activity WHERE datid IS NOT NULL)),
+         current_setting('full_page_writes') = 'off',
+         (SELECT NOT rolsuper AND 1 IN (rolconnlimit, datconnlimit)
+            FROM pg_roles WHERE rolname = session_user)
     FROM pg_database WHERE datname = current_database()";
 
 /// The oldest version that ends a session which it hears nothing of.
@@ -60,6 +66,12 @@ pub(super) async fn examine(
         let hint = "ALTER ROLE ... SET default_transaction_isolation TO 'read committed'";
         return Err(Error::new(ErrorKind::Unsupported, message).hint(hint));
     }
+    let (tears_pages, allows_one_connection) = (row.flag(8)?, row.flag(9)?);
+    if is_advisory && allows_one_connection {
+        let message = format!("{name} allows one connection, and `mode=advisory` needs two");
+        let hint = "raise the CONNECTION LIMIT of the role or the database, or omit the option";
+        return Err(Error::new(ErrorKind::Unsupported, message).hint(hint));
+    }
     let has_news = is_direct && !pool.driver().is_pooled();
     Ok(Guarantees {
         engine: name,
@@ -71,17 +83,25 @@ pub(super) async fn examine(
         has_expiring_entries: true,
         ends_with_connection: false,
         refused: Vec::new(),
-        weaknesses: weaknesses(is_unsynced, standbys),
+        weaknesses: weaknesses(is_unsynced, tears_pages, standbys),
     })
 }
 
-fn weaknesses(is_unsynced: bool, standbys: i64) -> Vec<Weakness> {
+fn weaknesses(is_unsynced: bool, tears_pages: bool, standbys: i64) -> Vec<Weakness> {
     let unsynced = is_unsynced.then(|| Weakness {
         word: "fsync",
         found: "it does not wait for its disk, so that a crash of its machine forgets who holds \
                 what, and takes tokens back"
             .to_owned(),
-        remedy: "set `fsync` and `full_page_writes` to `on`".to_owned(),
+        remedy: "set `fsync` to `on`".to_owned(),
+        is_grave: true,
+    });
+    let torn = tears_pages.then(|| Weakness {
+        word: "full-page-writes",
+        found: "`full_page_writes` is off, so a crash can corrupt its tables unless the file \
+                system prevents partial page writes, as ZFS does"
+            .to_owned(),
+        remedy: "set `full_page_writes` to `on`".to_owned(),
         is_grave: true,
     });
     let asynchronous = (standbys > 0).then(|| Weakness {
@@ -93,5 +113,5 @@ fn weaknesses(is_unsynced: bool, standbys: i64) -> Vec<Weakness> {
         remedy: "name them in `synchronous_standby_names`".to_owned(),
         is_grave: false,
     });
-    unsynced.into_iter().chain(asynchronous).collect()
+    unsynced.into_iter().chain(torn).chain(asynchronous).collect()
 }

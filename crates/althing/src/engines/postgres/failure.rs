@@ -20,8 +20,10 @@ pub(super) fn of_connecting(error: tokio_postgres::Error, server: &str) -> Error
         "3D000" => Error::new(ErrorKind::Input, format!("{server}: {said}"))
             .hint("make it with `createdb`, or name another one in the URL"),
         "42501" => Error::new(ErrorKind::Denied, format!("{server}: {said}")),
-        "53300" => Error::new(ErrorKind::Unreachable, format!("{server}: {said}"))
-            .hint("raise its `max_connections`; with `mode=advisory` each lock takes one"),
+        "53300" => Error::new(ErrorKind::Unreachable, format!("{server}: {said}")).hint(
+            "raise `max_connections` or the role's CONNECTION LIMIT; with `mode=advisory` each \
+             lock takes a connection",
+        ),
         "" if is_missing_password(&error) => {
             let message = format!("{server} wants a password");
             let hint = "put it into the URL, or into the environment as PGPASSWORD";
