@@ -1,6 +1,6 @@
 //! TLS options mean what they mean to the database's own client.
 
-use std::os::unix::fs::{MetadataExt as _, chown};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::process::Command;
 
 use althing::ErrorKind::{Denied, Input};
@@ -80,4 +80,30 @@ async fn postgres_modes_verify_as_libpq_does() {
     lock_once(&system).await.expect_err("no public authority signed it");
     // A self-signed certificate is its own root.
     present("other", "other").await;
+}
+
+#[tokio::test]
+async fn mysql_verifies_against_ssl_ca() {
+    let Some(folder) = certificates() else { return };
+    let path = folder.path().display();
+    let readable = std::fs::Permissions::from_mode(0o644);
+    std::fs::set_permissions(format!("{path}/server.key"), readable).expect("it is ours");
+    let authority = std::fs::read_to_string(format!("{path}/ca.pem")).expect("a file");
+    let saved_on_windows = format!("\u{feff}{}", authority.replace('\n', "\r\n"));
+    std::fs::write(format!("{path}/windows.pem"), saved_on_windows).expect("a write");
+    let files = [format!("--ssl-cert={path}/server.pem"), format!("--ssl-key={path}/server.key")];
+    let Some(server) = servers::mysql_with(&[&files[0], &files[1]]) else { return };
+    administer(&server, "DO 1").await;
+    for (host, options, expected) in [
+        ("127.0.0.1", "other.pem", Err(Denied)),
+        ("localhost", "other.pem", Err(Denied)),
+        ("localhost", "ca.pem", Ok(())),
+        ("127.0.0.1", "windows.pem", Ok(())),
+        ("127.0.0.1", "other.pem&ssl-mode=required", Ok(())),
+        ("127.0.0.1", "ca.pem&ssl-mode=VERIFY_IDENTITY", Ok(())),
+        ("localhost", "ca.pem&ssl-mode=VERIFY_IDENTITY", Err(Denied)),
+    ] {
+        let url = format!("{}?ssl-ca={path}/{options}", server.url().replace("127.0.0.1", host));
+        assert_eq!(lock_once(&url).await, expected, "{url}");
+    }
 }

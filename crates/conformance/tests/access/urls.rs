@@ -40,3 +40,10 @@ async fn a_refused_connection_has_one_cause_and_a_next_step() {
         assert!(error.next_step().is_some() && !error.message().contains("os error"), "{error}");
     }
 }
+
+#[tokio::test]
+async fn mysql_is_reached_through_its_socket() {
+    let Some(server) = servers::mysql() else { return };
+    let socket = &administer(&server, "SELECT @@socket").await[0][0];
+    assert_eq!(lock_once(&format!("mysql://root@/app?socket={socket}")).await, Ok(()));
+}

@@ -1,12 +1,12 @@
-use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
 use mysql_async::prelude::Queryable as _;
-use mysql_async::{Conn, DriverError, Opts, OptsBuilder, Params, SslOpts};
+use mysql_async::{Conn, Opts, OptsBuilder, Params};
 use tokio::time::timeout;
 
 use super::failure;
+use super::tls::Tls;
 use crate::engines::sql::{Driver, PATIENCE, Row, Value};
 use crate::url::{EngineUrl, Host};
 use crate::{Error, ErrorKind};
@@ -15,8 +15,7 @@ use crate::{Error, ErrorKind};
 pub(crate) struct MySql {
     /// One for each server.
     servers: Vec<Opts>,
-    /// Whether a server that does not speak TLS is good enough.
-    may_be_plain: bool,
+    tls: Tls,
     name: String,
 }
 
@@ -29,7 +28,7 @@ impl MySql {
             let message = "the URL names no database";
             return Err(Error::new(ErrorKind::Input, message).hint("as in `mysql://host/app`"));
         }
-        let (tls, may_be_plain) = tls(url)?;
+        let (tls, socket) = (Tls::read(url)?, url.take("socket"));
         url.finish()?;
         let password =
             url.password().map(str::to_owned).or_else(|| std::env::var("MYSQL_PWD").ok());
@@ -46,7 +45,7 @@ impl MySql {
                 .db_name(Some(&database))
                 .tcp_keepalive(Some(Duration::from_secs(10)))
                 .prefer_socket(false)
-                .ssl_opts(tls.clone())
+                .socket(socket.as_deref())
                 .init(vec![
                     "SET SESSION TRANSACTION ISOLATION LEVEL READ COMMITTED",
                     "SET SESSION autocommit = 1, innodb_lock_wait_timeout = 4, \
@@ -56,7 +55,7 @@ impl MySql {
         };
         let servers = hosts.iter().map(options).collect();
         let names: Vec<String> = hosts.iter().map(ToString::to_string).collect();
-        Ok(Self { servers, may_be_plain, name: names.join(",") })
+        Ok(Self { servers, tls, name: socket.unwrap_or_else(|| names.join(",")) })
     }
 
     /// The same with the settings that the servers give to everybody.
@@ -76,45 +75,13 @@ impl MySql {
 
     /// Gets ready to use a server; `None` where it is one of several, and does not write.
     async fn enter(&self, server: &Opts) -> Result<Option<Conn>, mysql_async::Error> {
-        let mut connection = self.dial(server).await?;
+        let mut connection = self.tls.connect(server).await?;
         // On a cluster of Galera, what others have done must be seen. Any other server refuses the
         // setting, and does not need it.
         let _ = connection.query_drop("SET SESSION wsrep_sync_wait = 7").await;
         let is_useful = self.servers.len() == 1 || writes(&mut connection).await;
         Ok(is_useful.then_some(connection))
     }
-
-    async fn dial(&self, server: &Opts) -> Result<Conn, mysql_async::Error> {
-        match Conn::new(server.clone()).await {
-            Err(mysql_async::Error::Driver(DriverError::NoClientSslFlagFromServer))
-                if self.may_be_plain =>
-            {
-                Conn::new(OptsBuilder::from_opts(server.clone()).ssl_opts(None)).await
-            }
-            connected => connected,
-        }
-    }
-}
-
-/// `ssl-mode` and `ssl-ca`, with the meaning that they have for MySQL's own programs; and whether
-/// there may be no TLS.
-fn tls(url: &mut EngineUrl) -> Result<(Option<SslOpts>, bool), Error> {
-    let roots = url.take("ssl-ca").map(|file| PathBuf::from(file).into());
-    let options = SslOpts::default().with_root_certs(roots.into_iter().collect());
-    let anybody = options.clone().with_danger_accept_invalid_certs(true);
-    let mode = url.take("ssl-mode").map(|mode| mode.to_ascii_uppercase());
-    Ok(match mode.as_deref() {
-        Some("DISABLED") => (None, true),
-        None | Some("PREFERRED") => (Some(anybody), true),
-        Some("REQUIRED") => (Some(anybody), false),
-        Some("VERIFY_CA") => (Some(options.with_danger_skip_domain_validation(true)), false),
-        Some("VERIFY_IDENTITY") => (Some(options), false),
-        Some(other) => {
-            let message = format!("the option `ssl-mode` of the URL cannot be `{other}`");
-            let hint = "it is DISABLED, PREFERRED, REQUIRED, VERIFY_CA or VERIFY_IDENTITY";
-            return Err(Error::new(ErrorKind::Input, message).hint(hint));
-        }
-    })
 }
 
 #[async_trait]

@@ -11,6 +11,11 @@ pub(super) const DEADLOCK: u16 = 1213;
 /// An error while connecting: nothing was done.
 pub(super) fn of_connecting(error: mysql_async::Error, place: &str) -> Error {
     let mysql_async::Error::Server(said) = &error else {
+        if error.to_string().contains("invalid peer certificate") {
+            let message = format!("the certificate of the database at {place} is not trusted");
+            let hint = "check `ssl-ca`, and with `ssl-mode=VERIFY_IDENTITY` the host name";
+            return Error::new(ErrorKind::Denied, message).hint(hint).caused_by(error);
+        }
         let message = format!("the database at {place} cannot be reached");
         let hint = "is MySQL or MariaDB running there? Check the host, the port and `ssl-mode`";
         return Error::new(ErrorKind::Unreachable, message).hint(hint).caused_by(error);
@@ -22,6 +27,8 @@ pub(super) fn of_connecting(error: mysql_async::Error, place: &str) -> Error {
         1044 => Error::new(ErrorKind::Denied, message).hint("grant the user the database"),
         1049 => Error::new(ErrorKind::Input, message)
             .hint("make it with `CREATE DATABASE`, or name another one in the URL"),
+        1040 | 1203 | 1226 => Error::new(ErrorKind::Unreachable, message)
+            .hint("raise the connection limit of the server or the user"),
         _ => Error::new(ErrorKind::Unreachable, message),
     };
     found.caused_by(error)

@@ -16,6 +16,7 @@
 mod checks;
 mod driver;
 mod failure;
+mod tls;
 
 use std::sync::Arc;
 use std::time::Duration;
