@@ -5,6 +5,8 @@ use std::process::Command;
 use althing::{Althing, ErrorKind};
 use althing_conformance::bank::insist;
 use althing_conformance::{Deployment, Node, connect, servers};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::{TcpListener, TcpStream};
 
 use crate::{administer, lock_once};
 
@@ -42,4 +44,61 @@ async fn advisory_locks_are_refused_for_a_role_with_one_connection() {
     let url = format!("{}?mode=advisory", server.url().replace("postgres@", "app@"));
     let refused = Althing::connect(&url).await.expect_err("no lock could ever be taken");
     assert!(!refused.is_transient() && refused.to_string().contains("LIMIT"), "{refused}");
+}
+
+#[tokio::test]
+async fn semi_sync_that_fell_back_counts_as_asynchronous() {
+    let options = [
+        "--log-bin",
+        "--sync-binlog=1",
+        "--server-id=2",
+        "--rpl-semi-sync-master-enabled",
+        "--rpl-semi-sync-master-timeout=1",
+    ];
+    let Some(primary) = servers::mysql_with(&options) else { return };
+    let replica = servers::mysql().expect("it is installed");
+    wait_for(&primary, "SELECT 1").await;
+    let port = primary.addresses()[0].replace("127.0.0.1:", "");
+    let source = format!("MASTER_HOST = '127.0.0.1', MASTER_PORT = {port}, MASTER_USER = 'root'");
+    administer(&replica, &format!("CHANGE MASTER TO {source}; START SLAVE")).await;
+    let dumps = "SELECT 1 FROM information_schema.PROCESSLIST WHERE COMMAND = 'Binlog Dump'";
+    wait_for(&primary, dumps).await;
+    assert_eq!(weaknesses(&primary.url()).await, ["async-replica"]);
+    administer(&primary, "SET GLOBAL innodb_flush_log_at_trx_commit = 3").await;
+    assert_eq!(weaknesses(&primary.url()).await, ["async-replica"], "3 is durable");
+}
+
+#[tokio::test]
+async fn read_only_can_be_a_word_as_in_mariadb_12() {
+    let Some(server) = servers::mysql() else { return };
+    connect(&server.url()).await;
+    for (word, expected) in [("OFF", Ok(())), ("NO_LOCK", Err(ErrorKind::Unreachable))] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
+        let address = listener.local_addr().expect("it is bound");
+        tokio::spawn(rewrite_read_only(listener, server.addresses().remove(0), word));
+        let url = server.url_through(&[format!("{address},{address}")]);
+        assert_eq!(lock_once(&url).await, expected, "{word}");
+    }
+}
+
+/// A proxy that makes an older server return `word` for the setting.
+async fn rewrite_read_only(listener: TcpListener, server: String, word: &'static str) {
+    const SETTING: &[u8; 18] = b"@@GLOBAL.read_only";
+    while let Ok((client, _)) = listener.accept().await {
+        let (mut requests, mut client) = client.into_split();
+        let server = TcpStream::connect(&server).await.expect("a server");
+        let (mut responses, mut server) = server.into_split();
+        tokio::spawn(async move { tokio::io::copy(&mut responses, &mut client).await });
+        tokio::spawn(async move {
+            let (mut buffer, literal) = (vec![0; 4096], format!("{:18}", format!("'{word}'")));
+            while let length @ 1.. = requests.read(&mut buffer).await? {
+                let request = match buffer[..length].strip_suffix(SETTING) {
+                    Some(start) => [start, literal.as_bytes()].concat(),
+                    None => buffer[..length].to_vec(),
+                };
+                server.write_all(&request).await?;
+            }
+            std::io::Result::Ok(())
+        });
+    }
 }

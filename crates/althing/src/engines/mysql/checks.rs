@@ -3,28 +3,25 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::driver::MySql;
+use super::driver::{MySql, is_read_only};
 use super::failure;
 use crate::engine::{Durability, Guarantees, Reach, Wakes, Weakness};
-use crate::engines::sql::{LEASE, Pool};
+use crate::engines::sql::{LEASE, Pool, Row};
 use crate::{Error, ErrorKind};
 
 const SCHEMA: &str = include_str!("schema.sql");
 
 const SETTINGS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN (
   'version', 'read_only', 'innodb_flush_log_at_trx_commit', 'log_bin', 'sync_binlog',
-  'binlog_format', 'wsrep_on', 'rpl_semi_sync_master_enabled', 'rpl_semi_sync_source_enabled')";
+  'binlog_format', 'wsrep_on')";
 
-/// Who reads the log of changes. Whoever may not see others finds none.
-const REPLICAS: &str =
-    "SELECT COUNT(*) FROM information_schema.PROCESSLIST WHERE COMMAND LIKE 'Binlog Dump%'";
+/// Semi-synchronous replication falls back to asynchronous after a timeout. Only the status shows
+/// that; the setting stays on.
+const SEMI_SYNC: &str = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_%'";
 
 /// What the server promises.
 pub(super) async fn examine(pool: &Arc<Pool<MySql>>) -> Result<Guarantees, Error> {
-    let rows = pool.run(SETTINGS).await?;
-    let setting = |row: &crate::engines::sql::Row| Ok((row.text(0)?, row.text(1)?));
-    let settings: BTreeMap<String, String> =
-        rows.iter().map(setting).collect::<Result<_, Error>>()?;
+    let settings = variables(pool, SETTINGS).await?;
     let is = |name: &str, value: &str| settings.get(name).is_some_and(|found| found == value);
     let version = settings.get("version").map_or("", String::as_str);
     let is_mariadb = version.contains("MariaDB");
@@ -38,7 +35,7 @@ pub(super) async fn examine(pool: &Arc<Pool<MySql>>) -> Result<Guarantees, Error
         let hint = "it must be MySQL 8.0, MariaDB 10.5, or newer";
         return Err(Error::new(ErrorKind::Unsupported, message).hint(hint));
     }
-    if is("read_only", "ON") {
+    if settings.get("read_only").is_some_and(|setting| is_read_only(setting)) {
         let message = format!("{name} only reads: it is a replica, or set so");
         return Err(Error::new(ErrorKind::Server, message).hint("name the primary in the URL"));
     }
@@ -48,12 +45,11 @@ pub(super) async fn examine(pool: &Arc<Pool<MySql>>) -> Result<Guarantees, Error
         let hint = "set `binlog_format` to `ROW` or `MIXED`";
         return Err(Error::new(ErrorKind::Unsupported, message).hint(hint));
     }
-    let is_synchronous = is("wsrep_on", "ON")
-        || is("rpl_semi_sync_master_enabled", "ON")
-        || is("rpl_semi_sync_source_enabled", "ON");
+    let is_synchronous = is("wsrep_on", "ON") || is_semi_synchronous(pool).await?;
     let replicas = if is_synchronous { 0 } else { replicas(pool).await? };
-    let is_unsynced = !is("innodb_flush_log_at_trx_commit", "1")
-        || is("log_bin", "ON") && !is("sync_binlog", "1");
+    // MariaDB's value 3 syncs at prepare and at commit.
+    let flushes = ["1", "3"].iter().any(|value| is("innodb_flush_log_at_trx_commit", value));
+    let is_unsynced = !flushes || is("log_bin", "ON") && !is("sync_binlog", "1");
     Ok(Guarantees {
         engine: name,
         reach: Reach::Network,
@@ -68,13 +64,26 @@ pub(super) async fn examine(pool: &Arc<Pool<MySql>>) -> Result<Guarantees, Error
     })
 }
 
-async fn replicas(pool: &Arc<Pool<MySql>>) -> Result<i64, Error> {
-    let rows = pool.run(REPLICAS).await?;
-    let count = rows.first().map(|row| row.text(0)).transpose()?;
-    Ok(count.and_then(|count| count.parse().ok()).unwrap_or(0))
+async fn variables(pool: &Arc<Pool<MySql>>, show: &str) -> Result<BTreeMap<String, String>, Error> {
+    pool.run(show).await?.iter().map(|row| Ok((row.text(0)?, row.text(1)?))).collect()
 }
 
-fn weaknesses(is_unsynced: bool, replicas: i64) -> Vec<Weakness> {
+async fn is_semi_synchronous(pool: &Arc<Pool<MySql>>) -> Result<bool, Error> {
+    let status = variables(pool, SEMI_SYNC).await?;
+    Ok(["master", "source"].iter().any(|role| {
+        let value = |name| status.get(&format!("Rpl_semi_sync_{role}_{name}")).map(String::as_str);
+        value("status") == Some("ON") && value("clients") != Some("0")
+    }))
+}
+
+/// Counts the readers of the binary log. A user without the PROCESS privilege sees none.
+async fn replicas(pool: &Arc<Pool<MySql>>) -> Result<usize, Error> {
+    const COMMAND: usize = 4;
+    let is_replica = |row: &&Row| row.text(COMMAND).is_ok_and(|it| it.starts_with("Binlog Dump"));
+    Ok(pool.run("SHOW PROCESSLIST").await?.iter().filter(is_replica).count())
+}
+
+fn weaknesses(is_unsynced: bool, replicas: usize) -> Vec<Weakness> {
     let unsynced = is_unsynced.then(|| Weakness {
         word: "fsync",
         found: "it does not wait for its disk, so that a crash of its machine forgets who holds \
@@ -90,7 +99,7 @@ fn weaknesses(is_unsynced: bool, replicas: i64) -> Vec<Weakness> {
             "{replicas} replicas follow later than it answers: if one takes over, two can hold one \
              lock, and tokens can go back"
         ),
-        remedy: "switch on semi-synchronous replication".to_owned(),
+        remedy: "switch on semi-synchronous replication on the primary and the replicas".to_owned(),
         is_grave: false,
     });
     unsynced.into_iter().chain(asynchronous).collect()

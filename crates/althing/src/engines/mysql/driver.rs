@@ -148,8 +148,13 @@ impl Driver for MySql {
 
 /// Whether a server is a primary, as far as its settings tell.
 async fn writes(connection: &mut Conn) -> bool {
-    let only_reads = connection.query_first::<i64, _>("SELECT @@GLOBAL.read_only").await;
-    matches!(only_reads, Ok(Some(0)))
+    let setting = connection.query_first::<String, _>("SELECT @@GLOBAL.read_only").await;
+    matches!(setting, Ok(Some(setting)) if !is_read_only(&setting))
+}
+
+/// Reads the setting `read_only`. MariaDB 12 has the words OFF, ON, NO_LOCK and NO_LOCK_NO_ADMIN.
+pub(super) fn is_read_only(setting: &str) -> bool {
+    !matches!(setting, "0" | "OFF")
 }
 
 fn argument(value: &Value) -> mysql_async::Value {
