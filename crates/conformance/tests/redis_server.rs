@@ -426,3 +426,15 @@ fn a_secret_way_leads_to_the_same() {
         assert!(Althing::connect(&plain).await.is_err());
     });
 }
+
+#[test]
+fn responses_are_not_bound_by_the_output_limit_of_subscribers() {
+    on_redis(&[], async |deployment| {
+        let kv = open(deployment).await.kv();
+        command(deployment, &["CONFIG", "SET", "client-output-buffer-limit", "pubsub 1mb 0 0"]);
+        for number in 0..8 {
+            kv.put(&format!("key{number}"), vec![0; 500_000]).await.expect("it is written");
+        }
+        assert_eq!(kv.list("key").await.expect("the whole response").len(), 8);
+    });
+}

@@ -22,7 +22,7 @@ use crate::engines::pem;
 use crate::url::{EngineUrl, Host};
 use crate::{Error, ErrorKind};
 
-/// The way to one server: one connection, which is replaced as soon as it is of no use.
+/// The way to one server. Its connections are replaced as soon as they are unusable.
 pub(super) struct Server {
     client: Client,
     /// `host:port`.
@@ -32,9 +32,18 @@ pub(super) struct Server {
     root: String,
     script: Script,
     bells: Arc<Bells>,
-    connection: Mutex<Option<Connection>>,
-    /// How often it was replaced.
+    commands: Mutex<Option<Connection>>,
+    subscriptions: Mutex<Option<Connection>>,
+    /// How often the connection for commands was replaced.
     breaks: AtomicU64,
+}
+
+/// Subscriptions use a separate connection, because the server disconnects a subscribed client
+/// whose pending output exceeds 32 MB.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Purpose {
+    Commands,
+    Subscriptions,
 }
 
 /// A connection, and whether anything more should be asked through it.
@@ -45,11 +54,13 @@ struct Connection {
     /// When the last answer came.
     heard: Arc<std::sync::Mutex<Instant>>,
     anchor: Arc<Anchor>,
+    /// The number of breaks when it was opened. Each break can lead to another server.
+    breaks: u64,
 }
 
 impl Connection {
-    fn is_usable(&self) -> bool {
-        !self.is_over.load(Ordering::Relaxed) && !self.anchor.is_gone()
+    fn is_usable(&self, breaks: u64) -> bool {
+        self.breaks == breaks && !self.is_over.load(Ordering::Relaxed) && !self.anchor.is_gone()
     }
 
     fn heard(&self) -> Instant {
@@ -99,7 +110,8 @@ impl Server {
             root: format!("{{{prefix}}}"),
             script: Script::new(include_str!("state.lua")),
             bells: Arc::default(),
-            connection: Mutex::default(),
+            commands: Mutex::default(),
+            subscriptions: Mutex::default(),
             breaks: AtomicU64::new(0),
         })
     }
@@ -137,8 +149,16 @@ impl Server {
         &self,
         question: impl FnOnce(MultiplexedConnection) -> Answer,
     ) -> Result<T, Error> {
+        self.ask_on(Purpose::Commands, question).await
+    }
+
+    async fn ask_on<T, Answer: Future<Output = RedisResult<T>>>(
+        &self,
+        purpose: Purpose,
+        question: impl FnOnce(MultiplexedConnection) -> Answer,
+    ) -> Result<T, Error> {
         let deadline = Instant::now() + Self::ANSWER_MAX;
-        let connected = timeout_at(deadline, self.connect()).await;
+        let connected = timeout_at(deadline, self.connect(purpose)).await;
         let connection = connected
             .map_err(|_| failure::no_way(self))?
             .map_err(|error| failure::explain(self, error, false))?;
@@ -189,13 +209,16 @@ impl Server {
                 try_join(leave, connection.subscribe(listener.channels())).await.map(|_| ())
             }
         };
-        self.ask(subscribe).await
+        self.ask_on(Purpose::Subscriptions, subscribe).await
     }
 
     /// The connection, which is opened if there is none.
-    async fn connect(&self) -> RedisResult<Connection> {
-        let mut current = self.connection.lock().await;
-        if let Some(open) = current.as_ref().filter(|open| open.is_usable()) {
+    async fn connect(&self, purpose: Purpose) -> RedisResult<Connection> {
+        let mut current = match purpose {
+            Purpose::Commands => self.commands.lock().await,
+            Purpose::Subscriptions => self.subscriptions.lock().await,
+        };
+        if let Some(open) = current.as_ref().filter(|open| open.is_usable(self.breaks())) {
             return Ok(open.clone());
         }
         let is_over = Arc::new(AtomicBool::new(false));
@@ -212,13 +235,16 @@ impl Server {
             .set_response_timeout(None)
             .set_push_sender(hear);
         let connection = self.client.get_multiplexed_async_connection_with_config(&config).await?;
-        if let Some(former) = &*current {
-            // Where its runtime has ended, nobody has said that it hears nothing any more.
-            self.give_up(&former.is_over);
-            self.breaks.fetch_add(1, Ordering::Relaxed);
+        if current.is_some() {
+            if purpose == Purpose::Commands {
+                self.breaks.fetch_add(1, Ordering::Relaxed);
+            }
+            // The listeners must subscribe again.
+            self.bells.ring_all();
         }
+        let breaks = self.breaks();
         let (heard, anchor) = (Arc::new(Instant::now().into()), Arc::new(Anchor::here()));
-        Ok(current.insert(Connection { connection, is_over, heard, anchor }).clone())
+        Ok(current.insert(Connection { connection, is_over, heard, anchor, breaks }).clone())
     }
 
     /// Asks nothing more through a connection. What was asked before may still be answered.
