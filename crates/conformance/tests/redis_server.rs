@@ -106,7 +106,11 @@ fn what_a_server_keeps_is_found_out() {
         assert_eq!(guarantees.durability, Durability::Restart);
         assert_eq!(guarantees.weaknesses, []);
         assert!(guarantees.engine.contains(&deployment.addresses()[0]), "{}", guarantees.engine);
-        for (setting, value) in [("appendfsync", "everysec"), ("appendonly", "no")] {
+        for (setting, value) in [
+            ("no-appendfsync-on-rewrite", "yes"),
+            ("appendfsync", "everysec"),
+            ("appendonly", "no"),
+        ] {
             command(deployment, &["CONFIG", "SET", setting, value]);
             let althing = open(deployment).await;
             assert_eq!(althing.guarantees().durability, Durability::Process);
@@ -228,6 +232,7 @@ fn what_is_held_survives_a_full_memory() {
         let refused = other.kv().put("key", "value").await.expect_err("there is no room");
         assert_eq!(refused.kind(), ErrorKind::Server);
         assert!(refused.to_string().contains("no memory left"), "{refused}");
+        assert_eq!(open(deployment).await.lines().await.expect("a list").len(), 1);
         sleep(2 * LEASE).await;
         guard.release().await.expect("it was held all the time");
     });

@@ -14,6 +14,8 @@ struct Findings {
     info: InfoDict,
     /// `appendfsync`; `None` where we may not ask.
     sync: Option<String>,
+    /// `no-appendfsync-on-rewrite`.
+    pauses_sync: bool,
 }
 
 /// Asks the server what it is.
@@ -26,16 +28,16 @@ pub(super) async fn inspect(server: &Server) -> Result<Guarantees, Error> {
     let info: InfoDict = server.ask(info).await?;
     let sync = |mut connection| async move {
         let mut question = redis::cmd("CONFIG");
-        question.arg("GET").arg("appendfsync").query_async(&mut connection).await
+        question.arg("GET").arg("*appendfsync*").query_async(&mut connection).await
     };
     let sync: Result<BTreeMap<String, String>, Error> = server.ask(sync).await;
-    let sync = match sync {
-        Ok(mut settings) => settings.remove("appendfsync"),
-        // Who rents a server often may not read its settings.
-        Err(error) if !error.is_transient() => None,
-        Err(error) => return Err(error),
+    let mut settings = match sync {
+        Err(error) if error.is_transient() => return Err(error),
+        // Hosted servers often hide their settings.
+        settings => settings.unwrap_or_default(),
     };
-    let findings = Findings { info, sync };
+    let pauses_sync = settings.get("no-appendfsync-on-rewrite").is_some_and(|it| it == "yes");
+    let findings = Findings { info, sync: settings.remove("appendfsync"), pauses_sync };
     let engine = format!("{} at {}", findings.name(), server.address());
     findings.refuse(&engine)?;
     Ok(Guarantees {
@@ -88,7 +90,7 @@ impl Findings {
 
     fn durability(&self) -> Durability {
         let is_kept = self.number("aof_enabled") == 1 && self.sync.as_deref() == Some("always");
-        if is_kept { Durability::Restart } else { Durability::Process }
+        if is_kept && !self.pauses_sync { Durability::Restart } else { Durability::Process }
     }
 
     fn weaknesses(&self) -> Vec<Weakness> {
@@ -123,6 +125,9 @@ impl Findings {
                 "a crash can make it forget the last seconds, since `appendfsync` is {setting}"
             );
             weak("restart", false, what, "set `appendfsync always`");
+        } else if self.pauses_sync {
+            let what = "a crash during a background save can lose the latest locks".to_owned();
+            weak("restart", false, what, "set `no-appendfsync-on-rewrite no`");
         }
         let replicas = self.number("connected_slaves");
         if replicas > 0 {

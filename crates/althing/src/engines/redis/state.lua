@@ -112,8 +112,17 @@ end
 
 local operations = {}
 
+-- A server whose memory is full refuses a write that allocates, unless the script has already
+-- written. Held locks must survive that, and stay visible.
+local function allow_writes_when_full()
+  call('DEL', root .. 'nothing')
+end
+
 -- Shows that we may write here.
-operations.greet = next_number
+function operations.greet()
+  allow_writes_when_full()
+  return next_number()
+end
 
 function operations.grant(length)
   local lease = 'lease:' .. text(next_number())
@@ -122,9 +131,7 @@ function operations.grant(length)
 end
 
 function operations.renew(lease, length)
-  -- A server whose memory is full takes no write that needs some, unless it comes second. What is
-  -- held must not be lost because of that.
-  call('DEL', root .. 'nothing')
+  allow_writes_when_full()
   if not call('ZSCORE', root .. 'ends', lease) then
     return 0
   end
