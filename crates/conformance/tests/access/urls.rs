@@ -47,3 +47,13 @@ async fn mysql_is_reached_through_its_socket() {
     let socket = &administer(&server, "SELECT @@socket").await[0][0];
     assert_eq!(lock_once(&format!("mysql://root@/app?socket={socket}")).await, Ok(()));
 }
+
+#[tokio::test]
+async fn redis_is_reached_through_its_socket() {
+    let folder = shared_folder();
+    let socket = folder.path().join("socket").display().to_string();
+    let Some(server) = servers::redis_with(&["--unixsocket", &socket]) else { return };
+    connect(&format!("{}/2", server.url())).await.kv().put("key", "").await.expect("a write");
+    let local = connect(&format!("redis:///2?socket={socket}")).await;
+    assert!(local.kv().get("key").await.expect("a response").is_some());
+}

@@ -54,7 +54,8 @@ struct Redis {
 /// The server that a URL names: `redis://user:password@host:port/database`, or `rediss://` for TLS.
 ///
 /// Its options are `prefix`, which tells apart the applications that share a server, and `ca`, a
-/// file with the certificate that a server's must come from.
+/// file with the certificate that a server's must come from. `socket` names a Unix socket in place
+/// of the host.
 pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     let server = Server::new(url)?;
     url.finish()?;

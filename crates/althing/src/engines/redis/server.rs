@@ -274,8 +274,9 @@ fn client(url: &mut EngineUrl) -> Result<(Client, String), Error> {
             return Err(wrong(message).hint(hint));
         }
     };
-    let (address, port) = (host.with_port(PORT), host.port.unwrap_or(PORT));
-    let database = match url.path() {
+    let (socket, port) = (url.take("socket"), host.port.unwrap_or(PORT));
+    let address = socket.clone().unwrap_or_else(|| host.with_port(PORT));
+    let database = match url.path().trim_matches('/') {
         "" => 0,
         path => path.parse().map_err(|_| wrong("the URL's database is not a number".to_owned()))?,
     };
@@ -288,9 +289,15 @@ fn client(url: &mut EngineUrl) -> Result<(Client, String), Error> {
         settings = settings.set_password(password);
     }
     let is_secret = url.scheme() == "rediss";
-    let to = match is_secret {
-        false => ConnectionAddr::Tcp(host.name, port),
-        true => ConnectionAddr::TcpTls { host: host.name, port, insecure: false, tls_params: None },
+    let to = match (socket, is_secret) {
+        (None, false) => ConnectionAddr::Tcp(host.name, port),
+        (None, true) => {
+            ConnectionAddr::TcpTls { host: host.name, port, insecure: false, tls_params: None }
+        }
+        (Some(path), false) => ConnectionAddr::Unix(path.into()),
+        (Some(_), true) => {
+            return Err(wrong("a Unix socket has no TLS; write `redis:`".to_owned()));
+        }
     };
     let invalid = |error| wrong(format!("the way to {address} cannot be set up")).caused_by(error);
     let info = to.into_connection_info().map_err(invalid)?;
