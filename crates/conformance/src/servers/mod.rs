@@ -17,7 +17,7 @@ pub use postgres::{
     pgbouncer, postgres, postgres_advisory, postgres_on, postgres_standby, postgres_with,
 };
 pub use redis::{redis, redis_with, redis_with_tls};
-pub use zookeeper::zookeeper;
+pub use zookeeper::{zookeeper, zookeeper_with};
 
 use std::path::{Path, PathBuf};
 

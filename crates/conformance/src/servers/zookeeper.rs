@@ -11,13 +11,19 @@ const PROGRAM: &str = "/usr/share/java/zookeeper.jar";
 
 /// Three servers of ZooKeeper; `None` where it is not installed.
 pub fn zookeeper() -> Option<Deployment> {
+    zookeeper_with(3, "")
+}
+
+/// An ensemble of `count` servers with further lines of configuration.
+pub fn zookeeper_with(count: usize, settings: &str) -> Option<Deployment> {
     let java = tool("java", "default-jre-headless")?;
     if !Path::new(PROGRAM).is_file() {
         skip(&format!("{PROGRAM} is not there (Debian: apt-get install zookeeper)"));
         return None;
     }
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let ports: Vec<[u16; 3]> = (0..3).map(|_| [free_port(), free_port(), free_port()]).collect();
+    let ports: Vec<[u16; 3]> =
+        (0..count).map(|_| [free_port(), free_port(), free_port()]).collect();
     let members: String = (1..)
         .zip(&ports)
         .map(|(id, [client, peer, election])| {
@@ -30,7 +36,8 @@ pub fn zookeeper() -> Option<Deployment> {
         std::fs::write(data.join("myid"), format!("{id}\n")).expect("a file");
         let config = format!(
             "dataDir={}\ntickTime=500\ninitLimit=20\nsyncLimit=10\nmaxSessionTimeout=60000\n\
-             maxClientCnxns=0\nadmin.enableServer=false\n4lw.commands.whitelist=srvr\n{members}",
+             maxClientCnxns=0\nadmin.enableServer=false\n4lw.commands.whitelist=srvr\n{members}\
+             standaloneEnabled=false\n{settings}\n",
             data.display()
         );
         let file = folder.path().join(format!("n{id}.cfg"));

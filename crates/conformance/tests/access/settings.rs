@@ -4,7 +4,8 @@ use std::process::Command;
 
 use althing::{Althing, ErrorKind};
 use althing_conformance::bank::insist;
-use althing_conformance::{Deployment, Node, connect, servers};
+use althing_conformance::{Deployment, Node, PATIENCE, connect, servers};
+use futures_util::future::join_all;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
@@ -101,4 +102,26 @@ async fn rewrite_read_only(listener: TcpListener, server: String, word: &'static
             std::io::Result::Ok(())
         });
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn zookeeper_clients_need_one_connection_each() {
+    let Some(server) = servers::zookeeper_with(1, "maxClientCnxns=2") else { return };
+    let clients = [connect(&server.url()).await, connect(&server.url()).await];
+    let take_turns = async |client: &Althing| {
+        for _ in 0..3 {
+            let guard = client.lock("lock").acquire().within(PATIENCE).await.expect("its turn");
+            client.kv().put("key", "value").await.expect("a write on the same connection");
+            guard.release().await.expect("it was held");
+        }
+    };
+    join_all(clients.iter().map(take_turns)).await;
+}
+
+#[tokio::test]
+async fn zookeeper_with_only_local_sessions_is_reported() {
+    let Some(server) = servers::zookeeper_with(1, "localSessionsEnabled=true") else { return };
+    let lock = connect(&server.url()).await.lock("lock");
+    let refused = lock.acquire().within(PATIENCE).await.expect_err("no ephemeral nodes");
+    assert!(refused.to_string().contains("localSessionsUpgradingEnabled"), "{refused:?}");
 }

@@ -1,10 +1,12 @@
 //! How the servers are reached, and what their answers mean.
 
 use std::fmt;
+use std::sync::{Arc, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
+use tokio::runtime::{self, Handle};
 use tokio::sync::Mutex;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::{Instant, timeout, timeout_at};
 use zookeeper_client::{Acls, Client, CreateMode, CreateOptions, Error as Refusal};
 
 use crate::engines::anchor::Anchor;
@@ -21,14 +23,24 @@ const SILENCE_MAX: Duration = Duration::from_secs(4);
 const FOREVER: Duration = Duration::from_secs(24 * 60 * 60);
 /// The port at which servers serve clients.
 const PORT: u16 = 2181;
+/// An error code that the client library has no name for.
+const EPHEMERAL_ON_LOCAL_SESSION: i32 = -120;
 
-/// The servers, who we are to them, and the session for everything that is not held.
+/// The servers, the credentials, and the session for requests that need no lease.
+///
+/// Servers limit the connections per address (`maxClientCnxns`). Such requests therefore use the
+/// session of a lease if there is one.
 pub(super) struct Ensemble {
     addresses: Vec<String>,
     /// `name:password`.
     user: Option<String>,
-    shared: Mutex<Option<(Client, Anchor)>>,
+    /// The session while there is no lease.
+    unleased: Mutex<Option<(Client, Anchor)>>,
+    leased: std::sync::Mutex<Vec<LeaseSession>>,
 }
+
+/// The session of a lease, and the runtime that drives it.
+type LeaseSession = (Weak<Client>, runtime::Id);
 
 impl Ensemble {
     pub(super) fn of(url: &EngineUrl) -> Self {
@@ -38,7 +50,7 @@ impl Ensemble {
             addresses.push(format!("localhost:{PORT}"));
         }
         let user = url.user().map(|name| format!("{name}:{}", url.password().unwrap_or_default()));
-        Self { addresses, user, shared: Mutex::default() }
+        Self { addresses, user, unleased: Mutex::default(), leased: std::sync::Mutex::default() }
     }
 
     /// Where they are, as `host:port`.
@@ -58,7 +70,42 @@ impl Ensemble {
     pub(super) async fn begin(&self, length: Duration) -> Result<Client, Refusal> {
         const SILENCE_MIN: Duration = Duration::from_millis(500);
         let silence_max = Some((length / 8).min(SILENCE_MAX)).filter(|it| *it >= SILENCE_MIN);
+        // The old session stays open until the new one exists, unless the servers refuse a second
+        // connection: clients that hold one and wait for another would starve each other.
+        if self.unleased.try_lock().is_ok_and(|session| session.is_some()) {
+            match timeout(TIMEOUT / 5, self.connect(length, silence_max, true)).await {
+                Ok(Ok(client)) => return Ok(client),
+                _ => self.close_unleased(),
+            }
+        }
         self.connect(length, silence_max, false).await
+    }
+
+    /// Sends this runtime's requests through the session of a lease, until that is dropped.
+    pub(super) fn adopt(&self, client: &Arc<Client>) {
+        let mut leased = self.leased();
+        leased.retain(|(client, _)| client.strong_count() > 0);
+        leased.push((Arc::downgrade(client), Handle::current().id()));
+        self.close_unleased();
+    }
+
+    /// Requests in flight complete first. Watches fire, and their owners set them again.
+    fn close_unleased(&self) {
+        if let Ok(mut session) = self.unleased.try_lock() {
+            *session = None;
+        }
+    }
+
+    fn leased(&self) -> MutexGuard<'_, Vec<LeaseSession>> {
+        self.leased.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The newest live session of a lease on this runtime.
+    fn adopted(&self) -> Option<Client> {
+        let (leased, here) = (self.leased(), Handle::current().id());
+        let local = leased.iter().rev().filter(|(_, home)| *home == here);
+        let mut clients = local.filter_map(|(client, _)| client.upgrade());
+        clients.find(|client| !client.state().is_terminated()).map(Arc::unwrap_or_clone)
     }
 
     async fn connect(
@@ -97,7 +144,10 @@ impl Ensemble {
     }
 
     async fn share(&self) -> Result<Client, Refusal> {
-        let mut shared = self.shared.lock().await;
+        if let Some(client) = self.adopted() {
+            return Ok(client);
+        }
+        let mut shared = self.unleased.lock().await;
         if let Some((client, anchor)) = shared.as_ref()
             && !client.state().is_terminated()
             && !anchor.is_gone()
@@ -105,7 +155,8 @@ impl Ensemble {
             return Ok(client.clone());
         }
         let client = self.connect(FOREVER, Some(SILENCE_MAX), true).await?;
-        *shared = Some((client.clone(), Anchor::here()));
+        // A lease may have begun in the meantime.
+        *shared = self.adopted().is_none().then(|| (client.clone(), Anchor::here()));
         Ok(client)
     }
 
@@ -138,7 +189,7 @@ impl fmt::Debug for Ensemble {
 pub(super) async fn in_time<T>(
     answer: impl Future<Output = Result<T, Refusal>>,
 ) -> Result<T, Refusal> {
-    tokio::time::timeout(TIMEOUT, answer).await.unwrap_or(Err(Refusal::Timeout))
+    timeout(TIMEOUT, answer).await.unwrap_or(Err(Refusal::Timeout))
 }
 
 /// Whether a new connection, or a new session, may bring another answer.
@@ -159,7 +210,8 @@ fn is_passing(refusal: &Refusal) -> bool {
 pub(super) fn judge(refusal: Refusal) -> Error {
     let (kind, message, hint) = match &refusal {
         Refusal::NoHosts | Refusal::Throttled => {
-            let hint = "more than half of the servers must run and reach each other";
+            let hint = "more than half of the servers must run and reach each other, and \
+                        `maxClientCnxns` must allow another connection from this machine";
             (ErrorKind::Unreachable, "no server of ZooKeeper takes the request", Some(hint))
         }
         Refusal::SessionExpired | Refusal::ClientClosed | Refusal::SessionMoved => {
@@ -177,6 +229,11 @@ pub(super) fn judge(refusal: Refusal) -> Error {
         Refusal::Unimplemented => {
             let hint = "it takes ZooKeeper 3.5.3 or a newer one";
             (ErrorKind::Unsupported, "this ZooKeeper is too old", Some(hint))
+        }
+        Refusal::UnexpectedErrorCode(EPHEMERAL_ON_LOCAL_SESSION) => {
+            let message = "ZooKeeper grants only local sessions, which cannot hold a lock";
+            let hint = "set `localSessionsUpgradingEnabled=true` on the servers";
+            (ErrorKind::Unsupported, message, Some(hint))
         }
         Refusal::BadArguments(_) => (ErrorKind::Input, "no node can be called like this", None),
         Refusal::NoNode

@@ -36,7 +36,7 @@ type Tenures = BTreeMap<Arc<str>, Arc<Tenure>>;
 /// One session, and what hangs on it.
 #[derive(Debug)]
 pub(super) struct Tenure {
-    pub(super) client: Client,
+    pub(super) client: Arc<Client>,
     /// Until when it was renewed, by our clock.
     ends_at: Mutex<Duration>,
     /// Every claim that may have a node, with that node where it is known. Nobody else can make or
@@ -68,6 +68,8 @@ impl Leases {
         let ttl = ttl.min(Duration::from_secs(1_000_000));
         let sent = clock::now();
         let client = ensemble.begin((ttl + self.shortest / 4) * 5 / 4).await.map_err(judge)?;
+        let client = Arc::new(client);
+        ensemble.adopt(&client);
         let session = client.session_timeout();
         let lease = Lease { id: client.session_id().to_string().into(), ttl: self.within(session) };
         let tenure = Arc::new(Tenure {

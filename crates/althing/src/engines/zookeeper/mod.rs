@@ -23,7 +23,6 @@ mod nodes;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
@@ -32,7 +31,7 @@ use super::names::Names;
 use crate::engine::{Durability, Engine, Guarantees, Reach, Wakes};
 use crate::url::EngineUrl;
 use crate::{Error, ErrorKind};
-use ensemble::{Ensemble, TIMEOUT, judge};
+use ensemble::{Ensemble, TIMEOUT, in_time, judge};
 use leases::Leases;
 use nodes::{Paths, encode};
 
@@ -75,7 +74,10 @@ pub(crate) async fn open(url: &EngineUrl) -> Result<Arc<dyn Engine>, Error> {
         return Err(Error::new(ErrorKind::Unsupported, message).hint("it takes 3.5.3 or newer"));
     }
     let shared = ensemble.shared(Instant::now() + TIMEOUT).await.map_err(judge)?;
-    let (short, config) = join(ensemble.begin(SHORT), shared.get_config()).await;
+    let (longest, config) = (shared.session_timeout(), in_time(shared.get_config()).await);
+    // At the connection limit, the next session has to replace this one.
+    drop(shared);
+    let short = ensemble.begin(SHORT).await;
     let shortest = short.map_or(SHORTEST_USUAL, |client| client.session_timeout());
     let leases = Leases::new(shortest);
     // One server alone has no such list, and one that we may not read tells nothing.
@@ -87,7 +89,7 @@ pub(crate) async fn open(url: &EngineUrl) -> Result<Arc<dyn Engine>, Error> {
         durability: if voters >= 3 { Durability::Minority } else { Durability::Restart },
         is_fair: true,
         wakes: Wakes::Told,
-        lease: (leases.within(shortest), leases.within(shared.session_timeout())),
+        lease: (leases.within(shortest), leases.within(longest)),
         has_expiring_entries: false,
         ends_with_connection: false,
         refused: Vec::new(),
