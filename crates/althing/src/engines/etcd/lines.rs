@@ -20,6 +20,7 @@ use super::Etcd;
 use super::keys::{self, Home, Seen, end_of, start_of};
 use super::leases::number;
 use super::link::Repeat;
+use super::refusal::if_permitted;
 use super::store::{by_age, created_at, mention, none_since, one, put, under, written_at};
 use crate::engine::{Claim, Lease, Line, Lines, Place, Standing, Token};
 use crate::{Error, ErrorKind};
@@ -262,11 +263,12 @@ impl Lines for Etcd {
         let (Some(first), Some(last)) = (places.iter().min(), places.iter().max()) else {
             return Ok(());
         };
+        let home = Home::new(&self.prefix, line);
         let among = RangeRequest {
             keys_only: true,
             min_create_revision: signed(first.number()),
             max_create_revision: signed(last.number()),
-            ..under(&Home::new(&self.prefix, line).prefix)
+            ..under(&home.prefix)
         };
         let known: Option<Vec<String>> = places.iter().map(|it| self.names.of(*it)).collect();
         let keys = match known {
@@ -288,7 +290,7 @@ impl Lines for Etcd {
         }
         if !watching.told(|event| event.r#type == i32::from(EventType::Delete)).await {
             // The member may stand still, and would answer the next look with what it has.
-            self.store.catch_up().await?;
+            self.store.catch_up(&home.prefix).await?;
         }
         Ok(())
     }
@@ -355,12 +357,24 @@ impl Lines for Etcd {
         Ok(())
     }
 
+    async fn lines(&self) -> Result<Vec<Line>, Error> {
+        let mut lines = match if_permitted(self.lines_of_leases().await)? {
+            Some(lines) => lines,
+            None => self.lines_under_prefix().await?,
+        };
+        lines.sort();
+        lines.dedup();
+        Ok(lines)
+    }
+}
+
+impl Etcd {
     /// Every place hangs on a lease, and a lease knows its keys: so nothing needs to be written
     /// down about a line, and a store with millions of other keys need not be searched.
-    async fn lines(&self) -> Result<Vec<Line>, Error> {
+    async fn lines_of_leases(&self) -> Result<Vec<Line>, Error> {
         // A member answers for its leases from what it knows; after this it knows what happened
         // before.
-        self.store.catch_up().await?;
+        self.store.catch_up(&self.prefix).await?;
         let list =
             async |channel| LeaseClient::new(channel).lease_leases(LeaseLeasesRequest {}).await;
         let leases = self.store.calls.call(Repeat::Harmless, list).await?.leases;
@@ -374,14 +388,22 @@ impl Lines for Etcd {
                 Ok::<Vec<Line>, Error>(lines.collect())
             })
             .buffer_unordered(AT_ONCE);
-        let mut lines: Vec<Line> = lines.try_concat().await?;
-        lines.sort();
-        lines.dedup();
-        Ok(lines)
+        lines.try_concat().await
     }
-}
 
-impl Etcd {
+    /// Scans the prefix page by page, for a user who may not inspect the leases of other users.
+    async fn lines_under_prefix(&self) -> Result<Vec<Line>, Error> {
+        let mut page = RangeRequest { limit: PAGE_MAX, keys_only: true, ..under(&self.prefix) };
+        let mut lines = Vec::new();
+        loop {
+            let found = self.store.range(page.clone()).await?;
+            let line = |pair: &KeyValue| keys::line(&self.prefix, &pair.key, pair.lease);
+            lines.extend(found.kvs.iter().filter_map(line));
+            let Some(last) = found.kvs.last().filter(|_| found.more) else { return Ok(lines) };
+            page.key = [&last.key[..], &[0]].concat().into();
+        }
+    }
+
     /// The keys that are these places, of those that a read finds. What has happened since is told
     /// by a watch that had begun before.
     async fn keys_of(&self, places: &[Token], among: RangeRequest) -> Result<Vec<String>, Error> {

@@ -44,6 +44,7 @@ use crate::{Error, ErrorKind};
 use leases::{Leases, SECONDS_MAX};
 use link::Repeat;
 use members::Members;
+use refusal::if_permitted;
 use store::{Store, timeout_of};
 
 /// The oldest version that has all we need and is tried.
@@ -110,11 +111,15 @@ pub(crate) async fn open_with(
 }
 
 /// Asks a member what the cluster is, and how it is.
+///
+/// etcd 3.5.28 to 3.5.31 and early 3.6 answer only root. Other users get the weakest guarantees.
 async fn ask(store: &Store, members: &Members) -> Result<Guarantees, Error> {
     let status = async |channel| MaintenanceClient::new(channel).status(StatusRequest {}).await;
-    let status = store.calls.call(Repeat::Harmless, status).await?;
+    let status =
+        if_permitted(store.calls.call(Repeat::Harmless, status).await)?.unwrap_or_default();
     let addresses = members.addresses().join(", ");
-    let engine = format!("the cluster with the API of etcd {} at {addresses}", status.version);
+    let api = format!("etcd {}", status.version);
+    let engine = format!("the cluster with the API of {} at {addresses}", api.trim_end());
     if version(&status.version).is_some_and(|version| version < VERSION_MIN) {
         let (major, minor) = VERSION_MIN;
         let message = format!("{engine} is too old");
@@ -123,8 +128,8 @@ async fn ask(store: &Store, members: &Members) -> Result<Guarantees, Error> {
     }
     let list = MemberListRequest { linearizable: true };
     let list = async |channel| ClusterClient::new(channel).member_list(list).await;
-    let voters = store.calls.call(Repeat::Harmless, list).await?.members;
-    let voters = voters.iter().filter(|member| !member.is_learner).count();
+    let list = if_permitted(store.calls.call(Repeat::Harmless, list).await)?.unwrap_or_default();
+    let voters = list.members.iter().filter(|member| !member.is_learner).count();
     Ok(Guarantees {
         engine,
         reach: Reach::Network,

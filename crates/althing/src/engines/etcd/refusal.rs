@@ -60,6 +60,19 @@ pub(super) fn at_first(error: Error) -> Error {
     error.hint(hint).with_kind(ErrorKind::Unreachable)
 }
 
+/// Returns `None` if an authenticated user lacks the permission for a request.
+pub(super) fn if_permitted<T>(answer: Result<T, Error>) -> Result<Option<T>, Error> {
+    // The status code differs between versions and services of etcd.
+    let is_denied = |error: &Error| {
+        let status = error.source().and_then(|source| source.downcast_ref::<Status>());
+        status.is_some_and(|status| status.message().contains("permission denied"))
+    };
+    match answer {
+        Err(error) if is_denied(&error) => Ok(None),
+        answer => answer.map(Some),
+    }
+}
+
 /// Whether a new token would help.
 pub(super) fn wants_new_token(status: &Status) -> bool {
     let text = status.message();
@@ -167,19 +180,19 @@ const KNOWN: [Known; 10] = [
     Known {
         text: "user name is empty",
         kind: ErrorKind::Denied,
-        message: "the cluster wants to know who asks",
+        message: "authentication required",
         hint: Some("name a user in the URL: etcd://USER:PASSWORD@HOST"),
     },
     Known {
         text: "authentication failed",
         kind: ErrorKind::Denied,
-        message: "name and password don't belong together",
+        message: "invalid user name or password",
         hint: None,
     },
     Known {
         text: "permission denied",
         kind: ErrorKind::Denied,
-        message: "the user has no right to these keys",
+        message: "permission denied: the user has no right to these keys",
         hint: Some(
             "`role grant-permission ROLE readwrite NAME/ --prefix` of `althing` or `etcdctl` \
              grants a role what has that name",

@@ -94,8 +94,9 @@ impl Store {
     }
 
     /// Finds out how far the cluster has come, from a member that is still a part of it.
-    pub(super) async fn catch_up(&self) -> Result<(), Error> {
-        self.range(mention("\0")).await.map(|_| ())
+    /// The user must be permitted to read under `prefix`.
+    pub(super) async fn catch_up(&self, prefix: &str) -> Result<(), Error> {
+        self.range(mention(&format!("{prefix}\0"))).await.map(|_| ())
     }
 
     /// Deletes a key; whether it was there.
