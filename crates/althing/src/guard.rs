@@ -11,6 +11,15 @@ use crate::{Error, clock, observe};
 /// It turns lost by itself, by the clock of this machine, before the engine may give it to another,
 /// also when no server answers. But a process can be stopped between a check and what it does next;
 /// what is safe then is the [token](Guard::token).
+///
+/// # At the end of a program
+///
+/// Dropping a guard releases it in the background. If the runtime shuts down first, as at the end
+/// of `#[tokio::main]`, the shutdown waits up to two seconds for the release.
+///
+/// A guard that outlives its runtime stays held until its lease expires. This applies to a guard in
+/// a `static`, in a task that is still running, or at [`std::process::exit`]. Await
+/// [`Guard::release`] or [`Althing::close`](crate::Althing::close) before the runtime ends.
 #[must_use = "what is held is given back when this is dropped"]
 #[derive(Debug)]
 pub struct Guard(Arc<Holding>);

@@ -25,6 +25,7 @@ mod presence;
 pub mod services;
 mod session;
 mod sessions;
+mod shutdown;
 pub mod term;
 #[cfg(feature = "transactions")]
 pub mod transaction;

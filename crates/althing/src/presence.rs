@@ -334,12 +334,14 @@ impl Drop for Presence {
         let has_words = self.falls_silent();
         let may_arrive = self.is_leaving || has_words;
         let home = client.runtime().clone();
+        session.begin_release(&claim);
         background::spawn(&home, async move {
             if let Some(entering) = entering {
                 // It may have timers of the runtime on which it was begun, and end with that.
                 is_uncertain |= session.is_left_alone() || entering.await.is_err();
             }
             let left = leave(&session, &claim, may_arrive || is_uncertain).await;
+            session.finish_release(&claim);
             if is_uncertain || left.is_err() {
                 client.sessions().abandon(&session, &claim, is_uncertain);
             }

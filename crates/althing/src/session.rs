@@ -14,6 +14,7 @@ use tokio::task::AbortHandle;
 
 use crate::engine::{Claim, ClaimId, Engine, Lease};
 use crate::loose_ends::LooseEnds;
+use crate::shutdown::PendingReleases;
 use crate::term::Term;
 use crate::words::Words;
 use crate::{Error, ErrorKind, background, clock, observe};
@@ -57,6 +58,7 @@ pub(crate) struct Session {
     delay: Duration,
     state: watch::Sender<State>,
     loose: LooseEnds,
+    releases: PendingReleases,
     names: Mutex<Names>,
     /// Whether the engine was told that the lease is over.
     has_ended: AtomicBool,
@@ -113,6 +115,7 @@ impl Session {
             delay: length.delay,
             state,
             loose,
+            releases: PendingReleases::new(),
             names: Mutex::new(Names { last: ClaimId::random(), free: Vec::new() }),
             has_ended: AtomicBool::new(false),
             keeper,
@@ -213,6 +216,17 @@ impl Session {
         self.loose.abandon(claim, may_arrive);
     }
 
+    /// Notes that a background task releases this claim, in case the runtime shuts down first.
+    pub(crate) fn begin_release(&self, claim: &Arc<Claim>) {
+        if self.loss().is_none() && !self.engine.ends_with_connection(&claim.line) {
+            self.releases.insert(&self.engine, claim);
+        }
+    }
+
+    pub(crate) fn finish_release(&self, claim: &Claim) {
+        self.releases.remove(claim);
+    }
+
     /// What the places say that hang on it.
     pub(crate) fn words(&self) -> &Words {
         self.loose.words()
@@ -221,6 +235,7 @@ impl Session {
     /// Ends the lease now, whoever still holds something by it.
     pub(crate) async fn end(&self) {
         self.keeper.abort();
+        self.releases.clear();
         if !self.runs_out() {
             self.state.send_modify(|state| state.loss = Some(Loss::LeaseEnded));
             revoke(&*self.engine, &self.lease, self.term()).await;

@@ -77,7 +77,7 @@ fn hold_and_die(url: String, name: &'static str) -> Token {
         let althing = try_open(&url).await.expect("it serves");
         althing.lock(name).acquire().lease(LEASE).await.expect("it is free")
     });
-    holder.shutdown_background();
+    drop(holder);
     guard.token()
 }
 

@@ -1,4 +1,7 @@
+use tokio::runtime::{self, Handle};
 use tokio::task::AbortHandle;
+
+use crate::shutdown::IS_COMPLETING;
 
 /// The runtime that a connection was opened on. It ends with that, and nobody is told: what is
 /// asked on it then has no answer.
@@ -6,6 +9,7 @@ use tokio::task::AbortHandle;
 pub(crate) struct Anchor {
     /// It does nothing for as long as it can.
     resident: AbortHandle,
+    runtime: runtime::Id,
 }
 
 impl Anchor {
@@ -14,12 +18,13 @@ impl Anchor {
     /// # Panics
     /// There is none.
     pub(crate) fn here() -> Self {
-        Self { resident: tokio::spawn(std::future::pending::<()>()).abort_handle() }
+        let resident = tokio::spawn(std::future::pending::<()>()).abort_handle();
+        Self { resident, runtime: Handle::current().id() }
     }
 
-    /// Whether it has ended.
+    /// Whether it has ended, or may be blocked in its shutdown until the caller returns.
     pub(crate) fn is_gone(&self) -> bool {
-        self.resident.is_finished()
+        self.resident.is_finished() || IS_COMPLETING.get() && self.runtime != Handle::current().id()
     }
 }
 

@@ -4,6 +4,7 @@ use std::time::{Duration, Instant};
 use althing::engine::{Kind, Line};
 use althing::{Althing, ErrorKind, Token};
 use rustix::process::Signal;
+use tokio::runtime::Builder;
 
 use crate::runner::runtime;
 use crate::{PATIENCE, Site};
@@ -132,6 +133,22 @@ pub(super) async fn closing_frees_everything(site: Site) {
     assert!(free.is_some(), "others had to wait for a lease");
 }
 
+pub(super) async fn a_guard_dropped_at_the_end_of_main_is_released(site: Site) {
+    let lock = site.connect().await.lock(&site.name("lock"));
+    for mut builder in [Builder::new_current_thread(), Builder::new_multi_thread()] {
+        let site = site.clone();
+        let main = async move {
+            let lock = site.connect().await.lock(&site.name("lock"));
+            let guard = lock.acquire().lease(PATIENCE).await.expect("it is free");
+            guard.remaining()
+        };
+        let program = move || builder.enable_all().build().expect("a runtime").block_on(main);
+        let lease = tokio::task::spawn_blocking(program).await.expect("no panic");
+        let next = lock.acquire().within(lease / 2).await.expect("it is free before it expires");
+        next.release().await.expect("it was held");
+    }
+}
+
 /// As a test has it that shares a client with others, each of which has a runtime of its own.
 pub(super) async fn a_client_outlives_the_runtime_that_it_was_opened_on(site: Site) {
     let runtime = runtime();
@@ -197,10 +214,8 @@ pub(super) async fn hold_and_die(
     let guard = runtime.spawn(async move { wish.await }).await.expect("no panic");
     let guard = guard.expect("it is free");
     let token = guard.token();
-    runtime.shutdown_background();
-    // The runtime would need a moment to end. What is dropped after that is given back no more,
-    // unless another one is around.
-    tokio::time::sleep(Duration::from_millis(100)).await;
+    tokio::task::spawn_blocking(|| drop(runtime)).await.expect("it ends");
+    // A guard that is dropped now is not released, unless another runtime is around.
     std::thread::spawn(|| drop(guard)).join().expect("no panic");
     token
 }

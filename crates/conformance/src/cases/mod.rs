@@ -70,6 +70,7 @@ pub(crate) const CASES: &[Case] = cases! {
         a_dead_waiter_holds_nobody_up
         two_processes_take_turns
         closing_frees_everything
+        a_guard_dropped_at_the_end_of_main_is_released
         a_client_outlives_the_runtime_that_it_was_opened_on
         the_end_of_another_runtime_takes_nothing_away;
     others:

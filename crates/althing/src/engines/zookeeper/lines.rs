@@ -6,11 +6,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use futures_util::future::{FutureExt as _, join, join_all, select_all, try_join_all};
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use zookeeper_client::{Client, CreateMode, Error as Refusal, OneshotWatcher, Stat};
 
 use super::ZooKeeper;
-use super::ensemble::{in_time, judge};
+use super::ensemble::{TIMEOUT, in_time, judge};
 use super::leases::{Held, Tenure};
 use super::nodes::{Seat, decode};
 use crate::engine::{Access, Claim, Kind, Lease, Line, Lines, Place, Standing, Token};
@@ -192,7 +192,7 @@ impl ZooKeeper {
         let seats = in_time(seats(&tenure.client, &line)).await.map_err(judge)?;
         let own = match held.node {
             Some(own) => own,
-            None => match self.find(&tenure, claim, &seats).await? {
+            None => match self.find(&tenure.client, &tenure, claim, &seats).await? {
                 Some(own) => own,
                 None => return Ok(None),
             },
@@ -204,11 +204,16 @@ impl ZooKeeper {
         let Ok(tenure) = self.leases.of(&claim.lease) else { return Ok(false) };
         let Some(held) = tenure.held(claim) else { return Ok(false) };
         let line = self.paths.line(&claim.line);
+        // A session outlives the runtime of its client, and another session can delete its nodes.
+        let client = match tenure.anchor.is_gone() {
+            true => self.ensemble.shared(Instant::now() + TIMEOUT).await.map_err(judge)?,
+            false => Client::clone(&tenure.client),
+        };
         let own = match &held.node {
             Some(own) => Some(own.clone()),
             None => {
-                let seats = in_time(seats(&tenure.client, &line)).await.map_err(judge)?;
-                self.find(&tenure, claim, &seats).await?
+                let seats = in_time(seats(&client, &line)).await.map_err(judge)?;
+                self.find(&client, &tenure, claim, &seats).await?
             }
         };
         let Some((seat, _)) = &own else {
@@ -216,7 +221,7 @@ impl ZooKeeper {
             return Ok(held.is_leaving);
         };
         let path = format!("{line}/{}", seat.name);
-        let was_there = match in_time(tenure.client.delete(&path, None)).await {
+        let was_there = match in_time(client.delete(&path, None)).await {
             Ok(()) => true,
             Err(Refusal::NoNode) => held.is_leaving,
             Err(refusal) => {
@@ -281,13 +286,14 @@ impl ZooKeeper {
     /// The node of a claim whose making went unanswered. One of another session is none of ours.
     async fn find(
         &self,
+        client: &Client,
         tenure: &Tenure,
         claim: &Claim,
         seats: &[Seat],
     ) -> Result<Option<(Seat, Token)>, Error> {
         let Some(seat) = seats.iter().find(|seat| seat.is_of(claim)) else { return Ok(None) };
         let path = format!("{}/{}", self.paths.line(&claim.line), seat.name);
-        let stat = in_time(tenure.client.check_stat(&path)).await.map_err(judge)?;
+        let stat = in_time(client.check_stat(&path)).await.map_err(judge)?;
         let is_ours = |stat: &Stat| stat.ephemeral_owner == tenure.client.session_id().0;
         let Some(stat) = stat.filter(is_ours) else { return Ok(None) };
         let own = (seat.clone(), token(&stat)?);

@@ -1,0 +1,94 @@
+//! Completes the releases that a runtime's shutdown interrupts.
+//!
+//! A dropped guard is released by a background task. At the end of `main` the runtime cancels that
+//! task, and other clients would have to wait for the lease to expire.
+
+use std::cell::Cell;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::runtime::Builder;
+use tokio::task::AbortHandle;
+use tokio::time::timeout;
+
+use crate::engine::{Claim, ClaimId, Engine};
+
+/// The longest delay of a shutdown per lease.
+const DELAY_MAX: Duration = Duration::from_secs(2);
+
+thread_local! {
+    /// Whether this thread completes releases. The runtime that waits for it drives no connections.
+    pub(crate) static IS_COMPLETING: Cell<bool> = const { Cell::new(false) };
+}
+
+/// The background releases of one lease that have not finished.
+#[derive(Debug)]
+pub(crate) struct PendingReleases {
+    claims: Arc<Mutex<Claims>>,
+    /// An idle task that owns the [`Completion`].
+    sentinel: AbortHandle,
+}
+
+/// The engine is kept per claim, so that an idle sentinel does not keep it open.
+type Claims = BTreeMap<ClaimId, (Arc<dyn Engine>, Arc<Claim>)>;
+
+impl PendingReleases {
+    /// Watches for the shutdown of the current runtime.
+    pub(crate) fn new() -> Self {
+        let claims = Arc::default();
+        let completion = Completion(Arc::clone(&claims));
+        let sentinel = tokio::spawn(async move {
+            let _completion = completion;
+            std::future::pending::<()>().await;
+        });
+        Self { claims, sentinel: sentinel.abort_handle() }
+    }
+
+    pub(crate) fn insert(&self, engine: &Arc<dyn Engine>, claim: &Arc<Claim>) {
+        lock(&self.claims).insert(claim.id, (engine.clone(), claim.clone()));
+    }
+
+    pub(crate) fn remove(&self, claim: &Claim) {
+        lock(&self.claims).remove(&claim.id);
+    }
+
+    pub(crate) fn clear(&self) {
+        lock(&self.claims).clear();
+    }
+}
+
+impl Drop for PendingReleases {
+    fn drop(&mut self) {
+        self.sentinel.abort();
+    }
+}
+
+/// Sends the pending releases when it is dropped, and blocks until they are answered.
+struct Completion(Arc<Mutex<Claims>>);
+
+impl Drop for Completion {
+    fn drop(&mut self) {
+        let claims = std::mem::take(&mut *lock(&self.0));
+        if claims.is_empty() {
+            return;
+        }
+        // Runtimes cannot nest on one thread. After any failure the claims end with their lease.
+        let thread = std::thread::Builder::new().name("althing-release".to_owned());
+        let _ = thread.spawn(move || release(&claims)).map(|thread| thread.join());
+    }
+}
+
+fn release(claims: &Claims) {
+    IS_COMPLETING.set(true);
+    let Ok(runtime) = Builder::new_current_thread().enable_all().build() else { return };
+    let releases = claims.values().map(|(engine, claim)| engine.leave(claim));
+    let _ = runtime.block_on(async { timeout(DELAY_MAX, join_all(releases)).await });
+    // A name lookup that hangs must not extend the delay.
+    runtime.shutdown_background();
+}
+
+fn lock(claims: &Mutex<Claims>) -> MutexGuard<'_, Claims> {
+    claims.lock().unwrap_or_else(PoisonError::into_inner)
+}
