@@ -12,6 +12,7 @@ use tokio::task::JoinSet;
 #[derive(Debug)]
 pub struct Proxy {
     address: SocketAddr,
+    target: watch::Sender<Arc<str>>,
     state: Arc<watch::Sender<State>>,
     /// Changes when those connections that are open are to hang for ever.
     stranded: watch::Sender<()>,
@@ -51,13 +52,19 @@ impl Proxy {
         let state = Arc::new(watch::Sender::new(State::Whole));
         let mut accepting = JoinSet::new();
         let stranded = watch::Sender::new(());
-        accepting.spawn(accept(listener, target.into(), state.clone(), stranded.subscribe()));
-        Self { address, state, stranded, _accepting: accepting }
+        let target = watch::Sender::new(target.into());
+        accepting.spawn(accept(listener, target.subscribe(), state.clone(), stranded.subscribe()));
+        Self { address, target, state, stranded, _accepting: accepting }
     }
 
     /// Where it listens.
     pub fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    /// Sends new connections to another server.
+    pub fn redirect(&self, target: &str) {
+        self.target.send_replace(target.into());
     }
 
     /// Lets nothing through any more, and tells nobody.
@@ -105,7 +112,7 @@ impl Proxy {
 
 async fn accept(
     listener: TcpListener,
-    target: Arc<str>,
+    target: watch::Receiver<Arc<str>>,
     state: Arc<watch::Sender<State>>,
     mut stranded: watch::Receiver<()>,
 ) {
@@ -114,7 +121,7 @@ async fn accept(
         while connections.try_join_next().is_some() {}
         let Ok((stream, _)) = listener.accept().await else { continue };
         stranded.mark_unchanged();
-        connections.spawn(carry(stream, target.clone(), state.clone(), stranded.clone()));
+        connections.spawn(carry(stream, target.borrow().clone(), state.clone(), stranded.clone()));
     }
 }
 

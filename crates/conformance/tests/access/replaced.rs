@@ -1,0 +1,30 @@
+//! Another store at the same address does not renew the leases of the first.
+
+use std::time::Duration;
+
+use althing_conformance::bank::insist;
+use althing_conformance::{Deployment, Proxy, connect, servers};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_replaced_server_ends_the_lease() {
+    let engines: [fn() -> Option<Deployment>; 6] = [
+        servers::redis,
+        servers::postgres,
+        servers::mysql,
+        servers::etcd,
+        || servers::zookeeper_with(1, ""),
+        || Some(servers::althing("raft")),
+    ];
+    for start in engines {
+        let (Some(old), Some(new)) = (start(), start()) else { continue };
+        let proxy = Proxy::open(&old.addresses()[0]).await;
+        // Both stores have the same history, so a lease ID from a counter would exist in both.
+        let rival = connect(&new.url()).await.lock("lock").acquire().await.expect("it is free");
+        let lock = connect(&old.url_through(&[proxy.address().to_string()])).await.lock("lock");
+        let guard = lock.acquire().lease(Duration::from_secs(3)).await.expect("it is free");
+        proxy.redirect(&new.addresses()[0]);
+        drop(old);
+        insist(async || guard.check().err().ok_or_else(|| format!("held on {}", new.url()))).await;
+        rival.release().await.expect("the holder in the new store is unaffected");
+    }
+}
