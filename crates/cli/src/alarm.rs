@@ -12,7 +12,7 @@ use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::client::{Client, Effect};
 use crate::failure::{self, Failure};
-use crate::output::{self, Format, print, print_line};
+use crate::output::{self, Format, print, print_json, print_line};
 use crate::status::list_members;
 
 /// What there is to do with alarms.
@@ -161,7 +161,7 @@ fn show(
                 }
                 alarm
             });
-            print_line(json!({ "alarms": alarms.collect::<Vec<_>>() }))
+            print_json(json!({ "alarms": alarms.collect::<Vec<_>>() }))
         }
         Format::Raw => {
             let lines = rows.map(|(kind, member, _)| format!("{kind}\t{member}\n"));

@@ -9,7 +9,7 @@ use crate::arguments::GlobalArguments;
 use crate::client::{Client, Effect};
 use crate::failure::Failure;
 use crate::kv;
-use crate::output::{Format, print_line};
+use crate::output::{Format, print_json, print_line};
 
 /// Arguments of `althing compact`.
 #[derive(Args, Debug)]
@@ -55,7 +55,7 @@ pub(crate) async fn run(
         }
     }
     match global.format() {
-        Format::Json => print_line(json!({ "compacted_revision": revision.max(0) }))?,
+        Format::Json => print_json(json!({ "compacted_revision": revision.max(0) }))?,
         Format::Raw => print_line(revision.max(0))?,
         Format::Table => print_line(format!("compacted up to revision {}", revision.max(0)))?,
     }

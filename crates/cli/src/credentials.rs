@@ -16,6 +16,7 @@ use zeroize::Zeroizing;
 
 use crate::client::{Address, Effect, judge};
 use crate::failure::{Failure, Kind};
+use crate::output::printable;
 
 /// As whom to ask.
 #[derive(Args, Clone, Debug, Default)]
@@ -174,7 +175,7 @@ pub(crate) fn ask(question: &str, instead: &str) -> Result<Zeroizing<String>, Fa
             .cause(cause)
             .hint(format!("name it in {instead}")));
     }
-    let typed = rpassword::prompt_password(question);
+    let typed = rpassword::prompt_password(printable(question.as_bytes()));
     let unreadable = |error| Failure::new(Kind::Other, "cannot read the password").cause(error);
     typed.map(Zeroizing::new).map_err(unreadable)
 }

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::io::{IsTerminal as _, Write as _};
 
-use crate::output::Format;
+use crate::output::{Format, json_text, printable};
 
 /// Why a command ended, as a script sees it. The numbers are a promise and never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,23 +72,22 @@ impl Failure {
     }
 
     fn as_json(&self) -> String {
-        serde_json::json!({
+        json_text(serde_json::json!({
             "code": self.kind as u8,
             "message": self.message,
             "cause": self.cause,
             "hint": self.hint,
-        })
-        .to_string()
+        }))
     }
 
     fn as_text(&self, is_painted: bool) -> String {
         let (red, plain) = if is_painted { ("\u{1b}[1;31m", "\u{1b}[0m") } else { ("", "") };
-        let mut text = format!("{red}error:{plain} {}", self.message);
+        let mut text = format!("{red}error:{plain} {}", printable(self.message.as_bytes()));
         if let Some(cause) = &self.cause {
-            text.push_str(&format!("\ncause: {cause}"));
+            text.push_str(&format!("\ncause: {}", printable(cause.as_bytes())));
         }
         if let Some(hint) = &self.hint {
-            text.push_str(&format!("\ntry:   {hint}"));
+            text.push_str(&format!("\ntry:   {}", printable(hint.as_bytes())));
         }
         text
     }

@@ -13,7 +13,7 @@ use crate::arguments::GlobalArguments;
 use crate::client::{Address, Client, Effect};
 use crate::failure::{Failure, Kind};
 use crate::kv;
-use crate::output::{self, Format, print, print_line};
+use crate::output::{self, Format, print, print_json, raw_row};
 use crate::status::ask_status;
 
 /// Arguments of `althing health`.
@@ -131,10 +131,10 @@ fn answered<T>(answer: Result<T, Failure>) -> Result<Option<T>, Failure> {
 fn show(all: &[Health], format: Format) -> Result<(), Failure> {
     match format {
         Format::Json => {
-            print_line(json!({ "endpoints": all.iter().map(Health::as_json).collect::<Vec<_>>() }))
+            print_json(json!({ "endpoints": all.iter().map(Health::as_json).collect::<Vec<_>>() }))
         }
         Format::Raw => {
-            let lines = all.iter().map(|health| health.row().join("\t") + "\n");
+            let lines = all.iter().map(|health| raw_row(&health.row()));
             print(lines.collect::<String>().as_bytes())
         }
         Format::Table => {

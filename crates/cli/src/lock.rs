@@ -11,7 +11,7 @@ use crate::arguments::GlobalArguments;
 use crate::engine::EngineArguments;
 use crate::failure::Failure;
 use crate::held::{Acquired, Held};
-use crate::output::{Format, print_line};
+use crate::output::{Format, json_text, print_line, printable};
 use crate::signals::Signals;
 use crate::{Outcome, duration};
 
@@ -98,9 +98,11 @@ fn shown(guard: &Guard, lease: &str, name: &str, format: Format) -> String {
     let (token, key) = (guard.token(), guard.key());
     match format {
         Format::Json => {
-            json!({ "name": name, "key": key, "token": token.number(), "lease": lease }).to_string()
+            json_text(json!({ "name": name, "key": key, "token": token.number(), "lease": lease }))
         }
-        Format::Table => format!("locked {name}  token {token}; Ctrl-C unlocks it"),
+        Format::Table => {
+            format!("locked {}  token {token}; Ctrl-C unlocks it", printable(name.as_bytes()))
+        }
         Format::Raw => format!("{}\t{token}", key.as_deref().unwrap_or(name)),
     }
 }

@@ -6,14 +6,13 @@ use std::time::Duration;
 use althing::engine::{Kind, Line};
 use althing::{Althing, ErrorKind, Place};
 use clap::Args;
-use comfy_table::Row;
 use serde_json::{Value, json};
 
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::engine::EngineArguments;
 use crate::failure::{self, Failure};
-use crate::output::{self, Format, json_bytes, print, print_line, printable, printable_cut};
+use crate::output::{self, Format, json_bytes, print, print_json, printable, printable_cut};
 
 /// Arguments of `althing locks`.
 #[derive(Args, Debug)]
@@ -62,7 +61,7 @@ pub(crate) async fn run(
         {
             let shown = of_one_name(&althing, &arguments).await?.ok_or(error)?;
             if global.format() == Format::Table {
-                let name = &arguments.prefix;
+                let name = printable(arguments.prefix.as_bytes());
                 // Where nobody listens there is nobody to tell.
                 let _ = writeln!(io::stderr(), "not all can be listed: this is `{name}` alone");
             }
@@ -73,7 +72,7 @@ pub(crate) async fn run(
     // One may have emptied since.
     let shown: Vec<_> = shown.into_iter().filter(|(_, places)| !places.is_empty()).collect();
     match global.format() {
-        Format::Json => print_line(as_json(&shown)),
+        Format::Json => print_json(as_json(&shown)),
         Format::Table => print(as_table(&shown).as_bytes()),
         Format::Raw => print(as_raw(&shown).as_bytes()),
     }?;
@@ -149,7 +148,7 @@ fn as_table(lines: &[(Line, Vec<(Place, State)>)]) -> String {
             let age = place.age.map_or_else(|| "-".to_owned(), rounded);
             let owner = printable_cut(&place.payload, OWNER_COLUMNS_MAX);
             let (kind, token) = (line.kind().word(), place.token.to_string());
-            table.add_row(Row::from([kind, line.name(), state, &owner, &age, &token]));
+            table.add_row([kind, line.name(), state, &owner, &age, &token]);
         }
     }
     output::table_text(&table)

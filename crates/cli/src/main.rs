@@ -44,7 +44,7 @@ use clap::{CommandFactory as _, Parser as _};
 
 use crate::arguments::{Arguments, Command, GlobalArguments};
 use crate::failure::{Failure, Kind};
-use crate::output::{Format, print, print_line};
+use crate::output::{Format, print, print_json, print_line};
 
 /// A server allocates several times a request; the system's allocator takes a tenth of its time for
 /// that, and stalls when a large keyspace is freed.
@@ -143,7 +143,7 @@ fn manual(folder: &Path) -> Result<Outcome, Failure> {
 fn version(global: &GlobalArguments) -> Result<Outcome, Failure> {
     let version = env!("CARGO_PKG_VERSION");
     match global.format() {
-        Format::Json => print_line(serde_json::json!({ "version": version, "api": "etcd v3" }))?,
+        Format::Json => print_json(serde_json::json!({ "version": version, "api": "etcd v3" }))?,
         Format::Table => print_line(format!("althing {version} (API of etcd v3)"))?,
         Format::Raw => print_line(version)?,
     }

@@ -17,7 +17,7 @@ use crate::arguments::GlobalArguments;
 use crate::client::{Address, Client, Effect};
 use crate::duration;
 use crate::failure::{Failure, Kind};
-use crate::output::{self, Format, print, print_part};
+use crate::output::{self, Format, json_text, print, print_part, printable, raw_row};
 
 /// Arguments of `althing status`.
 #[derive(Args, Debug)]
@@ -143,9 +143,9 @@ impl Cluster {
 
     fn text(&self, format: Format) -> String {
         match format {
-            Format::Json => format!("{}\n", self.as_json()),
+            Format::Json => json_text(self.as_json()) + "\n",
             Format::Table => self.as_table(),
-            Format::Raw => self.rows().into_iter().map(|row| row.join("\t") + "\n").collect(),
+            Format::Raw => self.rows().into_iter().map(|row| raw_row(&row)).collect(),
         }
     }
 
@@ -154,10 +154,7 @@ impl Cluster {
             "node", "role", "term", "commit", "applied", "lag", "db size", "api", "address",
         ]);
         table.add_rows(self.rows());
-        for numeric in 2..=6 {
-            let column = table.column_mut(numeric).expect("the table has nine columns");
-            column.set_cell_alignment(comfy_table::CellAlignment::Right);
-        }
+        (2..=6).for_each(|numeric| table.align_right(numeric));
         let mut text = output::table_text(&table);
         // Both are a majority otherwise, which is what everybody expects.
         if let Some((write, elect)) = self.quorums().filter(|(write, elect)| write != elect) {
@@ -174,7 +171,7 @@ impl Cluster {
             let (member, kind) = error.strip_prefix("memberID:")?.split_once(" alarm:")?;
             let is_it = |node: &&Node| node.member.id.to_string() == member;
             let name = self.nodes.iter().find(is_it).map_or_else(|| member.to_owned(), Node::name);
-            Some(format!("{name}: alarm {}", kind.trim()))
+            Some(printable(format!("{name}: alarm {}", kind.trim()).as_bytes()))
         };
         statuses.flat_map(|status| &status.errors).filter_map(alarm).collect()
     }

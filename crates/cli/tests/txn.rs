@@ -394,6 +394,9 @@ async fn what_others_left_prepared_is_found_and_resolved() {
     assert_eq!(prints(&["txn", "orphans", &database]), "");
     let missing = run(&["txn", "resolve", &database, "older", "--rollback"]);
     assert_eq!(missing.status.code(), Some(3));
+    client.batch_execute("BEGIN; PREPARE TRANSACTION 'two\nrows'").await.expect("it is allowed");
+    assert!(prints(&["txn", "orphans", &database, "-o", "table"]).contains(r"two\nrows"));
+    prints(&["txn", "resolve", &database, r"two\nrows", "--rollback"]);
     client.batch_execute("SELECT * FROM t9").await.expect("it was committed");
     let folder = tempfile::tempdir().expect("a temporary folder");
     let log = format!("--log=file:{}", folder.path().join("decisions").display());

@@ -12,7 +12,7 @@ use serde_json::json;
 pub(crate) use self::authority::{Authority, Pair, Subject};
 use crate::Outcome;
 use crate::failure::Failure;
-use crate::output::{Format, print_line};
+use crate::output::{Format, print_escaped, print_json, print_line};
 
 /// Every certificate of a node is good for these too, so that it can be asked where it runs.
 pub(crate) const OWN_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
@@ -106,11 +106,15 @@ pub(crate) fn run(command: &CertificateCommand, format: Format) -> Result<Outcom
     };
     let (certificate, key) = (pair.certificate.display(), pair.key.display());
     match format {
-        Format::Json => print_line(json!({
+        Format::Json => print_json(json!({
             "certificate": certificate.to_string(),
             "key": key.to_string(),
         }))?,
-        Format::Table | Format::Raw => print_line(format!("{certificate}\n{key}"))?,
+        Format::Table => {
+            print_escaped(&certificate.to_string())?;
+            print_escaped(&key.to_string())?;
+        }
+        Format::Raw => print_line(format!("{certificate}\n{key}"))?,
     }
     Ok(Outcome::Done)
 }

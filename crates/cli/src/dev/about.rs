@@ -8,7 +8,7 @@ use super::Folder;
 use super::certificates::Certificates;
 use crate::client::HTTPS;
 use crate::failure::Failure;
-use crate::output::{self, Format, print, print_line};
+use crate::output::{self, Format, print, print_json, print_line};
 
 /// What a developer wants to know about the cluster.
 pub(super) struct About<'a> {
@@ -24,7 +24,7 @@ impl About<'_> {
     pub(super) fn present(&self, ready: Duration, format: Format) -> Result<(), Failure> {
         let milliseconds = ready.as_millis();
         if format == Format::Json {
-            return print_line(self.as_json(milliseconds));
+            return print_json(self.as_json(milliseconds));
         }
         let mut table = output::table(&["node", "clients", "peers", "role", "data"]);
         for ((name, client, peer), (data, node)) in self.lines.iter().zip(self.nodes) {

@@ -4,6 +4,7 @@ use althing_node::TlsFiles;
 
 use crate::certificate::{Authority, OWN_HOSTS, Pair, Subject};
 use crate::failure::Failure;
+use crate::output::shell_word;
 
 /// What the cluster and its clients show each other.
 pub(super) struct Certificates {
@@ -55,7 +56,5 @@ impl Certificates {
 
 /// As a shell reads it as one word.
 fn quoted(path: &Path) -> String {
-    let text = path.display().to_string();
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-".contains(&byte);
-    if text.bytes().all(is_plain) { text } else { format!("'{}'", text.replace('\'', "'\\''")) }
+    shell_word(&path.to_string_lossy())
 }

@@ -19,7 +19,7 @@ use self::certificates::Certificates;
 use crate::Outcome;
 use crate::client::HTTPS;
 use crate::failure::{Failure, Kind};
-use crate::output::Format;
+use crate::output::{Format, printable};
 use crate::serve;
 use crate::settings::read_lease;
 use crate::signals::Signals;
@@ -167,7 +167,7 @@ async fn run_cluster(arguments: &DevArguments, format: Format) -> Result<Outcome
 fn eprint_line(text: &str) {
     use std::io::Write as _;
     // Where the terminal is gone there is nobody left to tell.
-    let _ = writeln!(std::io::stderr(), "{text}");
+    let _ = writeln!(std::io::stderr(), "{}", printable(text.as_bytes()));
 }
 
 /// Where the nodes keep their data.

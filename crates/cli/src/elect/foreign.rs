@@ -7,7 +7,7 @@ use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::engine::EngineArguments;
 use crate::failure::Failure;
-use crate::output::{Format, json_bytes, print_part, printable};
+use crate::output::{Format, json_bytes, json_text, print_part, printable};
 
 use super::observe::nobody;
 
@@ -47,12 +47,11 @@ pub(crate) async fn run(
 
 fn shown(leader: Option<&Place>, format: Format) -> Vec<u8> {
     let mut line = match (format, leader) {
-        (Format::Json, Some(place)) => {
-            json!({ "leader": json_bytes(&place.payload), "token": place.token.number() })
-                .to_string()
-                .into_bytes()
-        }
-        (Format::Json, None) => json!({ "leader": Value::Null }).to_string().into_bytes(),
+        (Format::Json, Some(place)) => json_text(
+            json!({ "leader": json_bytes(&place.payload), "token": place.token.number() }),
+        )
+        .into_bytes(),
+        (Format::Json, None) => json_text(json!({ "leader": Value::Null })).into_bytes(),
         (Format::Table, Some(place)) => {
             format!("{}  leads, token {}", printable(&place.payload), place.token).into_bytes()
         }

@@ -16,7 +16,7 @@ use crate::arguments::GlobalArguments;
 use crate::engine::EngineArguments;
 use crate::failure::Failure;
 use crate::held::{Acquired, Held};
-use crate::output::{Format, json_bytes, print_line, printable};
+use crate::output::{Format, json_bytes, json_text, print_line, printable};
 use crate::signals::Signals;
 use crate::{Outcome, duration};
 
@@ -97,10 +97,12 @@ fn shown(guard: &Guard, lease: &str, name: &str, value: &[u8], format: Format) -
     match format {
         Format::Json => {
             let (value, token) = (json_bytes(value), token.number());
-            json!({ "name": name, "value": value, "key": key, "token": token, "lease": lease })
-                .to_string()
+            json_text(
+                json!({ "name": name, "value": value, "key": key, "token": token, "lease": lease }),
+            )
         }
         Format::Table => {
+            let name = printable(name.as_bytes());
             format!("{} leads {name}  token {token}; Ctrl-C resigns", printable(value))
         }
         Format::Raw => format!("{}\t{token}", key.as_deref().unwrap_or(name)),

@@ -11,7 +11,7 @@ use crate::failure::{Failure, Kind};
 use crate::kv::keys::Keys;
 use crate::kv::show::revision;
 use crate::kv::stub;
-use crate::output::{Format, json_bytes, print, print_part, printable};
+use crate::output::{Format, json_bytes, json_text, print, print_part, printable, shell_word};
 use crate::watch;
 use crate::watch::follow::{End, Following, Told};
 
@@ -29,7 +29,7 @@ pub(crate) async fn leader(
 /// The failure of who asks for a leader where there is none.
 pub(super) fn nobody(name: &str) -> Failure {
     let message = format!("nobody leads the election `{name}`");
-    let hint = format!("`althing elect --observe {name}` waits for somebody");
+    let hint = format!("`althing elect --observe {}` waits for a leader", shell_word(name));
     Failure::new(Kind::NotFound, message).hint(hint)
 }
 
@@ -102,15 +102,14 @@ async fn candidates(client: &Client, keys: &Keys) -> Result<(Roll, i64), Failure
 /// A leader, or that there is none.
 fn shown(leader: Option<&KeyValue>, format: Format) -> Vec<u8> {
     let mut line = match (format, leader) {
-        (Format::Json, Some(pair)) => json!({
+        (Format::Json, Some(pair)) => json_text(json!({
             "leader": json_bytes(&pair.value),
             "key": json_bytes(&pair.key),
             "token": pair.create_revision,
             "revision": pair.mod_revision,
-        })
-        .to_string()
+        }))
         .into_bytes(),
-        (Format::Json, None) => json!({ "leader": Value::Null }).to_string().into_bytes(),
+        (Format::Json, None) => json_text(json!({ "leader": Value::Null })).into_bytes(),
         (Format::Table, Some(pair)) => {
             let (value, key) = (printable(&pair.value), printable(&pair.key));
             format!("{value}  leads, key {key}  token {}", pair.create_revision).into_bytes()

@@ -41,6 +41,9 @@ pub(crate) fn run_if_leashed() -> Option<ExitCode> {
 
     use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
 
+    use crate::failure::{Failure, Kind};
+    use crate::output::Format;
+
     let mut arguments = std::env::args_os().skip(1);
     if arguments.next()? != WORD {
         return None;
@@ -54,7 +57,8 @@ pub(crate) fn run_if_leashed() -> Option<ExitCode> {
     }
     let error = std::process::Command::new(&program).args(arguments).exec();
     let is_missing = error.kind() == std::io::ErrorKind::NotFound;
-    eprintln!("error: cannot run `{}`\ncause: {error}", program.display());
+    let message = format!("cannot run `{}`", program.display());
+    Failure::new(Kind::Other, message).cause(error).report(Format::Table);
     Some(ExitCode::from(if is_missing { NOT_FOUND } else { CANNOT_RUN }))
 }
 

@@ -9,7 +9,7 @@ use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::client::Effect;
 use crate::failure::Failure;
-use crate::output::{Format, print, print_line};
+use crate::output::{Format, print, print_json, print_line};
 
 /// Arguments of `althing kv del`.
 #[derive(Args, Debug)]
@@ -45,7 +45,7 @@ pub(crate) async fn run(
     };
     let response = global.client()?.call(Effect::Write, send).await?;
     match global.format() {
-        Format::Json => print_line(show::delete_json(&response))?,
+        Format::Json => print_json(show::delete_json(&response))?,
         Format::Raw if arguments.prev => print(&show::pairs_raw(&response.prev_kvs, false))?,
         Format::Raw => print_line(response.deleted)?,
         Format::Table => {

@@ -12,7 +12,7 @@ use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::client::Effect;
 use crate::failure::{Failure, Kind};
-use crate::output::{Format, print, print_line, printable};
+use crate::output::{Format, print, print_json, print_line, shell_word};
 
 /// Arguments of `althing kv get`.
 #[derive(Args, Debug)]
@@ -133,9 +133,10 @@ pub(crate) async fn run(
     let response = global.client()?.call(Effect::Read, send).await?;
     let is_single = arguments.keys.is_single();
     if is_single && response.count == 0 && !arguments.options.count_only {
-        let key = printable(arguments.keys.key.as_bytes());
+        let key = &arguments.keys.key;
+        let word = shell_word(key);
         return Err(Failure::new(Kind::NotFound, format!("there is no key `{key}`"))
-            .hint(format!("`althing kv get --prefix --keys-only '{key}'` shows longer ones")));
+            .hint(format!("`althing kv get --prefix --keys-only -- {word}` shows longer ones")));
     }
     show(&response, &arguments.options, is_single, global.format())?;
     Ok(Outcome::Done)
@@ -148,7 +149,7 @@ fn show(
     format: Format,
 ) -> Result<(), Failure> {
     match format {
-        Format::Json => print_line(show::range_json(response)),
+        Format::Json => print_json(show::range_json(response)),
         Format::Table | Format::Raw if options.count_only => print_line(response.count),
         Format::Table => {
             print(show::pairs_table(&response.kvs, options.keys_only).as_bytes())?;

@@ -11,7 +11,7 @@ use crate::arguments::GlobalArguments;
 use crate::client::Effect;
 use crate::failure::{Failure, Kind};
 use crate::lease;
-use crate::output::{Format, print, print_line};
+use crate::output::{Format, print, print_json, print_line};
 
 /// A value longer than this is not read to its end: no server takes it.
 const VALUE_BYTES_MAX: u64 = 64 << 20;
@@ -60,7 +60,7 @@ pub(crate) async fn run(
     let response = global.client()?.call(Effect::Write, send).await?;
     let previous = response.prev_kv.as_slice();
     match global.format() {
-        Format::Json => print_line(show::put_json(&response))?,
+        Format::Json => print_json(show::put_json(&response))?,
         Format::Raw if arguments.prev => {
             print(previous.first().map_or(&[], |pair| &pair.value[..]))?;
         }

@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 
 use super::id;
 use crate::kv::show::{KEY_COLUMNS_MAX, revision};
-use crate::output::{Format, json_bytes, printable_cut};
+use crate::output::{Format, json_bytes, json_text, printable_cut};
 
 /// A lease that has begun.
 pub(crate) fn granted(response: &LeaseGrantResponse, format: Format) -> Vec<u8> {
@@ -57,7 +57,8 @@ pub(crate) fn time_to_live(
         Format::Json => {
             let keys: Vec<Value> = response.keys.iter().map(|key| json_bytes(key)).collect();
             let keys = if with_keys { json!(keys) } else { Value::Null };
-            line(json!({ "id": number, "ttl": left, "granted_ttl": whole, "keys": keys }))
+            let lease = json!({ "id": number, "ttl": left, "granted_ttl": whole, "keys": keys });
+            line(json_text(lease))
         }
         Format::Raw => {
             let mut out = line(left);

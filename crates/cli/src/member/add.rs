@@ -14,7 +14,7 @@ use crate::Outcome;
 use crate::client::{Address, Client, Effect, HTTPS};
 use crate::duration;
 use crate::failure::{Failure, Kind};
-use crate::output::{Format, print, print_line};
+use crate::output::{Format, print, print_json, print_line, shell_word};
 use crate::status::ask_status;
 
 /// Arguments of `althing member add`.
@@ -82,9 +82,12 @@ pub(super) async fn run(
     let command = command(&members, &consensus, &arguments);
     match format {
         Format::Json => {
-            print_line(json!({ "member": show::as_json(&added), "command": command }))?;
+            print_json(json!({ "member": show::as_json(&added), "command": command }))?;
         }
-        Format::Raw => print_line(format!("{}\t{}", show::id(&added), command.join(" ")))?,
+        Format::Raw => {
+            let words: Vec<String> = command.iter().map(|word| shell_word(word)).collect();
+            print_line(format!("{}\t{}", show::id(&added), words.join(" ")))?;
+        }
         Format::Table => {
             let id = show::id(&added);
             let text = format!(
@@ -116,7 +119,11 @@ fn command(members: &Members, consensus: &str, arguments: &AddArguments) -> Vec<
         ToString::to_string,
     );
     let mut words: Vec<String> = vec!["althing".to_owned(), "serve".to_owned()];
-    let mut set = |flag: &str, value: &str| words.extend([flag.to_owned(), value.to_owned()]);
+    let mut set = |flag: &str, value: &str| match value.starts_with('-') {
+        // As a separate word, the value would be read as an option.
+        true => words.push(format!("{flag}={value}")),
+        false => words.extend([flag.to_owned(), value.to_owned()]),
+    };
     set("--name", name);
     set("--data", &format!("{name}.althing"));
     set("--listen-client", &client);
@@ -144,7 +151,7 @@ fn lines(command: &[String]) -> String {
         if word.starts_with("--") && word != "--name" {
             text.push_str(" \\\n     ");
         }
-        text.push_str(&format!(" {word}"));
+        text.push_str(&format!(" {}", shell_word(word)));
     }
     text
 }

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::client::{Client, Effect, HTTPS};
 use crate::failure::{Failure, Kind};
-use crate::output::{self, Format, print, print_line};
+use crate::output::{self, Format, print, print_json, raw_row};
 
 /// All members, in ascending order of their names.
 pub(super) struct Members(Vec<pb::Member>);
@@ -58,9 +58,9 @@ impl Members {
 
     pub(super) fn show(&self, format: Format) -> Result<(), Failure> {
         match format {
-            Format::Json => print_line(json!({ "members": self.as_json() })),
+            Format::Json => print_json(json!({ "members": self.as_json() })),
             Format::Raw => {
-                let lines = self.0.iter().map(|member| row(member).join("\t") + "\n");
+                let lines = self.0.iter().map(|member| raw_row(&row(member)));
                 print(lines.collect::<String>().as_bytes())
             }
             Format::Table => {

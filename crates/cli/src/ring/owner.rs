@@ -10,7 +10,7 @@ use serde_json::json;
 use super::nodes::NodeArguments;
 use crate::Outcome;
 use crate::failure::{Failure, Kind};
-use crate::output::{Format, json_bytes, printable};
+use crate::output::{Format, json_bytes, json_text, printable};
 
 /// Bytes of a key. What is longer is no key, but a file without ends of lines.
 const KEY_BYTES_MAX: usize = 1 << 20;
@@ -152,7 +152,9 @@ fn tell<R: io::Read>(
 
 fn write_owner(out: &mut impl Write, key: &[u8], owner: &str, format: Format) -> io::Result<()> {
     match format {
-        Format::Json => writeln!(out, "{}", json!({ "key": json_bytes(key), "owner": owner })),
+        Format::Json => {
+            writeln!(out, "{}", json_text(json!({ "key": json_bytes(key), "owner": owner })))
+        }
         Format::Table => writeln!(out, "{} {owner}", printable(key)),
         Format::Raw => {
             out.write_all(key)?;

@@ -28,7 +28,7 @@ pub(crate) use self::tokens::Tokens;
 use crate::client::Address;
 use crate::duration;
 use crate::failure::Failure;
-use crate::output::{self, Format, print, print_line};
+use crate::output::{self, Format, print, print_json};
 
 /// Arguments of `althing serve`. All of them may be missing, since other places can name them too.
 #[derive(Args, Clone, Debug, Default)]
@@ -302,7 +302,7 @@ fn show(settings: &Settings, layers: &Layers, format: Format) -> Result<(), Fail
             let entry = |(key, value): &(&str, String)| {
                 ((*key).to_owned(), json!({ "value": value, "origin": origin(key) }))
             };
-            print_line(json!(words.iter().map(entry).collect::<Map<_, _>>()))
+            print_json(json!(words.iter().map(entry).collect::<Map<_, _>>()))
         }
         Format::Raw => {
             let line = |(key, value): &(&str, String)| format!("{key}\t{value}\t{}\n", origin(key));

@@ -8,7 +8,7 @@ use rustix::time::{ClockId, clock_gettime};
 use serde_json::json;
 
 use crate::failure::Failure;
-use crate::output::{self, Format, print, print_line};
+use crate::output::{self, Format, print, print_json, print_line};
 
 /// What came of all of them.
 #[derive(Default)]
@@ -49,7 +49,7 @@ pub(super) fn show(
             .iter()
             .map(|(seed, violation)| json!({ "seed": seed, "violation": violation.to_string() }))
             .collect();
-        return print_line(json!({
+        return print_json(json!({
             "seeds": summary.seeds,
             "violations": violations,
             "trace_hash": format!("{trace:016x}"),

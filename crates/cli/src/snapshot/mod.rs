@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::failure::{Failure, Kind};
-use crate::output::{self, Format, print, print_line};
+use crate::output::{self, Format, print, print_json};
 
 /// What there is to do with backups.
 #[derive(Debug, Subcommand)]
@@ -41,7 +41,7 @@ pub(crate) async fn run(
 fn show(file: &Path, summary: &BackupSummary, format: Format) -> Result<(), Failure> {
     let name = file.display().to_string();
     match format {
-        Format::Json => print_line(as_json(&name, summary)),
+        Format::Json => print_json(as_json(&name, summary)),
         Format::Raw | Format::Table => {
             let rows = [
                 ("file", name),

@@ -22,7 +22,7 @@ use crate::arguments::GlobalArguments;
 use crate::duration;
 use crate::engine::EngineArguments;
 use crate::failure::{Failure, Kind};
-use crate::output::{Format, print_line};
+use crate::output::{Format, print_json};
 use orphans::{OrphansArguments, ResolveArguments, SweepArguments};
 use serve::ServeArguments;
 use simulate::SimulateArguments;
@@ -169,7 +169,7 @@ async fn submit(global: &GlobalArguments, arguments: SubmitArguments) -> Result<
 /// Says what was done to whoever reads JSON; to people, silence says that it worked.
 fn done(global: &GlobalArguments, what: &serde_json::Value) -> Result<Outcome, Failure> {
     if global.format() == Format::Json {
-        print_line(what)?;
+        print_json(what)?;
     }
     Ok(Outcome::Done)
 }

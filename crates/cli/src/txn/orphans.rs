@@ -4,13 +4,12 @@ use std::time::Duration;
 
 use althing::transaction::{Doubt, DoubtKind, MySql, Postgres, Prepared, Refusal, Transactions};
 use clap::{ArgGroup, Args};
-use comfy_table::Row;
 use serde_json::json;
 
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::failure::{Failure, Kind};
-use crate::output::{self, Format, print, print_line};
+use crate::output::{self, Format, print, print_escaped, print_json, print_line, printable};
 
 /// Which databases.
 #[derive(Args, Clone, Debug)]
@@ -168,7 +167,7 @@ pub(super) async fn show(
                     "transaction": prepared.transaction().map(|id| id.to_string()),
                 })
             };
-            print_line(json!({ "prepared": found.iter().map(row).collect::<Vec<_>>() }))?;
+            print_json(json!({ "prepared": found.iter().map(row).collect::<Vec<_>>() }))?;
         }
         Format::Raw => {
             for (database, prepared) in &found {
@@ -179,7 +178,7 @@ pub(super) async fn show(
             let mut table = output::table(&["database", "for", "name"]);
             for (database, prepared) in &found {
                 let age = seconds(prepared).map_or_else(|| "-".to_owned(), |age| format!("{age}s"));
-                table.add_row(Row::from([database, &age, &prepared.name()]));
+                table.add_row([database, &age, &prepared.name()]);
             }
             print(output::table_text(&table).as_bytes())?;
         }
@@ -195,8 +194,11 @@ pub(super) async fn resolve(
     let ResolveArguments { databases, name, commit, .. } = arguments;
     let mut found = Vec::new();
     for database in databases.open().await? {
-        if database.prepared().await?.iter().any(|prepared| prepared.name() == name) {
-            found.push(database);
+        let names: Vec<String> = database.prepared().await?.iter().map(Prepared::name).collect();
+        // A table shows the name escaped. An exact match has priority.
+        let shown = || names.iter().find(|it| printable(it.as_bytes()) == name);
+        if let Some(exact) = names.iter().find(|it| **it == name).or_else(shown) {
+            found.push((database, exact.clone()));
         }
     }
     match &found[..] {
@@ -204,14 +206,14 @@ pub(super) async fn resolve(
             let message = format!("nothing is prepared under the name `{name}`");
             Err(Failure::new(Kind::NotFound, message))
         }
-        [database] => {
-            let done = database.resolve(&name, commit).await;
+        [(database, name)] => {
+            let done = database.resolve(name, commit).await;
             done.map_err(|refusal| refused(database.name(), &refusal))?;
             let ending = if commit { "committed" } else { "rolled_back" };
             super::done(global, &json!({ ending: name, "database": database.name() }))
         }
         several => {
-            let names: Vec<&str> = several.iter().map(Database::name).collect();
+            let names: Vec<&str> = several.iter().map(|(database, _)| database.name()).collect();
             Err(Failure::usage(format!("`{name}` is prepared in {}", names.join(", ")))
                 .hint("name one of them with --database, and then the next"))
         }
@@ -244,7 +246,7 @@ pub(super) async fn sweep(
             let Doubt { database, branch, kind, .. } = doubt;
             json!({ "database": database, "name": branch, "why": why(kind) })
         };
-        print_line(json!({
+        print_json(json!({
             "committed": findings.committed,
             "rolled_back": findings.rolled_back,
             "doubts": findings.doubts.iter().map(doubt).collect::<Vec<_>>(),
@@ -253,7 +255,7 @@ pub(super) async fn sweep(
         let (committed, rolled_back) = (findings.committed, findings.rolled_back);
         print_line(format!("{committed} committed, {rolled_back} rolled back"))?;
         for doubt in &findings.doubts {
-            print_line(format!("{}: {}: {}", doubt.database, doubt.branch, why(&doubt.kind)))?;
+            print_escaped(&format!("{}: {}: {}", doubt.database, doubt.branch, why(&doubt.kind)))?;
         }
     }
     let is_lost = findings.doubts.iter().any(|doubt| doubt.kind != DoubtKind::Foreign);

@@ -1,17 +1,16 @@
 use althing::services::{Operation, Status, Trouble, Work};
-use comfy_table::Row;
 use serde_json::json;
 
 use super::as_json;
 use crate::Outcome;
 use crate::failure::Failure;
-use crate::output::{self, Format, print, print_line};
+use crate::output::{self, Format, print, print_escaped, print_json, print_line};
 
 /// Shows many, a line each.
 pub(super) fn list(format: Format, found: &[Status]) -> Result<Outcome, Failure> {
     match format {
         Format::Json => {
-            print_line(json!({ "transactions": found.iter().map(as_json).collect::<Vec<_>>() }))?;
+            print_json(json!({ "transactions": found.iter().map(as_json).collect::<Vec<_>>() }))?;
         }
         Format::Raw => {
             for status in found {
@@ -25,7 +24,7 @@ pub(super) fn list(format: Format, found: &[Status]) -> Result<Outcome, Failure>
                 let settled = format!("{done}/{all}");
                 let trouble = status.transaction.trouble.first();
                 let trouble = trouble.map_or("", |trouble| trouble.error.as_str());
-                table.add_row(Row::from([&status.id, kind, status.state, &settled, trouble]));
+                table.add_row([&status.id, kind, status.state, &settled, trouble]);
             }
             print(output::table_text(&table).as_bytes())?;
         }
@@ -36,10 +35,10 @@ pub(super) fn list(format: Format, found: &[Status]) -> Result<Outcome, Failure>
 /// Shows one, with what each service has answered.
 pub(super) fn one(format: Format, status: &Status) -> Result<Outcome, Failure> {
     if format == Format::Json {
-        print_line(as_json(status))?;
+        print_json(as_json(status))?;
         return Ok(Outcome::Done);
     }
-    print_line(format!("{}: {}", status.id, status.state))?;
+    print_escaped(&format!("{}: {}", status.id, status.state))?;
     match &status.transaction.work {
         Work::Saga { saga, answers, .. } => {
             for (number, step) in saga.steps.iter().enumerate() {
@@ -51,18 +50,18 @@ pub(super) fn one(format: Format, status: &Status) -> Result<Outcome, Failure> {
                     Some((Operation::Undo, ..)) => "undone",
                     Some(_) => "done",
                 };
-                print_line(format!("{number}  {word:<8}{}", step.action))?;
+                print_escaped(&format!("{number}  {word:<8}{}", step.action))?;
             }
         }
         Work::Tcc { reservations, settled, .. } => {
             for (number, reservation) in reservations.iter().enumerate() {
                 let word = if settled.contains(&number) { "settled" } else { "open" };
-                print_line(format!("{number}  {word:<8}{}", reservation.confirm))?;
+                print_escaped(&format!("{number}  {word:<8}{}", reservation.confirm))?;
             }
         }
     }
     for Trouble { operation, branch, error } in &status.transaction.trouble {
-        print_line(format!("{branch}  cannot be {}: {error}", past(*operation)))?;
+        print_escaped(&format!("{branch}  cannot be {}: {error}", past(*operation)))?;
     }
     Ok(Outcome::Done)
 }

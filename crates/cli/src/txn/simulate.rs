@@ -5,7 +5,7 @@ use serde_json::json;
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::failure::{Failure, Kind};
-use crate::output::{Format, print_line};
+use crate::output::{Format, print_json, print_line};
 use crate::sim::Seeds;
 
 /// Arguments of `althing txn simulate`.
@@ -76,7 +76,7 @@ pub(super) fn run(
             let what = outcome.violations[0].to_string();
             json!({ "seed": outcome.seed, "violation": what })
         };
-        print_line(json!({
+        print_json(json!({
             "seeds": lives,
             "committed": committed,
             "messages": messages,

@@ -8,7 +8,7 @@ use super::{change, look, show};
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::failure::Failure;
-use crate::output::{Format, print, print_line};
+use crate::output::{Format, print, print_json, print_line};
 
 /// What there is to do with users as a whole.
 #[derive(Debug, Subcommand)]
@@ -61,7 +61,7 @@ pub(crate) async fn run(
                 .await?;
             let (enabled, revision) = (status.enabled, status.auth_revision);
             match format {
-                Format::Json => print_line(json!({ "enabled": enabled, "revision": revision }))?,
+                Format::Json => print_json(json!({ "enabled": enabled, "revision": revision }))?,
                 Format::Raw => print_line(if enabled { "enabled" } else { "disabled" })?,
                 Format::Table if enabled => {
                     print_line(format!("users count; they were changed {revision} times"))?;

@@ -4,23 +4,23 @@ use althing_etcd_api::authpb::Permission;
 use serde_json::{Value, json};
 
 use super::permission::{Access, keys_of};
-use crate::output::{self, Format, json_bytes};
+use crate::output::{self, Format, json_bytes, json_text, printable};
 
 /// What was done, to whom.
 pub(crate) fn done(format: Format, text: &str, name: &str, document: Value) -> Vec<u8> {
     match format {
-        Format::Json => line(document),
-        Format::Raw => line(name),
-        Format::Table => line(text),
+        Format::Json => line(json_text(document)),
+        Format::Raw => escaped(name),
+        Format::Table => escaped(text),
     }
 }
 
 /// Names below a heading, one a line.
 pub(crate) fn names(format: Format, heading: &str, names: &[String]) -> Vec<u8> {
     match format {
-        Format::Json => line(json!({ heading: names })),
-        Format::Raw => names.iter().flat_map(line).collect(),
-        Format::Table => [heading.to_uppercase()].iter().chain(names).flat_map(line).collect(),
+        Format::Json => line(json_text(json!({ heading: names }))),
+        Format::Raw => names.iter().flat_map(escaped).collect(),
+        Format::Table => [heading.to_uppercase()].iter().chain(names).flat_map(escaped).collect(),
     }
 }
 
@@ -32,13 +32,12 @@ pub(crate) fn rights(format: Format, role: &str, rights: &[Permission]) -> Vec<u
                 let (key, end) = (json_bytes(&right.key), json_bytes(&right.range_end));
                 json!({ "access": Access::of(right), "key": key, "range_end": end })
             });
-            line(json!({ "role": role, "permissions": rights.collect::<Vec<_>>() }))
+            line(json_text(json!({ "role": role, "permissions": rights.collect::<Vec<_>>() })))
         }
         Format::Raw => rights
             .iter()
             .flat_map(|right| {
-                let (key, end) =
-                    (output::printable(&right.key), output::printable(&right.range_end));
+                let (key, end) = (printable(&right.key), printable(&right.range_end));
                 line(format!("{}\t{key}\t{end}", Access::of(right)))
             })
             .collect(),
@@ -50,6 +49,10 @@ pub(crate) fn rights(format: Format, role: &str, rights: &[Permission]) -> Vec<u
             output::table_text(&table).into_bytes()
         }
     }
+}
+
+fn escaped(text: impl AsRef<str>) -> Vec<u8> {
+    line(printable(text.as_ref().as_bytes()))
 }
 
 fn line(text: impl std::fmt::Display) -> Vec<u8> {

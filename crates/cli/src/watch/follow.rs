@@ -16,6 +16,7 @@ use tonic::{Code, Request, Status, Streaming};
 use crate::client::{ANSWER_BYTES_MAX, Client, Effect, judge};
 use crate::failure::{Failure, Kind, root_cause};
 use crate::kv::show::revision;
+use crate::output::printable;
 use crate::roam::Roaming;
 
 /// The first pause after a connection was lost, and the longest; each is twice the one before.
@@ -248,7 +249,7 @@ impl Following {
     fn announce(&self, text: &str) {
         if self.is_announced {
             // Where even the standard error is closed there is nobody left to tell.
-            let _ = writeln!(std::io::stderr(), "{text}");
+            let _ = writeln!(std::io::stderr(), "{}", printable(text.as_bytes()));
         }
     }
 }

@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::kv::show::{KEY_COLUMNS_MAX, VALUE_COLUMNS_MAX, pair_json};
 use crate::lease;
-use crate::output::{Format, json_bytes, printable_cut};
+use crate::output::{Format, json_bytes, json_text, printable_cut};
 
 /// `PUT` or `DELETE`.
 pub(crate) fn type_name(event: &Event) -> &'static str {
@@ -41,7 +41,7 @@ pub(crate) fn event(event: &Event, format: Format) -> Vec<u8> {
             if let Some(previous) = &event.prev_kv {
                 object["previous"] = pair_json(previous);
             }
-            format!("{object}\n").into_bytes()
+            (json_text(object) + "\n").into_bytes()
         }
         Format::Raw => {
             let mut out = format!("{}\n", type_name(event)).into_bytes();

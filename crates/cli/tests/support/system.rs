@@ -165,7 +165,8 @@ impl Background {
         Self::of(with_endpoints(endpoints, arguments))
     }
 
-    fn of(mut command: Command) -> Self {
+    /// Starts any command.
+    pub fn of(mut command: Command) -> Self {
         let mut process = command
             // As where there is no terminal, also for who runs the tests on one.
             .process_group(0)
@@ -202,6 +203,17 @@ impl Background {
                 return line;
             }
         }
+    }
+
+    /// Waits until it has installed a handler for this signal.
+    pub fn wait_for_handler(&self, signal: Signal) {
+        let path = format!("/proc/{}/status", self.process.id());
+        wait_until("it handles the signal", || {
+            let status = std::fs::read_to_string(&path).expect("it runs");
+            let mask = status.lines().find_map(|line| line.strip_prefix("SigCgt:"));
+            let mask = u64::from_str_radix(mask.expect("Linux lists them").trim(), 16);
+            mask.expect("a mask") & 1 << (signal.as_raw() - 1) != 0
+        });
     }
 
     /// Sends it, and nobody else, a signal.

@@ -15,7 +15,7 @@ use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::client::Effect;
 use crate::failure::{Failure, Kind};
-use crate::output::{Format, print, print_line};
+use crate::output::{Format, print, print_json};
 
 /// A transaction longer than this is not read to its end: no server takes it.
 const INPUT_BYTES_MAX: u64 = 64 << 20;
@@ -60,7 +60,7 @@ pub(crate) async fn run(
     };
     let response = global.client()?.call(effect, send).await?;
     match global.format() {
-        Format::Json => print_line(show::txn_json(&response))?,
+        Format::Json => print_json(show::txn_json(&response))?,
         format => print(&show::txn_text(&response, format == Format::Table))?,
     }
     Ok(if response.succeeded { Outcome::Done } else { Outcome::CompareFailed })

@@ -6,7 +6,7 @@ use super::change::{Change, Planned};
 use super::picture::picture;
 use super::study::{Amount, Study};
 use crate::failure::Failure;
-use crate::output::{Format, print, print_line, printable_cut, table, table_text};
+use crate::output::{Format, print, print_json, printable_cut, table, table_text};
 
 /// Rows of a table. Nobody reads a thousand; the other formats have them all.
 const ROWS_MAX: usize = 24;
@@ -14,7 +14,7 @@ const ROWS_MAX: usize = 24;
 /// Shows a plan.
 pub(super) fn show(change: &Change, study: &Study, format: Format) -> Result<(), Failure> {
     match format {
-        Format::Json => print_line(as_json(change, study)),
+        Format::Json => print_json(as_json(change, study)),
         Format::Raw => print(as_lines(change, study).as_bytes()),
         Format::Table => print(as_text(change, study).as_bytes()),
     }

@@ -1,13 +1,17 @@
 //! How results are shown: for people, for programs, for pipes.
 
+mod escape;
+mod table;
+
 use std::io::{ErrorKind, IsTerminal as _, Write as _};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use clap::ValueEnum;
-use comfy_table::Table;
 use serde_json::{Value, json};
 
+pub(crate) use self::escape::{is_unprintable, json_text, printable, printable_cut, shell_word};
+pub(crate) use self::table::{raw_row, table, table_text};
 use crate::failure::{Failure, Kind};
 
 /// The shape of what goes to the standard output.
@@ -48,20 +52,20 @@ pub(crate) fn print_line(text: impl std::fmt::Display) -> Result<(), Failure> {
     print(format!("{text}\n").as_bytes())
 }
 
-/// An empty table with a heading for each column, and no lines drawn, so that it can be pasted.
-pub(crate) fn table(headings: &[&str]) -> Table {
-    let mut table = Table::new();
-    table.load_style(comfy_table::presets::NOTHING);
-    table.set_header(headings.iter().map(|heading| heading.to_uppercase()));
-    table
+/// Writes a JSON document as one line.
+pub(crate) fn print_json(document: impl std::fmt::Display) -> Result<(), Failure> {
+    print_line(json_text(document))
 }
 
-/// The table as lines without the blanks that pad it at both ends.
-pub(crate) fn table_text(table: &Table) -> String {
-    table
-        .lines()
-        .map(|line| format!("{}\n", line.strip_prefix(' ').unwrap_or(&line).trim_end()))
-        .collect()
+/// Writes one line that may contain text from users.
+pub(crate) fn print_escaped(text: &str) -> Result<(), Failure> {
+    print_line(printable(text.as_bytes()))
+}
+
+/// Writes a warning to the standard error.
+pub(crate) fn warn(text: &str) {
+    // A closed standard error must not stop the command.
+    let _ = writeln!(std::io::stderr(), "warning: {}", printable(text.as_bytes()));
 }
 
 /// Bytes in JSON: text where they are UTF-8, otherwise `{"b64": ".."}`.
@@ -79,34 +83,6 @@ pub(crate) fn bytes_from_json(value: &Value) -> Option<Vec<u8>> {
         Value::Object(map) if map.len() == 1 => STANDARD.decode(map.get("b64")?.as_str()?).ok(),
         _ => None,
     }
-}
-
-/// Bytes for people: what cannot be printed is escaped.
-pub(crate) fn printable(bytes: &[u8]) -> String {
-    let mut text = String::new();
-    for chunk in bytes.utf8_chunks() {
-        for c in chunk.valid().chars() {
-            if c.is_control() {
-                text.extend(c.escape_default());
-            } else {
-                text.push(c);
-            }
-        }
-        for byte in chunk.invalid() {
-            text.push_str(&format!("\\x{byte:02x}"));
-        }
-    }
-    text
-}
-
-/// [`printable`], cut after `columns_max` characters.
-pub(crate) fn printable_cut(bytes: &[u8], columns_max: usize) -> String {
-    // A character takes at most four bytes, so that the rest cannot matter.
-    let text = printable(&bytes[..bytes.len().min(columns_max.saturating_mul(4) + 4)]);
-    if text.chars().count() <= columns_max {
-        return text;
-    }
-    text.chars().take(columns_max.saturating_sub(1)).chain(['…']).collect()
 }
 
 /// Bytes with a unit, as in `41.3 MiB`.

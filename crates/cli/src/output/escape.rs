@@ -1,0 +1,70 @@
+//! Escapes text from users, so that it cannot control a terminal or a shell.
+
+use std::fmt::Display;
+
+use unicode_properties::{GeneralCategory, UnicodeGeneralCategory as _};
+
+/// Whether a character is invisible, or changes how a terminal shows the text around it.
+pub(crate) fn is_unprintable(c: char) -> bool {
+    use GeneralCategory::{Control, Format, LineSeparator, ParagraphSeparator};
+    /// Unicode classifies these as letters or marks, but they have no glyph.
+    const FILLERS: [char; 5] = ['\u{34f}', '\u{115f}', '\u{1160}', '\u{3164}', '\u{ffa0}'];
+    if c.is_ascii() {
+        return c.is_ascii_control();
+    }
+    matches!(c.general_category(), Control | Format | LineSeparator | ParagraphSeparator)
+        || FILLERS.contains(&c)
+}
+
+/// Bytes for people: what cannot be printed is escaped.
+pub(crate) fn printable(bytes: &[u8]) -> String {
+    let mut text = String::new();
+    for chunk in bytes.utf8_chunks() {
+        for c in chunk.valid().chars() {
+            if is_unprintable(c) {
+                text.extend(c.escape_default());
+            } else {
+                text.push(c);
+            }
+        }
+        for byte in chunk.invalid() {
+            text.push_str(&format!("\\x{byte:02x}"));
+        }
+    }
+    text
+}
+
+/// [`printable`], cut after `columns_max` characters.
+pub(crate) fn printable_cut(bytes: &[u8], columns_max: usize) -> String {
+    // A character takes at most four bytes, so that the rest cannot matter.
+    let text = printable(&bytes[..bytes.len().min(columns_max.saturating_mul(4) + 4)]);
+    if text.chars().count() <= columns_max {
+        return text;
+    }
+    text.chars().take(columns_max.saturating_sub(1)).chain(['…']).collect()
+}
+
+/// Compact JSON with unprintable characters as `\u` escapes. The decoded value is the same.
+pub(crate) fn json_text(document: impl Display) -> String {
+    let mut text = String::new();
+    for c in document.to_string().chars() {
+        if is_unprintable(c) {
+            text.extend(c.encode_utf16(&mut [0; 2]).iter().map(|unit| format!("\\u{unit:04x}")));
+        } else {
+            text.push(c);
+        }
+    }
+    text
+}
+
+/// Quotes text as one word of a shell command.
+pub(crate) fn shell_word(text: &str) -> String {
+    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"/._-:,".contains(&byte);
+    if !text.is_empty() && text.bytes().all(is_plain) {
+        text.to_owned()
+    } else if text.contains(is_unprintable) {
+        format!("$'{}'", text.as_bytes().escape_ascii())
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
+    }
+}

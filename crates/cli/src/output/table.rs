@@ -1,0 +1,47 @@
+//! Tables whose cells are always escaped.
+
+use comfy_table::CellAlignment;
+
+use super::printable;
+
+/// Rows below a heading.
+pub(crate) struct Table(comfy_table::Table);
+
+impl Table {
+    pub(crate) fn add_row(&mut self, cells: impl IntoIterator<Item: AsRef<str>>) {
+        self.0.add_row(cells.into_iter().map(|cell| printable(cell.as_ref().as_bytes())));
+    }
+
+    pub(crate) fn add_rows(
+        &mut self,
+        rows: impl IntoIterator<Item: IntoIterator<Item: AsRef<str>>>,
+    ) {
+        rows.into_iter().for_each(|row| self.add_row(row));
+    }
+
+    /// Aligns a column of numbers. Columns count from zero.
+    pub(crate) fn align_right(&mut self, column: usize) {
+        let column = self.0.column_mut(column).expect("the column has a heading");
+        column.set_cell_alignment(CellAlignment::Right);
+    }
+}
+
+/// An empty table with a heading for each column, and no lines drawn, so that it can be pasted.
+pub(crate) fn table(headings: &[&str]) -> Table {
+    let mut table = comfy_table::Table::new();
+    table.load_style(comfy_table::presets::NOTHING);
+    table.set_header(headings.iter().map(|heading| heading.to_uppercase()));
+    Table(table)
+}
+
+/// The table as lines without the blanks that pad it at both ends.
+pub(crate) fn table_text(table: &Table) -> String {
+    let trim = |line: String| format!("{}\n", line.strip_prefix(' ').unwrap_or(&line).trim_end());
+    table.0.lines().map(trim).collect()
+}
+
+/// One line with tabs between its cells. A cell cannot add a row or a column.
+pub(crate) fn raw_row(cells: &[String]) -> String {
+    let cells: Vec<String> = cells.iter().map(|cell| printable(cell.as_bytes())).collect();
+    cells.join("\t") + "\n"
+}
