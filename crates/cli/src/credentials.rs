@@ -2,7 +2,7 @@
 //! line, and the token that it was exchanged for.
 
 use std::fmt;
-use std::io::{IsTerminal as _, Read as _};
+use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
@@ -16,6 +16,7 @@ use zeroize::Zeroizing;
 
 use crate::client::{Address, Effect, judge};
 use crate::failure::{Failure, Kind};
+use crate::input;
 use crate::output::printable;
 
 /// As whom to ask.
@@ -64,6 +65,7 @@ impl Credentials {
             Some((name, password)) => (name.to_owned(), Some(password.to_owned())),
             None => (said, None),
         };
+        let name = input::trim(&name).to_owned();
         let password = match &arguments.password_file {
             Some(path) => Some(first_line(path)?),
             None => following.or_else(|| variable("PASSWORD")).map(Zeroizing::new),
@@ -148,20 +150,13 @@ fn is_not_enabled(status: &Status) -> bool {
 }
 
 fn variable(name: &str) -> Option<String> {
-    let find = |prefix| std::env::var(format!("{prefix}_{name}")).ok().filter(|it| !it.is_empty());
+    let find = |prefix| input::variable(&format!("{prefix}_{name}"));
     find("ALTHING").or_else(|| find("ETCDCTL"))
 }
 
 /// The first line of a file; of the standard input if the file is called `-`.
 pub(crate) fn first_line(path: &Path) -> Result<Zeroizing<String>, Failure> {
-    let mut text = Zeroizing::new(String::new());
-    let read = match path.as_os_str() == "-" {
-        true => std::io::stdin().read_to_string(&mut text).map(|_| ()),
-        false => std::fs::File::open(path)
-            .and_then(|mut file| file.read_to_string(&mut text))
-            .map(|_| ()),
-    };
-    read.map_err(|error| {
+    let text = input::read_file_or_stdin(path).map(Zeroizing::new).map_err(|error| {
         Failure::usage(format!("cannot read the password in {}", path.display())).cause(error)
     })?;
     Ok(Zeroizing::new(text.lines().next().unwrap_or_default().to_owned()))

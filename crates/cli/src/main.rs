@@ -17,6 +17,7 @@ mod engine;
 mod failure;
 mod health;
 mod held;
+mod input;
 mod kv;
 mod lease;
 mod lock;

@@ -15,6 +15,7 @@ use tonic::transport::{Certificate, ClientTlsConfig, Endpoint, Identity};
 use crate::client::Address;
 use crate::credentials::Credentials;
 use crate::failure::{Failure, root_cause};
+use crate::input;
 
 /// A server that says nothing while it is waited for is asked so often whether it is there; etcd
 /// hangs up on who asks more often than every five seconds.
@@ -85,7 +86,8 @@ impl Transport {
         match (certificate, key) {
             (Some(certificate), Some(key)) => {
                 let (certificate, key) = (read(&certificate, "--cert")?, read(&key, "--key")?);
-                check(PrivateKeyDer::from_pem_slice(&key).is_ok(), "--key", "private key")?;
+                check(PrivateKeyDer::from_pem_slice(&key).is_ok(), "--key", "private key")
+                    .map_err(|failure| failure.cause(key_fault(&String::from_utf8_lossy(&key))))?;
                 check(is_certificate(&certificate), "--cert", "certificate")?;
                 tls = tls.identity(Identity::from_pem(certificate, key));
                 is_under_tls = true;
@@ -184,13 +186,28 @@ pub(crate) fn is_refused_certificate(cause: &str) -> bool {
         || cause.contains("alert: UnknownCA")
 }
 
+/// Why a private key cannot be parsed. The errors of PEM parsers may quote the key.
+pub(crate) fn key_fault(pem: &str) -> &'static str {
+    if pem.contains("ENCRYPTED") {
+        "the key is encrypted; decrypt it with `openssl pkey`"
+    } else if pem.contains("PRIVATE KEY") && pem.trim().lines().count() == 1 {
+        "the key is on one line; restore its line ends"
+    } else {
+        "the key is missing, damaged or of an unsupported type; check it with `openssl pkey`"
+    }
+}
+
 fn variable(name: &str) -> Option<PathBuf> {
-    let find = |prefix| std::env::var_os(format!("{prefix}_{name}")).filter(|it| !it.is_empty());
-    find("ALTHING").or_else(|| find("ETCDCTL")).map(PathBuf::from)
+    let find = |prefix| {
+        let value = std::env::var_os(format!("{prefix}_{name}"))?;
+        let path = value.to_str().map_or(&*value, |text| input::trim(text).as_ref());
+        (!path.is_empty()).then(|| PathBuf::from(path))
+    };
+    find("ALTHING").or_else(|| find("ETCDCTL"))
 }
 
 fn read(path: &Path, flag: &str) -> Result<Vec<u8>, Failure> {
-    std::fs::read(path).map_err(|error| {
+    input::read_pem(path).map(String::into_bytes).map_err(|error| {
         Failure::usage(format!("cannot read {} of {flag}", path.display())).cause(error)
     })
 }

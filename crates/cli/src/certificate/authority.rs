@@ -11,6 +11,8 @@ use rcgen::{
 use time::{Duration, OffsetDateTime};
 
 use crate::failure::{Failure, Kind};
+use crate::input;
+use crate::transport::key_fault;
 
 /// Clocks differ: a certificate is good from so long before it was made.
 const EARLIER: Duration = Duration::hours(1);
@@ -66,10 +68,11 @@ impl Authority {
         let pair = pair(folder, "ca");
         let hint = "make an authority with `althing certificate authority`";
         let read = |path: &Path| {
-            std::fs::read_to_string(path).map_err(|error| cannot("read", path, &error).hint(hint))
+            input::read_pem(path).map_err(|error| cannot("read", path, &error).hint(hint))
         };
-        let key = KeyPair::from_pem(&read(&pair.key)?);
-        let key = key.map_err(|error| cannot("use", &pair.key, &error))?;
+        let key = read(&pair.key)?;
+        let key =
+            KeyPair::from_pem(&key).map_err(|_| cannot("use", &pair.key, &key_fault(&key)))?;
         let issuer = Issuer::from_ca_cert_pem(&read(&pair.certificate)?, key)
             .map_err(|error| cannot("use", &pair.certificate, &error))?;
         Ok(Self { folder: folder.to_owned(), issuer })

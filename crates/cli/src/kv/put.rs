@@ -10,8 +10,9 @@ use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::client::Effect;
 use crate::failure::{Failure, Kind};
+use crate::input;
 use crate::lease;
-use crate::output::{Format, print, print_json, print_line};
+use crate::output::{Format, print, print_json, print_line, warn};
 
 /// A value longer than this is not read to its end: no server takes it.
 const VALUE_BYTES_MAX: u64 = 64 << 20;
@@ -84,6 +85,9 @@ fn read_value() -> Result<Vec<u8>, Failure> {
     if value.len() as u64 > VALUE_BYTES_MAX {
         return Err(Failure::usage("the value on the standard input is over 64 MiB")
             .hint("store the data elsewhere and its place here"));
+    }
+    if value.starts_with(input::BOM.as_bytes()) || input::is_utf16(&value) {
+        warn("the value starts with a byte order mark (BOM), which is stored with it");
     }
     Ok(value)
 }

@@ -10,7 +10,8 @@ mod serve;
 mod show;
 mod simulate;
 
-use std::path::PathBuf;
+use std::io::IsTerminal as _;
+use std::path::{Path, PathBuf};
 
 use althing::services::{Coordinator, Saga, Status};
 use clap::{Args, Subcommand};
@@ -22,6 +23,7 @@ use crate::arguments::GlobalArguments;
 use crate::duration;
 use crate::engine::EngineArguments;
 use crate::failure::{Failure, Kind};
+use crate::input;
 use crate::output::{Format, print_json};
 use orphans::{OrphansArguments, ResolveArguments, SweepArguments};
 use serve::ServeArguments;
@@ -148,22 +150,36 @@ struct Plan {
 
 async fn submit(global: &GlobalArguments, arguments: SubmitArguments) -> Result<Outcome, Failure> {
     let SubmitArguments { id, file, undo_after, engine } = arguments;
-    let is_input = file.as_os_str() == "-";
-    let text = if is_input {
-        std::io::read_to_string(std::io::stdin())
-    } else {
-        std::fs::read_to_string(&file)
-    };
-    let text = text.map_err(|error| {
-        Failure::new(Kind::Other, format!("cannot read {}", file.display())).cause(error)
-    })?;
-    let Plan { steps } = serde_json::from_str(&text).map_err(|error| {
-        Failure::usage("this is no plan of a saga")
-            .cause(error)
-            .hint("`althing txn submit --help` has an example")
-    })?;
+    let text = read_plan(&id, &file)?;
+    let Plan { steps } = serde_json::from_str(&text).map_err(invalid_plan)?;
     coordinator(global, &engine).await?.submit(&id, Saga { steps }, undo_after).await?;
     done(global, &json!({ "submitted": id }))
+}
+
+/// Reads a saga as strict JSON.
+fn read_plan(id: &str, file: &Path) -> Result<String, Failure> {
+    let is_stdin = file.as_os_str() == "-";
+    let absent = || {
+        Failure::usage("there is no saga on the standard input")
+            .cause(format!("`{id}` is the ID of the saga, and no file follows it"))
+            .hint("althing txn submit ID FILE")
+    };
+    if is_stdin && std::io::stdin().is_terminal() && id.ends_with(".json") {
+        return Err(absent());
+    }
+    let text = input::read_file_or_stdin(file).map_err(|error| {
+        Failure::new(Kind::Other, format!("cannot read {}", file.display())).cause(error)
+    })?;
+    if is_stdin && text.trim().is_empty() {
+        return Err(absent());
+    }
+    input::strict_json(&text).map_err(invalid_plan)
+}
+
+fn invalid_plan(cause: impl std::fmt::Display) -> Failure {
+    Failure::usage("the saga cannot be read")
+        .cause(cause)
+        .hint("`althing txn submit --help` has an example")
 }
 
 /// Says what was done to whoever reads JSON; to people, silence says that it worked.

@@ -1,6 +1,7 @@
 //! Text that enters and leaves the command: input forms, escaping, secrets and error messages.
 
 mod escaping;
+mod files;
 #[path = "../support/mod.rs"]
 mod support;
 

@@ -3,7 +3,7 @@
 mod json;
 mod text;
 
-use std::io::{BufRead, IsTerminal as _, Read as _};
+use std::io::{BufRead, IsTerminal as _};
 use std::path::PathBuf;
 
 use althing_etcd_api::etcdserverpb::request_op::Request;
@@ -15,10 +15,8 @@ use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::client::Effect;
 use crate::failure::{Failure, Kind};
+use crate::input;
 use crate::output::{Format, print, print_json};
-
-/// A transaction longer than this is not read to its end: no server takes it.
-const INPUT_BYTES_MAX: u64 = 64 << 20;
 
 /// Arguments of `althing kv txn`.
 #[derive(Args, Debug)]
@@ -67,8 +65,13 @@ pub(crate) async fn run(
 }
 
 fn parse(input: &str) -> Result<TxnRequest, Failure> {
-    let parsed =
-        if input.trim_start().starts_with('{') { json::parse(input) } else { text::parse(input) };
+    let is_content = |line: &&str| !line.is_empty() && !input::is_comment(line);
+    let first = input.lines().map(input::trim).find(is_content).unwrap_or_default();
+    let parsed = if first.starts_with('{') {
+        input::strict_json(input).and_then(|strict| json::parse(&strict))
+    } else {
+        text::parse(input)
+    };
     parsed.map_err(|cause| {
         Failure::usage("the transaction cannot be read")
             .cause(cause)
@@ -91,21 +94,11 @@ fn read(arguments: &TxnArguments) -> Result<String, Failure> {
     let failed = |error| {
         Failure::new(Kind::Other, format!("cannot read the transaction from {name}")).cause(error)
     };
-    if arguments.file.as_os_str() != "-" {
-        let file = std::fs::File::open(&arguments.file).map_err(failed)?;
-        return read_all(file).map_err(failed);
+    let stdin = std::io::stdin();
+    if arguments.file.as_os_str() == "-" && stdin.is_terminal() {
+        return converse(stdin.lock()).map_err(failed);
     }
-    let input = std::io::stdin();
-    if input.is_terminal() {
-        return converse(input.lock()).map_err(failed);
-    }
-    read_all(input.lock()).map_err(failed)
-}
-
-fn read_all(input: impl std::io::Read) -> std::io::Result<String> {
-    let mut text = String::new();
-    input.take(INPUT_BYTES_MAX).read_to_string(&mut text)?;
-    Ok(text)
+    input::read_file_or_stdin(&arguments.file).map_err(failed)
 }
 
 /// Asks a person for the three lists.

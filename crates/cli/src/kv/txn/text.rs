@@ -7,9 +7,11 @@ use althing_etcd_api::etcdserverpb::{
 };
 use clap::Parser;
 
+use crate::input;
 use crate::kv::get::RangeOptions;
 use crate::kv::keys::KeyArguments;
 use crate::lease::id;
+use crate::output::{is_unprintable, warn};
 
 /// Reads three lists with an empty line after each; what is missing at the end is empty. An error
 /// names the line.
@@ -17,7 +19,14 @@ pub(super) fn parse(input: &str) -> Result<TxnRequest, String> {
     let mut request = TxnRequest::default();
     let mut list = 0;
     for (number, line) in (1..).zip(input.lines()) {
-        let line = line.trim();
+        let line = input::trim(line);
+        if input::is_comment(line) {
+            continue;
+        }
+        // Empty lines before a comparison do not end the first list.
+        if request.success.is_empty() && request.failure.is_empty() && comparison(line).is_ok() {
+            list = 0;
+        }
         let wrong = |cause: String| format!("line {number}: {cause}");
         match (list, line) {
             (_, "") => list += 1,
@@ -26,6 +35,10 @@ pub(super) fn parse(input: &str) -> Result<TxnRequest, String> {
             (2, line) => request.failure.push(operation(line).map_err(wrong)?),
             (_, _) => return Err(wrong("there are three lists, and this is a fourth".to_owned())),
         }
+    }
+    // etcdctl accepts this form, so it is not an error.
+    if request.success.is_empty() && !request.failure.is_empty() {
+        warn("the operations follow two empty lines, so they run only if a comparison fails");
     }
     Ok(request)
 }
@@ -46,9 +59,9 @@ pub(super) fn compare(
     };
     let number = || {
         let text = String::from_utf8_lossy(value);
-        text.parse::<i64>().map_err(|_| format!("`{text}` is no whole number"))
+        input::normalize(&text).parse::<i64>().map_err(|_| format!("`{text}` is no whole number"))
     };
-    let (target, given) = match target {
+    let (target, given) = match &*input::normalize(target) {
         "ver" | "version" => (CompareTarget::Version, TargetUnion::Version(number()?)),
         "c" | "create" => (CompareTarget::Create, TargetUnion::CreateRevision(number()?)),
         "m" | "mod" => (CompareTarget::Mod, TargetUnion::ModRevision(number()?)),
@@ -121,7 +134,11 @@ enum Operation {
 }
 
 fn operation(line: &str) -> Result<RequestOp, String> {
-    let operation = Operation::try_parse_from(words(line)?).map_err(|error| {
+    let mut words = words(line)?;
+    if let Some(verb) = words.first_mut() {
+        verb.make_ascii_lowercase();
+    }
+    let operation = Operation::try_parse_from(words).map_err(|error| {
         let text = error.to_string();
         let first = text.lines().next().unwrap_or_default();
         first.strip_prefix("error: ").unwrap_or(first).to_owned()
@@ -178,6 +195,14 @@ fn word(text: &str, ends: impl Fn(char) -> bool) -> Result<Option<(String, &str)
         }
         Some(_) => {
             let end = text.find(ends).unwrap_or(text.len());
+            let mut edges =
+                text[..end].chars().next().into_iter().chain(text[..end].chars().last());
+            if text.starts_with(input::is_curly_quote) {
+                return Err(input::CURLY_QUOTES.to_owned());
+            }
+            if let Some(c) = edges.find(|c| is_unprintable(*c)) {
+                return Err(format!("`{c}` is invisible; remove it, or quote the word"));
+            }
             Ok((end > 0).then(|| (text[..end].to_owned(), &text[end..])))
         }
     }

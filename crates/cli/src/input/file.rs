@@ -1,0 +1,55 @@
+//! Decodes text files. Errors never quote the content, which may be a secret.
+
+use std::fs::File;
+use std::io::{self, Read};
+use std::path::Path;
+
+use zeroize::Zeroizing;
+
+use super::BOM;
+
+/// The largest text that a command reads.
+const BYTES_MAX: u64 = 64 << 20;
+
+/// Reads UTF-8 without its byte order mark. Lines of the result end with LF or CR LF.
+pub(crate) fn read_file(path: &Path) -> io::Result<String> {
+    decode(&read(File::open(path)?)?)
+}
+
+/// Reads certificates or a key. Text between the blocks may have any 8-bit encoding.
+pub(crate) fn read_pem(path: &Path) -> io::Result<String> {
+    // A bundle of concatenated files has a byte order mark before each part.
+    Ok(String::from_utf8_lossy(&read(File::open(path)?)?).replace(BOM, ""))
+}
+
+/// Reads a file, or the standard input if the path is `-`.
+pub(crate) fn read_file_or_stdin(path: &Path) -> io::Result<String> {
+    if path.as_os_str() == "-" { decode(&read(io::stdin().lock())?) } else { read_file(path) }
+}
+
+/// Whether the bytes are UTF-16 with a byte order mark. Binary data can start with the same two
+/// bytes, so a zero byte is required too.
+pub(crate) fn is_utf16(bytes: &[u8]) -> bool {
+    matches!(bytes, [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) && bytes.contains(&0)
+}
+
+fn read(source: impl Read) -> io::Result<Zeroizing<Vec<u8>>> {
+    let mut bytes = Zeroizing::new(Vec::new());
+    source.take(BYTES_MAX + 1).read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > BYTES_MAX {
+        return Err(io::Error::other(format!("it is longer than {} MiB", BYTES_MAX >> 20)));
+    }
+    if is_utf16(&bytes) || matches!(bytes[..], [1..=127, 0, _, 0, ..] | [0, 1..=127, 0, ..]) {
+        return Err(io::Error::other("the text is UTF-16; save it as UTF-8"));
+    }
+    Ok(bytes)
+}
+
+fn decode(bytes: &[u8]) -> io::Result<String> {
+    let text = str::from_utf8(bytes).map_err(|error| {
+        let line = bytes[..error.valid_up_to()].split(|byte| *byte == b'\n').count();
+        io::Error::other(format!("line {line} has an unknown encoding; save it as UTF-8"))
+    })?;
+    let text = text.trim_start_matches(BOM);
+    Ok(if text.contains('\n') { text.to_owned() } else { text.replace('\r', "\n") })
+}

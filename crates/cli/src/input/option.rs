@@ -1,0 +1,30 @@
+//! Options whose value is a keyword or a number.
+
+use std::ffi::OsStr;
+
+use clap::builder::{PossibleValue, TypedValueParser};
+use clap::{Arg, Command, Error};
+
+/// Applies [`super::normalize`] before another parser.
+#[derive(Clone)]
+pub(crate) struct Tolerant<P>(pub(crate) P);
+
+impl<P: TypedValueParser> TypedValueParser for Tolerant<P> {
+    type Value = P::Value;
+
+    fn parse_ref(
+        &self,
+        command: &Command,
+        argument: Option<&Arg>,
+        value: &OsStr,
+    ) -> Result<P::Value, Error> {
+        let normal = super::normalize(&value.to_string_lossy());
+        // The second call makes the error quote the value as it was typed.
+        let parse = |value| self.0.parse_ref(command, argument, value);
+        parse(OsStr::new(&normal)).or_else(|_| parse(value))
+    }
+
+    fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
+        self.0.possible_values()
+    }
+}
