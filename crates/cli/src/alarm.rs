@@ -12,6 +12,7 @@ use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::client::{Client, Effect};
 use crate::failure::{self, Failure};
+use crate::input;
 use crate::output::{self, Format, print, print_json, print_line};
 use crate::status::list_members;
 
@@ -33,6 +34,7 @@ pub(crate) enum AlarmCommand {
 #[derive(Args, Debug)]
 pub(crate) struct OneAlarm {
     /// What is wrong: `nospace` refuses what takes space, `corrupt` all writes
+    #[arg(value_parser = input::variant::<Kind>())]
     kind: Kind,
     /// With which member: its number in hex, as `althing status -o json` shows it [default: none]
     #[arg(long, value_name = "ID", value_parser = member)]
@@ -43,6 +45,7 @@ pub(crate) struct OneAlarm {
 #[derive(Args, Debug)]
 pub(crate) struct SomeAlarms {
     /// Only those of this kind
+    #[arg(value_parser = input::variant::<Kind>())]
     kind: Option<Kind>,
     /// Only those of this member: its number in hex, as `althing alarm list` shows it
     #[arg(long, value_name = "ID", value_parser = member)]
@@ -179,6 +182,7 @@ fn show(
 }
 
 fn member(text: &str) -> Result<u64, String> {
+    let text = &input::normalize(text);
     let digits = text.strip_prefix("0x").unwrap_or(text);
     u64::from_str_radix(digits, 16).map_err(|_| "expected a number in hex".to_owned())
 }

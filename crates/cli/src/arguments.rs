@@ -16,6 +16,7 @@ use crate::duration;
 use crate::elect::ElectArguments;
 use crate::failure::Failure;
 use crate::health::HealthArguments;
+use crate::input;
 use crate::kv::KvCommand;
 use crate::lease::LeaseCommand;
 use crate::lock::LockArguments;
@@ -113,6 +114,7 @@ pub(crate) enum Command {
         ~/.local/share/bash-completion/completions/althing")]
     Completions {
         /// The shell
+        #[arg(value_parser = input::variant::<Shell>())]
         shell: Shell,
     },
     /// Write the manual pages, one for every command
@@ -136,7 +138,7 @@ pub(crate) struct GlobalArguments {
         short,
         long,
         global = true,
-        value_enum,
+        value_parser = input::variant::<Format>(),
         env = "ALTHING_OUTPUT",
         help_heading = "Global options"
     )]

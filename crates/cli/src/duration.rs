@@ -2,24 +2,47 @@
 
 use std::time::Duration;
 
-/// Reads a whole number with a unit `ms`, `s`, `m` or `h`; a bare number is seconds. An error says
-/// what was expected.
+use crate::input;
+
+/// The error for a duration of zero.
+const TOO_SHORT: &str = "the time must be at least 1ms";
+
+/// Reads numbers with units, such as `1.5s`, `1h30m` or `7 days`. A bare number is seconds.
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
-    let digits = text.len() - text.trim_start_matches(|c: char| c.is_ascii_digit()).len();
-    let (number, unit) = text.split_at(digits);
-    let milliseconds_per_unit = match unit {
-        "ms" => 1,
-        "s" | "" => 1000,
-        "m" => 60_000,
-        "h" => 3_600_000,
-        _ => return Err(expected(text)),
-    };
-    let number: u64 = number.parse().map_err(|_| expected(text))?;
-    let milliseconds = number.checked_mul(milliseconds_per_unit).ok_or_else(|| expected(text))?;
-    if milliseconds == 0 {
-        return Err("must be longer than nothing".to_owned());
+    if input::trim(text).strip_suffix('M').is_some_and(is_bare) {
+        return Err("`M` can mean minutes or months; write `m` or `months`".to_owned());
     }
-    Ok(Duration::from_millis(milliseconds))
+    let normal = input::normalize(text) + if is_bare(text) { "s" } else { "" };
+    let duration = humantime::parse_duration(&normal).map_err(|_| expected(text))?;
+    match u64::try_from(duration.as_millis()) {
+        Ok(0) => Err(TOO_SHORT.to_owned()),
+        Ok(milliseconds) if !input::has_split_number(text) => {
+            Ok(Duration::from_millis(milliseconds))
+        }
+        _ => Err(expected(text)),
+    }
+}
+
+/// Reads a setting whose bare number means milliseconds in etcd.
+pub(crate) fn parse_etcd_timer(text: &str) -> Result<Duration, String> {
+    let duration = parse(text)?;
+    if is_bare(text) && duration > Duration::from_secs(60) {
+        let reason = "a bare number means milliseconds in etcd and seconds here";
+        return Err(format!("{reason}; write {text}ms or {text}s"));
+    }
+    Ok(duration)
+}
+
+/// Reads the `--wait` of a command that also has `--no-wait`.
+pub(crate) fn parse_wait(text: &str) -> Result<Duration, String> {
+    parse(text).map_err(|error| match &*error {
+        TOO_SHORT => format!("{error}; use --no-wait to try only once"),
+        _ => error,
+    })
+}
+
+fn is_bare(text: &str) -> bool {
+    !text.contains(char::is_alphabetic)
 }
 
 fn expected(text: &str) -> String {
@@ -48,7 +71,7 @@ mod tests {
             assert_eq!(parse(text), Ok(Duration::from_millis(milliseconds)), "{text}");
             assert_eq!(parse(&show(Duration::from_millis(milliseconds))), parse(text));
         }
-        for text in ["", "s", "5x", "-1s", "1.5s", "0", "99999999999999999m"] {
+        for text in ["", "s", "5x", "-1s", "1,5s", "1 5s", "1M", "0", "99999999999999999m"] {
             assert!(parse(text).is_err(), "{text}");
         }
     }

@@ -53,7 +53,7 @@ pub(crate) struct LockArguments {
     #[arg(long, value_parser = duration::parse, default_value = "10s")]
     ttl: Duration,
     /// Give up when the lock was not obtained in this time (exit code 10)
-    #[arg(long, value_name = "TIME", value_parser = duration::parse)]
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_wait)]
     wait: Option<Duration>,
     /// Give up at once when another holds the lock (exit code 10)
     #[arg(long, conflicts_with = "wait")]

@@ -12,6 +12,7 @@ use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::engine::EngineArguments;
 use crate::failure::{self, Failure};
+use crate::input;
 use crate::output::{self, Format, json_bytes, print, print_json, printable, printable_cut};
 
 /// Arguments of `althing locks`.
@@ -177,5 +178,5 @@ fn rounded(age: Duration) -> String {
 }
 
 fn kind(word: &str) -> Result<Kind, String> {
-    word.parse().map_err(|error: althing::Error| error.message().to_owned())
+    input::value(word).map_err(|error: althing::Error| error.message().to_owned())
 }

@@ -20,6 +20,7 @@ use tracing_subscriber::{EnvFilter, Layer as _, fmt};
 use crate::Outcome;
 use crate::client::Address;
 use crate::failure::{Failure, Kind, is_painted};
+use crate::input;
 use crate::settings::Settings;
 use crate::signals::Signals;
 use crate::traces::Traces;
@@ -160,7 +161,10 @@ pub(crate) fn log_to_stderr_from(level: &str, audit: Option<File>, traces: &Trac
 
 /// Takes what is logged and traced, and nothing besides.
 fn logs(level: &str, audit: Option<File>, traces: &Traces) -> impl Subscriber + Send + Sync {
-    let chosen = EnvFilter::try_from_env("ALTHING_LOG").unwrap_or_else(|_| EnvFilter::new(level));
+    let chosen = std::env::var("ALTHING_LOG").ok();
+    let chosen = chosen.map(|text| input::list(&text).collect::<Vec<_>>().join(","));
+    let chosen = chosen.and_then(|text| EnvFilter::try_new(text).ok());
+    let chosen = chosen.unwrap_or_else(|| EnvFilter::new(level));
     let to_stderr = fmt::layer().with_ansi(is_painted()).with_writer(std::io::stderr);
     let is_audit = filter_fn(|about| about.target() == AUDIT_TARGET);
     let to_file = audit.map(|file| {

@@ -387,6 +387,8 @@ async fn what_others_left_prepared_is_found_and_resolved() {
     let database = format!("--database=bank={}", server.url());
     let orphans = prints(&["txn", "orphans", &database]);
     assert_eq!(orphans.lines().collect::<BTreeSet<_>>(), ["bank\tit's old", "bank\tolder"].into());
+    let spaced = format!("# ours\r\nbank = {},\r\n", server.url());
+    assert_eq!(prints(&["txn", "orphans", "--database", &spaced]).lines().count(), 2);
     let old = run(&["txn", "orphans", &database, "--older-than", "1ms"]);
     assert_eq!(old.status.code(), Some(1), "a check can call it");
     prints(&["txn", "resolve", &database, "it's old", "--commit"]);

@@ -12,6 +12,7 @@ use serde_json::json;
 pub(crate) use self::authority::{Authority, Pair, Subject};
 use crate::Outcome;
 use crate::failure::Failure;
+use crate::input;
 use crate::output::{Format, print_escaped, print_json, print_line};
 
 /// Every certificate of a node is good for these too, so that it can be asked where it runs.
@@ -47,8 +48,8 @@ pub(crate) enum CertificateCommand {
         #[arg(value_parser = file_name)]
         name: String,
         /// Where it is found: DNS names and IP addresses; localhost is one by itself
-        #[arg(long, value_name = "HOST,..", value_delimiter = ',', value_parser = host)]
-        hosts: Vec<String>,
+        #[arg(long, value_name = "HOST,..", value_parser = hosts)]
+        hosts: Vec<Box<[String]>>,
         #[command(flatten)]
         place: Place,
         #[command(flatten)]
@@ -94,7 +95,7 @@ pub(crate) fn run(command: &CertificateCommand, format: Format) -> Result<Outcom
             Pair { key: certificate.with_extension("key"), certificate }
         }
         CertificateCommand::Node { name, hosts, place, validity } => {
-            let mut hosts = hosts.clone();
+            let mut hosts = hosts.concat();
             hosts.extend(OWN_HOSTS.map(str::to_owned));
             let subject = Subject::Node { name, hosts: &hosts };
             Authority::open(&place.folder)?.issue(&subject, validity.days, validity.replace)?
@@ -119,8 +120,12 @@ pub(crate) fn run(command: &CertificateCommand, format: Format) -> Result<Outcom
     Ok(Outcome::Done)
 }
 
-fn days() -> RangedI64ValueParser {
-    clap::value_parser!(i64).range(1..=36_500)
+fn days() -> input::Tolerant<RangedI64ValueParser> {
+    input::Tolerant(clap::value_parser!(i64).range(1..=36_500))
+}
+
+fn hosts(text: &str) -> Result<Box<[String]>, String> {
+    input::list(text).map(host).collect()
 }
 
 fn host(text: &str) -> Result<String, String> {

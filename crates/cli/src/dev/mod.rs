@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use althing_node::{Consensus, Handle, Listeners, MemberAddress, Node, NodeError, Settings};
 use clap::Args;
-use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::builder::TypedValueParser;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 
@@ -19,6 +19,7 @@ use self::certificates::Certificates;
 use crate::Outcome;
 use crate::client::HTTPS;
 use crate::failure::{Failure, Kind};
+use crate::input;
 use crate::output::{Format, printable};
 use crate::serve;
 use crate::settings::read_lease;
@@ -39,7 +40,7 @@ Examples:
   althing dev --tls                          under TLS, with certificates made for it")]
 pub(crate) struct DevArguments {
     /// How many nodes: 1, 3 or 5
-    #[arg(long, default_value = "3", value_parser = ["1", "3", "5"])]
+    #[arg(long, default_value = "3", value_parser = input::one_of(&["1", "3", "5"]))]
     nodes: String,
     /// Keep the data in this folder [default: a temporary one, removed at the end]
     #[arg(long, value_name = "FOLDER")]
@@ -72,6 +73,7 @@ impl FromStr for Ports {
     fn from_str(text: &str) -> Result<Self, String> {
         /// The highest port that leaves room for five nodes.
         const FIRST_MAX: u16 = u16::MAX - 41;
+        let text = input::normalize(text);
         if text == "random" {
             return Ok(Self::Random);
         }
@@ -82,7 +84,7 @@ impl FromStr for Ports {
 
 /// What `--consensus` takes.
 fn consensus() -> impl TypedValueParser<Value = Consensus> {
-    let names = PossibleValuesParser::new(Consensus::ALL.map(Consensus::name));
+    let names = input::one_of(&Consensus::ALL.map(Consensus::name));
     names.map(|name| name.parse().expect("it is one of the names"))
 }
 

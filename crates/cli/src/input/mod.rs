@@ -6,7 +6,7 @@ mod option;
 
 pub(crate) use file::{is_utf16, read_file, read_file_or_stdin, read_pem};
 pub(crate) use json::strict_json;
-pub(crate) use option::Tolerant;
+pub(crate) use option::{Tolerant, one_of, value, variant};
 
 /// The byte order mark that Windows programs put at the start of a file.
 pub(crate) const BOM: &str = "\u{feff}";

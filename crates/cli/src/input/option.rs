@@ -1,9 +1,10 @@
 //! Options whose value is a keyword or a number.
 
 use std::ffi::OsStr;
+use std::str::FromStr;
 
-use clap::builder::{PossibleValue, TypedValueParser};
-use clap::{Arg, Command, Error};
+use clap::builder::{EnumValueParser, PossibleValue, PossibleValuesParser, TypedValueParser};
+use clap::{Arg, Command, Error, ValueEnum};
 
 /// Applies [`super::normalize`] before another parser.
 #[derive(Clone)]
@@ -27,4 +28,19 @@ impl<P: TypedValueParser> TypedValueParser for Tolerant<P> {
     fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
         self.0.possible_values()
     }
+}
+
+/// A parser for one of these keywords.
+pub(crate) fn one_of(words: &[&'static str]) -> Tolerant<PossibleValuesParser> {
+    Tolerant(PossibleValuesParser::new(words.iter().copied()))
+}
+
+/// A parser for the variants of an enum.
+pub(crate) fn variant<E: ValueEnum + Send + Sync>() -> Tolerant<EnumValueParser<E>> {
+    Tolerant(EnumValueParser::new())
+}
+
+/// Parses a keyword or a number with its `FromStr`.
+pub(crate) fn value<T: FromStr>(text: &str) -> Result<T, T::Err> {
+    super::normalize(text).parse().or_else(|_| text.parse())
 }

@@ -12,6 +12,8 @@ use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::client::Effect;
 use crate::failure::{Failure, Kind};
+use crate::input;
+use crate::input::Tolerant;
 use crate::output::{Format, print, print_json, print_line, shell_word};
 
 /// Arguments of `althing kv get`.
@@ -38,14 +40,14 @@ pub(crate) struct GetArguments {
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct RangeOptions {
     /// At most so many keys; 0 for all
-    #[arg(long, default_value_t = 0, value_parser = clap::value_parser!(i64).range(0..))]
+    #[arg(long, default_value_t = 0, value_parser = Tolerant(clap::value_parser!(i64).range(0..)))]
     pub(crate) limit: i64,
     /// As the store was at this revision; 0 for the newest
     #[arg(
         long,
         visible_alias = "rev",
         default_value_t = 0,
-        value_parser = clap::value_parser!(i64).range(0..)
+        value_parser = Tolerant(clap::value_parser!(i64).range(0..))
     )]
     pub(crate) revision: i64,
     /// Without the values
@@ -55,10 +57,10 @@ pub(crate) struct RangeOptions {
     #[arg(long, conflicts_with = "keys_only")]
     pub(crate) count_only: bool,
     /// By what to sort
-    #[arg(long, value_enum)]
+    #[arg(long, value_parser = input::variant::<SortBy>())]
     pub(crate) sort_by: Option<SortBy>,
     /// In which order
-    #[arg(long, value_enum)]
+    #[arg(long, value_parser = input::variant::<Order>())]
     pub(crate) order: Option<Order>,
     /// Read what the answering node has, which may be old, without asking the others
     #[arg(long)]

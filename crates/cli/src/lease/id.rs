@@ -2,9 +2,12 @@
 
 use serde_json::{Value, json};
 
+use crate::input;
+
 /// Reads hex digits, with or without `0x` before them. An error says what was expected.
 pub(crate) fn parse(text: &str) -> Result<i64, String> {
-    let digits = text.strip_prefix("0x").unwrap_or(text);
+    let normal = input::normalize(text);
+    let digits = normal.strip_prefix("0x").unwrap_or(&normal);
     let is_hex = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
     let id = i64::from_str_radix(digits, 16).ok().filter(|id| is_hex && *id > 0);
     id.ok_or_else(|| {
@@ -33,7 +36,7 @@ mod tests {
             assert_eq!(parse(text), Ok(id), "{text}");
             assert_eq!(parse(&show(id)), Ok(id));
         }
-        for text in ["", "0", "0x", "-1", "+1", "xyz", "8000000000000000", "1 "] {
+        for text in ["", "0", "0x", "-1", "+1", "xyz", "8000000000000000", "1 2"] {
             assert!(parse(text).is_err(), "{text}");
         }
         assert_eq!(json(0), Value::Null);

@@ -10,6 +10,7 @@ use serde_json::json;
 use super::nodes::NodeArguments;
 use crate::Outcome;
 use crate::failure::{Failure, Kind};
+use crate::input;
 use crate::output::{Format, json_bytes, json_text, printable};
 
 /// Bytes of a key. What is longer is no key, but a file without ends of lines.
@@ -29,7 +30,7 @@ Examples:
   althing ring owner --format twemproxy-md5 --nodes a@10.0.0.1:11211,b@10.0.0.2:11211 < keys")]
 pub(crate) struct OwnerArguments {
     /// Whose points to compute: Althing's own, or those of a program that runs already
-    #[arg(long, value_enum, default_value = "althing")]
+    #[arg(long, value_parser = input::variant::<Points>(), default_value = "althing")]
     format: Points,
     #[command(flatten)]
     nodes: NodeArguments,

@@ -28,7 +28,8 @@ pub(crate) use self::tokens::Tokens;
 use crate::client::Address;
 use crate::duration;
 use crate::failure::Failure;
-use crate::output::{self, Format, print, print_json};
+use crate::input;
+use crate::output::{self, Format, print, print_json, warn};
 
 /// Arguments of `althing serve`. All of them may be missing, since other places can name them too.
 #[derive(Args, Clone, Debug, Default)]
@@ -116,6 +117,7 @@ pub(crate) fn resolve(
 ) -> Result<Option<Settings>, Failure> {
     let layers = Layers::read(arguments, |variable| std::env::var(variable).ok())?;
     let settings = Settings::new(&layers)?;
+    settings.warn_of_missing_units();
     if arguments.check {
         return show(&settings, &layers, format).map(|()| None);
     }
@@ -143,10 +145,10 @@ impl Settings {
             join,
             advertise_peer,
             cluster_token: layers.get("cluster-token", word)?,
-            consensus: layers.get("consensus", str::parse)?,
+            consensus: layers.get("consensus", |text| input::normalize(text).parse())?,
             write_quorum: layers.get("write-quorum", write_quorum)?,
-            election_timeout: layers.get("election-timeout", duration::parse)?,
-            heartbeat_interval: layers.get("heartbeat-interval", duration::parse)?,
+            election_timeout: layers.get("election-timeout", duration::parse_etcd_timer)?,
+            heartbeat_interval: layers.get("heartbeat-interval", duration::parse_etcd_timer)?,
             lease_drift: layers.get("read-lease", read_lease::parse)?,
             quota: layers.get("quota", size::parse)?,
             retention: layers.get("retention", retention::parse)?,
@@ -161,6 +163,16 @@ impl Settings {
             listen_peer,
         };
         settings.check().map(|()| settings)
+    }
+
+    /// These values are valid, but so small that a unit is probably missing.
+    fn warn_of_missing_units(&self) {
+        if let bytes @ ..65_536 = self.quota {
+            warn(&format!("quota is only {bytes} bytes; add a unit such as MiB or GiB"));
+        }
+        if let Retention::Revisions(count @ ..1_000) = self.retention {
+            warn(&format!("retention is only {count} revisions; write {count}h for hours"));
+        }
     }
 
     /// What no setting can be wrong about alone.
@@ -264,12 +276,12 @@ fn folder(text: &str) -> Result<PathBuf, String> {
 }
 
 fn count(text: &str) -> Result<u64, String> {
-    let count = text.parse::<u64>().ok().filter(|count| *count > 0);
+    let count = input::normalize(text).parse::<u64>().ok().filter(|count| *count > 0);
     count.ok_or_else(|| "expected a whole number above zero".to_owned())
 }
 
 fn write_quorum(text: &str) -> Result<Option<NonZero<u8>>, String> {
-    if text == "majority" {
+    if input::normalize(text) == "majority" {
         return Ok(None);
     }
     text.parse().map(Some).map_err(|_| "expected `majority` or a number of nodes".to_owned())

@@ -1,5 +1,7 @@
 //! Whether leaders read by lease: `off`, `on`, or by how many millionths a clock may be off.
 
+use crate::input;
+
 /// What `on` counts on: a hundredth, twenty times what a clock that is kept right is moved by.
 const DRIFT_USUAL: u32 = 10_000;
 /// With clocks that are worse no lease would last from one heartbeat to the next.
@@ -8,7 +10,8 @@ const DRIFT_MAX: u32 = 500_000;
 /// Reads a word; the drift in millionths, if there are to be leases. An error says what was
 /// expected.
 pub(crate) fn parse(text: &str) -> Result<Option<u32>, String> {
-    match text {
+    let text = input::normalize(text);
+    match &*text {
         "off" => return Ok(None),
         "on" => return Ok(Some(DRIFT_USUAL)),
         _ => {}

@@ -3,19 +3,20 @@
 use althing_node::Retention;
 
 use crate::duration;
+use crate::input;
 
 /// Reads a time, a number of revisions, or `all`. An error says what was expected.
 pub(super) fn parse(text: &str) -> Result<Retention, String> {
     let expected = || "expected a time as in 1h, a number of revisions, or `all`".to_owned();
-    if text == "all" {
+    let normal = input::normalize(text);
+    if normal == "all" {
         return Ok(Retention::All);
     }
-    if text.bytes().all(|byte| byte.is_ascii_digit()) {
-        let count = text.parse::<i64>().ok().filter(|count| *count > 0);
+    if !normal.contains(char::is_alphabetic) {
+        let count = normal.parse::<i64>().ok().filter(|count| *count > 0);
         return count.map(Retention::Revisions).ok_or_else(expected);
     }
-    let time = duration::parse(text).ok().filter(|time| !time.is_zero());
-    time.map(Retention::Time).ok_or_else(expected)
+    duration::parse(text).map(Retention::Time).map_err(|cause| format!("{}: {cause}", expected()))
 }
 
 /// The form that [`parse`] reads back.
@@ -44,7 +45,7 @@ mod tests {
             assert_eq!(parse(text), Ok(retention), "{text}");
             assert_eq!(parse(&show(retention)), Ok(retention), "{text}");
         }
-        for text in ["", "0", "0s", "-1", "h", "1d", "some", "99999999999999999999"] {
+        for text in ["", "0", "0s", "-1", "h", "1.5", "some", "99999999999999999999"] {
             assert!(parse(text).is_err(), "{text}");
         }
     }

@@ -9,6 +9,7 @@ use super::layers::Layers;
 use crate::client::Address;
 use crate::credentials::first_line;
 use crate::failure::Failure;
+use crate::input;
 
 /// The files of TLS and of the first user, and whether to do without.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,7 +37,7 @@ impl Security {
             peer_certificate: layers.find("peer-cert", file)?,
             peer_key: layers.find("peer-key", file)?,
             is_insecure: layers.get("insecure", |text| {
-                text.parse().map_err(|_| "expected true or false".to_owned())
+                input::normalize(text).parse().map_err(|_| "expected true or false".to_owned())
             })?,
         })
     }

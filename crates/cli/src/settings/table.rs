@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 
-use super::{Settings, joined, read_lease, retention, size};
+use super::{Settings, joined, read_lease, retention};
 use crate::duration;
 
 /// One setting.
@@ -122,7 +122,7 @@ pub(super) const SETTINGS: [Setting; 30] = [
     )
     .or("off"),
     setting("quota", "SIZE", "Refuse writes when the store takes more than this", |it| {
-        size::show(it.quota)
+        it.quota.to_string()
     })
     .or("2GiB"),
     setting(

@@ -53,7 +53,7 @@ fn nothing_said_is_one_node_on_loopback() {
             "1s",
             "100ms",
             "off",
-            "2GiB",
+            "2147483648",
             "3600s",
             "1000000",
             "600s",

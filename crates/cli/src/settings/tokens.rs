@@ -8,6 +8,7 @@ use althing_node::client::{JwtKey, TokenSettings};
 
 use crate::duration;
 use crate::failure::{Failure, Kind};
+use crate::input;
 
 /// What tokens are like.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,18 +24,21 @@ const TIME: Duration = Duration::from_secs(300);
 
 /// Reads the kind and its parts. An error says what was expected.
 pub(super) fn parse(text: &str) -> Result<Tokens, String> {
-    let mut parts = text.split(',');
-    let kind = parts.next().unwrap_or_default();
+    let mut parts = input::list(text);
+    let kind = &*input::normalize(parts.next().unwrap_or_default());
     let (mut method, mut key, mut time) = (None, None, TIME);
     for part in parts {
-        match part.split_once('=') {
-            Some(("ttl", text)) => {
+        let (name, text) = input::pair(part).unwrap_or((part, ""));
+        match &*input::normalize(name) {
+            "ttl" => {
                 time =
                     duration::parse(text).map_err(|_| "the ttl is a time, as in 5m".to_owned())?;
             }
-            Some(("sign-method", text)) if kind == "jwt" => method = Some(text.to_owned()),
-            Some(("priv-key", text)) if kind == "jwt" => key = Some(PathBuf::from(text)),
-            _ => return Err(format!("`{part}` is no part of {kind} tokens")),
+            "sign-method" if kind == "jwt" => {
+                method = Some(text.to_uppercase().replace("EDDSA", "EdDSA"))
+            }
+            "priv-key" if kind == "jwt" => key = Some(PathBuf::from(text)),
+            _ => return Err(format!("`{name}` is no part of {kind} tokens")),
         }
     }
     if time < Duration::from_secs(1) {

@@ -18,6 +18,7 @@ use self::report::{Report, cpu_time, show};
 use crate::Outcome as Ending;
 use crate::duration;
 use crate::failure::{Failure, Kind};
+use crate::input;
 use crate::output::Format;
 
 /// Arguments of `althing sim`.
@@ -28,13 +29,13 @@ pub(crate) struct SimArguments {
     #[arg(long, value_name = "SEEDS", default_value = "1..1000")]
     seeds: Seeds,
     /// The consensus protocol
-    #[arg(long, default_value = "raft", value_parser = ["raft", "paxos"])]
+    #[arg(long, default_value = "raft", value_parser = input::one_of(&["raft", "paxos"]))]
     protocol: String,
     /// How many nodes: 3 or 5 [default: each seed chooses]
-    #[arg(long, value_parser = ["3", "5"])]
+    #[arg(long, value_parser = input::one_of(&["3", "5"]))]
     nodes: Option<String>,
     /// What can go wrong: all, none, or names with commas between
-    #[arg(long, value_name = "FAULTS", default_value = "all")]
+    #[arg(long, value_name = "FAULTS", default_value = "all", value_parser = parse_faults)]
     faults: FaultSet,
     /// How long things go wrong in each life, on its own clock: 2s, 10m
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = duration::parse)]
@@ -48,7 +49,7 @@ pub(crate) struct SimArguments {
     #[arg(long)]
     coverage: bool,
     /// How many lives at a time [default: one for each core]
-    #[arg(long, value_name = "COUNT")]
+    #[arg(long, value_name = "COUNT", value_parser = input::value::<NonZero<usize>>)]
     jobs: Option<NonZero<usize>>,
 }
 
@@ -61,7 +62,8 @@ impl FromStr for Seeds {
 
     fn from_str(text: &str) -> Result<Self, String> {
         let number = |text: &str| {
-            text.parse::<u64>().map_err(|_| format!("`{text}` is no seed; write 42 or 1..1000"))
+            input::value::<u64>(text)
+                .map_err(|_| format!("`{text}` is no seed; write 42 or 1..1000"))
         };
         let (first, last) = text.split_once("..").unwrap_or((text, text));
         let seeds = number(first)?..=number(last.trim_start_matches('='))?;
@@ -110,9 +112,13 @@ Examples:
     )
 }
 
+fn parse_faults(text: &str) -> Result<FaultSet, String> {
+    input::value(&input::list(text).collect::<Vec<_>>().join(","))
+}
+
 fn parse_operations(text: &str) -> Result<NonZero<u32>, String> {
     let operations =
-        text.parse().ok().filter(|operations: &NonZero<u32>| operations.get() <= 1_000);
+        input::value(text).ok().filter(|operations: &NonZero<u32>| operations.get() <= 1_000);
     operations.ok_or_else(|| format!("`{text}` is no number from 1 to 1000"))
 }
 

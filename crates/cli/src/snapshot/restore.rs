@@ -8,6 +8,7 @@ use super::{no_backup, show};
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::failure::Failure;
+use crate::input;
 use crate::serve;
 use crate::settings::{self, ServeArguments};
 
@@ -28,6 +29,7 @@ pub(crate) struct RestoreArguments {
     file: PathBuf,
     /// How far ahead the revision goes; 0 keeps it, and the history
     #[arg(long, value_name = "COUNT", default_value = "1000000000")]
+    #[arg(value_parser = input::value::<u32>)]
     bump_revision: u32,
     #[command(flatten)]
     serve: ServeArguments,

@@ -84,7 +84,7 @@ pub(crate) struct SubmitArguments {
 #[derive(Args, Debug)]
 pub(crate) struct ListArguments {
     /// Only those in this state: open, running, done or undone
-    #[arg(long, value_parser = ["open", "running", "done", "undone"])]
+    #[arg(long, value_parser = input::one_of(&["open", "running", "done", "undone"]))]
     state: Option<String>,
     #[command(flatten)]
     engine: EngineArguments,

@@ -9,6 +9,7 @@ use serde_json::json;
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::failure::{Failure, Kind};
+use crate::input;
 use crate::output::{self, Format, print, print_escaped, print_json, print_line, printable};
 
 /// Which databases.
@@ -22,7 +23,6 @@ pub(crate) struct Databases {
         value_name = "NAME=URL",
         env = "ALTHING_DATABASES",
         hide_env_values = true,
-        value_delimiter = ' ',
         required = true
     )]
     databases: Vec<String>,
@@ -91,25 +91,43 @@ enum Database {
 impl Databases {
     async fn open(&self) -> Result<Vec<Database>, Failure> {
         let mut databases = Vec::new();
-        for text in self.databases.iter().filter(|text| !text.is_empty()) {
+        for text in self.databases.iter().flat_map(|text| entries(text)) {
             let (name, url) =
                 text.split_once('=').filter(|(name, _)| !name.contains(':')).ok_or_else(|| {
                     Failure::usage("a database is given as NAME=URL")
                         .hint("as in bank=postgres://db1/bank")
                 })?;
-            databases.push(match url.split_once(':').map(|(scheme, _)| scheme) {
-                Some("postgres" | "postgresql") => {
-                    Database::Postgres(Postgres::connect(name, url).await?)
-                }
-                Some("mysql") => Database::MySql(MySql::connect(name, url).await?),
-                _ => {
-                    return Err(Failure::usage(format!("the URL of {name} names no database"))
-                        .hint("it begins with postgres:// or mysql://"));
-                }
-            });
+            databases.push(
+                match url.split_once(':').map(|(scheme, _)| input::normalize(scheme)).as_deref() {
+                    Some("postgres" | "postgresql") => {
+                        Database::Postgres(Postgres::connect(name, url).await?)
+                    }
+                    Some("mysql") => Database::MySql(MySql::connect(name, url).await?),
+                    _ => {
+                        return Err(Failure::usage(format!("the URL of {name} names no database"))
+                            .hint("it begins with postgres:// or mysql://"));
+                    }
+                },
+            );
         }
         Ok(databases)
     }
+}
+
+/// Splits a list of `NAME=URL` at whitespace. A URL can contain commas, so they do not split it.
+fn entries(text: &str) -> Vec<String> {
+    let lines = text.lines().map(input::trim).filter(|line| !input::is_comment(line));
+    let mut entries: Vec<String> = Vec::new();
+    for word in lines.flat_map(str::split_whitespace).map(|word| word.trim_end_matches(',')) {
+        match entries.last_mut() {
+            Some(last) if !last.contains(':') && (last.ends_with('=') || word.starts_with('=')) => {
+                last.push_str(word);
+            }
+            _ if word.is_empty() => {}
+            _ => entries.push(word.to_owned()),
+        }
+    }
+    entries
 }
 
 impl Database {

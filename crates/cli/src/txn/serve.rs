@@ -10,6 +10,7 @@ use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::engine::EngineArguments;
 use crate::failure::{Failure, Kind};
+use crate::input;
 use crate::serve::log_to_stderr_from;
 use crate::signals::Signals;
 use crate::traces::Traces;
@@ -34,6 +35,7 @@ Examples:
 pub(crate) struct ServeArguments {
     /// Where it takes requests. Whoever reaches it can make it call any address
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:7070")]
+    #[arg(value_parser = input::value::<SocketAddr>)]
     listen: SocketAddr,
     #[command(flatten)]
     engine: EngineArguments,

@@ -5,6 +5,7 @@ use serde_json::json;
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::failure::{Failure, Kind};
+use crate::input;
 use crate::output::{Format, print_json, print_line};
 use crate::sim::Seeds;
 
@@ -22,7 +23,7 @@ Examples, each of which says something about its protocol:
   althing txn simulate quorum-three-phase                  only one does")]
 pub(crate) struct SimulateArguments {
     /// The protocol of atomic commitment
-    #[arg(value_enum)]
+    #[arg(value_parser = input::variant::<Name>())]
     protocol: Name,
     /// One seed, or the first and the last with `..` between
     #[arg(long, value_name = "SEEDS", default_value = "1..1000")]

@@ -11,6 +11,7 @@ use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::client::Client;
 use crate::failure::Failure;
+use crate::input;
 use crate::output::print;
 
 /// What there is to do with roles.
@@ -55,6 +56,7 @@ pub(crate) struct GrantArguments {
     /// The role
     role: String,
     /// To do what
+    #[arg(value_parser = input::variant::<Access>())]
     access: Access,
     #[command(flatten)]
     range: RangeArguments,

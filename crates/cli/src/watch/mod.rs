@@ -15,6 +15,7 @@ use tokio::process::Command;
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::failure::{Failure, Kind};
+use crate::input::Tolerant;
 use crate::kv::keys::KeyArguments;
 use crate::output::{Format, print_part};
 use crate::signals::ending_code;
@@ -40,7 +41,8 @@ pub(crate) struct WatchArguments {
     #[command(flatten)]
     keys: KeyArguments,
     /// Begin with what happened at this revision; without it, with what happens from now on
-    #[arg(long, visible_alias = "rev", value_parser = clap::value_parser!(i64).range(1..))]
+    #[arg(long, visible_alias = "rev")]
+    #[arg(value_parser = Tolerant(clap::value_parser!(i64).range(1..)))]
     revision: Option<i64>,
     /// Tell with each change what the key was before
     #[arg(long, visible_alias = "prev")]
@@ -55,7 +57,7 @@ pub(crate) struct WatchArguments {
     #[arg(long, conflicts_with = "command")]
     progress: bool,
     /// End after so many changes
-    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
+    #[arg(long, value_name = "COUNT", value_parser = Tolerant(clap::value_parser!(u64).range(1..)))]
     events: Option<u64>,
     /// What to run for each change
     #[arg(last = true, value_name = "COMMAND")]

@@ -12,6 +12,7 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use super::nodes::NodeArguments;
 use crate::Outcome;
 use crate::failure::Failure;
+use crate::input::Tolerant;
 use crate::output::Format;
 use change::{Change, Numbered};
 use study::Study;
@@ -49,7 +50,7 @@ pub(crate) struct PlanArguments {
         long,
         value_name = "COUNT",
         default_value = "1000000",
-        value_parser = clap::value_parser!(u64).range(..=KEYS_MAX)
+        value_parser = Tolerant(clap::value_parser!(u64).range(..=KEYS_MAX))
     )]
     keys: u64,
     /// Points of the ring for each unit of weight
@@ -57,7 +58,7 @@ pub(crate) struct PlanArguments {
         long,
         value_name = "COUNT",
         default_value = "160",
-        value_parser = clap::value_parser!(u32).range(1..=100_000)
+        value_parser = Tolerant(clap::value_parser!(u32).range(1..=100_000))
     )]
     points: u32,
 }
