@@ -8,7 +8,7 @@ use clap_complete::Shell;
 
 use crate::alarm::AlarmCommand;
 use crate::certificate::CertificateCommand;
-use crate::client::{Address, Client, HTTPS};
+use crate::client::{Address, Client};
 use crate::compact::CompactArguments;
 use crate::credentials::{Credentials, UserArguments};
 use crate::dev::DevArguments;
@@ -172,25 +172,18 @@ impl GlobalArguments {
 
     /// The client of the cluster that the user means.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
-        let variable = |name: &str| std::env::var(name).ok().filter(|value| !value.is_empty());
         let sources = [
             ("--endpoints", self.endpoints.clone()),
-            ("ALTHING_ENDPOINTS", variable("ALTHING_ENDPOINTS")),
-            ("ETCDCTL_ENDPOINTS", variable("ETCDCTL_ENDPOINTS")),
+            ("ALTHING_ENDPOINTS", input::variable("ALTHING_ENDPOINTS")),
+            ("ETCDCTL_ENDPOINTS", input::variable("ETCDCTL_ENDPOINTS")),
         ];
         let said = sources.into_iter().find_map(|(name, value)| Some((name, value?)));
         let (source, list) = said.unwrap_or_else(|| ("default", "127.0.0.1:2379".to_owned()));
-        let unreadable = |cause: &str| {
+        let (endpoints, is_secure) = Address::endpoints(&list).map_err(|cause| {
             Failure::usage(format!("the endpoints in {source} cannot be read")).cause(cause)
-        };
-        let parsed = list.split(',').map(str::parse).collect::<Result<Vec<Address>, String>>();
-        let endpoints = parsed.map_err(|cause| unreadable(&cause))?;
-        let secure = list.split(',').filter(|text| text.trim().starts_with(HTTPS)).count();
-        if secure != 0 && secure != endpoints.len() {
-            return Err(unreadable("some begin with https:// and others don't; write all alike"));
-        }
+        })?;
         let credentials = Credentials::find(&self.user)?;
-        let transport = Transport::new(&self.tls, credentials, secure != 0)?;
+        let transport = Transport::new(&self.tls, credentials, is_secure)?;
         Ok(Client::new(endpoints, transport, self.timeout))
     }
 }

@@ -4,6 +4,8 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::str::FromStr;
 
+use crate::input;
+
 /// What an address begins with that is to be reached under TLS.
 pub(crate) const HTTPS: &str = "https://";
 
@@ -17,17 +19,18 @@ impl FromStr for Address {
     /// Reads `host:port`, also with `http://` or `https://` before it. An error says what was
     /// expected.
     fn from_str(text: &str) -> Result<Self, String> {
-        let text = text.trim();
-        let bare = text.strip_prefix("http://").or_else(|| text.strip_prefix(HTTPS));
-        let bare = bare.unwrap_or(text).trim_end_matches('/');
+        let text = input::trim(text);
+        refuse_credentials(text)?;
+        let bare = without_scheme(text);
         let wrong = || format!("`{text}` is no address; write host:port, as in 127.0.0.1:2379");
         let (host, port) = bare.rsplit_once(':').ok_or_else(wrong)?;
         let is_bracketed = host.starts_with('[') && host.ends_with(']');
         let is_host = !host.is_empty() && (is_bracketed || !host.contains([':', '[', ']']));
-        let is_clean = !bare.contains(|c: char| {
-            c.is_whitespace() || matches!(c, '/' | ',' | '=' | '@' | '?' | '#')
-        });
-        if !is_host || !is_clean || port.parse::<u16>().is_err() {
+        let is_clean =
+            host.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.:[]%".contains(&byte));
+        let is_numeric = host.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
+        let is_bad_ip = is_numeric && host.split('.').any(|part| part.parse::<u8>().is_err());
+        if !is_host || !is_clean || is_bad_ip || port.parse::<u16>().is_err() {
             return Err(wrong());
         }
         Ok(Self(bare.to_owned()))
@@ -35,10 +38,44 @@ impl FromStr for Address {
 }
 
 impl Address {
+    /// Reads a list of endpoints, and whether they use TLS. The default port is 2379.
+    pub(crate) fn endpoints(list: &str) -> Result<(Vec<Self>, bool), String> {
+        if input::list(list).any(|item| without_scheme(item).contains("://")) {
+            return Err("an endpoint is host:port; for another engine use --engine URL".to_owned());
+        }
+        // A password can contain a comma, so the check covers the whole list.
+        refuse_credentials(list)?;
+        let parse = |item: &str| {
+            let with_port = format!("{}:2379", without_scheme(item));
+            item.parse().or_else(|error| with_port.parse().map_err(|_| error))
+        };
+        let endpoints = input::list(list).map(parse).collect::<Result<Vec<Self>, String>>()?;
+        match input::list(list).filter(|item| input::normalize(item).starts_with(HTTPS)).count() {
+            _ if endpoints.is_empty() => Err("the list is empty; write host:port".to_owned()),
+            0 => Ok((endpoints, false)),
+            secure if secure == endpoints.len() => Ok((endpoints, true)),
+            _ => Err("some begin with https:// and others don't; write all alike".to_owned()),
+        }
+    }
+
+    /// Reads the address of another node.
+    pub(crate) fn peer(text: &str) -> Result<Self, String> {
+        let address: Self = text.parse()?;
+        if address.0.trim_end_matches('0').ends_with(':') {
+            return Err(format!("`{address}` has port 0; write the port that the node listens on"));
+        }
+        Ok(address)
+    }
+
+    /// Whether both name the same host and port. Host names ignore letter case.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        self.0.eq_ignore_ascii_case(&other.0)
+    }
+
     /// Whether only this machine can reach it.
     pub(crate) fn is_loopback(&self) -> bool {
         let host = self.0.rsplit_once(':').map_or("", |(host, _)| host);
-        host == "localhost"
+        host.eq_ignore_ascii_case("localhost")
             || self.0.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback())
     }
 
@@ -54,9 +91,32 @@ impl fmt::Display for Address {
     }
 }
 
+/// Refuses the parts of a URL that can hold a password, without quoting them.
+fn refuse_credentials(text: &str) -> Result<(), String> {
+    if text.contains(['@', '?']) {
+        return Err("an address has no user, password or options; write host:port".to_owned());
+    }
+    Ok(())
+}
+
+fn without_scheme(text: &str) -> &str {
+    let is_http = |scheme| matches!(&*input::normalize(scheme), "http" | "https");
+    let split = text.split_once("://").filter(|(scheme, _)| is_http(scheme));
+    split.map_or(text, |(_, rest)| rest).trim_end_matches('/')
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn an_endpoint_has_a_default_port() {
+        let expected = ["a:2379", "[::1]:2379", "b:1"].map(|text| Address(text.to_owned()));
+        assert_eq!(Address::endpoints("a, HTTP://[::1]/,b:1,"), Ok((expected.to_vec(), false)));
+        for list in [",", "2379", "a:x", "HTTPS://a,b"] {
+            assert!(Address::endpoints(list).is_err(), "{list}");
+        }
+    }
 
     #[test]
     fn addresses_are_host_and_port() {

@@ -36,6 +36,7 @@ Examples:
   althing member add n3 --peer 10.0.0.3:2380 --witness")]
 pub(crate) struct AddArguments {
     /// What the new node is to be called
+    #[arg(value_parser = crate::settings::word)]
     name: String,
     /// Where the other members will find it
     #[arg(long, value_name = "HOST:PORT")]

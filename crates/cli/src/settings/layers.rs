@@ -4,12 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::{Path, PathBuf};
 
-use toml::{Table, Value};
-
 use super::ServeArguments;
-use super::nearest::nearest;
 use super::table::SETTINGS;
-use crate::failure::{Failure, Kind};
+use crate::failure::Failure;
+use crate::input;
 
 /// Where a setting was named.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,16 +40,17 @@ impl Layers {
         environment: impl Fn(&str) -> Option<String>,
     ) -> Result<Self, Failure> {
         // A variable that is set to nothing is how scripts say "not set".
-        let environment = |variable: &str| environment(variable).filter(|value| !value.is_empty());
+        let environment =
+            |variable: &str| environment(variable).filter(|value| !input::trim(value).is_empty());
         let mut found = BTreeMap::new();
         for setting in &SETTINGS {
             if let Some(default) = setting.default {
                 found.insert(setting.key, (default.to_owned(), Origin::Default));
             }
         }
-        let config = environment("ALTHING_CONFIG").map(PathBuf::from);
+        let config = environment("ALTHING_CONFIG").map(|path| input::trim(&path).into());
         if let Some(path) = arguments.config.clone().or(config) {
-            for (key, value) in read_file(&path)? {
+            for (key, value) in super::file::read(&path)? {
                 found.insert(key, (value, Origin::File(path.clone())));
             }
         }
@@ -84,7 +83,15 @@ impl Layers {
         parse: impl FnOnce(&str) -> Result<T, String>,
     ) -> Result<Option<T>, Failure> {
         let Some((word, origin)) = self.0.get(key) else { return Ok(None) };
-        let parsed = parse(word).map_err(|cause| {
+        // A node must keep an existing data folder, even if the name ends with whitespace.
+        let is_exact = key == "data" && Path::new(word).exists();
+        let word = if is_exact { word } else { input::trim(word) };
+        let parsed = if !is_exact && word.starts_with(input::is_curly_quote) {
+            Err(input::CURLY_QUOTES.to_owned())
+        } else {
+            parse(word)
+        };
+        let parsed = parsed.map_err(|cause| {
             Failure::usage(format!("{key} cannot be `{word}` ({origin})"))
                 .cause(cause)
                 .hint("`althing serve --help` shows an example")
@@ -96,46 +103,4 @@ impl Layers {
     pub(super) fn origin(&self, key: &str) -> Origin {
         self.0.get(key).map_or(Origin::Default, |(_, origin)| origin.clone())
     }
-}
-
-fn read_file(path: &Path) -> Result<Vec<(&'static str, String)>, Failure> {
-    let name = path.display();
-    let text = std::fs::read_to_string(path).map_err(|error| {
-        Failure::new(Kind::Usage, format!("cannot read the settings in {name}")).cause(error)
-    })?;
-    let table: Table = text.parse().map_err(|error: toml::de::Error| {
-        let line = error.span().map_or(1, |span| text[..span.start].matches('\n').count() + 1);
-        Failure::usage(format!("{name}:{line} is no TOML")).cause(error.message())
-    })?;
-    table.into_iter().map(|(key, value)| entry(path, &key, value)).collect()
-}
-
-fn entry(path: &Path, key: &str, value: Value) -> Result<(&'static str, String), Failure> {
-    let keys: Vec<&'static str> = SETTINGS.iter().map(|setting| setting.key).collect();
-    let Some(known) = keys.iter().copied().find(|known| *known == key) else {
-        let failure = Failure::usage(format!("{}: there is no setting `{key}`", path.display()));
-        return Err(match nearest(key, &keys) {
-            Some(near) => failure.hint(format!("did you mean `{near}`?")),
-            None => failure.hint(format!("the settings are {}", keys.join(", "))),
-        });
-    };
-    let words = match value {
-        Value::String(text) => Some(text),
-        Value::Integer(number) => Some(number.to_string()),
-        Value::Boolean(flag) => Some(flag.to_string()),
-        Value::Table(peers) if known == "initial-cluster" => peers
-            .into_iter()
-            .map(|(name, address)| Some(format!("{name}={}", address.as_str()?)))
-            .collect::<Option<Vec<_>>>()
-            .map(|peers| peers.join(",")),
-        _ => None,
-    };
-    words.map(|words| (known, words)).ok_or_else(|| {
-        let expected = match known {
-            "initial-cluster" => "a text, or a table of names and addresses",
-            _ => "a text or a whole number",
-        };
-        let message = format!("{}: `{key}` has a value of the wrong kind", path.display());
-        Failure::usage(message).cause(format!("expected {expected}"))
-    })
 }

@@ -3,6 +3,7 @@
 //! Of each setting the first of these that names it counts. [`layers`] finds it and remembers where
 //! it came from, this module turns the words into a checked [`Settings`].
 
+mod file;
 mod layers;
 mod nearest;
 pub(crate) mod read_lease;
@@ -29,7 +30,7 @@ use crate::client::Address;
 use crate::duration;
 use crate::failure::Failure;
 use crate::input;
-use crate::output::{self, Format, print, print_json, warn};
+use crate::output::{self, Format, is_unprintable, print, print_json, warn};
 
 /// Arguments of `althing serve`. All of them may be missing, since other places can name them too.
 #[derive(Args, Clone, Debug, Default)]
@@ -261,10 +262,18 @@ fn joined(addresses: &[Address]) -> String {
 }
 
 fn addresses(text: &str) -> Result<Vec<Address>, String> {
-    text.split(',').map(str::parse).collect()
+    // An empty list would make a joining node start a new cluster.
+    if input::list(text).next().is_none() {
+        return Err("expected at least one HOST:PORT".to_owned());
+    }
+    input::list(text).map(Address::peer).collect()
 }
 
-fn word(text: &str) -> Result<String, String> {
+/// Reads the name of a node or a cluster.
+pub(crate) fn word(text: &str) -> Result<String, String> {
+    if text.contains(is_unprintable) {
+        return Err("expected a word without control or invisible characters".to_owned());
+    }
     if text.is_empty() || text.contains(|c: char| c.is_whitespace() || matches!(c, ',' | '=')) {
         return Err("expected a word without blanks, commas and equals signs".to_owned());
     }
@@ -289,14 +298,12 @@ fn write_quorum(text: &str) -> Result<Option<NonZero<u8>>, String> {
 
 fn cluster(text: &str) -> Result<BTreeMap<String, Address>, String> {
     let mut peers = BTreeMap::new();
-    for part in text.split(',') {
-        let (name, address) = part
-            .trim()
-            .split_once('=')
+    for part in input::list(text) {
+        let (name, address) = input::pair(part)
             .ok_or_else(|| format!("`{part}` is not of the form NAME=HOST:PORT"))?;
         let name = word(name).map_err(|_| format!("`{name}` is no name of a node"))?;
-        let address: Address = address.parse()?;
-        if let Some((other, _)) = peers.iter().find(|(_, known)| **known == address) {
+        let address = Address::peer(address)?;
+        if let Some((other, _)) = peers.iter().find(|(_, known)| address.is_same(known)) {
             return Err(format!("{other} and {name} have the same address"));
         }
         if peers.insert(name.clone(), address).is_some() {

@@ -123,7 +123,7 @@ fn a_wrong_file_is_refused_with_the_key_and_the_nearest_one() {
         ("listen_client = 'a:1'\n", "no setting `listen_client` | did you mean `listen-client`?"),
         ("colour = 7\n", "there is no setting `colour` | the settings are name, data,"),
         ("quota = 1.5\n", "`quota` has a value of the wrong kind | expected a text or"),
-        ("name = 'a'\nquota = \n", ":2 is no TOML"),
+        ("name = 'a'\nquota = \n", ":2:9 is not valid TOML"),
         ("quota = 'much'\n", "quota cannot be `much` (file "),
     ] {
         let file = file(text);

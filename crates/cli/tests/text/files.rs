@@ -48,6 +48,7 @@ fn utf16_is_named() {
         (&["txn", "submit", "trip", "file"], 1),
         (&["status", "--user", "ann", "--password-file", "file"], 2),
         (&["status", "--cacert", "file"], 2),
+        (&["serve", "--check", "--config", "file"], 2),
     ] {
         shell.reports(arguments, code, "UTF-16; save it as UTF-8");
     }

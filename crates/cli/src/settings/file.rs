@@ -1,0 +1,112 @@
+//! Reads the TOML file of settings.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use toml::{Table, Value};
+
+use super::nearest::nearest;
+use super::table::SETTINGS;
+use crate::failure::Failure;
+use crate::input;
+use crate::output::{is_unprintable, warn};
+
+/// Each setting in the file, with its value in the form that its flag takes.
+pub(super) fn read(path: &Path) -> Result<BTreeMap<&'static str, String>, Failure> {
+    let name = path.display();
+    let text = input::read_file(path).map_err(|error| {
+        Failure::usage(format!("cannot read the settings in {name}")).cause(error)
+    })?;
+    let table: Table = text.parse().map_err(|error| syntax_error(path, &text, &error))?;
+    if table.is_empty() {
+        warn(&format!("{name} contains no settings"));
+    }
+    let mut settings = BTreeMap::new();
+    for (key, value) in table {
+        let (key, words) = entry(&key, value).map_err(|failure| Failure {
+            message: format!("{name}: {}", failure.message),
+            ..failure
+        })?;
+        if settings.insert(key, words).is_some() {
+            return Err(Failure::usage(format!("{name}: `{key}` is set twice")).hint("remove one"));
+        }
+    }
+    Ok(settings)
+}
+
+/// Names the position. It does not quote the line, which may contain a secret.
+fn syntax_error(path: &Path, text: &str, error: &toml::de::Error) -> Failure {
+    let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+    let number = before.split('\n').count();
+    let column = before.chars().rev().take_while(|c| *c != '\n').count() + 1;
+    let line = text.lines().nth(number - 1).unwrap_or_default();
+    let is_text = |value: &str| {
+        value.starts_with(|c: char| c.is_alphanumeric() || c == '/')
+            && line.parse::<Table>().is_err()
+    };
+    let cause = match input::pair(line) {
+        _ if line.contains(input::is_curly_quote) => input::CURLY_QUOTES,
+        _ if line.starts_with("```") => "a Markdown fence is not TOML; remove this line",
+        _ if line.contains(|c: char| !c.is_ascii() && (c.is_whitespace() || is_unprintable(c))) => {
+            "the line has a no-break space or an invisible character; retype it"
+        }
+        Some((_, value)) if is_text(value) => "a text value needs quotes",
+        None if line.contains(": ") => "TOML has `=` between a key and its value",
+        _ => error.message(),
+    };
+    Failure::usage(format!("{}:{number}:{column} is not valid TOML", path.display()))
+        .cause(cause)
+        .hint("write each setting as in name = \"n1\"")
+}
+
+fn setting(key: &str) -> Option<&'static str> {
+    SETTINGS.iter().map(|setting| setting.key).find(|known| known.eq_ignore_ascii_case(key))
+}
+
+fn entry(key: &str, value: Value) -> Result<(&'static str, String), Failure> {
+    let Some(known) = setting(key) else {
+        let keys = SETTINGS.map(|setting| setting.key);
+        let failure = Failure::usage(format!("there is no setting `{key}`"));
+        return Err(match nearest(key, &keys) {
+            Some(near) => failure.hint(format!("did you mean `{near}`?")),
+            None => failure.hint(format!("the settings are {}", keys.join(", "))),
+        });
+    };
+    let words = match (known, value) {
+        (_, Value::String(text)) => Some(text),
+        (_, Value::Integer(number)) => Some(number.to_string()),
+        (_, Value::Boolean(flag)) => Some(flag.to_string()),
+        ("initial-cluster" | "join", Value::Array(items)) => {
+            let items: Option<Vec<&str>> = items.iter().map(Value::as_str).collect();
+            items.map(|items| items.join(","))
+        }
+        ("initial-cluster", Value::Table(members)) => {
+            Some(members.into_iter().map(member).collect::<Result<Vec<_>, _>>()?.join(","))
+        }
+        _ => None,
+    };
+    words.map(|words| (known, words)).ok_or_else(|| {
+        let expected = match known {
+            "initial-cluster" => "a text, a list of texts, or a table of names and addresses",
+            "join" => "a text or a list of texts",
+            _ => "a text or a whole number",
+        };
+        Failure::usage(format!("`{key}` has a value of the wrong kind"))
+            .cause(format!("expected {expected}"))
+    })
+}
+
+/// One line of the table `[initial-cluster]`, as `NAME=HOST:PORT`.
+fn member((name, address): (String, Value)) -> Result<String, Failure> {
+    if setting(&name.replace('_', "-")).is_some() {
+        return Err(Failure::usage(format!("the setting `{name}` is below [initial-cluster]"))
+            .cause("each line below that heading names a member")
+            .hint("move the setting above the heading"));
+    }
+    let hint = match address {
+        Value::String(address) => return Ok(format!("{name}={address}")),
+        Value::Table(_) => "a name with dots needs quotes, as in \"n1.example.com\"",
+        _ => "write each member as in n1 = \"10.0.0.1:2380\"",
+    };
+    Err(Failure::usage(format!("the member `{name}` has no address")).hint(hint))
+}
