@@ -152,7 +152,7 @@ fn an_owner_comes_as_soon_as_its_key_is_there() {
 #[test]
 fn what_makes_no_ring_is_a_usage_error_that_says_why() {
     for (nodes, cause) in [
-        ("a:1,", "no address"),
+        ("a:1,=2", "no address"),
         ("a:1,a:1", "a:1 stands there twice"),
         ("a:1=0", "a:1 has the weight 0"),
         ("a:1=99999999999", "no whole number"),

@@ -1,16 +1,18 @@
 //! The nodes that a command is about, from its arguments or from a file.
 
-use std::fs::File;
-use std::io::{BufReader, Read as _};
-use std::path::{Path, PathBuf};
+use std::net::Ipv6Addr;
+use std::path::PathBuf;
 
 use althing_ring::formats::Server;
 use clap::Args;
+use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory as _};
 
 use crate::failure::{Failure, Kind};
+use crate::input;
+use crate::output::is_unprintable;
 
-/// Bytes of a file of nodes: room for a million of them.
-const FILE_BYTES_MAX: u64 = 64 << 20;
+/// Column headings of exported lists.
+const HEADINGS: [&str; 6] = ["address", "host", "hostname", "name", "node", "server"];
 
 const HINT: &str = "write host:port, host:port=weight or name@host:port=weight, commas between";
 
@@ -30,11 +32,13 @@ impl NodeArguments {
     /// All nodes, in the order in which they stand there.
     pub(super) fn read(&self) -> Result<Vec<Server>, Failure> {
         match (&self.nodes, &self.nodes_file) {
-            (Some(list), _) => list.split(',').map(|text| parse(text, "--nodes")).collect(),
+            (Some(list), _) => parse_list(list, "--nodes"),
             (None, Some(path)) => {
-                let text = read_file(path)?;
-                let nodes = text.split(['\n', ',']).map(str::trim).filter(|node| !node.is_empty());
-                nodes.map(|line| parse(line, &path.display().to_string())).collect()
+                let source = path.display().to_string();
+                let text = input::read_file(path).map_err(|error| {
+                    Failure::new(Kind::Other, format!("cannot read {source}")).cause(error)
+                })?;
+                parse_list(&text, &source)
             }
             (None, None) => unreachable!("clap asks for one of the two"),
         }
@@ -43,26 +47,76 @@ impl NodeArguments {
 
 /// One node; an error names it and where it stood.
 pub(super) fn parse(text: &str, source: &str) -> Result<Server, Failure> {
-    text.parse().map_err(|cause| {
-        let text = crate::output::printable_cut(text.as_bytes(), 60);
-        Failure::usage(format!("the node `{text}` in {source} cannot be read"))
-            .cause(cause)
-            .hint(HINT)
-    })
+    let parts = text.split_inclusive(['=', '@']).flat_map(|part| {
+        let (word, separator) = part.split_at(part.trim_end_matches(['=', '@']).len());
+        [word.trim(), separator]
+    });
+    let server = parts.collect::<String>().parse().map_err(|cause| invalid(text, source, cause))?;
+    fault(&server).map_or(Ok(server), |cause| Err(invalid(text, source, cause)))
 }
 
-fn read_file(path: &Path) -> Result<String, Failure> {
-    let cannot = |cause: &dyn std::fmt::Display| {
-        Failure::new(Kind::Other, format!("cannot read {}", path.display())).cause(cause)
+fn parse_list(text: &str, source: &str) -> Result<Vec<Server>, Failure> {
+    let nodes: Vec<Server> =
+        input::list(text).map(|item| parse(item, source)).collect::<Result<_, _>>()?;
+    let Some(first) = nodes.first().map(Server::address) else {
+        let failure = Failure::usage(format!("there are no nodes in {source}"));
+        return Err(failure.cause("a ring needs at least one node").hint(HINT));
     };
-    let file = File::open(path).map_err(|error| cannot(&error))?;
-    let mut text = String::new();
-    let mut reader = BufReader::new(file).take(FILE_BYTES_MAX + 1);
-    reader.read_to_string(&mut text).map_err(|error| cannot(&error))?;
-    if text.len() as u64 > FILE_BYTES_MAX {
-        return Err(cannot(&format!("it is longer than {} MiB", FILE_BYTES_MAX >> 20)));
+    // A number is a valid name. After another name in a row of a table, it is a column.
+    let is_number = |text: &&str| text.bytes().all(|byte| byte.is_ascii_digit());
+    let has_hosts = nodes.iter().any(|node| node.address().contains([':', '.']));
+    let column = |line| input::list(line).skip_while(is_number).find(is_number);
+    if (has_hosts || text.trim().contains('\n'))
+        && let Some(number) = text.lines().find_map(column)
+    {
+        return Err(invalid(number, source, "it looks like a weight or a port in a CSV column"));
     }
-    Ok(text)
+    let first_line = text.lines().find(|line| input::list(line).next().is_some());
+    let is_heading =
+        |word: &&str| first.trim_end_matches('s').eq_ignore_ascii_case(word.trim_end_matches('s'));
+    if HEADINGS.iter().any(is_heading)
+        && first_line.is_some_and(|line| !line.contains([':', '.', '=']))
+        && has_hosts
+    {
+        return Err(invalid(first, source, "it looks like a column heading; put # before it"));
+    }
+    Ok(nodes)
+}
+
+/// Why this is not a name, a host with a port, or a socket. A ring accepts any text as a node, and
+/// would assign keys to it.
+fn fault(server: &Server) -> Option<&'static str> {
+    let is_punctuation = |c: char| match c {
+        ';' | '"' | '\'' | '`' | '|' => true,
+        _ => !c.is_ascii() && c.general_category_group() == GeneralCategoryGroup::Punctuation,
+    };
+    let address = server.address();
+    for text in server.name().into_iter().chain([address]) {
+        if text.contains(is_unprintable) {
+            return Some("it contains an invisible character");
+        }
+        if text.contains(is_punctuation) || text.starts_with('#') {
+            return Some("it contains quotes or punctuation; only a plain comma separates nodes");
+        }
+    }
+    let (host, port) = address.rsplit_once(':')?;
+    let is_bracketed = |host: &str| host.starts_with('[') && host.ends_with(']');
+    if address.contains('/')
+        || input::normalize(host) == "unix"
+        || is_bracketed(address)
+        || address.parse::<Ipv6Addr>().is_ok()
+    {
+        None
+    } else if host.contains(':') && !is_bracketed(host) {
+        Some("it has too many colons; a weight follows `=`, and IPv6 needs brackets")
+    } else {
+        port.parse::<u16>().is_err().then_some("its port is not a number up to 65535")
+    }
+}
+
+fn invalid(text: &str, source: &str, cause: impl std::fmt::Display) -> Failure {
+    let text = crate::output::printable_cut(text.as_bytes(), 60);
+    Failure::usage(format!("the node `{text}` in {source} cannot be read")).cause(cause).hint(HINT)
 }
 
 #[cfg(test)]
@@ -81,7 +135,7 @@ mod tests {
 
     #[test]
     fn a_wrong_node_is_named() {
-        for (list, wrong) in [("", "``"), ("a:1,", "``"), ("a:1=x,b:1", "`a:1=x`")] {
+        for (list, wrong) in [("", "no nodes"), ("a:1,=2", "`=2`"), ("a:1=x,b:1", "`a:1=x`")] {
             let failure = read(list).expect_err(list);
             assert!(failure.message.contains(wrong), "{list}: {failure:?}");
             assert_eq!(failure.kind, Kind::Usage);

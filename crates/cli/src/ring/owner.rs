@@ -3,7 +3,7 @@
 use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, Read as _, Write};
 
 use althing_ring::formats::{Continuum, Format as ServerFormat};
-use althing_ring::{Node, Placement as _, Ring};
+use althing_ring::{Node, Placement as _, RapidHash, Ring, Settings};
 use clap::{Args, ValueEnum};
 use serde_json::json;
 
@@ -11,7 +11,7 @@ use super::nodes::NodeArguments;
 use crate::Outcome;
 use crate::failure::{Failure, Kind};
 use crate::input;
-use crate::output::{Format, json_bytes, json_text, printable};
+use crate::output::{Format, json_bytes, json_text, printable, warn};
 
 /// Bytes of a key. What is longer is no key, but a file without ends of lines.
 const KEY_BYTES_MAX: usize = 1 << 20;
@@ -34,6 +34,10 @@ pub(crate) struct OwnerArguments {
     format: Points,
     #[command(flatten)]
     nodes: NodeArguments,
+    /// Points for each unit of weight, with --format althing [default: 160]
+    #[arg(long, value_name = "COUNT")]
+    #[arg(value_parser = input::Tolerant(clap::value_parser!(u32).range(1..=100_000)))]
+    points: Option<u32>,
 }
 
 /// The formats by the names that they have on the command line.
@@ -80,6 +84,10 @@ impl Owners {
         let refused =
             |cause: &dyn std::fmt::Display| Failure::usage("these nodes make no ring").cause(cause);
         match arguments.format.foreign() {
+            Some(_) if arguments.points.is_some() => {
+                Err(Failure::usage("this format has a fixed number of points")
+                    .hint("omit --points"))
+            }
             Some(format) => {
                 let continuum = Continuum::new(format, servers).map_err(|error| refused(&error))?;
                 Ok(Self::Continuum(continuum))
@@ -88,7 +96,11 @@ impl Owners {
                 let nodes = servers
                     .iter()
                     .map(|server| Node::new(server.label().to_owned()).weight(server.weight()));
-                let ring = Ring::new(nodes).map_err(|error| refused(&error))?;
+                let settings = arguments.points.map_or_else(Settings::default, |points| {
+                    Settings::default().points_per_weight(points)
+                });
+                let ring =
+                    Ring::with(settings, RapidHash, nodes).map_err(|error| refused(&error))?;
                 if ring.live_nodes() == 0 {
                     return Err(refused(&"no node has a weight above 0"));
                 }
@@ -194,6 +206,9 @@ impl<R: io::Read> Keys<R> {
         if read == 0 {
             return Ok(None);
         }
+        if self.number == 1 {
+            check_encoding(&mut self.line)?;
+        }
         let key = self.line.strip_suffix(b"\n").unwrap_or(&self.line);
         let key = key.strip_suffix(b"\r").unwrap_or(key);
         if key.len() > KEY_BYTES_MAX {
@@ -202,6 +217,21 @@ impl<R: io::Read> Keys<R> {
         }
         Ok(Some((self.number, key)))
     }
+}
+
+/// Keys are arbitrary bytes, so only the first line shows how an editor saved the file.
+fn check_encoding(first: &mut Vec<u8>) -> Result<(), Failure> {
+    if input::is_utf16(first) {
+        return Err(Failure::usage("the keys are UTF-16").hint("save them as UTF-8"));
+    }
+    if first.starts_with(input::BOM.as_bytes()) {
+        warn("the byte order mark (BOM) before the first key is ignored");
+        first.drain(..input::BOM.len());
+    }
+    if !first.ends_with(b"\n") && first.trim_ascii_end().contains(&b'\r') {
+        warn("the input is one key with carriage returns in it; end lines with LF or CR LF");
+    }
+    Ok(())
 }
 
 #[cfg(test)]

@@ -2,6 +2,7 @@
 
 mod escaping;
 mod files;
+mod ring;
 mod settings;
 #[path = "../support/mod.rs"]
 mod support;

@@ -8,6 +8,7 @@ use althing_ring::formats::Server;
 
 use super::super::nodes::parse;
 use crate::failure::Failure;
+use crate::input;
 
 /// All nodes of the plan in their order: those that were there, then those that come.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -112,7 +113,7 @@ impl Change {
 }
 
 fn list(option: Option<&str>) -> impl Iterator<Item = &str> {
-    option.into_iter().flat_map(|text| text.split(','))
+    option.into_iter().flat_map(input::list)
 }
 
 fn find(
@@ -196,7 +197,6 @@ mod tests {
             ("a,b", Some("b"), None, None, "`b` in --add is there already"),
             ("a,b", Some("c,c"), None, None, "`c` in --add is there already"),
             ("a,b", None, Some("c"), None, "no node `c`, which --remove names"),
-            ("a,b", None, Some(""), None, "no node ``, which --remove names"),
             ("a,b", None, Some("a,a"), None, "`a` is changed twice"),
             ("a,b", None, Some("a"), Some("a=2"), "`a` is changed twice"),
             ("a,b", None, None, Some("c=2"), "no node `c`, which --reweight names"),
