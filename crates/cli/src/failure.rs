@@ -3,7 +3,7 @@
 use std::fmt;
 use std::io::{IsTerminal as _, Write as _};
 
-use crate::output::{Format, json_text, printable};
+use crate::output::{Format, json_text, printable, redact_arguments};
 
 /// Why a command ended, as a script sees it. The numbers are a promise and never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,7 +66,13 @@ impl Failure {
 
     /// Tells the user, on the standard error, as text or as one line of JSON.
     pub(crate) fn report(&self, format: Format) {
-        let text = if format == Format::Json { self.as_json() } else { self.as_text(is_painted()) };
+        let safe = Self {
+            kind: self.kind,
+            message: redact_arguments(&self.message),
+            cause: self.cause.as_deref().map(redact_arguments),
+            hint: self.hint.as_deref().map(redact_arguments),
+        };
+        let text = if format == Format::Json { safe.as_json() } else { safe.as_text(is_painted()) };
         // Where even the standard error is closed there is nobody left to tell.
         let _ = writeln!(std::io::stderr(), "{text}");
     }

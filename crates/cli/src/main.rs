@@ -35,6 +35,7 @@ mod status;
 mod traces;
 mod transport;
 mod txn;
+mod usage;
 mod users;
 mod watch;
 
@@ -69,7 +70,7 @@ fn main() -> ExitCode {
     }
     let arguments = match Arguments::try_parse() {
         Ok(arguments) => arguments,
-        Err(error) => return usage(&error),
+        Err(error) => return usage::report(error),
     };
     let format = arguments.global.format();
     match run(arguments) {
@@ -149,24 +150,4 @@ fn version(global: &GlobalArguments) -> Result<Outcome, Failure> {
         Format::Raw => print_line(version)?,
     }
     Ok(Outcome::Done)
-}
-
-/// A command line that could not be read, or one that asked for help.
-fn usage(error: &clap::Error) -> ExitCode {
-    // What is not UTF-8 is one of the ways to be wrong.
-    let wants_json =
-        std::env::args_os().any(|argument| argument.as_encoded_bytes().ends_with(b"json"));
-    if error.use_stderr() && wants_json {
-        let text = error.to_string();
-        // What is missing comes in lines of its own, and after an empty one what is known anyway.
-        let lines = text.lines().map(str::trim).take_while(|line| !line.is_empty());
-        let message = lines.collect::<Vec<_>>().join(" ");
-        let message = message.strip_prefix("error: ").unwrap_or(&message);
-        let hint = "althing --help, or --help after a command";
-        Failure::usage(message).hint(hint).report(Format::Json);
-    } else {
-        // Where the terminal is gone there is nobody left to tell.
-        let _ = error.print();
-    }
-    ExitCode::from(if error.use_stderr() { Kind::Usage as u8 } else { 0 })
 }

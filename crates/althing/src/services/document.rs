@@ -202,9 +202,10 @@ impl Work {
             return Err(Error::new(ErrorKind::Input, message));
         }
         saga.plan()?;
-        saga.steps
-            .iter()
-            .try_for_each(|step| check(&step.action).and_then(|()| check(&step.undo)))?;
+        for (number, step) in saga.steps.iter().enumerate() {
+            check(&step.action, &format!("`do` of step {number}"))?;
+            check(&step.undo, &format!("`undo` of step {number}"))?;
+        }
         Ok(Self::Saga { saga, answers: Vec::new(), is_cancelled: false })
     }
 
@@ -215,7 +216,8 @@ impl Work {
 
     /// Announces a reservation; its number.
     pub(super) fn reserve(&mut self, reservation: Reservation) -> Result<usize, Error> {
-        check(&reservation.confirm).and_then(|()| check(&reservation.cancel))?;
+        check(&reservation.confirm, "`confirm`")?;
+        check(&reservation.cancel, "`cancel`")?;
         let Self::Tcc { reservations, is_confirmed: None, .. } = self else {
             let message = "nothing can be reserved in it any more";
             return Err(Error::new(ErrorKind::Aborted, message));
@@ -357,10 +359,13 @@ const fn call(due: saga::Call) -> Call {
     }
 }
 
-fn check(url: &str) -> Result<(), Error> {
-    let is_http = url.starts_with("http://") || url.starts_with("https://");
-    if is_http && reqwest::Url::parse(url).is_ok() {
-        return Ok(());
-    }
-    Err(Error::new(ErrorKind::Input, format!("`{url}` is no URL of a service")))
+/// The error names the field and not the URL, which may contain a password.
+fn check(url: &str, field: &str) -> Result<(), Error> {
+    let cause = match reqwest::Url::parse(url) {
+        Ok(parsed) if matches!(parsed.scheme(), "http" | "https") => return Ok(()),
+        Ok(_) => "unsupported scheme".to_owned(),
+        Err(error) => error.to_string(),
+    };
+    let error = Error::new(ErrorKind::Input, format!("{field} is not a service URL: {cause}"));
+    Err(error.hint("write http://HOST/PATH or https://HOST/PATH"))
 }

@@ -1,6 +1,7 @@
 //! How results are shown: for people, for programs, for pipes.
 
 mod escape;
+mod secret;
 mod table;
 
 use std::io::{ErrorKind, IsTerminal as _, Write as _};
@@ -11,6 +12,7 @@ use clap::ValueEnum;
 use serde_json::{Value, json};
 
 pub(crate) use self::escape::{is_unprintable, json_text, printable, printable_cut, shell_word};
+pub(crate) use self::secret::{redact, redact_arguments, redact_login};
 pub(crate) use self::table::{raw_row, table, table_text};
 use crate::failure::{Failure, Kind};
 

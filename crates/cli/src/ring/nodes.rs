@@ -9,7 +9,7 @@ use unicode_properties::{GeneralCategoryGroup, UnicodeGeneralCategory as _};
 
 use crate::failure::{Failure, Kind};
 use crate::input;
-use crate::output::is_unprintable;
+use crate::output::{is_unprintable, redact};
 
 /// Column headings of exported lists.
 const HEADINGS: [&str; 6] = ["address", "host", "hostname", "name", "node", "server"];
@@ -115,7 +115,7 @@ fn fault(server: &Server) -> Option<&'static str> {
 }
 
 fn invalid(text: &str, source: &str, cause: impl std::fmt::Display) -> Failure {
-    let text = crate::output::printable_cut(text.as_bytes(), 60);
+    let text = crate::output::printable_cut(redact(text).as_bytes(), 60);
     Failure::usage(format!("the node `{text}` in {source} cannot be read")).cause(cause).hint(HINT)
 }
 

@@ -8,6 +8,9 @@ use super::ServeArguments;
 use super::table::SETTINGS;
 use crate::failure::Failure;
 use crate::input;
+use crate::output::redact_login;
+
+const SECRET: &str = "a setting takes no password or key; secrets are read from files";
 
 /// Where a setting was named.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -88,11 +91,16 @@ impl Layers {
         let word = if is_exact { word } else { input::trim(word) };
         let parsed = if !is_exact && word.starts_with(input::is_curly_quote) {
             Err(input::CURLY_QUOTES.to_owned())
+        } else if word.contains("PRIVATE KEY-") {
+            Err(SECRET.to_owned())
         } else {
             parse(word)
         };
         let parsed = parsed.map_err(|cause| {
-            Failure::usage(format!("{key} cannot be `{word}` ({origin})"))
+            let shown = redact_login(word);
+            // A parser may quote a part of the value.
+            let cause = if shown == word { &cause } else { SECRET };
+            Failure::usage(format!("{key} cannot be `{shown}` ({origin})"))
                 .cause(cause)
                 .hint("`althing serve --help` shows an example")
         });

@@ -24,7 +24,7 @@ use crate::duration;
 use crate::engine::EngineArguments;
 use crate::failure::{Failure, Kind};
 use crate::input;
-use crate::output::{Format, print_json};
+use crate::output::{Format, print_json, redact};
 use orphans::{OrphansArguments, ResolveArguments, SweepArguments};
 use serve::ServeArguments;
 use simulate::SimulateArguments;
@@ -178,7 +178,7 @@ fn read_plan(id: &str, file: &Path) -> Result<String, Failure> {
 
 fn invalid_plan(cause: impl std::fmt::Display) -> Failure {
     Failure::usage("the saga cannot be read")
-        .cause(cause)
+        .cause(redact(&cause.to_string()))
         .hint("`althing txn submit --help` has an example")
 }
 

@@ -4,7 +4,7 @@ use serde_json::json;
 use super::as_json;
 use crate::Outcome;
 use crate::failure::Failure;
-use crate::output::{self, Format, print, print_escaped, print_json, print_line};
+use crate::output::{self, Format, print, print_escaped, print_json, print_line, redact};
 
 /// Shows many, a line each.
 pub(super) fn list(format: Format, found: &[Status]) -> Result<Outcome, Failure> {
@@ -50,13 +50,13 @@ pub(super) fn one(format: Format, status: &Status) -> Result<Outcome, Failure> {
                     Some((Operation::Undo, ..)) => "undone",
                     Some(_) => "done",
                 };
-                print_escaped(&format!("{number}  {word:<8}{}", step.action))?;
+                print_escaped(&format!("{number}  {word:<8}{}", redact(&step.action)))?;
             }
         }
         Work::Tcc { reservations, settled, .. } => {
             for (number, reservation) in reservations.iter().enumerate() {
                 let word = if settled.contains(&number) { "settled" } else { "open" };
-                print_escaped(&format!("{number}  {word:<8}{}", reservation.confirm))?;
+                print_escaped(&format!("{number}  {word:<8}{}", redact(&reservation.confirm)))?;
             }
         }
     }

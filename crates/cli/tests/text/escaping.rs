@@ -40,6 +40,8 @@ fn stored_text_is_escaped_in_tables_and_json() {
 fn arguments_are_escaped_in_errors() {
     let shell = Shell::new();
     shell.reports(&["snapshot", "status", HOSTILE], 1, ESCAPED);
+    shell.reports(&[HOSTILE], 2, ESCAPED);
+    shell.reports(&["status", "--timeout", HOSTILE], 2, ESCAPED);
 }
 
 #[test]

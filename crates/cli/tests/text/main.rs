@@ -1,5 +1,6 @@
 //! Text that enters and leaves the command: input forms, escaping, secrets and error messages.
 
+mod errors;
 mod escaping;
 mod files;
 mod ring;

@@ -1,0 +1,93 @@
+//! Reports a command line that cannot be parsed.
+
+use std::error::Error as _;
+use std::process::ExitCode;
+
+use clap::error::{ContextKind, ContextValue, ErrorKind};
+
+use crate::failure::{Failure, Kind};
+use crate::input;
+use crate::output::{Format, is_unprintable, printable, redact_login};
+
+const HINT: &str = "althing --help, or --help after a command";
+
+/// Prints the error, or the help that was requested.
+pub(crate) fn report(mut error: clap::Error) -> ExitCode {
+    let format = if wants_json() { Format::Json } else { Format::Table };
+    let is_help = error.kind() == ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand;
+    if let Some(failure) = etcdctl_command(&error).or_else(|| sanitize(&mut error)) {
+        failure.report(format);
+    } else if error.use_stderr() && format == Format::Json && !is_help {
+        Failure::usage(summary(&error)).hint(HINT).report(format);
+    } else {
+        // A closed stream must not change the exit code.
+        let _ = error.print();
+    }
+    ExitCode::from(if error.use_stderr() { Kind::Usage as u8 } else { 0 })
+}
+
+/// Finds the output format without the parser, which has failed.
+fn wants_json() -> bool {
+    let words = std::env::args_os().map(|word| word.to_string_lossy().into_owned());
+    let mut words = words.take_while(|word| word != "--");
+    let mut format = input::variable("ALTHING_OUTPUT");
+    while let Some(word) = words.next() {
+        match word.strip_prefix("--output").or_else(|| word.strip_prefix("-o")) {
+            Some("") => format = words.next(),
+            Some(value) => format = Some(value.trim_start_matches('=').to_owned()),
+            None => {}
+        }
+    }
+    format.is_some_and(|format| input::normalize(&format) == "json")
+}
+
+/// Names the equivalent of a command of etcdctl.
+fn etcdctl_command(error: &clap::Error) -> Option<Failure> {
+    let typed = error.get(ContextKind::InvalidSubcommand)?.to_string();
+    let is_top_level = error.get(ContextKind::Usage)?.to_string().contains("althing [OPTIONS]");
+    let equivalent = match &*typed {
+        "put" | "get" | "del" | "delete" => &format!("kv {typed}"),
+        "compaction" => "compact",
+        "endpoint" => "status",
+        "move-leader" => "member lead",
+        _ => return None,
+    };
+    let failure = Failure::usage(format!("there is no command `{typed}`"));
+    is_top_level.then(|| failure.hint(format!("did you mean `althing {equivalent}`?")))
+}
+
+/// Returns a replacement if the error quotes a secret or an unprintable character.
+fn sanitize(error: &mut clap::Error) -> Option<Failure> {
+    let usage = error.get(ContextKind::Usage).map(ToString::to_string).unwrap_or_default();
+    let (kind, typed, redacted) = error.context().find_map(|(kind, value)| {
+        let ContextValue::String(typed) = value else { return None };
+        // The extra word in `user add NAME WORD` is probably the password.
+        let is_password = error.kind() == ErrorKind::UnknownArgument
+            && usage.contains("althing user ")
+            && !typed.starts_with('-');
+        let redacted = if is_password { "***".to_owned() } else { redact_login(typed) };
+        (redacted != *typed || typed.contains(is_unprintable))
+            .then(|| (kind, typed.clone(), redacted))
+    })?;
+    let shown = printable(redacted.as_bytes());
+    let failure = match (error.source(), error.get(ContextKind::InvalidArg)) {
+        (Some(cause), Some(option)) => {
+            let failure = Failure::usage(format!("invalid value '{shown}' for '{option}'"));
+            // The cause may quote any part of the value.
+            let secret = "this option takes no password or key";
+            if redacted == typed { failure.cause(cause) } else { failure.cause(secret) }
+        }
+        _ => {
+            error.insert(kind, ContextValue::String(shown));
+            Failure::usage(summary(error))
+        }
+    };
+    Some(failure.hint(HINT))
+}
+
+/// The first paragraph of the error as one line, without tips and usage.
+fn summary(error: &clap::Error) -> String {
+    let text = error.to_string();
+    let lines = text.lines().map(str::trim).take_while(|line| !line.is_empty());
+    lines.collect::<Vec<_>>().join(" ").trim_start_matches("error: ").to_owned()
+}

@@ -1,0 +1,56 @@
+//! Errors name the mistake and never a secret.
+
+use serde_json::json;
+
+use crate::Shell;
+
+#[test]
+fn no_error_repeats_a_secret() {
+    const URL: &str = "http://ann:hunter2,hunter2 @/hunter2@127.0.0.1:1";
+    const KEY: &str = "-----BEGIN PRIVATE KEY-----\nhunter2=\n-----END PRIVATE KEY-----";
+    let check = |shell: &Shell, arguments: &[&str]| {
+        for format in ["table", "json"] {
+            let errors = shell.reports(&[&["-o", format], arguments].concat(), 2, "");
+            assert!(!errors.contains("hunter2"), "{arguments:?}: {errors}");
+        }
+    };
+    let shell = Shell::new().with("ALTHING_ENGINE", "sqlite:db");
+    for arguments in [
+        &[URL][..],
+        &["lock", "job", URL],
+        &["lock", "job", "postgres://127.0.0.1:1/db?password=hunter2"],
+        &["status", "--endpoints", URL],
+        &["status", "--user", "ann:hunter2"],
+        &["status", "--key", KEY],
+        &["status", &format!("--cacert={KEY}")],
+        &["member", "add", "n2", "--peer", "ann:hunter2@127.0.0.1:1"],
+        &["user", "add", "ann", "hunter2"],
+        &["serve", "--check", "--auth-token", "jwt,secret=hunter2"],
+    ] {
+        check(&shell, arguments);
+    }
+    check(&Shell::new().with("ALTHING_TIMEOUT", URL), &["status"]);
+    check(&Shell::new().with("ALTHING_CACERT", KEY), &["status"]);
+    for text in [format!("join = '{URL}'"), format!("join = {URL}"), format!("crl = {KEY:?}")] {
+        check(shell.save(text), &["serve", "--check", "--config", "file"]);
+    }
+    for step in [json!(URL), json!({ "do": URL, "undo": URL })] {
+        shell.save(json!({ "steps": [step] }).to_string());
+        check(&shell, &["txn", "submit", "trip", "file"]);
+    }
+}
+
+#[test]
+fn only_the_output_option_makes_a_usage_error_json() {
+    let shell = Shell::new();
+    shell.reports(&["kv", "get", "json", "--wrong"], 2, "error: ");
+    shell.reports(&["lock", "job", "--wrong", "--", "true", "-o", "json"], 2, "error: ");
+    shell.reports(&["status", "--wrong", "--output=json"], 2, "\"code\":2");
+    shell.with("ALTHING_OUTPUT", "json").reports(&["status", "--wrong"], 2, "\"code\":2");
+}
+
+#[test]
+fn a_command_of_etcdctl_gets_its_equivalent() {
+    Shell::new().reports(&["del", "k"], 2, "`althing kv del`");
+    Shell::new().reports(&["lease", "get"], 2, "unrecognized subcommand");
+}
