@@ -123,6 +123,10 @@ impl Transport {
         }
     }
 
+    pub(crate) const fn uses_tls(&self) -> bool {
+        self.tls.is_some()
+    }
+
     /// As whom requests are made.
     pub(crate) const fn credentials(&self) -> &Credentials {
         &self.credentials

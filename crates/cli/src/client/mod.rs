@@ -1,6 +1,7 @@
 //! One request to a cluster through whichever endpoint answers.
 
 mod address;
+mod probe;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -82,9 +83,28 @@ impl Client {
     where
         F: Future<Output = Result<Response<T>, Status>>,
     {
-        match effect {
+        let began = Instant::now();
+        let answer = match effect {
             Effect::Read => self.read(request).await,
             Effect::Write => self.write(request).await,
+        };
+        let failure = match answer {
+            Ok(answer) => return Ok(answer),
+            Err(failure) => failure,
+        };
+        Err(self.explain(failure, effect, self.timeout.saturating_sub(began.elapsed())).await)
+    }
+
+    /// Replaces the error of a broken connection if its endpoint is the wrong kind of port.
+    async fn explain(&self, failure: Failure, effect: Effect, limit: Duration) -> Failure {
+        let is_named = |address: &&Address| failure.message.starts_with(&format!("{address} "));
+        let is_broken =
+            failure.kind == Kind::Unknown || failure.message.contains("h2 protocol error");
+        match self.endpoints.iter().find(is_named) {
+            Some(address) if is_broken && !self.transport.uses_tls() => {
+                probe::explain(failure, address, effect, limit).await
+            }
+            _ => failure,
         }
     }
 

@@ -1,8 +1,12 @@
 //! Errors name the mistake and never a secret.
 
+use std::io::{Read as _, Write as _};
+use std::net::TcpListener;
+
 use serde_json::json;
 
 use crate::Shell;
+use crate::support::Cluster;
 
 #[test]
 fn no_error_repeats_a_secret() {
@@ -53,4 +57,25 @@ fn only_the_output_option_makes_a_usage_error_json() {
 fn a_command_of_etcdctl_gets_its_equivalent() {
     Shell::new().reports(&["del", "k"], 2, "`althing kv del`");
     Shell::new().reports(&["lease", "get"], 2, "unrecognized subcommand");
+}
+
+#[test]
+fn a_port_of_the_wrong_kind_is_named() {
+    let cluster = Cluster::start(1, &[]);
+    let peer = format!("127.0.0.1:{}", cluster.servers[0].peer);
+    let shell = Shell::new().with("ALTHING_TIMEOUT", "1m").with("ALTHING_ENDPOINTS", &peer);
+    shell.reports(&["kv", "get", "k"], 5, "peer port");
+    shell.reports(&["kv", "put", "k", "v"], 6, "peer port");
+
+    let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let other = listener.local_addr().expect("it is bound").to_string();
+    std::thread::spawn(move || {
+        for mut stream in listener.incoming().flatten() {
+            // The client may hang up at any point.
+            let _ = stream.read_exact(&mut [0]);
+            let _ = stream.write_all(b"-ERR unknown command\r\n");
+            std::thread::spawn(move || std::io::copy(&mut stream, &mut std::io::sink()));
+        }
+    });
+    shell.reports(&["kv", "put", "k", "v", "--endpoints", &other], 5, "does not speak etcd's API");
 }

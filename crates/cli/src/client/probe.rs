@@ -1,0 +1,59 @@
+//! Finds out whether a request failed because its endpoint is not a gRPC server.
+
+use std::time::Duration;
+
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::timeout;
+
+use super::{Address, Effect};
+use crate::failure::{Failure, Kind};
+
+/// The HTTP/2 client preface and an empty SETTINGS frame.
+const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+
+/// Replaces `failure` if the endpoint rejects a plain HTTP/2 greeting within `limit`.
+pub(super) async fn explain(
+    failure: Failure,
+    address: &Address,
+    effect: Effect,
+    limit: Duration,
+) -> Failure {
+    let Ok(Some(answer)) = timeout(limit, greet(address)).await else { return failure };
+    let message = format!("{address} does not speak etcd's API (gRPC)");
+    let wrong = Failure::new(Kind::Unreachable, message);
+    match answer[..] {
+        // A SETTINGS frame.
+        [0, _, _, 4] => failure,
+        // A TLS alert.
+        [0x15, 3, ..] => wrong.cause("it expects TLS").hint("write https:// before its address"),
+        // A server under TLS answers plain requests in this way too.
+        [b'H', b'T', b'T', b'P'] => wrong
+            .cause("it answers in HTTP/1")
+            .hint("check the port; if that server uses TLS, write https:// before its address"),
+        [] => {
+            let cause = "it closes connections without an answer, as a peer port does";
+            let hint = "use the client port, 2379 by default; for TLS write https://";
+            match effect {
+                Effect::Read => wrong.cause(cause).hint(hint),
+                // A proxy does the same if its server died after the write.
+                Effect::Write => Failure::new(Kind::Unknown, failure.message)
+                    .cause(cause)
+                    .hint(format!("{hint}; if the address is right, the write may have happened")),
+            }
+        }
+        _ => wrong
+            .cause("it answers in another protocol")
+            .hint("check the port; for Redis or a database use --engine URL"),
+    }
+}
+
+/// The first bytes of the answer, or `None` if there is no connection.
+async fn greet(address: &Address) -> Option<Vec<u8>> {
+    let mut stream = TcpStream::connect(address.to_string()).await.ok()?;
+    let mut answer = Vec::new();
+    // A reset means the same as a close: no more bytes come.
+    let _ = stream.write_all(GREETING).await;
+    let _ = stream.take(4).read_to_end(&mut answer).await;
+    Some(answer)
+}
