@@ -21,6 +21,8 @@ use crate::transport::{Channel, Transport, advice, is_refused_certificate};
 /// An answer may be as large as this. A range over more has to be read in parts.
 pub(crate) const ANSWER_BYTES_MAX: usize = 512 << 20;
 
+const PERMISSION_DENIED: &str = "permission denied";
+
 /// Whether a request may change anything, which decides what its loss means.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
@@ -69,6 +71,15 @@ impl Client {
     /// How long a request may take.
     pub(crate) fn timeout(&self) -> Duration {
         self.timeout
+    }
+
+    /// Adds the user, the access and the key to a denial.
+    pub(crate) fn name_access(&self, mut failure: Failure, access: &str, key: &str) -> Failure {
+        if failure.message == PERMISSION_DENIED {
+            let user = self.transport.credentials().login().map_or("the user", |(name, _)| name);
+            failure.message = format!("{PERMISSION_DENIED}: {user} may not {access} `{key}`");
+        }
+        failure
     }
 
     /// Calls `request` with a connection to each endpoint in turn until one gives an answer.
@@ -301,18 +312,18 @@ pub(crate) fn judge(status: &Status, address: &Address, effect: Effect) -> (Fail
         }
         Code::PermissionDenied => {
             let hint = "`althing user get` and `role get` show what a user may; root may grant it";
-            (denied("the user has no right to that").hint(hint), false)
+            (denied(PERMISSION_DENIED).hint(hint), false)
         }
         Code::Unauthenticated => {
             let failure = denied("the cluster does not know the user any more").cause(bare);
             (failure.hint("sign in anew: the password may have been changed"), false)
         }
         Code::InvalidArgument if bare == "user name is empty" => {
-            let failure = denied("the cluster wants to know who asks").cause(bare);
+            let failure = denied("authentication required").cause("the request names no user");
             (failure.hint("name a user with --user NAME or ALTHING_USER"), false)
         }
         Code::InvalidArgument if bare.starts_with("authentication failed") => {
-            let failure = denied("name and password don't belong together").cause(bare);
+            let failure = denied("wrong user name or password").cause(bare);
             (failure.hint("look at --user, and at ALTHING_PASSWORD or --password-file"), false)
         }
         Code::Unimplemented => {

@@ -43,7 +43,11 @@ pub(crate) async fn run(
         let request = request.clone();
         async move { stub(channel).delete_range(request).await }
     };
-    let response = global.client()?.call(Effect::Write, send).await?;
+    let client = global.client()?;
+    let access = if arguments.prev { "read and delete" } else { "delete" };
+    let denied =
+        |failure| client.name_access(failure, &arguments.keys.access(access), &arguments.keys.key);
+    let response = client.call(Effect::Write, send).await.map_err(denied)?;
     match global.format() {
         Format::Json => print_json(show::delete_json(&response))?,
         Format::Raw if arguments.prev => print(&show::pairs_raw(&response.prev_kvs, false))?,

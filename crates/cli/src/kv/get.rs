@@ -132,7 +132,10 @@ pub(crate) async fn run(
         let request = request.clone();
         async move { stub(channel).range(request).await }
     };
-    let response = global.client()?.call(Effect::Read, send).await?;
+    let client = global.client()?;
+    let denied =
+        |failure| client.name_access(failure, &arguments.keys.access("read"), &arguments.keys.key);
+    let response = client.call(Effect::Read, send).await.map_err(denied)?;
     let is_single = arguments.keys.is_single();
     if is_single && response.count == 0 && !arguments.options.count_only {
         let key = &arguments.keys.key;

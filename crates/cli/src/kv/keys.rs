@@ -39,6 +39,11 @@ impl KeyArguments {
         )
     }
 
+    /// The words that precede the key in a denial.
+    pub(crate) fn access(&self, verb: &str) -> String {
+        if self.is_single() { verb.to_owned() } else { format!("{verb} the range from") }
+    }
+
     /// Whether exactly one key is meant, so that its absence is worth an exit code.
     pub(crate) fn is_single(&self) -> bool {
         self.range_end.is_none() && !self.prefix && !self.from_key

@@ -48,7 +48,7 @@ pub(crate) async fn run(
 ) -> Result<Outcome, Failure> {
     let value = if arguments.value == "-" { read_value()? } else { arguments.value.into_bytes() };
     let request = PutRequest {
-        key: arguments.key.into_bytes().into(),
+        key: arguments.key.clone().into_bytes().into(),
         value: value.into(),
         lease: arguments.lease.unwrap_or_default(),
         prev_kv: arguments.prev,
@@ -58,7 +58,10 @@ pub(crate) async fn run(
         let request = request.clone();
         async move { stub(channel).put(request).await }
     };
-    let response = global.client()?.call(Effect::Write, send).await?;
+    let client = global.client()?;
+    let access = if arguments.prev { "read and write" } else { "write" };
+    let denied = |failure| client.name_access(failure, access, &arguments.key);
+    let response = client.call(Effect::Write, send).await.map_err(denied)?;
     let previous = response.prev_kv.as_slice();
     match global.format() {
         Format::Json => print_json(show::put_json(&response))?,

@@ -40,3 +40,23 @@ where
 {
     client.call(Effect::Read, |channel| call(stub(channel))).await
 }
+
+/// Names the user or role that the server did not find.
+fn name_missing(failure: Failure, noun: &str, name: Option<&String>) -> Failure {
+    match name {
+        Some(name) if failure.message.ends_with(&format!("{noun} name not found")) => {
+            Failure::new(Kind::NotFound, format!("there is no {noun} `{name}`"))
+                .hint(format!("`althing {noun} list` shows all {noun}s"))
+        }
+        _ => failure,
+    }
+}
+
+/// Refuses an empty name. The server reports it as a missing login.
+fn check_name(noun: &str, name: Option<&String>) -> Result<(), Failure> {
+    if name.is_some_and(String::is_empty) {
+        let failure = Failure::usage(format!("the {noun} name is empty"));
+        return Err(failure.hint("check that the shell variable with the name is set"));
+    }
+    Ok(())
+}

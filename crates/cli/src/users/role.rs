@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use super::permission::{Access, RangeArguments, keys_of};
-use super::{change, look, show};
+use super::{change, check_name, look, name_missing, show};
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::client::Client;
@@ -79,6 +79,19 @@ pub(crate) async fn run(
     global: &GlobalArguments,
     command: RoleCommand,
 ) -> Result<Outcome, Failure> {
+    let role = match &command {
+        RoleCommand::List => None,
+        RoleCommand::Add { name } | RoleCommand::Get { name } | RoleCommand::Delete { name } => {
+            Some(name.clone())
+        }
+        RoleCommand::GrantPermission(GrantArguments { role, .. })
+        | RoleCommand::RevokePermission(RevokeArguments { role, .. }) => Some(role.clone()),
+    };
+    check_name("role", role.as_ref())?;
+    execute(global, command).await.map_err(|failure| name_missing(failure, "role", role.as_ref()))
+}
+
+async fn execute(global: &GlobalArguments, command: RoleCommand) -> Result<Outcome, Failure> {
     let (client, format) = (&global.client()?, global.format());
     let result =
         match command {

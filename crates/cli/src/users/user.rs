@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use zeroize::Zeroizing;
 
-use super::{AuthClient, change, look, show};
+use super::{AuthClient, change, check_name, look, name_missing, show};
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::client::Client;
@@ -120,6 +120,24 @@ pub(crate) async fn run(
     global: &GlobalArguments,
     command: UserCommand,
 ) -> Result<Outcome, Failure> {
+    let (user, role) = match &command {
+        UserCommand::List => (None, None),
+        UserCommand::Add(AddArguments { name, .. })
+        | UserCommand::Get { name }
+        | UserCommand::Delete { name }
+        | UserCommand::Passwd(PasswordArguments { name, .. }) => (Some(name.clone()), None),
+        UserCommand::GrantRole(both) | UserCommand::RevokeRole(both) => {
+            (Some(both.name.clone()), Some(both.role.clone()))
+        }
+    };
+    check_name("user", user.as_ref())?;
+    execute(global, command)
+        .await
+        .map_err(|failure| name_missing(failure, "user", user.as_ref()))
+        .map_err(|failure| name_missing(failure, "role", role.as_ref()))
+}
+
+async fn execute(global: &GlobalArguments, command: UserCommand) -> Result<Outcome, Failure> {
     let (client, format) = (&global.client()?, global.format());
     let user = |name: &str| json!({ "user": name });
     let result = match command {

@@ -90,7 +90,9 @@ pub(crate) async fn run(
     let client = global.client()?;
     let format = global.format();
     let mut following = Following::new(&client, arguments.request()?).announced();
-    following.open().await.map_err(failure)?;
+    let keys = &arguments.keys;
+    let denied = |end| client.name_access(failure(end), &keys.access("read"), &keys.key);
+    following.open().await.map_err(denied)?;
     if format == Format::Table && arguments.command.is_empty() {
         print_part(show::heading().as_bytes())?;
     }

@@ -79,3 +79,19 @@ fn a_port_of_the_wrong_kind_is_named() {
     });
     shell.reports(&["kv", "put", "k", "v", "--endpoints", &other], 5, "does not speak etcd's API");
 }
+
+#[test]
+fn errors_about_users_name_the_user_and_the_key() {
+    let cluster = Cluster::start(1, &[]);
+    let shell = Shell::of(&cluster).with("ALTHING_PASSWORD", "pass").with("ALTHING_TIMEOUT", "1m");
+    shell.reports(&["user", "get", "ann"], 3, "there is no user `ann`");
+    shell.reports(&["role", "delete", "cook"], 3, "there is no role `cook`");
+    shell.reports(&["user", "add", "", "--no-password"], 2, "name is empty");
+    shell.save("pass").prints(&["user", "add", "ann", "--new-password-file", "file"]);
+    shell.prints(&["user", "add", "root", "--no-password"]);
+    shell.prints(&["user", "grant-role", "root", "root"]);
+    shell.prints(&["auth", "enable"]);
+    shell.reports(&["kv", "get", "k"], 8, "authentication required");
+    shell.reports(&["kv", "get", "k", "--user", "bob"], 8, "wrong user name or password");
+    shell.reports(&["kv", "put", "k", "v", "--user", "ann"], 8, "denied: ann may not write `k`");
+}
