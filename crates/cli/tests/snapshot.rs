@@ -170,7 +170,7 @@ fn what_is_no_whole_backup_is_refused() {
         if position.is_multiple_of(100) {
             let output = snapshot(&["status", &wrong.display().to_string()]);
             assert_eq!(code(&output), Some(1), "byte {position}: {output:?}");
-            assert!(told(&output).contains("is no backup"), "{output:?}");
+            assert!(told(&output).contains("cannot use"), "{output:?}");
         }
     }
     for length in [0, 10, 31, 32, 33, whole.len() - 1] {

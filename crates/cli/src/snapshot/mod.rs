@@ -81,10 +81,16 @@ fn no_backup(file: &Path, error: &BackupError) -> Failure {
     let failure = |message: String| Failure::new(Kind::Other, message).cause(error);
     let name = file.display();
     match error {
-        BackupError::Read(_) => failure(format!("cannot read {name}")),
+        BackupError::Read(cause) if cause.kind() == std::io::ErrorKind::InvalidData => {
+            failure(format!("cannot use {name}"))
+                .cause(cause)
+                .hint("use the file as `althing snapshot save` wrote it")
+        }
+        BackupError::Read(cause) => {
+            failure(format!("cannot read {name}")).cause(cause).hint("check the path")
+        }
         BackupError::Foreign | BackupError::Seal | BackupError::State(_) => {
-            failure(format!("{name} is no backup"))
-                .hint("make one with `althing snapshot save FILE`")
+            failure(format!("cannot use {name}")).hint("make one with `althing snapshot save FILE`")
         }
         BackupError::InUse => failure("a new cluster needs a new folder".to_owned())
             .hint("name one that is not there or is empty with --data"),

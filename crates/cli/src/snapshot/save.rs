@@ -54,6 +54,12 @@ pub(super) async fn run(
         return Err(Failure::usage(format!("{} is no file", file.display()))
             .hint("name one to make, or one to replace"));
     }
+    if let Some(folder) = file.parent().filter(|it| !it.as_os_str().is_empty())
+        && folder.try_exists().is_ok_and(|exists| !exists)
+    {
+        let message = format!("the folder {} does not exist", folder.display());
+        return Err(Failure::new(Kind::Other, message).hint("create it, or choose another file"));
+    }
     forget_parts(&file);
     // Of its own, for the backup before this one may not have ended.
     let beside = file.with_added_extension(format!("{}.part", std::process::id()));

@@ -95,3 +95,9 @@ fn errors_about_users_name_the_user_and_the_key() {
     shell.reports(&["kv", "get", "k", "--user", "bob"], 8, "wrong user name or password");
     shell.reports(&["kv", "put", "k", "v", "--user", "ann"], 8, "denied: ann may not write `k`");
 }
+
+#[test]
+fn a_missing_file_or_folder_is_named_once() {
+    Shell::new().reports(&["snapshot", "status", "absent"], 1, "cause: No such file");
+    Shell::new().reports(&["snapshot", "save", "absent/a"], 1, "the folder absent does not exist");
+}
