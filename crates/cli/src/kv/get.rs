@@ -147,6 +147,13 @@ pub(crate) async fn run(
     Ok(Outcome::Done)
 }
 
+/// Lists the keys under a prefix.
+pub(crate) async fn list(global: &GlobalArguments, prefix: String) -> Result<Outcome, Failure> {
+    let keys = KeyArguments { key: prefix, prefix: true, ..KeyArguments::default() };
+    let options = RangeOptions { keys_only: true, ..RangeOptions::default() };
+    run(global, GetArguments { keys, options }).await
+}
+
 fn show(
     response: &RangeResponse,
     options: &RangeOptions,

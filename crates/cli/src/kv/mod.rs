@@ -23,6 +23,12 @@ pub(crate) enum KvCommand {
     Put(put::PutArguments),
     /// Read a key, or a range of keys
     Get(get::GetArguments),
+    /// List the keys, without their values
+    #[command(after_help = "Example:\n  althing kv list config/")]
+    List {
+        /// Only keys that begin with this
+        prefix: Option<String>,
+    },
     /// Delete a key, or a range of keys
     #[command(visible_alias = "delete")]
     Del(delete::DeleteArguments),
@@ -35,6 +41,7 @@ pub(crate) async fn run(global: &GlobalArguments, command: KvCommand) -> Result<
     match command {
         KvCommand::Put(arguments) => put::run(global, arguments).await,
         KvCommand::Get(arguments) => get::run(global, arguments).await,
+        KvCommand::List { prefix } => get::list(global, prefix.unwrap_or_default()).await,
         KvCommand::Del(arguments) => delete::run(global, arguments).await,
         KvCommand::Txn(arguments) => txn::run(global, arguments).await,
     }

@@ -3,6 +3,7 @@
 mod errors;
 mod escaping;
 mod files;
+mod names;
 mod ring;
 mod settings;
 #[path = "../support/mod.rs"]
