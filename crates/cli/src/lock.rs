@@ -62,7 +62,7 @@ pub(crate) struct LockArguments {
     engine: EngineArguments,
     /// What to run while the lock is held
     #[arg(last = true, value_name = "COMMAND")]
-    command: Vec<OsString>,
+    pub(crate) command: Vec<OsString>,
 }
 
 /// Holds the lock.

@@ -8,6 +8,7 @@ mod alarm;
 mod arguments;
 mod certificate;
 mod client;
+mod command_line;
 mod compact;
 mod credentials;
 mod dev;
@@ -42,7 +43,7 @@ mod watch;
 use std::path::Path;
 use std::process::ExitCode;
 
-use clap::{CommandFactory as _, Parser as _};
+use clap::CommandFactory as _;
 
 use crate::arguments::{Arguments, Command, GlobalArguments};
 use crate::failure::{Failure, Kind};
@@ -68,7 +69,7 @@ fn main() -> ExitCode {
     if let Some(code) = held::run_if_leashed() {
         return code;
     }
-    let arguments = match Arguments::try_parse() {
+    let arguments = match command_line::parse() {
         Ok(arguments) => arguments,
         Err(error) => return usage::report(error),
     };

@@ -57,7 +57,7 @@ pub(crate) struct ElectArguments {
     engine: EngineArguments,
     /// What to run while leading
     #[arg(last = true, value_name = "COMMAND")]
-    command: Vec<OsString>,
+    pub(crate) command: Vec<OsString>,
 }
 
 /// Does it.

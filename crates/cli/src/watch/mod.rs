@@ -61,7 +61,7 @@ pub(crate) struct WatchArguments {
     events: Option<u64>,
     /// What to run for each change
     #[arg(last = true, value_name = "COMMAND")]
-    command: Vec<OsString>,
+    pub(crate) command: Vec<OsString>,
 }
 
 impl WatchArguments {
