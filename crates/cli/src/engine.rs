@@ -8,9 +8,10 @@ use clap::Args;
 use tokio::time::timeout;
 
 use crate::arguments::GlobalArguments;
-use crate::client::{Client, Effect};
+use crate::client::{Client, Effect, PERMISSION_DENIED};
 use crate::failure::{Failure, Kind, root_cause};
 use crate::lease::id;
+use crate::output::{Format, warn};
 use crate::status::ask_status;
 
 /// Which engine.
@@ -37,25 +38,74 @@ impl EngineArguments {
 
     /// Opens it.
     pub(crate) async fn connect(&self, global: &GlobalArguments) -> Result<Althing, Failure> {
-        self.connect_within(global, Duration::MAX).await
+        self.target(global)?.connect(global, Duration::MAX).await
     }
 
-    /// The same, and gives up after `limit` if that is less than a request may take.
+    /// Opens it, and retries for `limit` while it is unreachable. Also returns the time that was
+    /// left for the attempt that succeeded.
     pub(crate) async fn connect_within(
         &self,
         global: &GlobalArguments,
         limit: Duration,
-    ) -> Result<Althing, Failure> {
-        let Some(url) = &self.engine else {
-            let (client, began) = (global.client()?, Instant::now());
-            // This URL has the limit of a request in it.
-            let opened = open(client.engine_url(), limit).await;
-            let Err(failure) = opened else { return opened };
-            let rest = limit.min(global.timeout()).saturating_sub(began.elapsed());
-            let rest = rest.max(LAST_QUESTION);
-            return Err(in_own_words(&client, rest).await.unwrap_or(failure));
+    ) -> Result<(Althing, Duration), Failure> {
+        let (target, began) = (self.target(global)?, Instant::now());
+        let (mut rest, mut previous) = (limit, None);
+        loop {
+            let failure = match target.connect(global, rest).await {
+                Ok(althing) => return Ok((althing, rest)),
+                Err(failure) => failure,
+            };
+            if !matches!(failure.kind, Kind::Unreachable | Kind::Unknown | Kind::NoLeader) {
+                return Err(failure);
+            }
+            let left = limit.saturating_sub(began.elapsed());
+            if left.is_zero() {
+                // The deadline may have cut this attempt short, which hides the cause.
+                return Err(previous.unwrap_or(failure));
+            }
+            if previous.is_none() && global.format() != Format::Json {
+                warn(&format!("{}; retrying until --wait is over", failure.message));
+            }
+            previous = Some(failure);
+            tokio::time::sleep(RETRY_PAUSE.min(left)).await;
+            // Rounding up leaves the last attempt enough time to succeed.
+            rest = Duration::from_secs(left.as_secs() + 1).min(limit);
+        }
+    }
+
+    fn target(&self, global: &GlobalArguments) -> Result<Target, Failure> {
+        Ok(match &self.engine {
+            Some(url) => Target::Engine(url.parse()?),
+            None => Target::Cluster(global.client()?),
+        })
+    }
+}
+
+/// The pause between two attempts to open an engine.
+const RETRY_PAUSE: Duration = Duration::from_millis(250);
+
+/// What to open. It is resolved once, because that can prompt for a password.
+enum Target {
+    Cluster(Client),
+    Engine(EngineUrl),
+}
+
+impl Target {
+    /// One attempt. It ends after `limit` if that is shorter than the timeout of a request.
+    async fn connect(&self, global: &GlobalArguments, limit: Duration) -> Result<Althing, Failure> {
+        let url = match self {
+            Self::Engine(url) => url,
+            Self::Cluster(client) => {
+                let began = Instant::now();
+                // This URL has the limit of a request in it.
+                let opened = open(client.engine_url(), limit).await;
+                let Err(failure) = opened else { return opened };
+                let rest = limit.min(global.timeout()).saturating_sub(began.elapsed());
+                let rest = rest.max(LAST_QUESTION);
+                return Err(in_own_words(client, rest).await.unwrap_or(failure));
+            }
         };
-        let althing = open(url.parse()?, limit.min(global.timeout())).await?;
+        let althing = open(url.clone(), limit.min(global.timeout())).await?;
         if althing.guarantees().reach == Reach::Process {
             return Err(Failure::usage("that engine is for one process, and this one ends soon")
                 .hint("on one machine `sqlite:FILE` is for all processes"));
@@ -86,6 +136,8 @@ async fn in_own_words(client: &Client, limit: Duration) -> Option<Failure> {
                 .hint("`althing status` shows which nodes are up; more than half must be"),
         ),
         Ok(_) => None,
+        // etcd can reserve the status for root, so this denial is not why opening failed.
+        Err(failure) if failure.message == PERMISSION_DENIED => None,
         Err(failure) => Some(failure),
     }
 }

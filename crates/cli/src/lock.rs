@@ -10,7 +10,7 @@ use serde_json::json;
 use crate::arguments::GlobalArguments;
 use crate::engine::EngineArguments;
 use crate::failure::Failure;
-use crate::held::{Acquired, Held};
+use crate::held::{Acquired, Held, WaitArguments};
 use crate::output::{Format, json_text, print_line, printable};
 use crate::signals::Signals;
 use crate::{Outcome, duration};
@@ -52,12 +52,8 @@ pub(crate) struct LockArguments {
     /// How long the lock outlives a holder that was killed or cut off
     #[arg(long, value_parser = duration::parse, default_value = "10s")]
     ttl: Duration,
-    /// Give up when the lock was not obtained in this time (exit code 10)
-    #[arg(long, value_name = "TIME", value_parser = duration::parse_wait)]
-    wait: Option<Duration>,
-    /// Give up at once when another holds the lock (exit code 10)
-    #[arg(long, conflicts_with = "wait")]
-    no_wait: bool,
+    #[command(flatten)]
+    wait: WaitArguments,
     #[command(flatten)]
     engine: EngineArguments,
     /// What to run while the lock is held
@@ -70,19 +66,15 @@ pub(crate) async fn run(
     global: &GlobalArguments,
     arguments: LockArguments,
 ) -> Result<Outcome, Failure> {
-    let limit = arguments.wait.unwrap_or(Duration::MAX);
-    let althing = arguments.engine.connect_within(global, limit).await?;
+    let mut wait = arguments.wait;
+    let althing = wait.connect(global, &arguments.engine).await?;
     // Before this there is nothing to be given back, and a signal may end us as any program.
     let mut signals = Signals::listen()?;
-    let mut wish = althing.lock(&arguments.name).acquire().lease(arguments.ttl);
-    if let Some(limit) = arguments.wait {
-        wish = wish.within(limit);
-    } else if arguments.no_wait {
-        wish = wish.at_once();
-    }
-    let held = match Held::acquire(althing, wish, &mut signals).await? {
-        Acquired::Held(held) => held,
-        Acquired::Interrupted(code) => return Ok(Outcome::Exit(code)),
+    let wish = althing.lock(&arguments.name).acquire().lease(arguments.ttl);
+    let held = match Held::acquire(althing, wait.limit(wish), &mut signals).await {
+        Ok(Acquired::Held(held)) => held,
+        Ok(Acquired::Interrupted(code)) => return Ok(Outcome::Exit(code)),
+        Err(failure) => return wait.failed(failure, global.format()),
     };
     let lease = arguments.engine.lease(held.guard());
     if arguments.command.is_empty() {

@@ -335,3 +335,31 @@ async fn users_of_the_lock_service_stand_in_the_same_queue() {
         assert_eq!(waiter.line(), "mine");
     }
 }
+
+#[test]
+fn a_wait_covers_a_server_that_is_not_running_yet() {
+    let mut system = System::althing();
+    system.kill();
+    let failure = system.json(5, &["lock", "job", "--wait", "1s", "--", "true"], b"");
+    assert!(failure.to_string().contains("refused"), "{failure}");
+    let engine = format!("etcd://{}", system.endpoint);
+    let waiters = [&["lock", "job"][..], &["elect", "boss", "me", "--engine", &engine]]
+        .map(|command| system.start(&[command, &["--wait", "5m", "--", "echo", "ran"]].concat()));
+    waiters.iter().for_each(|waiter| drop(waiter.wait_for_error("retrying")));
+    system.start_again();
+    waiters.iter().for_each(|waiter| assert_eq!(waiter.line(), "ran"));
+}
+
+#[test]
+fn the_conflict_exit_code_applies_only_to_a_conflict() {
+    let mut system = System::althing();
+    let _holder = Holder::start(&system, "10m", STAY);
+    let attempt = |system: &System, name, exit| {
+        code(&system.run(&["lock", name, "--no-wait", "-E", exit, "--", "sh", "-c", "exit 10"]))
+    };
+    assert_eq!(attempt(&system, "job", "75"), Some(75));
+    assert_eq!(attempt(&system, "job", "0"), Some(0));
+    assert_eq!(attempt(&system, "free", "0"), Some(10));
+    system.kill();
+    assert_eq!(attempt(&system, "job", "0"), Some(5));
+}

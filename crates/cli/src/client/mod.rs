@@ -21,7 +21,8 @@ use crate::transport::{Channel, Transport, advice, is_refused_certificate};
 /// An answer may be as large as this. A range over more has to be read in parts.
 pub(crate) const ANSWER_BYTES_MAX: usize = 512 << 20;
 
-const PERMISSION_DENIED: &str = "permission denied";
+/// The message for a user who lacks a permission.
+pub(crate) const PERMISSION_DENIED: &str = "permission denied";
 
 /// Whether a request may change anything, which decides what its loss means.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

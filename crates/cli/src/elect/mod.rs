@@ -15,7 +15,7 @@ use serde_json::json;
 use crate::arguments::GlobalArguments;
 use crate::engine::EngineArguments;
 use crate::failure::Failure;
-use crate::held::{Acquired, Held};
+use crate::held::{Acquired, Held, WaitArguments};
 use crate::output::{Format, json_bytes, json_text, print_line, printable};
 use crate::signals::Signals;
 use crate::{Outcome, duration};
@@ -46,13 +46,17 @@ pub(crate) struct ElectArguments {
     value: Option<OsString>,
     /// Print who leads
     #[arg(long, conflicts_with_all = ["observe", "value", "command"])]
+    #[arg(conflicts_with = "WaitArguments")]
     leader: bool,
     /// Print who leads, and everybody who does from then on
     #[arg(long, visible_alias = "listen", conflicts_with_all = ["value", "command"])]
+    #[arg(conflicts_with = "WaitArguments")]
     observe: bool,
     /// How long the leadership outlives a leader that was killed or cut off
     #[arg(long, value_parser = duration::parse, default_value = "10s")]
     ttl: Duration,
+    #[command(flatten)]
+    wait: WaitArguments,
     #[command(flatten)]
     engine: EngineArguments,
     /// What to run while leading
@@ -74,12 +78,14 @@ pub(crate) async fn run(
             (false, false) => observe::observe(&global.client()?, name, format).await,
         };
     };
-    let althing = arguments.engine.connect(global).await?;
+    let mut wait = arguments.wait;
+    let althing = wait.connect(global, &arguments.engine).await?;
     let mut signals = Signals::listen()?;
     let wish = althing.election(&arguments.name).campaign(value.as_bytes()).lease(arguments.ttl);
-    let held = match Held::acquire(althing, wish, &mut signals).await? {
-        Acquired::Held(held) => held,
-        Acquired::Interrupted(code) => return Ok(Outcome::Exit(code)),
+    let held = match Held::acquire(althing, wait.limit(wish), &mut signals).await {
+        Ok(Acquired::Held(held)) => held,
+        Ok(Acquired::Interrupted(code)) => return Ok(Outcome::Exit(code)),
+        Err(failure) => return wait.failed(failure, global.format()),
     };
     let lease = arguments.engine.lease(held.guard());
     if arguments.command.is_empty() {

@@ -2,8 +2,10 @@
 
 mod leash;
 mod under;
+mod wait;
 
 pub(crate) use leash::run_if_leashed;
+pub(crate) use wait::WaitArguments;
 
 use std::convert::Infallible;
 use std::ffi::OsString;

@@ -1,0 +1,61 @@
+//! How long `lock` and `elect` wait, and how they exit if the wait fails.
+
+use std::time::Duration;
+
+use althing::{Acquire, Althing};
+use clap::Args;
+
+use crate::arguments::GlobalArguments;
+use crate::engine::EngineArguments;
+use crate::failure::{Failure, Kind};
+use crate::input;
+use crate::output::Format;
+use crate::{Outcome, duration};
+
+/// The options for waiting.
+#[derive(Args, Clone, Copy, Debug)]
+pub(crate) struct WaitArguments {
+    /// Give up after this time (exit code 10); retry an unreachable engine until then
+    #[arg(long, value_name = "TIME", value_parser = duration::parse_wait)]
+    wait: Option<Duration>,
+    /// Give up if there is another holder (exit code 10)
+    #[arg(long, conflicts_with = "wait")]
+    no_wait: bool,
+    /// The exit code to use in place of 10; with 0 no error is printed
+    #[arg(short = 'E', long, value_name = "CODE", value_parser = input::value::<u8>)]
+    conflict_exit_code: Option<u8>,
+}
+
+impl WaitArguments {
+    /// Opens the engine. Failed attempts use up a part of the wait.
+    pub(crate) async fn connect(
+        &mut self,
+        global: &GlobalArguments,
+        engine: &EngineArguments,
+    ) -> Result<Althing, Failure> {
+        let Some(limit) = self.wait else { return engine.connect(global).await };
+        let (althing, rest) = engine.connect_within(global, limit).await?;
+        self.wait = Some(rest);
+        Ok(althing)
+    }
+
+    /// Applies the limit to a request.
+    pub(crate) fn limit(self, acquire: Acquire) -> Acquire {
+        match self.wait {
+            Some(limit) => acquire.within(limit),
+            None if self.no_wait => acquire.at_once(),
+            None => acquire,
+        }
+    }
+
+    /// Applies `--conflict-exit-code` to a failed request.
+    pub(crate) fn failed(self, failure: Failure, format: Format) -> Result<Outcome, Failure> {
+        let Some(code) = self.conflict_exit_code.filter(|_| failure.kind == Kind::Busy) else {
+            return Err(failure);
+        };
+        if code != 0 {
+            failure.report(format);
+        }
+        Ok(Outcome::Exit(code))
+    }
+}
