@@ -21,10 +21,9 @@ use crate::{Outcome, duration};
 The lock is held on the cluster, where users of etcd's client and its lock service stand in the
 same line, or on another engine with --engine. Its lease is kept alive while the command runs.
 When the lock is lost, or may be because no server has confirmed the lease in time, the command is
-told to end (SIGTERM), and killed before another can hold the lock; the exit code is then 9. But for
-a command in front on a terminal, all that it started is ended with it. Where this program itself is
-stopped or killed it can end nothing in time: on Linux the command dies with it, but not what the
-command has started.
+told to end (SIGTERM), and killed before another can hold the lock; the exit code is then 9. Signals
+are forwarded to the command. If this program is killed, the command is killed too. Its children
+end with it, unless it runs on a terminal. If this program is stopped, the command keeps running.
 
 The command finds in its environment ALTHING_LOCK_NAME, _TOKEN and _LEASE, and _KEY where the
 engine has a name for the place. The token grows
@@ -42,6 +41,7 @@ Examples:
   althing lock jobs/nightly --no-wait -- sh -c 'echo my token is $ALTHING_LOCK_TOKEN'
   althing lock jobs/nightly --ttl 30s --wait 5m -- ./backup.sh
   althing lock jobs/nightly --engine redis://localhost -- ./backup.sh
+  althing lock --no-wait -E 0 -- -name-with-a-dash -- ./backup.sh
   althing lock jobs/nightly -o json
   althing lock jobs/nightly -- sh -c '[ \"$(althing kv get jobs/day)\" = \"$1\" ] ||
     { ./backup.sh && althing kv put jobs/day \"$1\"; }' sh \"$(date +%F)\"")]
@@ -69,7 +69,7 @@ pub(crate) async fn run(
     let mut wait = arguments.wait;
     let althing = wait.connect(global, &arguments.engine).await?;
     // Before this there is nothing to be given back, and a signal may end us as any program.
-    let mut signals = Signals::listen()?;
+    let mut signals = Signals::listen_to_all()?;
     let wish = althing.lock(&arguments.name).acquire().lease(arguments.ttl);
     let held = match Held::acquire(althing, wait.limit(wish), &mut signals).await {
         Ok(Acquired::Held(held)) => held,

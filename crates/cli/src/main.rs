@@ -66,7 +66,7 @@ enum Outcome {
 }
 
 fn main() -> ExitCode {
-    if let Some(code) = held::run_if_leashed() {
+    if let Some(code) = held::run_if_leashed().or_else(held::run_if_watchdog) {
         return code;
     }
     let arguments = match command_line::parse() {

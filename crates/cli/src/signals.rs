@@ -2,52 +2,87 @@
 
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
+use std::task::Poll;
 
 use rustix::process::Signal;
 use tokio::signal::unix::{self, SignalKind, signal};
 
 use crate::failure::{Failure, Kind};
 
-/// Ctrl-C, the word of a service manager, and the end of the terminal.
+/// The signals that request a shutdown.
+const SHUTDOWN: [Signal; 3] = [Signal::INT, Signal::TERM, Signal::HUP];
+
+/// Other signals that end a process by default and that a handler can safely survive.
+const OTHERS: &[Signal] = &[
+    Signal::QUIT,
+    Signal::USR1,
+    Signal::USR2,
+    Signal::ALARM,
+    Signal::ABORT,
+    Signal::VTALARM,
+    Signal::PROF,
+    Signal::XCPU,
+    Signal::XFSZ,
+    #[cfg(target_os = "linux")]
+    Signal::IO,
+    #[cfg(target_os = "linux")]
+    Signal::POWER,
+];
+
+/// Signals that this process handles. They no longer end it.
 #[derive(Debug)]
-pub(crate) struct Signals {
-    interrupt: unix::Signal,
-    terminate: unix::Signal,
-    /// Nothing where whoever started us has it ignored, as `nohup` does.
-    hang_up: Option<unix::Signal>,
-}
+pub(crate) struct Signals(Vec<(Signal, unix::Signal)>);
 
 impl Signals {
-    /// From now on these signals are ours, and end nothing by themselves.
+    /// Handles the signals that request a shutdown.
     pub(crate) fn listen() -> Result<Self, Failure> {
-        let listen = |kind| {
-            signal(kind).map_err(|error| {
-                Failure::new(Kind::Other, "cannot listen for signals").cause(error)
-            })
-        };
-        Ok(Self {
-            interrupt: listen(SignalKind::interrupt())?,
-            terminate: listen(SignalKind::terminate())?,
-            hang_up: if ignores_hang_up() { None } else { Some(listen(SignalKind::hangup())?) },
-        })
+        Self::listen_to(&SHUTDOWN)
     }
 
-    /// The next one.
+    /// Handles all signals that a holder forwards to its command.
+    pub(crate) fn listen_to_all() -> Result<Self, Failure> {
+        Self::listen_to(&[&SHUTDOWN, OTHERS].concat())
+    }
+
+    /// Waits for the next signal.
     pub(crate) async fn received(&mut self) -> Signal {
-        tokio::select! {
-            _ = self.interrupt.recv() => Signal::INT,
-            _ = self.terminate.recv() => Signal::TERM,
-            Some(_) = async { self.hang_up.as_mut()?.recv().await } => Signal::HUP,
-        }
+        std::future::poll_fn(|context| {
+            let mut streams = self.0.iter_mut();
+            let ready = streams.find_map(|(signal, stream)| {
+                stream.poll_recv(context).is_ready().then_some(*signal)
+            });
+            ready.map_or(Poll::Pending, Poll::Ready)
+        })
+        .await
+    }
+
+    fn listen_to(signals: &[Signal]) -> Result<Self, Failure> {
+        // A signal that the parent ignores, as `nohup` does, stays ignored for the command too.
+        let ignored = ignored_mask() & !bit(Signal::INT) & !bit(Signal::TERM);
+        let listen = |it: &Signal| Ok((*it, signal(SignalKind::from_raw(it.as_raw()))?));
+        let streams: std::io::Result<_> =
+            signals.iter().filter(|it| ignored & bit(**it) == 0).map(listen).collect();
+        streams
+            .map(Self)
+            .map_err(|error| Failure::new(Kind::Other, "cannot listen for signals").cause(error))
     }
 }
 
-/// Whether the end of the terminal means nothing to this process, also where that cannot be known.
-fn ignores_hang_up() -> bool {
+/// Whether the signal requests a shutdown. Programs give their own meanings to the others.
+pub(crate) fn is_shutdown(signal: Signal) -> bool {
+    SHUTDOWN.contains(&signal)
+}
+
+/// The signals that this process ignores. Without `/proc`, it assumes `nohup`.
+fn ignored_mask() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap_or_default();
-    let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let ignored = ignored.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok());
-    ignored.is_none_or(|mask| mask & 1 << (Signal::HUP.as_raw() - 1) != 0)
+    let mask = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
+    mask.and_then(|mask| u64::from_str_radix(mask.trim(), 16).ok())
+        .unwrap_or_else(|| bit(Signal::HUP))
+}
+
+const fn bit(signal: Signal) -> u64 {
+    1 << (signal.as_raw() - 1)
 }
 
 /// The exit code of a command that a signal ended, as shells show it.

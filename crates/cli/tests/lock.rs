@@ -363,3 +363,56 @@ fn the_conflict_exit_code_applies_only_to_a_conflict() {
     system.kill();
     assert_eq!(attempt(&system, "job", "0"), Some(5));
 }
+
+/// Starts a holder with default signal handling, whatever this test has inherited. Its script has
+/// a child, which is returned.
+fn holder_with_a_child(system: &System, command: &[&str], traps: &str) -> (Background, Pid) {
+    let script =
+        format!("ulimit -c 0; {traps} sleep 120 & echo $!; while kill -0 $!; do sleep 0.02; done");
+    let arguments = [command, &["--ttl", "10m", "--", "sh", "-c", &script]].concat();
+    let holder = system.start_by_env("--default-signal", &arguments);
+    let child = holder.line().parse().ok().and_then(Pid::from_raw).expect("a number");
+    (holder, child)
+}
+
+#[test]
+fn other_signals_reach_the_command_and_spare_its_children() {
+    let system = System::althing();
+    let signals = [Signal::QUIT, Signal::USR1, Signal::USR2, Signal::ALARM, Signal::ABORT];
+    let traps = signals.map(|signal| format!("trap 'echo {0}' {0};", signal.as_raw())).concat();
+    for command in [&["lock", "job"][..], &["elect", "boss", "me"]] {
+        let (mut holder, child) = holder_with_a_child(&system, command, &traps);
+        for signal in signals {
+            holder.signal(signal);
+            assert_eq!(holder.line(), signal.as_raw().to_string());
+        }
+        assert!(!is_gone(child));
+        holder.signal(Signal::TERM);
+        assert_eq!(holder.ended().0, Some(143));
+        assert!(is_gone(child));
+    }
+}
+
+#[test]
+fn the_lock_is_held_until_the_children_of_a_signalled_command_end() {
+    let system = System::althing();
+    let (mut holder, child) = holder_with_a_child(&system, &["lock", "job"], "");
+    holder.signal(Signal::USR1);
+    holder.wait_for_error("waiting for its process group");
+    assert_eq!(queue(&system), 1);
+    holder.signal(Signal::TERM);
+    assert_eq!(holder.ended().0, Some(128 + Signal::USR1.as_raw()));
+    assert!(is_gone(child));
+    assert_eq!(queue(&system), 0);
+}
+
+#[test]
+fn the_children_of_a_command_end_with_a_killed_holder() {
+    let system = System::althing();
+    let (holder, child) = holder_with_a_child(&system, &["lock", "job"], "trap 'echo up' USR1;");
+    // A forwarded signal shows that the holder has finished starting the command.
+    holder.signal(Signal::USR1);
+    assert_eq!(holder.line(), "up");
+    holder.signal(Signal::KILL);
+    wait_until("the child has ended", || is_gone(child));
+}

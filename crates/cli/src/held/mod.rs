@@ -1,9 +1,11 @@
 //! Something that is held while a command runs, or until Ctrl-C.
 
+mod group;
 mod leash;
 mod under;
 mod wait;
 
+pub(crate) use group::run_if_watchdog;
 pub(crate) use leash::run_if_leashed;
 pub(crate) use wait::WaitArguments;
 
@@ -143,8 +145,10 @@ impl Held {
         };
         let Some(code) = code else {
             under.end_within(self.guard.grace()).await;
+            drop(under);
             return self.give_back(signals).await.map(|()| Outcome::Done);
         };
+        drop(under);
         match self.give_back(signals).await {
             Err(failure) if failure.kind == Kind::Lost => Err(failure),
             // The command has done its work, and what it held ends with its lease.

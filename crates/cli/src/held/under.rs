@@ -6,20 +6,21 @@ use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use rustix::io::Errno;
-use rustix::process::{
-    Pid, Signal, getpgrp, kill_process, kill_process_group, test_kill_process_group,
-};
+use rustix::process::{Pid, Signal, getpgrp, kill_process, kill_process_group};
 use rustix::termios::tcgetpgrp;
 use tokio::process::Child;
 
+use super::group::{self, Watchdog};
 use super::leash;
 use crate::failure::{Failure, Kind};
-use crate::output::Format;
-use crate::signals::ending_code;
+use crate::output::{Format, warn};
+use crate::signals::{ending_code, is_shutdown};
 use althing::clock;
 
 /// The pause between two looks at the processes that a command has left behind.
 const LOOK: Duration = Duration::from_millis(20);
+/// The longest such pause.
+const LOOK_MAX: Duration = Duration::from_millis(500);
 
 /// The command.
 #[derive(Debug)]
@@ -32,6 +33,9 @@ pub(crate) struct Under {
     /// front there. A group in the background could not ask for anything, and with the same one
     /// Ctrl-C and Ctrl-Z mean both of us, so that it never goes on while we are stopped.
     has_group: bool,
+    /// Whether a signal was forwarded to it.
+    is_signalled: bool,
+    _watchdog: Option<Watchdog>,
 }
 
 impl Under {
@@ -47,29 +51,48 @@ impl Under {
         if has_group {
             leashed.process_group(0);
         }
-        let child = leashed.spawn().map_err(|error| {
+        let failed = |error| {
             let message = format!("cannot run `{}`", program.display());
             Failure::new(Kind::Other, message).cause(error)
-        })?;
+        };
+        let mut watchdog = has_group.then(Watchdog::start).transpose().map_err(failed)?;
+        let child = leashed.spawn().map_err(failed)?;
         let id = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
         let id = id.expect("a process that was not waited for has a number");
-        Ok(Self { child, id, has_group })
-    }
-
-    /// Waits for its end; the exit code of that.
-    pub(crate) async fn ended(&mut self) -> u8 {
-        let status = self.child.wait().await;
-        ending_code(status.expect("a child of ours can be waited for"))
-    }
-
-    /// Passes a signal on, where the terminal has not done so.
-    pub(crate) fn forward(&self, signal: Signal) {
-        if self.has_group || signal != Signal::INT {
-            self.send(signal);
-            // One that has stopped, for instance because it wanted to read from the terminal, would
-            // not notice.
-            self.send(Signal::CONT);
+        if let Some(watchdog) = &mut watchdog {
+            watchdog.watch(id).map_err(failed)?;
         }
+        Ok(Self { child, id, has_group, is_signalled: false, _watchdog: watchdog })
+    }
+
+    /// Waits for its end and returns its exit code. A signal can end a script while its current
+    /// step continues, so after a signal this waits for the whole group.
+    pub(crate) async fn ended(&mut self) -> u8 {
+        let status = self.child.wait().await.expect("a child of ours can be waited for");
+        let waits = self.has_group && (self.is_signalled || status.code().is_none());
+        let mut pause = LOOK;
+        while waits && group::is_running(self.id) {
+            tokio::time::sleep(pause).await;
+            if pause < LOOK_MAX && pause * 2 >= LOOK_MAX {
+                warn(&format!("the command has ended; waiting for its process group {}", self.id));
+            }
+            pause = (pause * 2).min(LOOK_MAX);
+        }
+        ending_code(status)
+    }
+
+    /// Passes a signal on, except for a Ctrl-C that the terminal has delivered already.
+    pub(crate) fn forward(&mut self, signal: Signal) {
+        self.is_signalled = true;
+        if !is_shutdown(signal) && self.child.id().is_some() {
+            // Such a signal would kill children that have no handler for it. It cannot be sent to a
+            // command of another user, which then keeps running under the lock.
+            let _ = kill_process(self.id, signal);
+        } else if self.has_group || signal != Signal::INT || !is_in_front() {
+            self.send(signal);
+        }
+        // A stopped command, such as one that waits for the terminal, would not notice.
+        self.send(Signal::CONT);
     }
 
     /// Tells it to end, and kills it, and what it started, after `grace`, which may be nothing.
@@ -81,8 +104,7 @@ impl Under {
             _ = self.child.wait() => {}
             () = clock::wait_until(deadline) => {}
         }
-        while self.has_group && clock::now() < deadline && test_kill_process_group(self.id).is_ok()
-        {
+        while self.has_group && clock::now() < deadline && group::is_running(self.id) {
             tokio::time::sleep(LOOK).await;
         }
         if self.send(Signal::KILL) {
@@ -140,7 +162,7 @@ mod tests {
         let child = command.spawn().expect("a shell");
         let id = Pid::from_raw(child.id().expect("it runs").try_into().expect("small"));
         let id = id.expect("not zero");
-        let mut under = Under { child, id, has_group: true };
+        let mut under = Under { child, id, has_group: true, is_signalled: false, _watchdog: None };
         while !marker.exists() {
             tokio::time::sleep(LOOK).await;
         }

@@ -1,0 +1,78 @@
+//! The process group of a command.
+
+use std::io::{self, Read as _, Write as _};
+use std::os::unix::process::CommandExt as _;
+use std::path::PathBuf;
+use std::process::{Child, Command, ExitCode, Stdio};
+
+use rustix::io::Errno;
+use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
+
+/// The first argument of a watchdog process.
+const WATCHDOG: &str = "--kill-a-group-at-end-of-input";
+
+/// A process that kills a group if this process dies. It reads a pipe, which the kernel closes
+/// even after SIGKILL. Dropping it leaves the group running.
+#[derive(Debug)]
+pub(super) struct Watchdog(Child);
+
+impl Watchdog {
+    pub(super) fn start() -> io::Result<Self> {
+        // This path stays valid if an upgrade replaces the program's file.
+        let running = PathBuf::from("/proc/self/exe");
+        let mut command =
+            Command::new(if running.exists() { running } else { std::env::current_exe()? });
+        // A separate group keeps it alive if a signal kills the holder's group.
+        command.arg0("althing").arg(WATCHDOG).process_group(0);
+        command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().map(Self)
+    }
+
+    /// Names the group to kill.
+    pub(super) fn watch(&mut self, group: Pid) -> io::Result<()> {
+        let pipe = self.0.stdin.as_mut().expect("it was started with a pipe");
+        pipe.write_all(&group.as_raw_nonzero().get().to_be_bytes())
+    }
+}
+
+impl Drop for Watchdog {
+    fn drop(&mut self) {
+        // Both fail only if it has already ended.
+        let _ = self.0.kill();
+        let _ = self.0.wait();
+    }
+}
+
+/// Acts as the watchdog if this process was started as one.
+pub(crate) fn run_if_watchdog() -> Option<ExitCode> {
+    if std::env::args_os().nth(1)? != WATCHDOG {
+        return None;
+    }
+    let mut number = [0; 4];
+    if io::stdin().read_exact(&mut number).is_ok()
+        && io::stdin().read_exact(&mut [0]).is_err()
+        && let group @ 2.. = i32::from_be_bytes(number)
+    {
+        // The group may already be empty.
+        let _ = kill_process_group(Pid::from_raw(group)?, Signal::KILL);
+    }
+    Some(ExitCode::SUCCESS)
+}
+
+/// Whether a process of the group still runs. Zombies do not count: in a container without an init
+/// process they stay forever.
+pub(super) fn is_running(group: Pid) -> bool {
+    if test_kill_process_group(group) == Err(Errno::SRCH) {
+        return false;
+    }
+    let group = group.as_raw_nonzero().to_string();
+    let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    let states = processes.filter_map(|process| {
+        let stat = std::fs::read_to_string(process.path().join("stat")).ok()?;
+        // The state, the parent and the group follow the name.
+        let mut fields = stat.rsplit_once(") ")?.1.split(' ');
+        let is_running = fields.next()? != "Z";
+        (fields.nth(1)? == group).then_some(is_running)
+    });
+    // The group exists, so members that `/proc` does not show count as running.
+    states.max().unwrap_or(true)
+}
