@@ -19,6 +19,7 @@ mod failure;
 mod health;
 mod held;
 mod input;
+mod interruption;
 mod kv;
 mod lease;
 mod lock;

@@ -198,3 +198,25 @@ fn what_needs_no_server_asks_none() {
         assert!(!output.stdout.is_empty() && output.stderr.is_empty(), "{arguments:?}");
     }
 }
+
+#[test]
+fn an_interrupted_computation_prints_its_partial_result() {
+    use rustix::process::Signal;
+    for (command, count, signal) in [
+        ("sim --jobs 1 --seeds 1..1000000000", "seeds", Signal::INT),
+        ("txn simulate two-phase --seeds 1..1000000000", "seeds", Signal::TERM),
+        ("ring plan --nodes a,b --add c --keys 1000000000", "keys", Signal::TERM),
+    ] {
+        let mut program = std::process::Command::new("env");
+        program.arg("--default-signal").arg(althing().get_program());
+        program.args(command.split(' ')).args(["-o", "json"]);
+        let mut running = support::Background::of(program);
+        // Handlers are installed in order, so the earlier ones are complete at this point.
+        running.wait_for_handler(Signal::HUP);
+        running.signal(signal);
+        assert!(running.json()[count].as_u64().expect("a count") < 1_000_000_000);
+        let (code, errors) = running.ended();
+        assert_eq!(code, Some(128 + signal.as_raw()), "{errors}");
+        assert!(errors.contains("interrupted"), "{errors}");
+    }
+}

@@ -5,8 +5,9 @@ mod report;
 use std::num::NonZero;
 use std::ops::RangeInclusive;
 use std::str::FromStr;
-use std::sync::Mutex;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ use crate::Outcome as Ending;
 use crate::duration;
 use crate::failure::{Failure, Kind};
 use crate::input;
+use crate::interruption::Interruption;
 use crate::output::Format;
 
 /// Arguments of `althing sim`.
@@ -143,13 +145,18 @@ pub(crate) fn run(arguments: &SimArguments, format: Format) -> Result<Ending, Fa
     let jobs =
         arguments.jobs.or_else(|| thread::available_parallelism().ok()).map_or(1, NonZero::get);
     let bar = progress(seeds.end() - seeds.start() + 1);
-    let report = live_all(seeds.clone(), &options, jobs, &bar);
+    let interruption = Interruption::listen()?;
+    let report = live_all(seeds.clone(), &options, jobs, &bar, &interruption);
     bar.finish_and_clear();
 
     let cpu = cpu_time();
     show(&report, &options, cpu, format)?;
+    let interrupted = interruption.finish();
     if !report.summary.failed.is_empty() {
-        return Err(went_wrong(&report, &options));
+        return Err(went_wrong(&report, &options, interrupted.is_none()));
+    }
+    if let Some(ending) = interrupted {
+        return Ok(ending);
     }
     let is_demanded = report.summary.seeds >= COVERED_BY && options.faults == FaultSet::ALL;
     let missing: Vec<String> = report.summary.missing(&options).map(|it| it.to_string()).collect();
@@ -163,12 +170,12 @@ pub(crate) fn run(arguments: &SimArguments, format: Format) -> Result<Ending, Fa
 }
 
 /// Tells the first lives that went wrong, and of the very first which faults it takes.
-fn went_wrong(report: &Report, options: &Options) -> Failure {
+fn went_wrong(report: &Report, options: &Options, minimises: bool) -> Failure {
     for outcome in &report.told {
         eprintln_quietly(&outcome.to_string());
     }
     let (seed, violation) = &report.summary.failed[0];
-    if let Some(least) = minimise(*seed, options, MINIMISING_LIVES) {
+    if minimises && let Some(least) = minimise(*seed, options, MINIMISING_LIVES) {
         let count = least.befallen.len();
         eprintln_quietly(&format!(
             "\nseed {seed} with as few faults as it takes, {count}:\n{least}"
@@ -201,35 +208,47 @@ fn again(seed: u64, options: &Options) -> String {
     command
 }
 
+/// Runs the seeds. An interruption abandons those in progress, because one can take minutes.
 fn live_all(
     seeds: RangeInclusive<u64>,
     options: &Options,
     jobs: usize,
     bar: &ProgressBar,
+    interruption: &Interruption,
 ) -> Report {
-    let next = AtomicU64::new(*seeds.start());
-    let report = Mutex::new(Report::default());
-    thread::scope(|scope| {
-        for _ in 0..jobs {
-            scope.spawn(|| {
-                loop {
-                    let seed = next.fetch_add(1, Ordering::Relaxed);
-                    if seed > *seeds.end() {
-                        return;
-                    }
-                    let outcome = althing_sim::run(seed, options);
-                    bar.inc(1);
-                    let mut report = report.lock().expect("adding does not panic");
-                    report.summary.add(&outcome);
-                    report.trace ^= outcome.trace_hash.rotate_left((seed % 64) as u32);
-                    if !outcome.is_clean() && report.told.len() < TOLD_MAX {
-                        report.told.push(outcome);
-                    }
+    const POLL: Duration = Duration::from_millis(100);
+    let taken = Arc::new(AtomicU64::new(0));
+    let (sender, outcomes) = mpsc::sync_channel(jobs);
+    let spawn = |sender: mpsc::SyncSender<_>| {
+        let (taken, seeds, options) = (taken.clone(), seeds.clone(), options.clone());
+        thread::spawn(move || {
+            let next = || seeds.start().checked_add(taken.fetch_add(1, Ordering::Relaxed));
+            while let Some(seed) = next().filter(|seed| seeds.contains(seed)) {
+                if sender.send((seed, althing_sim::run(seed, &options))).is_err() {
+                    return;
                 }
-            });
+            }
+        })
+    };
+    let workers: Vec<_> = std::iter::repeat_n(sender, jobs).map(spawn).collect();
+    let mut report = Report::default();
+    while !interruption.is_requested() {
+        let (seed, outcome) = match outcomes.recv_timeout(POLL) {
+            Ok(finished) => finished,
+            Err(RecvTimeoutError::Timeout) => continue,
+            Err(RecvTimeoutError::Disconnected) => {
+                workers.into_iter().for_each(|worker| worker.join().expect("a run does not panic"));
+                break;
+            }
+        };
+        bar.inc(1);
+        report.summary.add(&outcome);
+        report.trace ^= outcome.trace_hash.rotate_left((seed % 64) as u32);
+        if !outcome.is_clean() && report.told.len() < TOLD_MAX {
+            report.told.push(outcome);
         }
-    });
-    report.into_inner().expect("adding does not panic")
+    }
+    report
 }
 
 fn progress(count: u64) -> ProgressBar {

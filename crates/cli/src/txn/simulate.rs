@@ -6,6 +6,7 @@ use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::failure::{Failure, Kind};
 use crate::input;
+use crate::interruption::Interruption;
 use crate::output::{Format, print_json, print_line};
 use crate::sim::Seeds;
 
@@ -62,7 +63,8 @@ pub(super) fn run(
     };
     let (mut lives, mut messages, mut faults, mut wrong) = (0_u64, 0, 0, Vec::new());
     let mut committed = 0_u64;
-    for seed in seeds {
+    let interruption = Interruption::listen()?;
+    for seed in seeds.take_while(|_| !interruption.is_requested()) {
         let outcome = live(seed, &options);
         lives += 1;
         messages += outcome.messages;
@@ -89,7 +91,8 @@ pub(super) fn run(
         print_line(format!("{lives} transactions, {committed} committed, {wrong} wrong"))?;
         print_line(format!("{messages} messages, {faults} faults"))?;
     }
-    let Some(first) = wrong.first() else { return Ok(Outcome::Done) };
+    let ending = interruption.finish().unwrap_or(Outcome::Done);
+    let Some(first) = wrong.first() else { return Ok(ending) };
     let message = format!("{} of {lives} transactions went wrong", wrong.len());
     Err(Failure::new(Kind::Other, message).cause(first.to_string().replace('\n', "; ")))
 }

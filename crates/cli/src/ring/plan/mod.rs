@@ -13,6 +13,7 @@ use super::nodes::NodeArguments;
 use crate::Outcome;
 use crate::failure::Failure;
 use crate::input::Tolerant;
+use crate::interruption::Interruption;
 use crate::output::Format;
 use change::{Change, Numbered};
 use study::Study;
@@ -74,11 +75,15 @@ pub(crate) fn run(arguments: &PlanArguments, format: Format) -> Result<Outcome, 
     let before = ring(&change, arguments.points, |planned| planned.before)?;
     let after = ring(&change, arguments.points, |planned| planned.after)?;
     let bar = progress(arguments.keys);
-    let study =
-        Study::new(&change, &before, &after, arguments.keys, &|done| bar.set_position(done));
+    let interruption = Interruption::listen()?;
+    let proceed = |done| {
+        bar.set_position(done);
+        !interruption.is_requested()
+    };
+    let study = Study::new(&change, &before, &after, arguments.keys, &proceed);
     bar.finish_and_clear();
     show::show(&change, &study, format)?;
-    Ok(Outcome::Done)
+    Ok(interruption.finish().unwrap_or(Outcome::Done))
 }
 
 /// The ring of one side of the change.

@@ -44,13 +44,13 @@ pub(super) struct Study {
 
 impl Study {
     /// Studies a change between two rings with so many keys; `progress` is told now and then how
-    /// many are done.
+    /// many are done, and stops the count by returning `false`.
     pub(super) fn new(
         change: &Change,
         before: &Ring<Numbered>,
         after: &Ring<Numbered>,
         keys: u64,
-        progress: &dyn Fn(u64),
+        progress: &dyn Fn(u64) -> bool,
     ) -> Self {
         let count = change.planned().len();
         let mut moves = BTreeMap::new();
@@ -104,15 +104,16 @@ impl Study {
         before: &Ring<Numbered>,
         after: &Ring<Numbered>,
         moves: &mut BTreeMap<(usize, usize), (u128, u64)>,
-        progress: &dyn Fn(u64),
+        progress: &dyn Fn(u64) -> bool,
     ) {
         let modulo_before = buckets(change, |planned| planned.before);
         let modulo_after = buckets(change, |planned| planned.after);
         let bucket = |buckets: &[u32], hash: u64| buckets[(hash % buckets.len() as u64) as usize];
         let mut moved_by_modulo = 0;
         for number in 0..self.keys {
-            if number % 65_536 == 0 {
-                progress(number);
+            if number % 65_536 == 0 && !progress(number) {
+                self.keys = number;
+                break;
             }
             let hash = before.hash(number.to_le_bytes());
             let from = before.owner_of(hash).expect("a node has weight").number;
