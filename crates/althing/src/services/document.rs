@@ -97,6 +97,14 @@ pub struct Transaction {
     pub trouble: Vec<Trouble>,
 }
 
+/// Distinguishes a transaction from others that had or will have its name.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+pub(super) struct Generation {
+    #[serde(default)]
+    run: String,
+    began: u64,
+}
+
 /// A call that comes again and again.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Trouble {
@@ -115,6 +123,10 @@ impl Trouble {
 }
 
 impl Transaction {
+    pub(super) fn generation(&self) -> Generation {
+        Generation { run: self.run.clone(), began: self.began }
+    }
+
     /// What services know it by that was submitted as `id`.
     pub(super) fn name(&self, id: &str) -> String {
         if self.run.is_empty() { id.to_owned() } else { format!("{id}.{}", self.run) }

@@ -10,7 +10,7 @@ use tokio::sync::{Notify, Semaphore};
 use tokio::task::{AbortHandle, JoinSet};
 
 use super::coordinator::{PREFIX, Shared, now};
-use super::document::{Call, Transaction};
+use super::document::{Call, Generation, Transaction};
 use crate::observe::{self, Counted};
 use crate::{Change, Error, Write};
 
@@ -36,6 +36,27 @@ struct Turns {
     again: Semaphore,
 }
 
+/// The transaction that a task drives. A client can forget it and reuse its name at any time.
+#[derive(Clone)]
+struct Subject {
+    id: String,
+    generation: Generation,
+}
+
+impl Subject {
+    /// Changes this transaction. Does nothing if another one has its name.
+    async fn change(
+        &self,
+        shared: &Shared,
+        change: impl Fn(&mut Transaction) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let guarded = |it: &mut Transaction| {
+            if it.generation() == self.generation { change(it) } else { Ok(()) }
+        };
+        shared.change(&self.id, guarded).await
+    }
+}
+
 /// Waits until it leads, and leads until it does not.
 pub(super) async fn lead(shared: Arc<Shared>) {
     Counted::begin();
@@ -57,7 +78,7 @@ async fn look_on(shared: Arc<Shared>) -> Result<(), Error> {
     let _leads = Counted::new(Counted::LEADS);
     let [first, again] = [(); 2].map(|()| Semaphore::new(CALLS_MAX));
     let turns = Arc::new(Turns { first, again });
-    let mut tasks: BTreeMap<String, (Arc<Notify>, AbortHandle)> = BTreeMap::new();
+    let mut tasks: BTreeMap<String, (Generation, Arc<Notify>, AbortHandle)> = BTreeMap::new();
     // Dropped when the leadership is lost, it ends all of them.
     let mut running = JoinSet::new();
     running.spawn(clear(shared.clone()));
@@ -66,17 +87,25 @@ async fn look_on(shared: Arc<Shared>) -> Result<(), Error> {
         for change in watch.next().await? {
             let Change::Set(entry) = change else { continue };
             let Some(id) = entry.key.strip_prefix(PREFIX) else { continue };
-            tasks.retain(|_, (_, task)| !task.is_finished());
-            if let Some((changed, _)) = tasks.get(id) {
-                changed.notify_one();
+            let Ok(generation) = serde_json::from_slice::<Generation>(&entry.value) else {
+                tracing::warn!(transaction = id, "the entry is not a transaction; delete it");
                 continue;
+            };
+            tasks.retain(|_, (.., task)| !task.is_finished());
+            if let Some((driven, changed, _)) = tasks.get(id) {
+                // The task of an earlier generation wakes up and ends.
+                changed.notify_one();
+                if *driven == generation {
+                    continue;
+                }
             }
             let is_over = serde_json::from_slice::<Transaction>(&entry.value)
                 .is_ok_and(|transaction| transaction.work.ending().is_some());
             if !is_over {
                 let changed = Arc::new(Notify::new());
-                let drive = drive(shared.clone(), id.to_owned(), changed.clone(), turns.clone());
-                tasks.insert(id.to_owned(), (changed, running.spawn(drive)));
+                let subject = Subject { id: id.to_owned(), generation: generation.clone() };
+                let drive = drive(shared.clone(), subject, changed.clone(), turns.clone());
+                tasks.insert(id.to_owned(), (generation, changed, running.spawn(drive)));
             }
         }
         while running.try_join_next().is_some() {}
@@ -101,14 +130,16 @@ async fn clear(shared: Arc<Shared>) {
 }
 
 /// Makes the calls of one transaction until it has ended.
-async fn drive(shared: Arc<Shared>, id: String, changed: Arc<Notify>, turns: Arc<Turns>) {
+async fn drive(shared: Arc<Shared>, subject: Subject, changed: Arc<Notify>, turns: Arc<Turns>) {
     let _counted = Counted::new(Counted::TRANSACTIONS);
+    let id = &subject.id;
     let mut calls = JoinSet::new();
     // Those that are not written down as answered, and their answers.
     let mut made: BTreeMap<Call, AbortHandle> = BTreeMap::new();
     let mut answers = Vec::new();
     loop {
-        let transaction = match shared.read(&id).await {
+        let transaction = match shared.read(id).await {
+            Ok(Some((other, _))) if other.generation() != subject.generation => return,
             Ok(Some((transaction, _))) if transaction.work.ending().is_none() => transaction,
             Ok(_) => return,
             Err(error) => {
@@ -127,7 +158,7 @@ async fn drive(shared: Arc<Shared>, id: String, changed: Arc<Notify>, turns: Arc
             let make = || {
                 let request = insist(
                     (shared.clone(), turns.clone()),
-                    (id.clone(), transaction.name(&id)),
+                    (subject.clone(), transaction.name(id)),
                     call,
                     url.to_owned(),
                     body.clone(),
@@ -150,12 +181,12 @@ async fn drive(shared: Arc<Shared>, id: String, changed: Arc<Notify>, turns: Arc
             () = changed.notified() => Ok(()),
             () = tokio::time::sleep(look), if !is_late => Ok(()),
             () = std::future::ready(()), if is_late && transaction.work.can_expire() => {
-                shared.change(&id, |it| it.work.decide(false)).await
+                subject.change(&shared, |it| it.work.decide(false)).await
             }
         };
         let together = answers.len().min(ANSWERS_MAX);
         let written = match decided {
-            Ok(()) if together > 0 => write_down(&shared, &id, &answers[..together]).await,
+            Ok(()) if together > 0 => write_down(&shared, &subject, &answers[..together]).await,
             other => other,
         };
         if let Err(error) = written {
@@ -170,24 +201,29 @@ async fn drive(shared: Arc<Shared>, id: String, changed: Arc<Notify>, turns: Arc
 }
 
 /// Writes down what services have answered.
-async fn write_down(shared: &Shared, id: &str, answers: &[(Call, bool)]) -> Result<(), Error> {
+async fn write_down(
+    shared: &Shared,
+    subject: &Subject,
+    answers: &[(Call, bool)],
+) -> Result<(), Error> {
     let write = |it: &mut Transaction| {
         for (call, is_refused) in answers {
             it.work.answered(*call, *is_refused);
         }
         Ok(())
     };
-    shared.change(id, write).await
+    subject.change(shared, write).await
 }
 
 /// Calls a service until it answers; whether it refused.
 async fn insist(
     (shared, turns): (Arc<Shared>, Arc<Turns>),
-    (id, name): (String, String),
+    (subject, name): (Subject, String),
     call: Call,
     url: String,
     body: Value,
 ) -> bool {
+    let id = &subject.id;
     let mut pause = PAUSES.0;
     // What is wrong for so long that others should see it.
     let mut trouble: Option<(String, Counted)> = None;
@@ -219,7 +255,7 @@ async fn insist(
                 it.note(call, &error);
                 Ok(())
             };
-            let _ = shared.change(&id, note).await;
+            let _ = subject.change(&shared, note).await;
             trouble = Some((error, Counted::new(Counted::FAILING)));
         }
         let wait = pause.mul_f64(rand::random_range(0.5..1.0));
