@@ -7,6 +7,8 @@ COPY . .
 RUN cargo build --profile dist --locked -p althing-cli
 
 FROM debian:bookworm-slim
+RUN apt-get update && apt-get install -y --no-install-recommends ca-certificates \
+    && rm -rf /var/lib/apt/lists/*
 RUN useradd --system --home-dir /var/lib/althing --create-home althing
 COPY --from=build /althing/target/dist/althing /usr/bin/althing
 USER althing

@@ -120,7 +120,8 @@ fn package(tree: &Path, dist: &Path) -> Result<PathBuf> {
     let control = format!(
         "Package: althing\nVersion: {VERSION}\nArchitecture: {architecture}\n\
          Maintainer: The Althing developers <althing@localhost>\n\
-         Section: database\nPriority: optional\nDepends: libc6, libgcc-s1, passwd\n\
+         Section: database\nPriority: optional\n\
+         Depends: ca-certificates, libc6, libgcc-s1, passwd\n\
          Description: replicated store with the API of etcd\n \
          A store of keys with watches, leases, locks and elections, replicated by Raft,\n \
          for the clients of etcd v3.\n"

@@ -6,7 +6,7 @@ use serde::Serialize;
 use tokio::sync::Notify;
 
 use super::document::{Reservation, Saga, Transaction, Work};
-use super::drive::lead;
+use super::drive::{lead, reason};
 use crate::{Althing, Error, ErrorKind, Write};
 
 /// Takes transactions in, and tells how they are. Whoever also [`run`](Coordinator::run)s it calls
@@ -60,17 +60,23 @@ impl Coordinator {
     /// So long a service may take for an answer.
     const PATIENCE: Duration = Duration::from_secs(10);
 
-    /// A coordinator on this engine.
+    /// A coordinator on this engine. On a system without CA certificates it can call only
+    /// `http://` services.
     pub fn new(althing: &Althing) -> Self {
         if rustls::crypto::CryptoProvider::get_default().is_none() {
             // Another one may just have been installed, which is as good.
             let _ = rustls::crypto::ring::default_provider().install_default();
         }
-        let client = reqwest::Client::builder()
-            .timeout(Self::PATIENCE)
-            .redirect(reqwest::redirect::Policy::none())
-            .build()
-            .expect("nothing of this can fail");
+        let builder = || {
+            reqwest::Client::builder()
+                .timeout(Self::PATIENCE)
+                .redirect(reqwest::redirect::Policy::none())
+        };
+        let client = builder().build().unwrap_or_else(|error| {
+            let cause = reason(error);
+            tracing::warn!(cause, "calls to https:// services fail; install ca-certificates");
+            builder().tls_certs_only([]).build().expect("this client reads no certificates")
+        });
         Self(Arc::new(Shared { althing: althing.clone(), client, hurry: Notify::new() }))
     }
 

@@ -311,7 +311,7 @@ async fn ask(client: &Client, name: &str, call: Call, url: &str, body: &Value) -
 }
 
 /// Why nothing was answered: the last cause, which tells more than that a request has failed.
-fn reason(error: reqwest::Error) -> String {
+pub(super) fn reason(error: reqwest::Error) -> String {
     let error = error.without_url();
     let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |it| it.source());
     causes.last().map_or_else(String::new, ToString::to_string)

@@ -1,6 +1,7 @@
 //! The coordinator of sagas: reused names, exact bodies, and its HTTP API.
 
 mod reuse;
+mod serve;
 #[path = "../support/mod.rs"]
 mod support;
 
