@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use serde::Serialize;
 use tokio::sync::Notify;
 
+use super::body;
 use super::document::{Reservation, Saga, Transaction, Work};
 use super::drive::{lead, reason};
 use crate::{Althing, Error, ErrorKind, Write};
@@ -99,7 +100,30 @@ impl Coordinator {
         saga: Saga,
         timeout: Option<Duration>,
     ) -> Result<(), Error> {
-        self.create(id, Work::saga(saga)?, timeout).await
+        let bodies = saga.steps.iter().map(|step| step.body.to_string()).collect();
+        self.create(id, Work::saga(saga)?, bodies, timeout).await
+    }
+
+    /// Submits a [`Saga`] that is given as JSON. Numbers in its bodies reach the services as they
+    /// are written, whereas a [`serde_json::Value`] rounds them to 64 bits.
+    ///
+    /// # Errors
+    /// As [`Coordinator::submit`], and [`ErrorKind::Input`] for invalid JSON or no steps.
+    pub async fn submit_json(
+        &self,
+        id: &str,
+        json: &str,
+        timeout: Option<Duration>,
+    ) -> Result<(), Error> {
+        let saga: Saga = serde_json::from_str(json).map_err(invalid_json)?;
+        if saga.steps.is_empty() {
+            let error = Error::new(ErrorKind::Input, "the saga has no steps");
+            return Err(error.hint("add at least one step"));
+        }
+        let work = Work::saga(saga)?;
+        let bodies = body::extract(json, work.field())
+            .and_then(|bodies| bodies.iter().map(|it| body::canonical(it)).collect());
+        self.create(id, work, bodies.map_err(invalid_json)?, timeout).await
     }
 
     /// Begins a transaction in which things are reserved. Its name must never come again: services
@@ -110,7 +134,7 @@ impl Coordinator {
     /// # Errors
     /// The name is taken, or the engine does not answer.
     pub async fn begin(&self, id: &str, timeout: Duration) -> Result<(), Error> {
-        self.create(id, Work::tcc(), Some(timeout)).await
+        self.create(id, Work::tcc(), Vec::new(), Some(timeout)).await
     }
 
     /// Announces a reservation; its number. Only then may the service be asked for it.
@@ -120,11 +144,19 @@ impl Coordinator {
     /// than 512 KiB; or the engine does not answer, and then the reservation may have been
     /// announced.
     pub async fn reserve(&self, id: &str, reservation: Reservation) -> Result<usize, Error> {
-        let reserve = |it: &mut Transaction| {
-            let number = it.work.reserve(reservation.clone())?;
-            it.checked().map(|_| number)
-        };
-        self.0.change(id, reserve).await
+        let body = reservation.body.to_string();
+        self.announce(id, reservation, body).await
+    }
+
+    /// Announces a [`Reservation`] that is given as JSON. Numbers in its body reach the service as
+    /// they are written.
+    ///
+    /// # Errors
+    /// As [`Coordinator::reserve`], and [`ErrorKind::Input`] for invalid JSON.
+    pub async fn reserve_json(&self, id: &str, json: &str) -> Result<usize, Error> {
+        let reservation = serde_json::from_str(json).map_err(invalid_json)?;
+        let body = body::of_branch(json).and_then(|body| body::canonical(&body));
+        self.announce(id, reservation, body.map_err(invalid_json)?).await
     }
 
     /// Confirms all reservations.
@@ -162,7 +194,7 @@ impl Coordinator {
         let entries = self.0.althing.kv().list(PREFIX).await?;
         let status = |entry: crate::Entry| {
             let id = entry.key.strip_prefix(PREFIX)?;
-            Some(Status::of(id, serde_json::from_slice(&entry.value).ok()?))
+            Some(Status::of(id, Transaction::decode(&entry.value).ok()?))
         };
         Ok(entries.into_iter().filter_map(status).collect())
     }
@@ -186,7 +218,27 @@ impl Coordinator {
         self.0.hurry.notify_waiters();
     }
 
-    async fn create(&self, id: &str, work: Work, timeout: Option<Duration>) -> Result<(), Error> {
+    async fn announce(
+        &self,
+        id: &str,
+        reservation: Reservation,
+        body: String,
+    ) -> Result<usize, Error> {
+        let reserve = |it: &mut Transaction| {
+            let number = it.work.reserve(reservation.clone())?;
+            it.bodies.push(body.clone());
+            it.checked().map(|_| number)
+        };
+        self.0.change(id, reserve).await
+    }
+
+    async fn create(
+        &self,
+        id: &str,
+        work: Work,
+        bodies: Vec<String>,
+        timeout: Option<Duration>,
+    ) -> Result<(), Error> {
         check_id(id)?;
         let began = now();
         let deadline = timeout.map(|timeout| began.saturating_add(timeout.as_secs().max(1)));
@@ -194,19 +246,13 @@ impl Coordinator {
             Work::Saga { .. } => format!("{:08x}", rand::random::<u32>()),
             Work::Tcc { .. } => String::new(),
         };
-        let transaction = Transaction { work, run, began, deadline, trouble: Vec::new() };
+        let transaction = Transaction { work, run, began, deadline, trouble: Vec::new(), bodies };
         let write = Write::put(key(id), transaction.checked()?).if_absent();
         if self.0.althing.kv().write(write).await?.is_some() {
             return Ok(());
         }
         // Whoever heard no answer asks again, and gets the one it missed.
-        let found = self.0.read(id).await?.map(|(found, _)| found.work);
-        let is_same = match (&found, &transaction.work) {
-            (Some(Work::Saga { saga: found, .. }), Work::Saga { saga, .. }) => found == saga,
-            (Some(Work::Tcc { .. }), Work::Tcc { .. }) => true,
-            _ => false,
-        };
-        if is_same {
+        if self.0.read(id).await?.is_some_and(|(found, _)| found.is_same_request(&transaction)) {
             return Ok(());
         }
         Err(Error::new(ErrorKind::Busy, format!("there is another transaction called {id}")))
@@ -214,6 +260,12 @@ impl Coordinator {
 }
 
 impl Status {
+    /// Serializes the status with the numbers in its bodies as they were submitted.
+    pub fn to_json(&self) -> String {
+        let Transaction { work, bodies, .. } = &self.transaction;
+        body::insert(self, work.field(), bodies).expect("bodies are JSON")
+    }
+
     fn of(id: &str, transaction: Transaction) -> Self {
         let state = match (transaction.work.ending(), &transaction.work) {
             (Some(true), _) => "done",
@@ -229,7 +281,7 @@ impl Shared {
     /// A transaction, and the revision of its entry.
     pub(super) async fn read(&self, id: &str) -> Result<Option<(Transaction, u64)>, Error> {
         let Some(entry) = self.althing.kv().get(&key(id)).await? else { return Ok(None) };
-        let transaction = serde_json::from_slice(&entry.value).map_err(|error| {
+        let transaction = Transaction::decode(&entry.value).map_err(|error| {
             let message = format!("the entry of {id} was changed by somebody else");
             Error::new(ErrorKind::Server, message).caused_by(error)
         })?;
@@ -252,13 +304,22 @@ impl Shared {
             if transaction == before {
                 return Ok(done);
             }
-            let value = serde_json::to_vec(&transaction).expect("it can be written");
+            let value = transaction.encode();
             let write = Write::put(key(id), value).if_revision(revision);
             if self.althing.kv().write(write).await?.is_some() {
                 return Ok(done);
             }
         }
     }
+}
+
+/// Omits a string that the parser quotes, because it can be a URL with a password.
+fn invalid_json(error: serde_json::Error) -> Error {
+    let mut cause = error.to_string();
+    if let (Some(first), Some(last)) = (cause.find(" \""), cause.rfind('"')) {
+        cause.replace_range(first..=last, "");
+    }
+    Error::new(ErrorKind::Input, format!("invalid JSON: {cause}"))
 }
 
 /// A name goes into headers, and into rows of the services' databases.

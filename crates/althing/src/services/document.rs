@@ -6,6 +6,7 @@ use althing_atomic_commit::tcc::{self, Tcc};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::body;
 use crate::{Error, ErrorKind};
 
 /// The most steps of a saga. Every answer has the whole plan gone through.
@@ -79,7 +80,7 @@ pub enum Work {
 }
 
 /// A transaction as it is kept.
-#[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Transaction {
     /// What it does.
     #[serde(flatten)]
@@ -95,6 +96,18 @@ pub struct Transaction {
     /// The calls that services have not answered for a while.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub trouble: Vec<Trouble>,
+    /// The exact text of each body in `work`.
+    #[serde(skip)]
+    pub(super) bodies: Vec<String>,
+}
+
+/// Ignores the text of the bodies, so that a transaction equals its serialized copy.
+impl PartialEq for Transaction {
+    fn eq(&self, other: &Self) -> bool {
+        let Self { work, run, began, deadline, trouble, bodies: _ } = self;
+        (work, run, began, deadline, trouble)
+            == (&other.work, &other.run, &other.began, &other.deadline, &other.trouble)
+    }
 }
 
 /// Distinguishes a transaction from others that had or will have its name.
@@ -123,6 +136,31 @@ impl Trouble {
 }
 
 impl Transaction {
+    /// Reads the stored form.
+    pub(super) fn decode(stored: &[u8]) -> serde_json::Result<Self> {
+        let transaction: Self = serde_json::from_slice(stored)?;
+        let bodies = body::extract(&String::from_utf8_lossy(stored), transaction.work.field())?;
+        Ok(Self { bodies, ..transaction })
+    }
+
+    /// The stored form.
+    pub(super) fn encode(&self) -> Vec<u8> {
+        body::insert(self, self.work.field(), &self.bodies).expect("bodies are JSON").into_bytes()
+    }
+
+    /// Whether a request for `other` repeats the request for this transaction.
+    pub(super) fn is_same_request(&self, other: &Self) -> bool {
+        let canonical = |body: &String| body::canonical(body).ok();
+        match (&self.work, &other.work) {
+            (Work::Saga { saga, .. }, Work::Saga { saga: again, .. }) => {
+                saga == again
+                    && self.bodies.iter().map(canonical).eq(other.bodies.iter().map(canonical))
+            }
+            (Work::Tcc { .. }, Work::Tcc { .. }) => true,
+            _ => false,
+        }
+    }
+
     pub(super) fn generation(&self) -> Generation {
         Generation { run: self.run.clone(), began: self.began }
     }
@@ -134,7 +172,7 @@ impl Transaction {
 
     /// What is kept of it, if that can be read again and leaves room for the answers.
     pub(super) fn checked(&self) -> Result<Vec<u8>, Error> {
-        let kept = serde_json::to_vec(self).expect("it can be written");
+        let kept = self.encode();
         if kept.len() > BYTES_MAX {
             let message = format!("the transaction would take more than {BYTES_MAX} bytes");
             let hint = "send services the number of a thing, and not the thing";
@@ -307,18 +345,26 @@ impl Work {
         }
     }
 
-    /// Whom to call, and with what.
-    pub(super) fn target(&self, (operation, number): Call) -> Option<(&str, &Value)> {
+    /// The JSON field that lists the branches.
+    pub(super) const fn field(&self) -> &'static str {
+        match self {
+            Self::Saga { .. } => "steps",
+            Self::Tcc { .. } => "reservations",
+        }
+    }
+
+    /// The URL to call.
+    pub(super) fn target(&self, (operation, number): Call) -> Option<&str> {
         match self {
             Self::Saga { saga, .. } => {
                 let step = saga.steps.get(number)?;
                 let url = if operation == Operation::Do { &step.action } else { &step.undo };
-                Some((url, &step.body))
+                Some(url)
             }
             Self::Tcc { reservations, .. } => {
                 let it = reservations.get(number)?;
                 let url = if operation == Operation::Confirm { &it.confirm } else { &it.cancel };
-                Some((url, &it.body))
+                Some(url)
             }
         }
     }

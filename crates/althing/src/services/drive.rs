@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use reqwest::{Client, StatusCode};
-use serde_json::Value;
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::{AbortHandle, JoinSet};
 
@@ -154,14 +153,14 @@ async fn drive(shared: Arc<Shared>, subject: Subject, changed: Arc<Notify>, turn
             task.abort();
         }
         for call in due {
-            let Some((url, body)) = transaction.work.target(call) else { continue };
+            let Some(url) = transaction.work.target(call) else { continue };
             let make = || {
                 let request = insist(
                     (shared.clone(), turns.clone()),
                     (subject.clone(), transaction.name(id)),
                     call,
                     url.to_owned(),
-                    body.clone(),
+                    transaction.bodies[call.1].clone(),
                 );
                 calls.spawn(async move { (call, request.await) })
             };
@@ -221,7 +220,7 @@ async fn insist(
     (subject, name): (Subject, String),
     call: Call,
     url: String,
-    body: Value,
+    body: String,
 ) -> bool {
     let id = &subject.id;
     let mut pause = PAUSES.0;
@@ -294,11 +293,12 @@ impl Answer {
 }
 
 /// Calls a service once.
-async fn ask(client: &Client, name: &str, call: Call, url: &str, body: &Value) -> Answer {
+async fn ask(client: &Client, name: &str, call: Call, url: &str, body: &str) -> Answer {
     let (operation, number) = call;
     let request = client
         .post(url)
-        .json(body)
+        .header("content-type", "application/json")
+        .body(body.to_owned())
         .header("althing-transaction", name)
         .header("althing-branch", number)
         .header("althing-operation", operation.word());

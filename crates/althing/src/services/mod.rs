@@ -29,6 +29,7 @@
 //! the transaction and the number that announcing it gave: without that there is nothing to confirm
 //! or to cancel.
 
+mod body;
 mod coordinator;
 mod document;
 mod drive;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use althing::services::{Coordinator, Reservation, Saga, Step};
+use althing::services::Coordinator;
 use althing::{Error, ErrorKind};
 use axum::extract::{DefaultBodyLimit, Path, Request, State};
 use axum::http::{Method, StatusCode, header};
@@ -11,11 +11,13 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
 use axum::{Json, Router};
 use serde::Deserialize;
+use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use super::as_json;
 use super::description::DESCRIPTION;
 use super::grpc;
+use super::list_json;
+use crate::output::redact;
 
 /// The longest request, in bytes.
 pub(super) const BODY_BYTES_MAX: usize = 1 << 20;
@@ -25,10 +27,12 @@ pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A transaction to begin.
 #[derive(Debug, Deserialize)]
-#[serde(tag = "kind", rename_all = "lowercase", deny_unknown_fields)]
-enum Beginning {
-    Saga { id: String, steps: Vec<Step>, timeout_seconds: Option<u64> },
-    Tcc { id: String, timeout_seconds: Option<u64> },
+#[serde(deny_unknown_fields)]
+struct Beginning {
+    kind: String,
+    id: String,
+    steps: Option<Box<RawValue>>,
+    timeout_seconds: Option<u64>,
 }
 
 /// Every route.
@@ -88,31 +92,40 @@ fn missing(id: &str) -> Refused {
 
 async fn begin(
     State(coordinator): State<Coordinator>,
-    Json(beginning): Json<Beginning>,
+    Json(body): Json<Box<RawValue>>,
 ) -> Result<(StatusCode, Json<Value>), Refused> {
-    let id = match beginning {
-        Beginning::Saga { id, steps, timeout_seconds } => {
-            let timeout = timeout_seconds.map(Duration::from_secs);
-            coordinator.submit(&id, Saga { steps }, timeout).await?;
-            id
+    let invalid = |why: &str| Refused(StatusCode::BAD_REQUEST, redact(why));
+    // serde would also fill the fields from an array.
+    if !body.get().starts_with('{') {
+        return Err(invalid("the body must be a JSON object"));
+    }
+    let Beginning { kind, id, steps, timeout_seconds } =
+        serde_json::from_str(body.get()).map_err(|error| invalid(&error.to_string()))?;
+    let timeout = timeout_seconds.map(Duration::from_secs);
+    match (&*kind, steps) {
+        ("saga", Some(steps)) => {
+            coordinator.submit_json(&id, &format!(r#"{{"steps":{steps}}}"#), timeout).await?;
         }
-        Beginning::Tcc { id, timeout_seconds } => {
-            let timeout = timeout_seconds.map_or(TIMEOUT, Duration::from_secs);
-            coordinator.begin(&id, timeout).await?;
-            id
-        }
-    };
+        ("tcc", None) => coordinator.begin(&id, timeout.unwrap_or(TIMEOUT)).await?,
+        _ => return Err(invalid("`kind` must be `saga` with `steps`, or `tcc` without them")),
+    }
     Ok((StatusCode::CREATED, Json(json!({ "id": id }))))
 }
 
-async fn list(State(coordinator): State<Coordinator>) -> Answer {
-    let found = coordinator.list().await?;
-    Ok(Json(json!({ "transactions": found.iter().map(as_json).collect::<Vec<_>>() })))
+fn json_response(text: String) -> Response {
+    ([(header::CONTENT_TYPE, "application/json")], text).into_response()
 }
 
-async fn show(State(coordinator): State<Coordinator>, Path(id): Path<String>) -> Answer {
+async fn list(State(coordinator): State<Coordinator>) -> Result<Response, Refused> {
+    Ok(json_response(list_json(&coordinator.list().await?)))
+}
+
+async fn show(
+    State(coordinator): State<Coordinator>,
+    Path(id): Path<String>,
+) -> Result<Response, Refused> {
     let found = coordinator.status(&id).await?;
-    Ok(Json(as_json(&found.ok_or_else(|| missing(&id))?)))
+    Ok(json_response(found.ok_or_else(|| missing(&id))?.to_json()))
 }
 
 async fn forget(State(coordinator): State<Coordinator>, Path(id): Path<String>) -> Answer {
@@ -122,9 +135,9 @@ async fn forget(State(coordinator): State<Coordinator>, Path(id): Path<String>) 
 async fn reserve(
     State(coordinator): State<Coordinator>,
     Path(id): Path<String>,
-    Json(reservation): Json<Reservation>,
+    Json(reservation): Json<Box<RawValue>>,
 ) -> Answer {
-    Ok(Json(json!({ "branch": coordinator.reserve(&id, reservation).await? })))
+    Ok(Json(json!({ "branch": coordinator.reserve_json(&id, reservation.get()).await? })))
 }
 
 async fn confirm(State(coordinator): State<Coordinator>, Path(id): Path<String>) -> Answer {

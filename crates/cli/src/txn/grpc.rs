@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
-use althing::services::{Coordinator, Reservation, Saga, Status as Found, Step};
+use althing::services::{Coordinator, Status as Found};
 use althing::{Error, ErrorKind};
-use serde_json::Value;
+use serde_json::json;
+use serde_json::value::RawValue;
 use tonic::{Request, Response, Status};
 
 use self::protocol::transactions_server::{Transactions, TransactionsServer};
@@ -12,7 +13,6 @@ use self::protocol::{
     BeginRequest, ListResponse, Name, ReserveRequest, ReserveResponse, SubmitRequest, Transaction,
 };
 use super::api::{BODY_BYTES_MAX, TIMEOUT};
-use super::as_json;
 
 #[allow(warnings, reason = "it is generated")]
 mod protocol {
@@ -44,33 +44,34 @@ fn missing(id: &str) -> Status {
     Status::not_found(format!("there is no transaction {id}"))
 }
 
-fn body(text: &str) -> Result<Value, Status> {
+fn body(text: &str) -> Result<&RawValue, Status> {
     if text.is_empty() {
-        return Ok(Value::Null);
+        return Ok(RawValue::NULL);
     }
     let wrong = |error| Status::invalid_argument(format!("the body is no JSON: {error}"));
     serde_json::from_str(text).map_err(wrong)
 }
 
-fn step(step: protocol::Step) -> Result<Step, Status> {
-    let body = body(&step.body)?;
-    let places = |steps: protocol::Steps| steps.places.into_iter().map(|place| place as usize);
-    let after = step.after.map(|steps| places(steps).collect());
-    Ok(Step { action: step.r#do, undo: step.undo, after, body })
+/// The step as JSON. It is built as text, which keeps numbers exact.
+fn step(step: protocol::Step) -> Result<String, Status> {
+    let (action, undo, body) = (json!(step.r#do), json!(step.undo), body(&step.body)?);
+    let after = json!(step.after.map(|steps| steps.places));
+    Ok(format!(r#"{{"do":{action},"undo":{undo},"after":{after},"body":{body}}}"#))
 }
 
 fn show(found: &Found) -> Transaction {
     let (id, state) = (found.id.clone(), found.state.to_owned());
-    Transaction { id, state, json: as_json(found).to_string() }
+    Transaction { id, state, json: found.to_json() }
 }
 
 #[tonic::async_trait]
 impl Transactions for Service {
     async fn submit(&self, request: Request<SubmitRequest>) -> Answer<()> {
         let SubmitRequest { id, steps, timeout_seconds } = request.into_inner();
-        let steps = steps.into_iter().map(step).collect::<Result<_, _>>()?;
+        let steps = steps.into_iter().map(step).collect::<Result<Vec<_>, _>>()?;
+        let saga = format!(r#"{{"steps":[{}]}}"#, steps.join(","));
         let timeout = timeout_seconds.map(Duration::from_secs);
-        self.0.submit(&id, Saga { steps }, timeout).await.map_err(refused)?;
+        self.0.submit_json(&id, &saga, timeout).await.map_err(refused)?;
         Ok(Response::new(()))
     }
 
@@ -83,8 +84,9 @@ impl Transactions for Service {
 
     async fn reserve(&self, request: Request<ReserveRequest>) -> Answer<ReserveResponse> {
         let ReserveRequest { id, confirm, cancel, body: text } = request.into_inner();
-        let reservation = Reservation { confirm, cancel, body: body(&text)? };
-        let branch = self.0.reserve(&id, reservation).await.map_err(refused)?;
+        let (confirm, cancel, body) = (json!(confirm), json!(cancel), body(&text)?);
+        let reservation = format!(r#"{{"confirm":{confirm},"cancel":{cancel},"body":{body}}}"#);
+        let branch = self.0.reserve_json(&id, &reservation).await.map_err(refused)?;
         Ok(Response::new(ReserveResponse { branch: branch as u64 }))
     }
 

@@ -15,7 +15,6 @@ use std::path::{Path, PathBuf};
 
 use althing::services::{Coordinator, Saga, Status};
 use clap::{Args, Subcommand};
-use serde::Deserialize;
 use serde_json::json;
 
 use crate::Outcome;
@@ -141,18 +140,12 @@ fn missing(id: &str) -> Failure {
     Failure::new(Kind::NotFound, format!("there is no transaction {id}"))
 }
 
-/// What a transaction is made from, here and over HTTP.
-#[derive(Debug, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Plan {
-    steps: Vec<althing::services::Step>,
-}
-
 async fn submit(global: &GlobalArguments, arguments: SubmitArguments) -> Result<Outcome, Failure> {
     let SubmitArguments { id, file, undo_after, engine } = arguments;
     let text = read_plan(&id, &file)?;
-    let Plan { steps } = serde_json::from_str(&text).map_err(invalid_plan)?;
-    coordinator(global, &engine).await?.submit(&id, Saga { steps }, undo_after).await?;
+    // A mistake in the file is reported before the engine is opened.
+    serde_json::from_str::<Saga>(&text).map_err(invalid_plan)?;
+    coordinator(global, &engine).await?.submit_json(&id, &text, undo_after).await?;
     done(global, &json!({ "submitted": id }))
 }
 
@@ -190,7 +183,8 @@ fn done(global: &GlobalArguments, what: &serde_json::Value) -> Result<Outcome, F
     Ok(Outcome::Done)
 }
 
-/// The state of a transaction as JSON.
-fn as_json(status: &Status) -> serde_json::Value {
-    serde_json::to_value(status).expect("it can be written")
+/// A list of transactions as JSON. It is built as text, which keeps numbers exact.
+fn list_json(found: &[Status]) -> String {
+    let items: Vec<String> = found.iter().map(Status::to_json).collect();
+    format!(r#"{{"transactions":[{}]}}"#, items.join(","))
 }

@@ -1,7 +1,6 @@
 use althing::services::{Operation, Status, Trouble, Work};
-use serde_json::json;
 
-use super::as_json;
+use super::list_json;
 use crate::Outcome;
 use crate::failure::Failure;
 use crate::output::{self, Format, print, print_escaped, print_json, print_line, redact};
@@ -10,7 +9,7 @@ use crate::output::{self, Format, print, print_escaped, print_json, print_line, 
 pub(super) fn list(format: Format, found: &[Status]) -> Result<Outcome, Failure> {
     match format {
         Format::Json => {
-            print_json(json!({ "transactions": found.iter().map(as_json).collect::<Vec<_>>() }))?;
+            print_json(list_json(found))?;
         }
         Format::Raw => {
             for status in found {
@@ -35,7 +34,7 @@ pub(super) fn list(format: Format, found: &[Status]) -> Result<Outcome, Failure>
 /// Shows one, with what each service has answered.
 pub(super) fn one(format: Format, status: &Status) -> Result<Outcome, Failure> {
     if format == Format::Json {
-        print_json(as_json(status))?;
+        print_json(status.to_json())?;
         return Ok(Outcome::Done);
     }
     print_escaped(&format!("{}: {}", status.id, status.state))?;

@@ -5,7 +5,7 @@ use std::process::Command;
 use tempfile::TempDir;
 
 use crate::Service;
-use crate::support::{Background, althing, http};
+use crate::support::{Background, althing, feed, http};
 
 /// A running coordinator.
 struct Server {
@@ -51,4 +51,41 @@ async fn http_services_need_no_ca_certificates() {
     let server = Server::start(&[("SSL_CERT_FILE", "absent"), ("SSL_CERT_DIR", "absent")]);
     assert_eq!(server.submit("trip", &step(&service, "1")), 201);
     service.receives("1").await;
+}
+
+#[allow(warnings, reason = "it is generated")]
+mod protocol {
+    tonic::include_proto!("althing.transactions.v1");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn numbers_arrive_as_written() {
+    let (service, server) = (Service::start().await, Server::start(&[]));
+    let body = |way: &str| format!(r#"{{"{way}":[19.90,1E2,-0,98765432109876543210987]}}"#);
+    // The second step is sent after the stored saga has been rewritten.
+    let steps = |way| format!("{},{}", step(&service, "0"), step(&service, &body(way)));
+    let plan = format!(r#"{{"steps": [{}]}}"#, steps("file"));
+    assert!(feed(&mut txn(&server.folder, &["submit", "a"]), plan.as_bytes()).status.success());
+    assert_eq!(server.submit("b", &steps("http")), 201);
+    assert_eq!(server.submit("b", &steps("http").replace(',', " ,\n")), 201, "the same saga");
+    assert_eq!(server.submit("b", &steps("http").replace("987]", "988]")), 409, "another sum");
+
+    assert_eq!(server.post("", r#"{"kind": "tcc", "id": "c", "timeout_seconds": 600}"#), 201);
+    let reservation =
+        step(&service, &body("tcc")).replace("undo", "cancel").replace("do", "confirm");
+    assert_eq!(server.post("/c/reservations", &reservation), 200);
+    assert_eq!(server.post("/c/confirm", ""), 200);
+
+    let address = format!("http://127.0.0.1:{}", server.port);
+    let client = protocol::transactions_client::TransactionsClient::connect(address).await;
+    let (r#do, undo) = (service.url.clone(), service.url.clone());
+    let steps = vec![protocol::Step { r#do, undo, after: None, body: body("grpc") }];
+    let saga = protocol::SubmitRequest { id: "d".to_owned(), steps, timeout_seconds: None };
+    client.expect("it listens").submit(saga).await.expect("it is valid");
+
+    let (_, listed) = http(server.port, "GET", "/v1/transactions", "").expect("an answer");
+    for way in ["file", "http", "tcc", "grpc"] {
+        assert!(listed.contains(&body(way)), "{listed}");
+        service.receives(&body(way)).await;
+    }
 }
