@@ -48,7 +48,9 @@ pub(super) fn routes(coordinator: Coordinator) -> Router {
         .route("/v1/transactions/{id}/confirm", post(confirm))
         .route("/v1/transactions/{id}/cancel", post(cancel))
         .route("/v1/retry", post(retry))
+        .fallback(async || StatusCode::NOT_FOUND)
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
+        .layer(middleware::map_response(errors_as_json))
         .route_service(grpc::PATH, grpc::service(coordinator.clone()))
         .layer(middleware::from_fn(refuse_pages))
         .with_state(coordinator)
@@ -62,6 +64,22 @@ async fn refuse_pages(request: Request, next: Next) -> Response {
     }
     let why = "a page in a browser asks; a proxy may take its `Origin` away";
     Refused(StatusCode::FORBIDDEN, why.to_owned()).into_response()
+}
+
+/// Gives the plain-text errors of the router and its extractors the documented form.
+async fn errors_as_json(response: Response) -> Response {
+    let status = response.status();
+    let is_json =
+        response.headers().get(header::CONTENT_TYPE).is_some_and(|it| it == "application/json");
+    if is_json || !status.is_client_error() {
+        return response;
+    }
+    let text = axum::body::to_bytes(response.into_body(), BODY_BYTES_MAX).await.unwrap_or_default();
+    let why = match &*String::from_utf8_lossy(&text) {
+        "" => format!("{status}; GET /openapi.json lists the requests"),
+        text => text.to_owned(),
+    };
+    Refused(status, why).into_response()
 }
 
 /// An error as its status and a sentence.

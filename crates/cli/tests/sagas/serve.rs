@@ -2,6 +2,7 @@
 
 use std::process::Command;
 
+use serde_json::Value;
 use tempfile::TempDir;
 
 use crate::Service;
@@ -87,5 +88,48 @@ async fn numbers_arrive_as_written() {
     for way in ["file", "http", "tcc", "grpc"] {
         assert!(listed.contains(&body(way)), "{listed}");
         service.receives(&body(way)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bad_requests_get_the_documented_answer() {
+    const JSON: (&str, &str) = ("content-type", "application/json");
+    let server = Server::start(&[]);
+    let (_, description) = http(server.port, "GET", "/openapi.json", "").expect("an answer");
+    let description: Value = serde_json::from_str(&description).expect("JSON");
+    // Another test may have installed it.
+    let _ = rustls::crypto::ring::default_provider().install_default();
+    let client = reqwest::Client::builder().no_proxy().pool_max_idle_per_host(0).build();
+    let client = client.expect("a client");
+    let large = " ".repeat((1 << 20) + 1);
+    for (method, route, id, header, body, expected) in [
+        ("POST", "", "", JSON, "{", 400),
+        ("POST", "", "", JSON, "{}", 400),
+        ("POST", "", "", JSON, r#"["tcc", "a", null, 1]"#, 400),
+        ("POST", "", "", JSON, r#"{"kind": "saga", "id": "a"}"#, 400),
+        ("POST", "", "", JSON, r#"{"kind": "saga", "id": "a", "steps": []}"#, 400),
+        ("POST", "", "", JSON, r#"{"kind": "tcc", "id": "a", "timeout_seconds": -1}"#, 400),
+        ("POST", "", "", JSON, r#"{"kind": "tcc", "id": "a", "extra": 1}"#, 400),
+        ("POST", "", "", JSON, &large, 413),
+        ("POST", "", "", ("content-type", "text/plain"), "", 415),
+        ("POST", "/{id}/reservations", "a", JSON, "7", 400),
+        ("POST", "/{id}/confirm", "a", JSON, "", 400),
+        ("POST", "/{id}/cancel", "a", ("origin", "null"), "", 403),
+        ("GET", "/{id}", "%ff", JSON, "", 400),
+        ("DELETE", "/{id}", "%00", JSON, "", 400),
+        ("PUT", "", "", JSON, "", 405),
+        ("GET", "/{id}/other", "a", JSON, "", 404),
+    ] {
+        let route = format!("/v1/transactions{route}");
+        let url = format!("http://127.0.0.1:{}{}", server.port, route.replace("{id}", id));
+        let request = client.request(method.parse().expect("a method"), url);
+        let answer = request.header(header.0, header.1).body(body.to_owned()).send().await;
+        let (answer, case) = (answer.expect("an answer"), format!("{method} {route} {body:.80}"));
+        assert_eq!(answer.status(), expected, "{case}");
+        assert_eq!(answer.headers().contains_key("allow"), expected == 405, "{case}");
+        assert!(answer.json::<Value>().await.expect(&case)["error"].is_string(), "{case}");
+        if let Some(operation) = description["paths"][&route].get(method.to_lowercase()) {
+            assert!(operation["responses"][expected.to_string()].is_object(), "{case}");
+        }
     }
 }
