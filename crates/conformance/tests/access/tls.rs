@@ -76,6 +76,8 @@ async fn postgres_modes_verify_as_libpq_does() {
             assert_eq!(psql.status.success(), expected.is_ok(), "{url}: {psql:?}");
         }
     }
+    let missing = format!("postgres://tls@{address}/missing?sslmode=allow");
+    assert_eq!(lock_once(&missing).await, Err(Input), "the second attempt has the cause");
     let system = format!("postgres://tls@{address}/postgres?sslrootcert=system");
     lock_once(&system).await.expect_err("no public authority signed it");
     // A self-signed certificate is its own root.

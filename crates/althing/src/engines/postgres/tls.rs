@@ -102,15 +102,22 @@ impl Tls {
             Err(error) => error,
         };
         let is_untrusted = failure::is_untrusted(&error);
-        let is_rejected = error.code() == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION);
-        let Some(second) = second.filter(|_| is_rejected || is_untrusted) else {
+        let Some(second) = second.filter(|_| is_rejected(&error) || is_untrusted) else {
             return Err(error);
         };
         if is_untrusted {
             tracing::warn!("PostgreSQL's certificate is not trusted; `sslmode=prefer` omits TLS");
         }
-        config.ssl_mode(second).connect(self.connector.clone()).await.map_err(|_| error)
+        let connected = config.ssl_mode(second).connect(self.connector.clone()).await;
+        // If the server accepts the second transport, its error there is the cause.
+        connected
+            .map_err(|last| if last.code().is_none() || is_rejected(&last) { error } else { last })
     }
+}
+
+/// Whether `pg_hba.conf` rejects the connection.
+fn is_rejected(error: &tokio_postgres::Error) -> bool {
+    error.code() == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION)
 }
 
 impl Mode {
