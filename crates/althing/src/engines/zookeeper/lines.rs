@@ -226,7 +226,9 @@ impl ZooKeeper {
             Err(Refusal::NoNode) => held.is_leaving,
             Err(refusal) => {
                 tenure.note(claim, Held { node: own, is_leaving: true });
-                return Err(judge(refusal));
+                // A client that its runtime has closed leaves the session and the node alive.
+                let is_closed = refusal == Refusal::ClientClosed;
+                return Err(judge(if is_closed { Refusal::ConnectionLoss } else { refusal }));
             }
         };
         tenure.forget(claim);
