@@ -33,6 +33,7 @@ mod memory;
 pub mod metrics;
 mod node;
 mod peers;
+mod pem;
 mod places;
 mod probes;
 mod proposals;

@@ -4,13 +4,14 @@ use std::sync::Arc;
 use rustls::client::WebPkiServerVerifier;
 use rustls::server::{VerifierBuilderError, WebPkiClientVerifier};
 use rustls::{ClientConfig, RootCertStore, ServerConfig};
-use rustls_pki_types::pem::{self, PemObject};
+use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer as _;
 
 use super::TlsFiles;
+use crate::pem::{self, PemError};
 
 /// Why files are no use for TLS.
 #[derive(Debug, thiserror::Error)]
@@ -142,8 +143,8 @@ impl Material {
     }
 
     fn key(&self) -> Result<PrivateKeyDer<'static>, TlsError> {
-        PrivateKeyDer::from_pem_slice(&self.key)
-            .map_err(|error| not_pem(&self.files.key, "private key", &error))
+        pem::first_section(&self.key)
+            .map_err(|error| not_pem(&self.files.key, "private key", error))
     }
 
     fn revoked(&self) -> Result<Vec<CertificateRevocationListDer<'static>>, TlsError> {
@@ -173,7 +174,7 @@ fn provider() -> Arc<rustls::crypto::CryptoProvider> {
 }
 
 fn read(path: &Path) -> Result<Vec<u8>, TlsError> {
-    std::fs::read(path).map_err(|error| TlsError::Read { path: path.to_owned(), error })
+    std::fs::read(path).map_err(|error| TlsError::Read { path: pem::redacted_path(path), error })
 }
 
 fn roots(pem: &[u8], path: &Path) -> Result<RootCertStore, TlsError> {
@@ -192,17 +193,12 @@ fn certificates(pem: &[u8], path: &Path) -> Result<Vec<CertificateDer<'static>>,
 
 /// Every object of its kind in the file; at least one.
 fn all<T: PemObject>(pem: &[u8], path: &Path, expected: &'static str) -> Result<Vec<T>, TlsError> {
-    let found = T::pem_slice_iter(pem).collect::<Result<Vec<T>, pem::Error>>();
-    let found = found.map_err(|error| not_pem(path, expected, &error))?;
-    if found.is_empty() {
-        return Err(not_pem(path, expected, &pem::Error::NoItemsFound));
-    }
-    Ok(found)
+    pem::sections(pem).map_err(|error| not_pem(path, expected, error))
 }
 
-fn not_pem(path: &Path, expected: &'static str, error: &pem::Error) -> TlsError {
+fn not_pem(path: &Path, expected: &'static str, error: PemError) -> TlsError {
     let detail = match error {
-        pem::Error::NoItemsFound => String::new(),
+        PemError::Missing => String::new(),
         error => format!(": {error}"),
     };
     TlsError::NotPem { path: path.to_owned(), expected, detail }

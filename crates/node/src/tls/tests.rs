@@ -235,3 +235,50 @@ fn wrong_files_are_named() {
     let revoked = TlsFiles { revoked: right.authorities.clone(), ..right };
     assert!(open(&revoked).contains("holds no list of revoked"), "{}", open(&revoked));
 }
+
+#[test]
+fn key_errors_name_the_fault_and_never_quote_the_key() {
+    let folder = folder();
+    let files = files(folder.path(), &authority());
+    let key = fs::read_to_string(&files.key).expect("readable");
+    let secret = key.lines().nth(2).expect("a line of base64");
+    let as_numbers = format!("{:?}", secret.as_bytes()).replace(['[', ']'], "");
+    let check = |files: &TlsFiles, reason: &str| {
+        let tls = Current::<ClientTls>::open(files.clone()).expect_err("a bad key");
+        let jwt = crate::client::JwtKey::read("ES256", &files.key).expect_err("a bad key");
+        for text in [format!("{tls} {tls:?}"), format!("{jwt} {jwt:?}")] {
+            assert!(!text.contains(secret) && !text.contains(&as_numbers), "{text}");
+            assert!(text.contains(reason), "{reason}: {text}");
+        }
+    };
+    let legacy_encryption = "-----\nProc-Type: 4,ENCRYPTED\n";
+    for (content, reason) in [
+        (key.replace('\n', "\\n").into_bytes(), "real line breaks"),
+        (key.replace('\n', " ").into_bytes(), "separate line"),
+        (key.replace('\n', "").into_bytes(), "separate line"),
+        (key.replace("PRIVATE", "ENCRYPTED PRIVATE").into_bytes(), "is encrypted"),
+        (key.replacen("-----\n", legacy_encryption, 1).into_bytes(), "is encrypted"),
+        (key.encode_utf16().flat_map(u16::to_le_bytes).collect(), "save it as UTF-8"),
+    ] {
+        fs::write(&files.key, content).expect("writable");
+        check(&files, reason);
+    }
+    check(&TlsFiles { key: key.clone().into(), ..files }, "instead of a file name");
+}
+
+#[tokio::test]
+async fn a_bom_hides_no_pem_section() {
+    let (ours, other) = (authority(), authority());
+    for bundle in [[&ours, &other], [&other, &ours]] {
+        let folder = folder();
+        let files = files(folder.path(), &ours);
+        let bundle = bundle.map(|authority| format!("\u{feff}{}", authority.pem())).concat();
+        fs::write(folder.path().join("ca.crt"), bundle).expect("writable");
+        for path in [&files.certificate, &files.key] {
+            let text = fs::read_to_string(path).expect("readable");
+            fs::write(path, format!("\u{feff}{text}")).expect("writable");
+        }
+        let member = Current::<PeerTls>::open(files).expect("valid files");
+        assert!(agree(&member, &member).await);
+    }
+}

@@ -13,9 +13,10 @@ use ring::signature::{
 };
 use ring::{hmac, signature};
 use rustls_pki_types::PrivateKeyDer;
-use rustls_pki_types::pem::PemObject as _;
 use serde_json::{Value, json};
 use zeroize::Zeroizing;
+
+use crate::pem::{self, PemError};
 
 /// Signs tokens that prove by themselves who they are for, and checks them (RFC 7519 and 7515).
 ///
@@ -97,10 +98,10 @@ impl JwtKey {
             why,
         };
         let bytes = std::fs::read(path).map(Zeroizing::new);
-        let bytes =
-            bytes.map_err(|source| JwtError::Unreadable { path: path.to_owned(), source })?;
+        let bytes = bytes
+            .map_err(|source| JwtError::Unreadable { path: pem::redacted_path(path), source })?;
         let der = || {
-            PrivateKeyDer::from_pem_slice(&bytes)
+            pem::first_section::<PrivateKeyDer<'_>>(&bytes)
                 .map_err(|error| unusable(format!("no private key in PEM: {error}")))
         };
         let rejected = |error: ring::error::KeyRejected| unusable(error.to_string());
@@ -121,8 +122,9 @@ impl JwtKey {
                 }
                 .map_err(rejected)?,
             ),
+            "HS256" if pem::is_utf16(&bytes) => return Err(unusable(PemError::Utf16.to_string())),
             "HS256" => {
-                let secret = bytes.trim_ascii();
+                let secret = bytes.strip_prefix(pem::BOM).unwrap_or(&bytes).trim_ascii();
                 if secret.len() < SECRET_SIZE_MIN {
                     let why = format!("it has {} bytes of {SECRET_SIZE_MIN}", secret.len());
                     return Err(unusable(why));
@@ -318,5 +320,16 @@ mod tests {
         }
         let absent = JwtKey::read("HS256", Path::new("/nowhere/at/all")).expect_err("no file");
         assert!(absent.to_string().contains("/nowhere/at/all"), "{absent}");
+    }
+
+    #[test]
+    fn a_bom_is_not_part_of_a_key() {
+        for (method, text) in [("HS256", "x".repeat(32).as_str()), ("RS256", RSA)] {
+            let clean = read(method, text).expect("a valid key");
+            let marked = read(method, &format!("\u{feff}{text}\r\n")).expect("a valid key");
+            assert!(clean.is_signed(b"claim", &marked.sign(b"claim")), "{method}");
+        }
+        let error = read("HS256", &"x\0".repeat(32)).expect_err("the secret is UTF-16");
+        assert!(error.to_string().contains("UTF-16"), "{error}");
     }
 }
