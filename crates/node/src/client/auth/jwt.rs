@@ -14,6 +14,7 @@ use ring::signature::{
 use ring::{hmac, signature};
 use rustls_pki_types::PrivateKeyDer;
 use serde_json::{Value, json};
+use yasna::models::ObjectIdentifier;
 use zeroize::Zeroizing;
 
 use crate::pem::{self, PemError};
@@ -112,7 +113,7 @@ impl JwtKey {
             }
             "ES256" => {
                 let (kind, random) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
-                let pair = EcdsaKeyPair::from_pkcs8(kind, der()?.secret_der(), &random);
+                let pair = EcdsaKeyPair::from_pkcs8(kind, &p256_as_pkcs8(&der()?), &random);
                 Key::Es256(pair.map_err(rejected)?)
             }
             "RS256" => Key::Rs256(
@@ -223,6 +224,23 @@ impl Jwt {
     }
 }
 
+/// Wraps a SEC1 key in PKCS#8 (RFC 5915 section 2), the only format that ring reads.
+fn p256_as_pkcs8(key: &PrivateKeyDer<'_>) -> Zeroizing<Vec<u8>> {
+    const EC_PUBLIC_KEY: &[u64] = &[1, 2, 840, 10045, 2, 1];
+    const P256: &[u64] = &[1, 2, 840, 10045, 3, 1, 7];
+    let PrivateKeyDer::Sec1(sec1) = key else { return key.secret_der().to_vec().into() };
+    Zeroizing::new(yasna::construct_der(|writer| {
+        writer.write_sequence(|info| {
+            info.next().write_u8(0);
+            info.next().write_sequence(|algorithm| {
+                algorithm.next().write_oid(&ObjectIdentifier::from_slice(EC_PUBLIC_KEY));
+                algorithm.next().write_oid(&ObjectIdentifier::from_slice(P256));
+            });
+            info.next().write_bytes(sec1.secret_sec1_der());
+        });
+    }))
+}
+
 #[cfg(test)]
 mod tests {
     use std::io::Write as _;
@@ -331,5 +349,22 @@ mod tests {
         }
         let error = read("HS256", &"x\0".repeat(32)).expect_err("the secret is UTF-16");
         assert!(error.to_string().contains("UTF-16"), "{error}");
+    }
+
+    #[test]
+    fn es256_accepts_a_sec1_key() {
+        let pair = KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).expect("randomness");
+        let sec1 = yasna::parse_der(pair.serialized_der(), |reader| {
+            reader.read_sequence(|info| {
+                let _version_and_algorithm = (info.next().read_der()?, info.next().read_der()?);
+                info.next().read_bytes()
+            })
+        });
+        let body = base64::engine::general_purpose::STANDARD.encode(sec1.expect("PKCS#8"));
+        let label = "EC PRIVATE KEY";
+        let sec1 =
+            read("ES256", &format!("-----BEGIN {label}-----\n{body}\n-----END {label}-----"));
+        let pkcs8 = read("ES256", &pair.serialize_pem()).expect("a valid key");
+        assert!(pkcs8.is_signed(b"claim", &sec1.expect("a valid key").sign(b"claim")));
     }
 }
