@@ -11,6 +11,7 @@ use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer as _;
 
 use super::TlsFiles;
+use super::revocation::RevocationCheck;
 use crate::pem::{self, PemError};
 
 /// Why files are no use for TLS.
@@ -97,10 +98,9 @@ impl Material {
             (Some(pem), Some(path)) => {
                 let roots = Arc::new(roots(pem, path)?);
                 let verifier = WebPkiClientVerifier::builder_with_provider(roots, provider())
-                    .with_crls(self.revoked()?)
                     .build()
-                    .map_err(|error| self.refused(error))?;
-                builder.with_client_cert_verifier(verifier)
+                    .expect("there is at least one root");
+                builder.with_client_cert_verifier(self.with_revocation(verifier)?)
             }
             _ => builder.with_no_client_auth(),
         };
@@ -119,13 +119,13 @@ impl Material {
         };
         let roots = Arc::new(roots(pem, path)?);
         let verifier = WebPkiServerVerifier::builder_with_provider(roots, provider())
-            .with_crls(self.revoked()?)
             .build()
-            .map_err(|error| self.refused(error))?;
+            .expect("there is at least one root");
         let builder = ClientConfig::builder_with_provider(provider());
         let builder = builder.with_safe_default_protocol_versions().expect("ring has them all");
         builder
-            .with_webpki_verifier(verifier)
+            .dangerous()
+            .with_custom_certificate_verifier(self.with_revocation(verifier)?)
             .with_client_auth_cert(self.chain()?, self.key()?)
             .map_err(|error| self.mismatch(error))
     }
@@ -162,10 +162,14 @@ impl Material {
         }
     }
 
-    /// A verifier that has its authorities can only be refused for the list of revoked ones.
-    fn refused(&self, error: VerifierBuilderError) -> TlsError {
-        let path = self.files.revoked.clone().unwrap_or_default();
-        TlsError::Revoked { path, error }
+    fn with_revocation<V: ?Sized>(
+        &self,
+        verifier: Arc<V>,
+    ) -> Result<Arc<RevocationCheck<V>>, TlsError> {
+        RevocationCheck::new(verifier, &self.revoked()?).map(Arc::new).map_err(|error| {
+            let path = self.files.revoked.clone().unwrap_or_default();
+            TlsError::Revoked { path, error: error.into() }
+        })
     }
 }
 

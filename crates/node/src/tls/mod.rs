@@ -5,6 +5,7 @@
 
 mod current;
 mod material;
+mod revocation;
 #[cfg(test)]
 mod tests;
 

@@ -46,6 +46,25 @@ fn files_for(folder: &Path, authority: &Authority, uses: &[ExtendedKeyUsagePurpo
     files
 }
 
+fn revocation_list(authority: &Authority, numbers: &[SerialNumber]) -> String {
+    let now = rcgen::date_time_ymd(2026, 1, 1);
+    let revoked = |serial_number: &SerialNumber| RevokedCertParams {
+        serial_number: serial_number.clone(),
+        revocation_time: now,
+        reason_code: None,
+        invalidity_date: None,
+    };
+    let list = CertificateRevocationListParams {
+        this_update: now,
+        next_update: rcgen::date_time_ymd(2100, 1, 1),
+        crl_number: SerialNumber::from(1_u64),
+        issuing_distribution_point: None,
+        revoked_certs: numbers.iter().map(revoked).collect(),
+        key_identifier_method: rcgen::KeyIdMethod::Sha256,
+    };
+    list.signed_by(authority).expect("it signs").pem().expect("it is text")
+}
+
 fn folder() -> TempDir {
     tempfile::tempdir().expect("a temporary folder")
 }
@@ -153,22 +172,7 @@ async fn a_certificate_that_was_taken_back_is_refused() {
     let taken_back =
         Current::<PeerTls>::open(files(other.path(), &authority)).expect("right files");
     let write = |numbers: &[SerialNumber]| {
-        let now = rcgen::date_time_ymd(2026, 1, 1);
-        let revoked = |serial_number: &SerialNumber| RevokedCertParams {
-            serial_number: serial_number.clone(),
-            revocation_time: now,
-            reason_code: None,
-            invalidity_date: None,
-        };
-        let list = CertificateRevocationListParams {
-            this_update: now,
-            next_update: rcgen::date_time_ymd(2100, 1, 1),
-            crl_number: SerialNumber::from(1_u64),
-            issuing_distribution_point: None,
-            revoked_certs: numbers.iter().map(revoked).collect(),
-            key_identifier_method: rcgen::KeyIdMethod::Sha256,
-        };
-        let list = list.signed_by(&authority).expect("it signs").pem().expect("it is text");
+        let list = revocation_list(&authority, numbers);
         fs::write(one.path().join("crl.pem"), list).expect("writable");
     };
     guarded.revoked = Some(one.path().join("crl.pem"));
@@ -280,5 +284,38 @@ async fn a_bom_hides_no_pem_section() {
         }
         let member = Current::<PeerTls>::open(files).expect("valid files");
         assert!(agree(&member, &member).await);
+    }
+}
+
+#[tokio::test]
+async fn revocation_lists_reject_only_the_certificates_they_name() {
+    let (root, serial) = (authority(), [SerialNumber::from(7_u64)]);
+    let mut params = CertificateParams::default();
+    params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    params.distinguished_name.push(rcgen::DnType::CommonName, "intermediate");
+    params.serial_number = Some(serial[0].clone());
+    let key = KeyPair::generate().expect("randomness");
+    let intermediate = Authority::signed_by(params, key, &root).expect("it signs");
+    let folder = folder();
+    let files = files(folder.path(), &intermediate);
+    let leaf = fs::read_to_string(&files.certificate).expect("readable");
+    fs::write(&files.certificate, leaf + &intermediate.pem()).expect("writable");
+    fs::write(folder.path().join("ca.crt"), root.pem()).expect("writable");
+    let member = Current::<PeerTls>::open(files.clone()).expect("valid files");
+    let list = revocation_list;
+    for (case, lists, is_accepted) in [
+        ("the root has no list", list(&intermediate, &[]), true),
+        ("the intermediate has no list", list(&root, &[]), true),
+        ("another root has the same name", list(&authority(), &[]), true),
+        ("another issuer lists the serial", list(&intermediate, &serial), true),
+        ("the intermediate is revoked", list(&root, &serial), false),
+        ("a second list revokes it", list(&root, &[]) + &list(&root, &serial), false),
+    ] {
+        let path = folder.path().join("crl.pem");
+        fs::write(&path, lists).expect("writable");
+        let files = TlsFiles { revoked: Some(path), ..files.clone() };
+        let checking = Current::<PeerTls>::open(files).expect("valid files");
+        assert_eq!(agree(&member, &checking).await, is_accepted, "as a client: {case}");
+        assert_eq!(agree(&checking, &member).await, is_accepted, "as a server: {case}");
     }
 }

@@ -1,0 +1,137 @@
+//! Rejects exactly the certificates that the revocation lists name.
+//!
+//! The check in rustls does not fit. It reads only the first list of each issuer. It also rejects
+//! every certificate of a second authority with the same name, which exists during a key rotation.
+//! List signatures are not verified here: the file is as trusted as the file of authorities.
+
+use std::collections::{HashMap, HashSet};
+use std::sync::Arc;
+
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
+use rustls::{
+    CertRevocationListError, CertificateError, DigitallySignedStruct, DistinguishedName, Error,
+    SignatureScheme,
+};
+use rustls_pki_types::{CertificateDer, CertificateRevocationListDer, ServerName, UnixTime};
+use x509_parser::num_bigint::BigUint;
+use x509_parser::{parse_x509_certificate, parse_x509_crl};
+
+/// Adds the revocation check to a certificate verifier.
+#[derive(Debug)]
+pub(super) struct RevocationCheck<V: ?Sized> {
+    inner: Arc<V>,
+    /// Revoked serial numbers by issuer name.
+    revoked: HashMap<String, HashSet<BigUint>>,
+}
+
+impl<V: ?Sized> RevocationCheck<V> {
+    pub(super) fn new(
+        inner: Arc<V>,
+        lists: &[CertificateRevocationListDer<'_>],
+    ) -> Result<Self, CertRevocationListError> {
+        let mut revoked = HashMap::<_, HashSet<_>>::new();
+        for list in lists {
+            let (_, list) =
+                parse_x509_crl(list).map_err(|_| CertRevocationListError::ParseError)?;
+            let serials = list.iter_revoked_certificates().map(|entry| entry.serial().clone());
+            revoked.entry(list.issuer().to_string()).or_default().extend(serials);
+        }
+        Ok(Self { inner, revoked })
+    }
+
+    fn check(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+    ) -> Result<(), CertificateError> {
+        if self.revoked.is_empty() {
+            return Ok(());
+        }
+        for der in std::iter::once(leaf).chain(intermediates) {
+            let (_, certificate) =
+                parse_x509_certificate(der).map_err(|_| CertificateError::BadEncoding)?;
+            let serials = self.revoked.get(&certificate.issuer().to_string());
+            if serials.is_some_and(|serials| serials.contains(&certificate.serial)) {
+                return Err(CertificateError::Revoked);
+            }
+        }
+        Ok(())
+    }
+}
+
+impl ClientCertVerifier for RevocationCheck<dyn ClientCertVerifier> {
+    fn verify_client_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        now: UnixTime,
+    ) -> Result<ClientCertVerified, Error> {
+        let verified = self.inner.verify_client_cert(leaf, intermediates, now)?;
+        self.check(leaf, intermediates)?;
+        Ok(verified)
+    }
+
+    fn root_hint_subjects(&self) -> &[DistinguishedName] {
+        self.inner.root_hint_subjects()
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.inner.verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.inner.verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.inner.supported_verify_schemes()
+    }
+}
+
+impl<V: ServerCertVerifier> ServerCertVerifier for RevocationCheck<V> {
+    fn verify_server_cert(
+        &self,
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        ocsp: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, Error> {
+        let verified = self.inner.verify_server_cert(leaf, intermediates, name, ocsp, now)?;
+        self.check(leaf, intermediates)?;
+        Ok(verified)
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.inner.verify_tls12_signature(message, certificate, signature)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, Error> {
+        self.inner.verify_tls13_signature(message, certificate, signature)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.inner.supported_verify_schemes()
+    }
+}
