@@ -71,7 +71,7 @@ pub(crate) fn write_to(snapshot: Snapshot, target: &mut impl Write) -> io::Resul
 /// Why a file is not a backup, or cannot be made a node's memory.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
-    /// The file cannot be read.
+    /// The file is unreadable, empty or compressed.
     #[error("cannot read it: {0}")]
     Read(#[from] io::Error),
     /// It does not begin as a backup does.
@@ -211,7 +211,7 @@ impl BackupReader {
         let size = self.held[MAGIC.len()..].first_chunk().copied().map(u64::from_le_bytes);
         let size = size.filter(|size| *size < u64::MAX / 2).unwrap_or(0);
         if self.held != head(size) {
-            return Err(BackupError::Foreign);
+            return Err(diagnose_head(&self.held));
         }
         self.digest.update(&self.held);
         self.held.clear();
@@ -229,7 +229,7 @@ impl BackupReader {
 
     fn into_keyspace(self) -> Result<(Keyspace, BackupSummary), BackupError> {
         if matches!(self.stage, Stage::Head) {
-            return Err(BackupError::Foreign);
+            return Err(diagnose_head(&self.held));
         }
         if self.digest.finish().as_ref() != self.held {
             return Err(BackupError::Seal);
@@ -249,6 +249,21 @@ impl BackupReader {
             }
         }
     }
+}
+
+/// Explains why a file that starts with these bytes has no valid head.
+fn diagnose_head(start: &[u8]) -> BackupError {
+    let is_truncated =
+        start.len() < BLOCK_SIZE as usize && (start.starts_with(MAGIC) || MAGIC.starts_with(start));
+    let reason = match start {
+        [] => "the file is empty",
+        [0x1f, 0x8b, ..] => "the file is compressed with gzip; decompress it first",
+        [0x28, 0xb5, 0x2f, 0xfd, ..] => "the file is compressed with zstd; decompress it first",
+        [0xfd, b'7', b'z', b'X', b'Z', ..] => "the file is compressed with xz; decompress it first",
+        _ if is_truncated => return BackupError::Seal,
+        _ => return BackupError::Foreign,
+    };
+    io::Error::new(io::ErrorKind::InvalidData, reason).into()
 }
 
 /// Takes up to `count` bytes off the front of `piece`.
@@ -376,5 +391,21 @@ mod tests {
         let longer = [&file[..], &[0]].concat();
         assert!(examine(&longer[..]).is_err());
         assert!(matches!(examine(&b"something else"[..]), Err(BackupError::Foreign)));
+    }
+
+    #[test]
+    fn empty_compressed_and_truncated_files_have_distinct_errors() {
+        let (file, gzip) = (backup(), [0x1f, 0x8b].repeat(300));
+        for (content, reason) in [
+            (&file[..0], "is empty"),
+            (&file[..5], "is cut"),
+            (&file[..300], "is cut"),
+            (&file[..600], "is cut"),
+            (&gzip[..20], "gzip"),
+            (&gzip[..], "gzip"),
+        ] {
+            let error = examine(content).expect_err("not a complete backup").to_string();
+            assert!(error.contains(reason), "{} bytes: {error}", content.len());
+        }
     }
 }
