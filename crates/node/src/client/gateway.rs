@@ -17,13 +17,14 @@ use http::{HeaderMap, HeaderValue, StatusCode, header::CONTENT_TYPE};
 use prost::Message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use serde_json::{Value, json};
+use serde_json::json;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Status};
 
 use super::beside::beside;
 use super::credentials::Credentials;
+use super::json::parse;
 use super::outgoing::Large;
 use super::{Api, MESSAGE_BYTES_MAX, json_stream};
 
@@ -365,32 +366,6 @@ async fn read<Q: DeserializeOwned + Default>(body: Body) -> Result<Q, Status> {
     parse(&body)
 }
 
-/// Reads a message. No text at all is the message without fields, and `null` is a field left out.
-pub(super) fn parse<Q: DeserializeOwned + Default>(text: &[u8]) -> Result<Q, Status> {
-    if text.is_empty() {
-        return Ok(Q::default());
-    }
-    serde_json::from_slice(text)
-        .or_else(|error| match serde_json::from_slice(text) {
-            // Nearly nobody writes nulls, so their removal is only tried on what failed.
-            Ok(value) => serde_json::from_value(without_nulls(value)),
-            Err(_) => Err(error),
-        })
-        .map_err(|error| Status::invalid_argument(error.to_string()))
-}
-
-fn without_nulls(value: Value) -> Value {
-    match value {
-        Value::Object(fields) => fields
-            .into_iter()
-            .filter(|(_, value)| !value.is_null())
-            .map(|(name, value)| (name, without_nulls(value)))
-            .collect(),
-        Value::Array(values) => values.into_iter().map(without_nulls).collect(),
-        other => other,
-    }
-}
-
 fn written(answer: &impl Serialize) -> Result<Vec<u8>, Status> {
     serde_json::to_vec(answer).map_err(|error| Status::internal(error.to_string()))
 }
@@ -455,33 +430,9 @@ async fn not_served(request: Request) -> Response {
 
 #[cfg(test)]
 mod tests {
-    use althing_etcd_api::etcdserverpb::{PutRequest, RangeRequest, TxnRequest};
+    use serde_json::Value;
 
     use super::*;
-
-    #[test]
-    fn an_empty_body_is_the_message_without_fields() {
-        assert_eq!(parse::<RangeRequest>(b"").expect("legal"), RangeRequest::default());
-        assert_eq!(parse::<RangeRequest>(b"{}").expect("legal"), RangeRequest::default());
-    }
-
-    #[test]
-    fn null_is_a_field_left_out() {
-        let request: PutRequest =
-            parse(br#"{"key":"YQ==","value":null,"lease":null,"prev_kv":null}"#).expect("legal");
-        assert_eq!(request, PutRequest { key: "a".into(), ..PutRequest::default() });
-        let nested = br#"{"success":[{"requestPut":{"key":"YQ==","lease":null}}]}"#;
-        assert_eq!(parse::<TxnRequest>(nested).expect("legal").success.len(), 1);
-    }
-
-    #[test]
-    fn what_is_not_a_message_is_an_invalid_argument() {
-        for text in [&b"nonsense"[..], b"{", b"[]", br#"{"key":7}"#, br#"{"key":"!!"}"#, &[0xff]] {
-            let status = parse::<PutRequest>(text).expect_err("not a message");
-            assert_eq!(status.code(), Code::InvalidArgument, "{text:?}");
-            assert!(!status.message().is_empty(), "{text:?}");
-        }
-    }
 
     #[tokio::test]
     async fn an_error_names_itself_twice_and_gives_its_code() {

@@ -8,7 +8,7 @@ use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
-use super::gateway::parse;
+use super::json::parse;
 
 /// The longest message, in bytes. Watches and leases need a few hundred; an unfinished message is
 /// looked at again with every piece that arrives, so this also bounds that work.

@@ -20,6 +20,7 @@ mod election;
 mod gateway;
 mod grpc;
 mod health;
+mod json;
 mod json_stream;
 mod lease;
 mod limits;
