@@ -15,7 +15,15 @@ pub(super) fn parse<Q: DeserializeOwned + Default>(text: &[u8]) -> Result<Q, Sta
             Ok(value) => serde_json::from_value(without_nulls(value)),
             Err(_) => Err(error),
         })
-        .map_err(|error| Status::invalid_argument(error.to_string()))
+        .map_err(|error| Status::invalid_argument(without_input(&error)))
+}
+
+/// Describes an error without the offending value, which can be a password.
+fn without_input(error: &serde_json::Error) -> String {
+    let message = error.to_string();
+    let Some((found, expected)) = message.rsplit_once(", expected ") else { return message };
+    let kind = found.split(['`', '"']).next().unwrap_or_default().trim_end();
+    format!("{kind}, expected {expected}")
 }
 
 fn without_nulls(value: Value) -> Value {
@@ -58,6 +66,20 @@ mod tests {
             let status = parse::<PutRequest>(text).expect_err("not a message");
             assert_eq!(status.code(), Code::InvalidArgument, "{text:?}");
             assert!(!status.message().is_empty(), "{text:?}");
+        }
+    }
+
+    #[test]
+    fn errors_never_quote_a_password() {
+        use althing_etcd_api::etcdserverpb::AuthenticateRequest;
+        for text in [
+            r#"{"password":271828}"#,
+            r#"{"password":271828.5}"#,
+            r#""{\"password\":\"a, expected 271828\"}""#,
+        ] {
+            let status = parse::<AuthenticateRequest>(text.as_bytes()).expect_err("a wrong type");
+            let message = status.message();
+            assert!(message.contains("expected") && !message.contains("271828"), "{message}");
         }
     }
 }
