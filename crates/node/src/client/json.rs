@@ -1,6 +1,6 @@
 //! Parses the JSON form of a request message.
 
-use serde::de::DeserializeOwned;
+use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
 use tonic::Status;
 
@@ -10,8 +10,8 @@ pub(super) fn parse<Q: DeserializeOwned + Default>(text: &[u8]) -> Result<Q, Sta
         return Ok(Q::default());
     }
     serde_json::from_slice(text)
-        .or_else(|error| match serde_json::from_slice(text) {
-            // Nearly nobody writes nulls, so their removal is only tried on what failed.
+        .or_else(|error| match serde_json::from_slice(&with_plain_integers(text)) {
+            // Nulls and integers like `6e1` are rare, so only a failed parse pays for them.
             Ok(value) => serde_json::from_value(without_nulls(value)),
             Err(_) => Err(error),
         })
@@ -36,6 +36,45 @@ fn without_nulls(value: Value) -> Value {
         Value::Array(values) => values.into_iter().map(without_nulls).collect(),
         other => other,
     }
+}
+
+/// Rewrites whole numbers like `60.0` and `6e1` as `60`. This works on the text, because a detour
+/// through `f64` would change a 64-bit lease ID.
+fn with_plain_integers(mut text: &[u8]) -> Vec<u8> {
+    let mut output = Vec::with_capacity(text.len());
+    let mut is_in_string = false;
+    while let Some(&first) = text.first() {
+        is_in_string ^= first == b'"';
+        let is_number = !is_in_string && first.is_ascii_digit();
+        let length = match first {
+            b'\\' => text.len().min(2),
+            _ if is_number => text.iter().take_while(|it| b"0123456789.eE+-".contains(it)).count(),
+            _ => 1,
+        };
+        let (token, rest) = text.split_at(length);
+        match is_number.then(|| whole_number(token)).flatten() {
+            Some(number) => output.extend_from_slice(number.to_string().as_bytes()),
+            None => output.extend_from_slice(token),
+        }
+        text = rest;
+    }
+    output
+}
+
+/// Returns the exact value of an unsigned JSON number, if it is whole and fits.
+fn whole_number(token: &[u8]) -> Option<u64> {
+    serde_json::from_slice::<IgnoredAny>(token).ok()?;
+    let token = str::from_utf8(token).ok()?;
+    let (mantissa, exponent) = token.split_once(['e', 'E']).unwrap_or((token, "0"));
+    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
+    let digits = format!("{whole}{fraction}");
+    let digits = digits.trim_end_matches('0');
+    if digits.is_empty() {
+        return Some(0);
+    }
+    let zeros =
+        exponent.parse::<i64>().ok()?.checked_add(whole.len() as i64 - digits.len() as i64)?;
+    digits.parse::<u64>().ok()?.checked_mul(10_u64.checked_pow(zeros.try_into().ok()?)?)
 }
 
 #[cfg(test)]
@@ -80,6 +119,26 @@ mod tests {
             let status = parse::<AuthenticateRequest>(text.as_bytes()).expect_err("a wrong type");
             let message = status.message();
             assert!(message.contains("expected") && !message.contains("271828"), "{message}");
+        }
+    }
+
+    #[test]
+    fn whole_numbers_are_read_exactly_in_every_notation() {
+        let put = |lease: &str| {
+            parse::<PutRequest>(format!(r#"{{"x":"\"","key":"6e10","lease":{lease}}}"#).as_bytes())
+        };
+        for (text, plain) in [
+            ("60.0", "60"),
+            ("6e1", "60"),
+            ("-0.6E+2", "-60"),
+            ("600e-1", "60"),
+            ("0.0", "0"),
+            ("9223372036854775807.0", "9223372036854775807"),
+        ] {
+            assert_eq!(put(text).expect(text), put(plain).expect(plain));
+        }
+        for text in ["60.5", "1e19", "1e99999999999", "1.00000000000000000001", "060", "6."] {
+            assert!(put(text).is_err(), "{text}");
         }
     }
 }
