@@ -6,6 +6,11 @@ use http::{Extensions, HeaderMap};
 use tonic::Request;
 use zeroize::Zeroizing;
 
+/// The headers that can carry a token, in order of precedence. etcd's gateway passes a header with
+/// the prefix `Grpc-Metadata-` on as gRPC metadata.
+const TOKEN_HEADERS: [&str; 4] =
+    ["token", "grpc-metadata-token", "authorization", "grpc-metadata-authorization"];
+
 /// The name in the certificate that a client has shown and that was checked, for the listener to
 /// put among a request's extensions. Its user is the one of the same name; a token goes before it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,11 +35,10 @@ impl Credentials {
         Self::found(request.metadata().as_ref(), request.extensions())
     }
 
-    /// Those in the head of a request, however it came: etcd's clients put the token into `token`,
-    /// those of its gateway into `Authorization`, with or without a word for its kind before it.
+    /// Reads the credentials of a gRPC or gateway request. A token may have the prefix `Bearer`.
     pub(super) fn found(headers: &HeaderMap, extensions: &Extensions) -> Self {
         let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
-        let token = header("token").or_else(|| header("authorization"));
+        let token = TOKEN_HEADERS.into_iter().find_map(header);
         let token = token.map(|token| token.strip_prefix("Bearer ").unwrap_or(token).trim());
         let token = token.filter(|token| !token.is_empty());
         Self {
@@ -70,6 +74,8 @@ mod tests {
         assert_eq!(token(&[("token", "t"), ("authorization", "a")]).as_deref(), Some("t"));
         assert_eq!(token(&[("authorization", "a")]).as_deref(), Some("a"));
         assert_eq!(token(&[("authorization", "Bearer a")]).as_deref(), Some("a"));
+        assert_eq!(token(&[("grpc-metadata-token", "t")]).as_deref(), Some("t"));
+        assert_eq!(token(&[("grpc-metadata-authorization", "a")]).as_deref(), Some("a"));
         assert_eq!(token(&[("token", "")]), None);
         assert_eq!(token(&[]), None);
     }
