@@ -83,8 +83,9 @@ fn routes(api: &Api) -> Router {
             "/maintenance/defragment",
             call(api, |api, who, request| async move { api.defragment(who, request).await }),
         )
+        .route("/maintenance/hash", call(api, hash))
         .route(
-            "/maintenance/hash",
+            "/maintenance/hashkv",
             call(api, |api, who, request| async move { api.hash_kv(who, request).await }),
         )
         .merge(members(api))
@@ -238,6 +239,20 @@ fn roles(api: &Api) -> Router {
                 |api, who, request| async move { api.role_revoke_permission(who, request).await },
             ),
         )
+}
+
+/// Serves Hash. A request with a revision means HashKV, which has the same path in etcd 3.4.
+async fn hash(
+    api: Api,
+    who: Credentials,
+    request: pb::HashKvRequest,
+) -> Result<pb::HashKvResponse, Status> {
+    if request.revision != 0 {
+        return api.hash_kv(who, request).await;
+    }
+    let pb::HashResponse { header, hash } = api.hash(who, pb::HashRequest {}).await?;
+    // JSON omits a zero, so this is the JSON form of a `HashResponse`.
+    Ok(pb::HashKvResponse { header, hash, compact_revision: 0 })
 }
 
 fn lease_revoke(api: &Api) -> MethodRouter {

@@ -145,3 +145,14 @@ async fn what_is_no_message_is_said_in_the_stream() {
     assert_eq!(answer["error"]["grpc_code"], json!(3), "{answer}");
     assert_eq!(watch.next().await, None);
 }
+
+#[tokio::test]
+async fn hash_and_hashkv_have_separate_paths() {
+    let server = Server::start().await;
+    let keys = Lines::only(&server, "/v3/maintenance/hashkv", "{}").await;
+    assert_eq!(keys["compact_revision"], json!("-1"), "{keys}");
+    let state = Lines::only(&server, "/v3/maintenance/hash", "{}").await;
+    assert!(state["hash"].is_u64() && state.get("compact_revision").is_none(), "{state}");
+    let at_revision = Lines::only(&server, "/v3/maintenance/hash", r#"{"revision":2}"#).await;
+    assert_eq!(at_revision["hash"], keys["hash"]);
+}
