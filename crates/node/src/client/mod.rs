@@ -28,6 +28,7 @@ mod line;
 mod listener;
 mod lock;
 mod members;
+mod metrics_format;
 mod outgoing;
 mod scrape;
 mod seated;
@@ -278,7 +279,10 @@ fn in_the_words_of_etcd(answer: Response<Body>) -> Response<Body> {
 /// The pages that tell nobody's data: health, version and metrics.
 fn pages(api: &Api, handle: &Handle) -> Router {
     let scraped = handle.clone();
-    let metrics = async move || ([(CONTENT_TYPE, scrape::CONTENT_TYPE)], scrape::text(&scraped));
+    let metrics = async move |headers: http::HeaderMap| {
+        let (media_type, page) = metrics_format::negotiate(&headers, scrape::text(&scraped));
+        ([(CONTENT_TYPE, media_type)], page)
+    };
     Router::new()
         .route("/version", get(version))
         .route("/metrics", get(metrics))

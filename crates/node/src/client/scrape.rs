@@ -18,9 +18,6 @@ use tonic::Code;
 use crate::handle::Handle;
 use crate::metrics::{Durations, Method, Metrics, RoundTrips};
 
-/// The media type of the text.
-pub(super) const CONTENT_TYPE: &str = "application/openmetrics-text; version=1.0.0; charset=utf-8";
-
 /// Everything this server counts and knows about itself, in the OpenMetrics text format.
 pub(super) fn text(handle: &Handle) -> String {
     let mut registry = Registry::with_prefix("althing");

@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
-use crate::{Server, soon};
+use crate::{Server, exchange, soon};
 
 /// An answer to a POST, whose body is read line by line.
 struct Lines(BufReader<TcpStream>);
@@ -155,4 +155,21 @@ async fn hash_and_hashkv_have_separate_paths() {
     assert!(state["hash"].is_u64() && state.get("compact_revision").is_none(), "{state}");
     let at_revision = Lines::only(&server, "/v3/maintenance/hash", r#"{"revision":2}"#).await;
     assert_eq!(at_revision["hash"], keys["hash"]);
+}
+
+#[tokio::test]
+async fn the_metrics_format_follows_the_accept_header() {
+    let server = Server::start().await;
+    for (accept, is_plain) in [
+        ("text/plain;version=0.0.4", true),
+        ("application/openmetrics-text;q=0.2, text/plain", true),
+        ("application/openmetrics-text;version=1.0.0;q=0.5,text/plain;q=0.3", false),
+        ("*/*", false),
+    ] {
+        let page =
+            exchange(&server.address(), "GET /metrics", &format!("Accept: {accept}\r\n")).await;
+        assert_eq!(page.contains("content-type: text/plain"), is_plain, "{accept}");
+        assert_eq!(page.contains("# TYPE althing_mvcc_events_total counter"), is_plain, "{accept}");
+        assert_eq!(page.contains("# EOF"), !is_plain, "{accept}");
+    }
 }

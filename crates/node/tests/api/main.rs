@@ -136,9 +136,14 @@ impl Server {
 
 /// Asks for a page and returns the whole answer.
 async fn get(address: &str, path: &str) -> String {
+    exchange(address, &format!("GET {path}"), "").await
+}
+
+/// Sends a request without a body and returns the whole response. Each header ends with CRLF.
+async fn exchange(address: &str, target: &str, headers: &str) -> String {
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     let mut stream = tokio::net::TcpStream::connect(address).await.expect("the node listens");
-    let request = format!("GET {path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\r\n");
+    let request = format!("{target} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n{headers}\r\n");
     stream.write_all(request.as_bytes()).await.expect("the node reads");
     let mut answer = String::new();
     stream.read_to_string(&mut answer).await.expect("the page is text");
