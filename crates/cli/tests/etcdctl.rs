@@ -264,3 +264,23 @@ impl Drop for Mirror {
         let _ = self.0.wait();
     }
 }
+
+/// etcdctl 3.4 sends the whole URL as `:authority` in maintenance calls.
+#[test]
+fn maintenance_commands_accept_endpoints_with_a_scheme() {
+    let test = "maintenance_commands_accept_endpoints_with_a_scheme";
+    let Some(program) = tool(test, "etcdctl", "etcd-client") else { return };
+    let cluster = Cluster::start(1, &[]);
+    let ctl = Etcdctl { program: &program, endpoint: format!("http://{}", cluster.endpoints()) };
+    wait_until("the member has a client URL", || {
+        ctl.json(&["member", "list"])["members"][0]["clientURLs"].is_array()
+    });
+    for command in [
+        &["endpoint", "status"][..],
+        &["endpoint", "hashkv", "--cluster"],
+        &["defrag", "--cluster"],
+    ] {
+        let output = ctl.run(command, "");
+        assert!(output.status.success(), "{command:?}: {output:?}");
+    }
+}

@@ -5,20 +5,28 @@ use std::task::{Context, Poll, ready};
 
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
+use super::authority::AuthorityFilter;
 use crate::places::Place;
 
 /// A connection whose first bytes were read already, and are there to be read again; every other
 /// byte is noticed at its place.
 pub(super) struct Conversation<S> {
-    first: Vec<u8>,
+    /// Bytes to deliver before the stream is read again.
+    pending: Vec<u8>,
     taken: usize,
+    filter: Option<AuthorityFilter>,
     stream: S,
     place: Arc<Place>,
 }
 
 impl<S> Conversation<S> {
     pub(super) const fn new(first: Vec<u8>, stream: S, place: Arc<Place>) -> Self {
-        Self { first, taken: 0, stream, place }
+        Self { pending: first, taken: 0, filter: None, stream, place }
+    }
+
+    /// Enables the repair of `:authority`. The first bytes must be exactly the HTTP/2 preface.
+    pub(super) fn with_authority_filter(self) -> Self {
+        Self { filter: Some(AuthorityFilter::default()), ..self }
     }
 }
 
@@ -28,12 +36,22 @@ impl<S: AsyncRead + Unpin> AsyncRead for Conversation<S> {
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        let rest = &self.first[self.taken..];
-        if rest.is_empty() {
-            let read = ready!(Pin::new(&mut self.stream).poll_read(context, buffer));
-            self.place.heard();
-            return Poll::Ready(read);
+        let this = &mut *self;
+        while this.taken == this.pending.len() {
+            (this.pending, this.taken) = (Vec::new(), 0);
+            let start = buffer.filled().len();
+            ready!(Pin::new(&mut this.stream).poll_read(context, buffer))?;
+            this.place.heard();
+            let read = &buffer.filled()[start..];
+            let Some(filter) = this.filter.as_mut().filter(|_| !read.is_empty()) else {
+                return Poll::Ready(Ok(()));
+            };
+            if filter.feed(read, &mut this.pending).is_break() {
+                this.filter = None;
+            }
+            buffer.set_filled(start);
         }
+        let rest = &self.pending[self.taken..];
         let count = rest.len().min(buffer.remaining());
         buffer.put_slice(&rest[..count]);
         self.taken += count;

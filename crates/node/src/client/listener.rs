@@ -128,7 +128,6 @@ impl Server {
         let Ok(Opened { protocol, stream, certificate }) = opened else {
             return;
         };
-        let stream = TokioIo::new(stream);
         let outgoing = self.services.outgoing();
         let streams = self.limits.streams_per_connection;
         let client = (certificate, address);
@@ -137,10 +136,11 @@ impl Server {
             // How a connection ends is the client's affair: it is neither an error nor news.
             match protocol {
                 Protocol::Http1 => {
-                    let connection = self.http1.serve_connection(stream, services);
+                    let connection = self.http1.serve_connection(TokioIo::new(stream), services);
                     until_closed(pin!(connection), |it| it.graceful_shutdown(), closing).await;
                 }
                 Protocol::Http2 => {
+                    let stream = TokioIo::new(stream.with_authority_filter());
                     let connection = self.http2.serve_connection(stream, services);
                     until_closed(pin!(connection), |it| it.graceful_shutdown(), closing).await;
                 }

@@ -9,6 +9,7 @@ mod alarm;
 mod api;
 mod audit;
 mod auth;
+mod authority;
 mod beside;
 mod bucket;
 mod budget;
