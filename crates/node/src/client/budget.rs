@@ -6,7 +6,6 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
-use hyper::body::Incoming;
 use tonic::Status;
 
 /// How many bytes are held for clients, over all connections: of requests that have not arrived
@@ -62,7 +61,7 @@ impl Budget {
 ///
 /// A body of one message is gone once that has arrived. A stream of them lives on, and what it sent
 /// has mostly been taken from it: it is charged no more than the largest message that it may send.
-pub(super) struct Metered<B = Incoming> {
+pub(super) struct Metered<B = super::RequestBody> {
     body: B,
     budget: Arc<Budget>,
     charged: usize,

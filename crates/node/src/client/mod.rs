@@ -20,6 +20,7 @@ mod door;
 mod election;
 mod gateway;
 mod grpc;
+mod gzip;
 mod health;
 mod json;
 mod json_stream;
@@ -61,6 +62,7 @@ use axum::routing::get;
 use axum::{Json, Router};
 use http::header::CONTENT_TYPE;
 use http::{Request, Response, StatusCode};
+use http_body_util::Either;
 use hyper::body::Incoming;
 use serde_json::json;
 use tonic::body::Body;
@@ -101,6 +103,9 @@ const LEASE_BYTES_MAX: usize = 4 << 10;
 /// apart into three numbers, so it can hold nothing else, `kubeadm` takes no older one than this,
 /// and Kubernetes would not ask an older one for the progress of its watches.
 pub const VERSION_OF_ETCD: &str = "3.5.24";
+
+/// A request body, either straight from the connection or from an adapter.
+type RequestBody = Either<Incoming, Body>;
 
 /// Everything that answers clients. A clone answers the same.
 #[derive(Clone)]
@@ -160,18 +165,26 @@ impl Services {
         }
     }
 
-    fn metered(&self, request: Request<Incoming>) -> Request<Metered> {
+    fn metered(&self, mut request: Request<RequestBody>) -> Request<Metered> {
         let path = request.uri().path();
-        let charged_max = if path.starts_with("/etcdserverpb.Watch/") {
-            WATCH_BYTES_CHARGED
+        let (charged_max, message_bytes_max) = if path.starts_with("/etcdserverpb.Watch/") {
+            (WATCH_BYTES_CHARGED, WATCH_BYTES_MAX)
         } else if path.starts_with("/etcdserverpb.Lease/") {
-            LEASE_BYTES_MAX
+            (LEASE_BYTES_MAX, LEASE_BYTES_MAX)
         } else if path.ends_with("/watch") || path.ends_with("/lease/keepalive") {
-            json_stream::MESSAGE_BYTES_MAX
+            (json_stream::MESSAGE_BYTES_MAX, json_stream::MESSAGE_BYTES_MAX)
         } else {
-            usize::MAX
+            (usize::MAX, MESSAGE_BYTES_MAX)
         };
-        request.map(|body| Metered::new(body, Arc::clone(&self.budget), charged_max))
+        let meter = |body| Metered::new(body, Arc::clone(&self.budget), charged_max);
+        if gzip::take_encoding(request.headers_mut()) && gateway::is_grpc(request.headers()) {
+            // Both forms of a message occupy memory, so both are metered.
+            request = request.map(|body| {
+                let plain = gzip::Decompressed::new(Body::new(meter(body)), message_bytes_max);
+                Either::Right(Body::new(plain))
+            });
+        }
+        request.map(meter)
     }
 
     fn page(&self, request: Request<Metered>) -> Boxed {
@@ -189,14 +202,20 @@ impl Services {
     }
 }
 
-/// Each gRPC service is found by its prefix and called directly: a router before it would take
-/// longer than the call.
 impl hyper::service::Service<Request<Incoming>> for Services {
     type Response = Response<Body>;
     type Error = Infallible;
     type Future = Answer;
 
     fn call(&self, request: Request<Incoming>) -> Answer {
+        self.dispatch(request.map(Either::Left))
+    }
+}
+
+impl Services {
+    /// Each gRPC service is found by its prefix and called directly: a router before it would take
+    /// longer than the call.
+    fn dispatch(&self, request: Request<RequestBody>) -> Answer {
         let request = self.metered(request);
         let path = request.uri().path();
         let answer = if self.is_for_monitoring {

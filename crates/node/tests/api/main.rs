@@ -2,6 +2,7 @@
 
 mod auth;
 mod gateway;
+mod gzip;
 mod history;
 mod lease;
 mod line;
