@@ -2,6 +2,7 @@
 
 mod support;
 
+use althing_etcd_api::{etcdserverpb as pb, v3electionpb};
 use serde_json::json;
 use support::{Cluster, code, run, systems};
 
@@ -118,4 +119,39 @@ fn a_node_without_a_leader_is_not_healthy() {
     support::wait_until("the node has noticed", || {
         code(&run(&endpoint, &["health", "--timeout", "500ms"], b"")) == Some(1)
     });
+}
+
+fn requiring_leader<T>(message: T) -> tonic::Request<T> {
+    let mut request = tonic::Request::new(message);
+    request.metadata_mut().insert("hasleader", "true".parse().expect("ASCII"));
+    request
+}
+
+#[tokio::test]
+async fn a_node_without_a_leader_rejects_every_request_that_requires_one() {
+    let mut cluster = Cluster::start(2, &[]);
+    let (channel, mut kv) = (cluster.servers[0].channel(), cluster.servers[0].kv());
+    let mut leases = pb::lease_client::LeaseClient::new(channel.clone());
+    let renewals = leases.lease_keep_alive(requiring_leader(tokio_stream::pending())).await;
+    let mut renewals = renewals.expect("the node has a leader").into_inner();
+    let mut elections = v3electionpb::election_client::ElectionClient::new(channel.clone());
+    let election = requiring_leader(v3electionpb::LeaderRequest { name: "e".into() });
+    let mut leaders =
+        elections.observe(election).await.expect("the node has a leader").into_inner();
+    cluster.servers[0].wait_until_ready();
+    cluster.servers[1].kill();
+
+    let streams = async { [renewals.message().await.err(), leaders.message().await.err()] };
+    let streams = tokio::time::timeout(support::PATIENCE, streams).await.expect("both streams end");
+    let read = pb::RangeRequest { key: "k".into(), serializable: true, ..Default::default() };
+    kv.range(read.clone()).await.expect("a serializable read needs no leader");
+    let mut maintenance = pb::maintenance_client::MaintenanceClient::new(channel);
+    let calls = [
+        kv.range(requiring_leader(read)).await.err(),
+        maintenance.status(requiring_leader(pb::StatusRequest {})).await.err(),
+        leases.lease_keep_alive(requiring_leader(tokio_stream::pending())).await.err(),
+    ];
+    for error in streams.into_iter().chain(calls) {
+        assert_eq!(error.expect("an error").message(), "etcdserver: no leader");
+    }
 }

@@ -516,6 +516,11 @@ impl Handle {
         self.roster().current.is_witness(self.shared.node)
     }
 
+    /// Whether this node knows a leader.
+    pub(crate) fn has_leader(&self) -> bool {
+        self.shared.gauge.is_led()
+    }
+
     /// The current term or round, without the rest of [`Self::status`].
     pub fn term(&self) -> u64 {
         self.shared.gauge.term.load(Ordering::Relaxed)

@@ -27,6 +27,8 @@ pub(super) struct Credentials {
     pub(super) certificate: Option<CertificateName>,
     /// Where it came from, if that is known. It proves nothing.
     pub(super) address: Option<IpAddr>,
+    /// Whether the request has the `hasleader` header.
+    pub(super) requires_leader: bool,
 }
 
 impl Credentials {
@@ -45,6 +47,7 @@ impl Credentials {
             token: token.map(|token| Zeroizing::new(token.to_owned())),
             certificate: extensions.get().cloned(),
             address: extensions.get().map(|ClientAddress(address)| *address),
+            requires_leader: super::require_leader::is_set(headers),
         }
     }
 }

@@ -389,6 +389,10 @@ impl Door {
         self.handle.keyspace().compacted_revision()
     }
 
+    pub(super) fn has_leader(&self) -> bool {
+        self.handle.has_leader()
+    }
+
     pub(super) fn term(&self) -> u64 {
         self.handle.term()
     }

@@ -94,7 +94,11 @@ impl Api {
         tokio::spawn(async move {
             let observed = api.admitted(Method::Observe, &credentials, |caller| {
                 let (api, name, answers) = (&api, &message.name, &answers);
-                async move { api.observe_to(&caller, name, answers).await }
+                let credentials = &credentials;
+                async move {
+                    let stream = std::pin::pin!(api.observe_to(&caller, name, answers));
+                    api.until_leader_lost(credentials, stream).await
+                }
             });
             if let Err(status) = observed.await {
                 // A client that is gone does not miss it.

@@ -64,7 +64,7 @@ fn routes(api: &Api) -> Router {
             call(api, |api, who, request| async move { api.downgrade(who, request).await }),
         )
         .route("/maintenance/snapshot", snapshot(api))
-        .route("/watch", stream(api, |api, who, requests| api.watch(who, requests, false)))
+        .route("/watch", stream(api, |api, who, requests| api.watch(who, requests)))
         .route(
             "/lease/grant",
             call(api, |api, who, request| async move { api.lease_grant(who, request).await }),

@@ -140,8 +140,9 @@ impl Api {
         let (answers, stream) = mpsc::channel(AT_ONCE_MAX);
         let api = self.clone();
         tokio::spawn(async move {
-            let kept = api.admitted(Method::LeaseKeepAlive, &credentials, |caller| {
-                keep_alive(&api, caller, requests, &answers)
+            let kept = api.admitted(Method::LeaseKeepAlive, &credentials, |caller| async {
+                let stream = std::pin::pin!(keep_alive(&api, caller, requests, &answers));
+                api.until_leader_lost(&credentials, stream).await
             });
             if let Err(status) = kept.await {
                 // A client that is gone does not miss it.

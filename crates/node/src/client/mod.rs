@@ -32,6 +32,7 @@ mod lock;
 mod members;
 mod metrics_format;
 mod outgoing;
+mod require_leader;
 mod scrape;
 mod seated;
 mod snapshot;
@@ -216,6 +217,10 @@ impl Services {
     /// Each gRPC service is found by its prefix and called directly: a router before it would take
     /// longer than the call.
     fn dispatch(&self, request: Request<RequestBody>) -> Answer {
+        if !self.handle.has_leader() && require_leader::is_set(request.headers()) {
+            let refusal = gateway::refused(request.headers(), require_leader::no_leader());
+            return Answer::new(async { Ok(refusal) });
+        }
         let request = self.metered(request);
         let path = request.uri().path();
         let answer = if self.is_for_monitoring {

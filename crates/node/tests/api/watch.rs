@@ -372,8 +372,6 @@ async fn a_stream_that_needs_a_leader_ends_without_one() {
     let [a, b] = peers.map(|(name, peer)| {
         let data = tempfile::TempDir::new().expect("there is room for a folder");
         let mut settings = Settings::new(name, data.path(), members.to_vec());
-        settings.election_timeout = Duration::from_millis(100);
-        settings.heartbeat_interval = Duration::from_millis(20);
         settings.limits.leader_check_interval = Duration::from_millis(20);
         settings.limits.shutdown_grace = Duration::from_millis(50);
         let address = peer.local_addr().expect("it is bound");
@@ -385,12 +383,12 @@ async fn a_stream_that_needs_a_leader_ends_without_one() {
     });
     let (server, other) = (a.await.expect("it starts"), b.await.expect("it starts"));
     assert!(!server.exists("a").await, "it has caught up, and so shows what it has from now on");
-    tokio::task::spawn_blocking(move || drop(other)).await.expect("it stops");
     let mut stream = Stream::open_with(&server, |metadata| {
         metadata.insert("hasleader", "true".parse().expect("a value"));
     })
     .await;
     stream.create(watch("a", "", 0)).await;
+    tokio::task::spawn_blocking(move || drop(other)).await.expect("it stops");
     let error = stream.try_next().await.expect_err("nobody leads");
     assert_eq!((error.code(), error.message()), (Code::Unavailable, "etcdserver: no leader"));
 }

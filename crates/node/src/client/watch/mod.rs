@@ -37,9 +37,6 @@ const ALL: i64 = -1;
 /// Answers that wait for the client to read them, above which no more requests are taken.
 const READY_MAX: usize = 64;
 
-/// A stream that asked for it ends when no leader was known this often in a row.
-const LEADERLESS_MAX: u32 = 3;
-
 #[tonic::async_trait]
 impl pb::watch_server::Watch for Api {
     type WatchStream = Answers;
@@ -48,9 +45,8 @@ impl pb::watch_server::Watch for Api {
         &self,
         request: Request<Streaming<pb::WatchRequest>>,
     ) -> Result<Response<Answers>, Status> {
-        let needs_leader = request.metadata().get("hasleader").is_some_and(|value| value == "true");
         let credentials = Credentials::of(&request);
-        Ok(Response::new(self.watch(credentials, request.into_inner(), needs_leader)))
+        Ok(Response::new(self.watch(credentials, request.into_inner())))
     }
 }
 
@@ -61,7 +57,6 @@ impl Api {
         &self,
         credentials: Credentials,
         requests: impl Stream<Item = Result<pb::WatchRequest, Status>> + Send + 'static,
-        needs_leader: bool,
     ) -> Answers {
         let (answers, stream) = mpsc::channel(1);
         let api = self.clone();
@@ -74,13 +69,13 @@ impl Api {
                 };
                 let watches = Watching::new(api.clone(), caller);
                 // What is read from the log only now is no news.
-                api.door.caught_up().await.map_err(|status| match needs_leader {
+                api.door.caught_up().await.map_err(|status| match credentials.requires_leader {
                     true => status,
                     // That nobody leads would be the end of its watches for a client that did not
                     // ask for a leader. It is to come again.
                     false => Status::unavailable("etcdserver: request timed out"),
                 })?;
-                watches.serve(requests, needs_leader, &answers).await
+                api.until_leader_lost(&credentials, pin!(watches.serve(requests, &answers))).await
             };
             if let Err(status) = api.counted(Method::Watch, ended).await {
                 // A client that is gone does not miss it.
@@ -128,17 +123,16 @@ impl Watching {
     async fn serve(
         mut self,
         requests: impl Stream<Item = Result<pb::WatchRequest, Status>>,
-        needs_leader: bool,
         answers: &mpsc::Sender<Result<pb::WatchResponse, Status>>,
     ) -> Result<(), Status> {
         let door = self.api.door.clone();
         let mailbox = Arc::clone(&self.mailbox);
         let (mut requests, mut stopping) = (pin!(requests), pin!(door.stopping()));
-        let (mut is_asking, mut leaderless) = (true, 0);
+        let mut is_asking = true;
         let period = self.api.limits.watch_progress_interval;
         let mut progress = interval_at(Instant::now() + period, period);
         let period = self.api.limits.leader_check_interval;
-        let mut leader = interval_at(Instant::now() + period, period);
+        let mut witness_check = interval_at(Instant::now() + period, period);
         loop {
             if self.ready.is_empty() {
                 self.read_on();
@@ -161,14 +155,7 @@ impl Watching {
                 }
                 () = mailbox.filled() => self.collect(),
                 _ = progress.tick() => self.tell_progress(),
-                _ = leader.tick() => {
-                    door.keeps_keys()?;
-                    let is_led = !needs_leader || door.status().leader.is_some();
-                    leaderless = if is_led { 0 } else { leaderless + 1 };
-                    if leaderless >= LEADERLESS_MAX {
-                        return Err(Status::unavailable("etcdserver: no leader"));
-                    }
-                }
+                _ = witness_check.tick() => door.keeps_keys()?,
             }
         }
     }
