@@ -30,6 +30,7 @@ impl Serving {
         mut stopped: watch::Receiver<bool>,
     ) -> std::io::Result<Self> {
         let (limits, tokens) = (settings.limits.clone(), settings.tokens.clone());
+        let origins = settings.allowed_origins.clone();
         let needs_users = settings.root_password.is_some();
         let threads = settings.client_threads.max(usize::from(tls.is_some()));
         let serve = async move {
@@ -51,7 +52,7 @@ impl Serving {
                 // If the sender is gone, so is the node.
                 let _ = stopped.wait_for(|stop| *stop).await;
             };
-            let services = Services::new(handle, &limits, &tokens);
+            let services = Services::new(handle, &limits, &tokens).with_allowed_origins(origins);
             client::serve(listener, tls, services, limits, shutdown).await;
         };
         if threads == 0 {

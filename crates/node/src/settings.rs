@@ -8,7 +8,7 @@ use althing_consensus::replication;
 use althing_core::{ClusterId, NodeId, Voters};
 use zeroize::Zeroizing;
 
-use crate::client::{Limits, TokenSettings};
+use crate::client::{AllowedOrigins, Limits, TokenSettings};
 use crate::consensus::Consensus;
 use crate::handle::{Facts, RequestLimits};
 use crate::history::Retention;
@@ -85,6 +85,8 @@ pub struct Settings {
     pub peer_tls: Option<TlsFiles>,
     /// What clients may take at most.
     pub limits: Limits,
+    /// The browser origins that may call the client API. Default: none.
+    pub allowed_origins: AllowedOrigins,
 }
 
 /// A member's name, and where its peers reach it.
@@ -177,6 +179,7 @@ impl Settings {
             root_password: None,
             peer_tls: None,
             limits: Limits::default(),
+            allowed_origins: AllowedOrigins::default(),
         }
     }
 

@@ -15,6 +15,7 @@ mod bucket;
 mod budget;
 mod conversation;
 mod convert;
+mod cors;
 mod credentials;
 mod door;
 mod election;
@@ -79,6 +80,7 @@ use outgoing::{Call, Large, Outgoing};
 pub use audit::AUDIT_TARGET;
 pub(crate) use auth::hash_password;
 pub use auth::{JwtError, JwtKey, TokenSettings};
+pub use cors::{AllowedOrigins, OriginError};
 pub use credentials::CertificateName;
 pub use limits::Limits;
 pub(crate) use listener::serve;
@@ -122,6 +124,7 @@ pub struct Services {
     http: Router,
     /// Whether there is nothing but the pages: this is for monitoring, which shows no certificate.
     is_for_monitoring: bool,
+    allowed_origins: AllowedOrigins,
     handle: Handle,
     budget: Arc<Budget>,
     /// For answers that clients have not read, and for what goes on, as watches do.
@@ -136,6 +139,10 @@ impl Services {
         let api = Api::new(handle.clone(), limits, tokens);
         let http = pages(&api, &handle).merge(gateway::router(&api));
         Self::with(api, http, handle, limits)
+    }
+
+    pub(crate) fn with_allowed_origins(self, allowed_origins: AllowedOrigins) -> Self {
+        Self { allowed_origins, ..self }
     }
 
     /// The pages alone, and gRPC's own health.
@@ -158,6 +165,7 @@ impl Services {
             auth: AuthServer::new(api).max_decoding_message_size(MESSAGE_BYTES_MAX),
             http: wellness::add_to(http, &handle).fallback(nothing_here),
             is_for_monitoring: false,
+            allowed_origins: AllowedOrigins::default(),
             handle,
             budget: Budget::new(limits.request_bytes),
             answers: Budget::new(limits.answer_bytes),

@@ -4,6 +4,7 @@ use std::convert::Infallible;
 use std::sync::Arc;
 
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
+use http_body_util::Either;
 use hyper::body::Incoming;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tonic::Status;
@@ -11,7 +12,7 @@ use tonic::body::Body;
 
 use super::credentials::ClientAddress;
 use super::outgoing::Outgoing;
-use super::{Answer, CertificateName, Services, gateway, traces};
+use super::{Answer, CertificateName, RequestBody, Services, cors, gateway, traces};
 use crate::places::Place;
 
 /// The most fields in the head of a request: three times what a browser behind two proxies sends.
@@ -69,11 +70,27 @@ impl hyper::service::Service<Request<Incoming>> for Seated {
     type Error = Infallible;
     type Future = Answer;
 
-    fn call(&self, mut request: Request<Incoming>) -> Answer {
+    fn call(&self, request: Request<Incoming>) -> Answer {
         self.place.asked();
-        if let Some(refusal) = refusal(&request) {
-            return Answer::new(async { Ok(refusal) });
+        let origin = self.services.allowed_origins.find(request.headers());
+        let ready = |response| Answer::new(async { Ok(response) });
+        let answer = if let Some(refusal) = refusal(&request, origin.is_some()) {
+            ready(refusal)
+        } else if origin.is_some() && request.method() == Method::OPTIONS {
+            ready(cors::preflight(request.headers()))
+        } else {
+            self.dispatch(request.map(Either::Left))
+        };
+        match origin {
+            Some(origin) => Answer::new(async { Ok(cors::allow(origin, answer.await?)) }),
+            None => answer,
         }
+    }
+}
+
+impl Seated {
+    /// Serves a request within the limits of this connection.
+    fn dispatch(&self, mut request: Request<RequestBody>) -> Answer {
         let is_page = request.method() != Method::POST;
         let begun = self.turn(&request).and_then(|turn| Ok((turn, self.outgoing.begin(is_page)?)));
         let (turn, call) = match begun {
@@ -90,7 +107,7 @@ impl hyper::service::Service<Request<Incoming>> for Seated {
             request.extensions_mut().insert(address);
         }
         let span = traces::span(&request);
-        let mut answer = self.services.call(request).to(call);
+        let mut answer = self.services.dispatch(request).to(call);
         if let Some(turn) = turn {
             let waiting = answer;
             answer = Answer::new(async move {
@@ -104,13 +121,13 @@ impl hyper::service::Service<Request<Incoming>> for Seated {
 }
 
 /// What is refused by its head alone.
-fn refusal<B>(request: &Request<B>) -> Option<Response<Body>> {
+fn refusal<B>(request: &Request<B>, is_origin_allowed: bool) -> Option<Response<Body>> {
+    let is_foreign = !is_origin_allowed && request.headers().contains_key(header::ORIGIN);
+    let is_call = matches!(*request.method(), Method::POST | Method::OPTIONS);
     let (code, why) = if request.headers().len() > FIELDS_MAX {
         (StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "too many fields in the head")
-    } else if request.method() == Method::POST && request.headers().contains_key(header::ORIGIN) {
-        // Browsers say which page asks, and only they do. Any page could write to a store on the
-        // machine of whoever looks at it.
-        (StatusCode::FORBIDDEN, "a page in a browser asks; a proxy may take its `Origin` away")
+    } else if is_foreign && is_call {
+        (StatusCode::FORBIDDEN, "this browser origin is not allowed; add it to --cors")
     } else {
         return None;
     };

@@ -173,3 +173,24 @@ async fn the_metrics_format_follows_the_accept_header() {
         assert_eq!(page.contains("# EOF"), !is_plain, "{accept}");
     }
 }
+
+#[tokio::test]
+async fn only_allowed_origins_get_cors_headers() {
+    let origins = "https://a.example".parse().expect("an origin");
+    let server = Server::start_with(|settings| settings.allowed_origins = origins).await;
+    let send = async |target, origin| {
+        let headers = format!("Origin: {origin}\r\nAccess-Control-Request-Headers: token\r\n");
+        exchange(&server.address(), target, &headers).await
+    };
+    for (target, expected) in [
+        ("OPTIONS /v3/kv/put", "access-control-allow-headers: token"),
+        ("POST /v3/lease/leases", "200 OK"),
+        ("POST /v3/kv/put", "400 Bad Request"),
+    ] {
+        let allowed = send(target, "https://a.example").await;
+        assert!(allowed.contains("allow-origin: https://a.example\r\n"), "{allowed}");
+        assert!(allowed.contains(expected), "{allowed}");
+        let other = send(target, "https://a.example.test").await;
+        assert!(other.contains("403 Forbidden") && !other.contains("access-control"), "{other}");
+    }
+}
