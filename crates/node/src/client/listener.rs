@@ -131,13 +131,19 @@ impl Server {
         let outgoing = self.services.outgoing();
         let streams = self.limits.streams_per_connection;
         let client = (certificate, address);
-        let services = Seated::new(&self.services, &place, &outgoing, client, streams);
+        let mut services = Seated::new(&self.services, &place, &outgoing, client, streams);
         let conversing = async {
             // How a connection ends is the client's affair: it is neither an error nor news.
             match protocol {
                 Protocol::Http1 => {
-                    let connection = self.http1.serve_connection(TokioIo::new(stream), services);
-                    until_closed(pin!(connection), |it| it.graceful_shutdown(), closing).await;
+                    let connection = self
+                        .http1
+                        .serve_connection(TokioIo::new(stream), &services)
+                        .with_upgrades();
+                    until_closed(pin!(connection), |it| it.graceful_shutdown(), closing.clone())
+                        .await;
+                    // A WebSocket stays in this task, where eviction and shutdown reach it.
+                    until_closed(pin!(services.serve_upgrade()), |_| {}, closing).await;
                 }
                 Protocol::Http2 => {
                     let stream = TokioIo::new(stream.with_authority_filter());

@@ -43,6 +43,7 @@ mod tests;
 mod throttle;
 mod traces;
 mod watch;
+mod websocket;
 mod wellness;
 
 use std::convert::Infallible;

@@ -1,7 +1,7 @@
 //! What one connection may ask for, whoever it is.
 
 use std::convert::Infallible;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::Either;
@@ -12,7 +12,7 @@ use tonic::body::Body;
 
 use super::credentials::ClientAddress;
 use super::outgoing::Outgoing;
-use super::{Answer, CertificateName, RequestBody, Services, cors, gateway, traces};
+use super::{Answer, CertificateName, RequestBody, Services, cors, gateway, traces, websocket};
 use crate::places::Place;
 
 /// The most fields in the head of a request: three times what a browser behind two proxies sends.
@@ -29,6 +29,8 @@ pub(super) struct Seated {
     /// For calls that may wait for somebody else's: if they took every stream, the one that they
     /// wait for would never be heard.
     waiting: Arc<Semaphore>,
+    /// The request that turned this connection into a WebSocket.
+    upgrade: OnceLock<Box<Request<()>>>,
 }
 
 impl Seated {
@@ -46,6 +48,7 @@ impl Seated {
             certificate,
             address,
             waiting: Arc::new(Semaphore::new(streams as usize * 9 / 10)),
+            upgrade: OnceLock::new(),
         }
     }
 
@@ -78,6 +81,12 @@ impl hyper::service::Service<Request<Incoming>> for Seated {
             ready(refusal)
         } else if origin.is_some() && request.method() == Method::OPTIONS {
             ready(cors::preflight(request.headers()))
+        } else if websocket::is_upgrade(&request) && !self.services.is_for_monitoring {
+            let response = websocket::handshake(request.headers());
+            if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+                self.upgrade.get_or_init(|| Box::new(request.map(drop)));
+            }
+            ready(response)
         } else {
             self.dispatch(request.map(Either::Left))
         };
@@ -89,6 +98,14 @@ impl hyper::service::Service<Request<Incoming>> for Seated {
 }
 
 impl Seated {
+    /// Serves the WebSocket, if the connection was upgraded to one.
+    pub(super) async fn serve_upgrade(&mut self) {
+        if let Some(request) = self.upgrade.take() {
+            // The box keeps the tasks of all other connections small.
+            Box::pin(websocket::serve(*request, |request| self.dispatch(request))).await;
+        }
+    }
+
     /// Serves a request within the limits of this connection.
     fn dispatch(&self, mut request: Request<RequestBody>) -> Answer {
         let is_page = request.method() != Method::POST;
@@ -123,7 +140,8 @@ impl Seated {
 /// What is refused by its head alone.
 fn refusal<B>(request: &Request<B>, is_origin_allowed: bool) -> Option<Response<Body>> {
     let is_foreign = !is_origin_allowed && request.headers().contains_key(header::ORIGIN);
-    let is_call = matches!(*request.method(), Method::POST | Method::OPTIONS);
+    let is_call = matches!(*request.method(), Method::POST | Method::OPTIONS)
+        || (websocket::is_upgrade(request) && !websocket::is_same_origin(request.headers()));
     let (code, why) = if request.headers().len() > FIELDS_MAX {
         (StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "too many fields in the head")
     } else if is_foreign && is_call {

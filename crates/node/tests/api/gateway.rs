@@ -7,7 +7,7 @@ use tokio::net::TcpStream;
 use crate::{Server, exchange, soon};
 
 /// An answer to a POST, whose body is read line by line.
-struct Lines(BufReader<TcpStream>);
+pub(crate) struct Lines(BufReader<TcpStream>);
 
 impl Lines {
     async fn post(server: &Server, path: &str, body: &str) -> Self {
@@ -37,7 +37,7 @@ impl Lines {
         .await
     }
 
-    async fn only(server: &Server, path: &str, body: &str) -> Value {
+    pub(crate) async fn only(server: &Server, path: &str, body: &str) -> Value {
         Self::post(server, path, body).await.next().await.expect("an answer")
     }
 }

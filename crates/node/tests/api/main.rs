@@ -7,6 +7,7 @@ mod history;
 mod lease;
 mod line;
 mod watch;
+mod websocket;
 mod wellness;
 
 use std::net::{SocketAddr, TcpListener};
