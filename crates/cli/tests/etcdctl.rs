@@ -149,6 +149,7 @@ fn asks_as_users(ctl: &Etcdctl<'_>) {
     ctl.prints(&by(root, &["put", "a/1", "one"]), "OK");
     ctl.prints(&by(ann, &["get", "a/1"]), "a/1\none");
     ctl.fails(&by(ann, &["put", "a/1", "two"]), "permission denied");
+    ctl.prints(&by(ann, &["alarm", "list"]), "");
     ctl.fails(&by(ann, &["get", "b"]), "permission denied");
     ctl.fails(&["get", "a/1"], "user name is empty");
     ctl.fails(&["--user", "ann:wrong", "get", "a/1"], "authentication failed");

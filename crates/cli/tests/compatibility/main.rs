@@ -34,7 +34,7 @@ const DIFFERENCES: &[(&str, &str, &str)] = &[
     ("Election.Resign", "without saying as whom", "the code is InvalidArgument"),
     ("Cluster.MemberAdd", "a second learner", "added: there may be as many as there are members"),
     ("Cluster.MemberRemove", "the only one", "the code is FailedPrecondition, as by etcd 3.5"),
-    ("Maintenance.Alarm", "none is raised", "the answer has a header"),
+    ("Maintenance.Alarm", "none is raised", HEADER),
     ("KV.Compact", "by a user", ROOT),
     ("KV.Compact", "by nobody", ROOT),
     ("KV.Txn", "that writes what may not be read, with what was there", AS_OUTSIDE),
@@ -51,8 +51,8 @@ const DIFFERENCES: &[(&str, &str, &str)] = &[
         "refused, as a read of the same range is",
     ),
     ("Maintenance.Status", "by nobody", USERS),
-    ("Maintenance.Alarm", "by nobody", ROOT),
-    ("Maintenance.Alarm", "by a user", ROOT),
+    ("Maintenance.Alarm", "by nobody", USERS),
+    ("Maintenance.Alarm", "by a user", HEADER),
     ("Maintenance.Defragment", "by nobody", WORDS),
     ("Maintenance.Defragment", "by a user", WORDS),
     ("Maintenance.Hash", "by nobody", WORDS),
@@ -67,6 +67,7 @@ const USERS: &str = "refused: only users may";
 const ROOT: &str = "refused: only root may";
 const AS_OUTSIDE: &str = "refused, as outside of a transaction";
 const LATER: &str = "refused, as by etcd 3.4.26 and later";
+const HEADER: &str = "the answer has a header, as in etcd 3.5";
 const WORDS: &str = "code and words are those of the other services";
 
 /// What a system said to every call, in the order of the calls.

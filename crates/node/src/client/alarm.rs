@@ -21,7 +21,9 @@ impl Api {
         message: pb::AlarmRequest,
     ) -> Result<pb::AlarmResponse, Status> {
         self.admitted(Method::Alarm, &credentials, |caller| async move {
-            self.door.may(&caller, Ask::Administer).await?;
+            // `etcdctl endpoint health` lists the alarms, so every user may do that.
+            let is_listing = message.action() == AlarmAction::Get;
+            self.door.may(&caller, if is_listing { Ask::Known } else { Ask::Administer }).await?;
             let kind = match message.alarm() {
                 pb::AlarmType::None => None,
                 pb::AlarmType::Nospace => Some(AlarmKind::NoSpace),

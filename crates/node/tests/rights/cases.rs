@@ -219,6 +219,7 @@ fn servers() -> Vec<Alone> {
     const MOVE: &str = "/v3/maintenance/transfer-leadership";
     let (none, id) = (json!({}), json!({ "ID": "404" }));
     let address = json!({ "peerURLs": ["nonsense"] });
+    let alarm = |action: &str| json!({ "action": action });
     vec![
         ("Cluster.MemberAdd", "/v3/cluster/member/add", "", address, false),
         ("Cluster.MemberRemove", "/v3/cluster/member/remove", "", id.clone(), false),
@@ -226,7 +227,9 @@ fn servers() -> Vec<Alone> {
         ("Cluster.MemberPromote", "/v3/cluster/member/promote", "", id, false),
         ("Cluster.MemberList", "/v3/cluster/member/list", "", none.clone(), true),
         ("Maintenance.Status", "/v3/maintenance/status", "", none.clone(), true),
-        ("Maintenance.Alarm", "/v3/maintenance/alarm", "", none.clone(), false),
+        ("Maintenance.Alarm", "/v3/maintenance/alarm", "list", none.clone(), true),
+        ("Maintenance.Alarm", "/v3/maintenance/alarm", "raise", alarm("ACTIVATE"), false),
+        ("Maintenance.Alarm", "/v3/maintenance/alarm", "clear", alarm("DEACTIVATE"), false),
         ("Maintenance.Defragment", "/v3/maintenance/defragment", "", none.clone(), false),
         ("Maintenance.Hash", "/v3/maintenance/hash", "", none.clone(), false),
         ("Maintenance.HashKV", "/v3/maintenance/hashkv", "", none.clone(), false),
