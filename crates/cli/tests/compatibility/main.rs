@@ -5,6 +5,7 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+mod fields;
 mod keys;
 mod leases;
 mod lines;
@@ -124,14 +125,14 @@ impl Notes {
         self.notes.push(Note { call, case, answer });
     }
 
-    /// As JSON, without what says who answered.
+    /// Returns the JSON form. Fields that identify the server show only their presence.
     fn as_text(&self, answer: &impl Serialize) -> String {
         let mut value = serde_json::to_value(answer).expect("every message has a JSON form");
         if let Some(Value::Object(header)) = value.get_mut("header") {
             let who = ["cluster_id", "member_id", "raft_term"];
             let revision = self.forgets_revisions.then_some("revision");
             for name in who.into_iter().chain(revision) {
-                header.remove(name);
+                header.entry(name).and_modify(|value| *value = "present".into());
             }
         }
         value.to_string()

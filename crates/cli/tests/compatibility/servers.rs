@@ -1,24 +1,16 @@
 //! Cluster and Maintenance. What the answers hold differs from system to system by nature; what is
-//! noted is whether there is one.
-
-use std::fmt::Debug;
+//! noted is which fields are set.
 
 use althing_etcd_api::etcdserverpb as pb;
 use pb::cluster_client::ClusterClient;
 use pb::kv_client::KvClient;
 use pb::lease_client::LeaseClient;
 use pb::maintenance_client::MaintenanceClient;
+use tonic::Response;
 use tonic::transport::Channel;
-use tonic::{Response, Status};
 
 use crate::Notes;
-
-/// The word for an answer, whatever is in it.
-fn answered<T: Debug>(
-    answer: Result<Response<T>, Status>,
-) -> Result<Response<&'static str>, Status> {
-    answer.map(|answer| answer.map(|_| "an answer"))
-}
+use crate::fields::present;
 
 pub(crate) async fn note(notes: &mut Notes) {
     members(notes).await;
@@ -30,7 +22,7 @@ async fn members(notes: &mut Notes) {
     let list = pb::MemberListRequest { linearizable: true };
     let answer = cluster.member_list(list).await;
     let only = answer.as_ref().map_or(0, |answer| answer.get_ref().members[0].id);
-    notes.answer("Cluster.MemberList", "all", answered(answer));
+    notes.answer("Cluster.MemberList", "all", present(answer));
     let absent = pb::MemberRemoveRequest { id: 404 };
     let answer = cluster.member_remove(absent).await;
     notes.answer("Cluster.MemberRemove", "one that is not there", answer);
@@ -59,7 +51,7 @@ async fn learners(notes: &mut Notes, mut cluster: ClusterClient<Channel>) {
     };
     let answer = cluster.member_add(at("http://127.0.0.1:1")).await;
     let added = answer.as_ref().ok().and_then(|answer| answer.get_ref().member.clone());
-    notes.answer("Cluster.MemberAdd", "a learner", answered(answer));
+    notes.answer("Cluster.MemberAdd", "a learner", present(answer));
     let id = added.map_or(0, |member| member.id);
     let mut partly = at("http://127.0.0.1:9");
     partly.peer_ur_ls.push("http://127.0.0.1:1".into());
@@ -69,14 +61,14 @@ async fn learners(notes: &mut Notes, mut cluster: ClusterClient<Channel>) {
     notes.answer("Cluster.MemberPromote", "one that has nothing yet", answer);
     let elsewhere = pb::MemberUpdateRequest { id, peer_ur_ls: vec!["http://127.0.0.1:2".into()] };
     let answer = cluster.member_update(elsewhere).await;
-    notes.answer("Cluster.MemberUpdate", "a learner", answered(answer));
+    notes.answer("Cluster.MemberUpdate", "a learner", present(answer));
     let second = cluster.member_add(at("http://127.0.0.1:3")).await;
     let second_id = second
         .as_ref()
         .map_or(0, |answer| answer.get_ref().member.as_ref().map_or(0, |member| member.id));
-    notes.answer("Cluster.MemberAdd", "a second learner", answered(second));
+    notes.answer("Cluster.MemberAdd", "a second learner", present(second));
     let answer = cluster.member_remove(pb::MemberRemoveRequest { id }).await;
-    notes.answer("Cluster.MemberRemove", "a learner", answered(answer));
+    notes.answer("Cluster.MemberRemove", "a learner", present(answer));
     let answer = cluster.member_remove(pb::MemberRemoveRequest { id }).await;
     notes.answer("Cluster.MemberRemove", "one that was removed", answer);
     if second_id != 0 {
@@ -88,26 +80,31 @@ async fn learners(notes: &mut Notes, mut cluster: ClusterClient<Channel>) {
 async fn maintenance(notes: &mut Notes) {
     let mut server = MaintenanceClient::new(notes.channel());
     let answer = server.status(pb::StatusRequest {}).await;
-    notes.answer("Maintenance.Status", "any", answered(answer));
+    let leader = answer.as_ref().map_or(0, |answer| answer.get_ref().leader);
+    notes.answer("Maintenance.Status", "any", present(answer));
     let answer = server.alarm(pb::AlarmRequest::default()).await;
     notes.answer("Maintenance.Alarm", "none is raised", answer);
     note_alarms(notes, &mut server).await;
     let answer = server.defragment(pb::DefragmentRequest {}).await;
-    notes.answer("Maintenance.Defragment", "any", answered(answer));
+    notes.answer("Maintenance.Defragment", "any", present(answer));
     let answer = server.hash(pb::HashRequest {}).await;
-    notes.answer("Maintenance.Hash", "any", answered(answer));
+    notes.answer("Maintenance.Hash", "any", present(answer));
     let answer = server.hash_kv(pb::HashKvRequest { revision: 0 }).await;
-    notes.answer("Maintenance.HashKV", "now", answered(answer));
+    notes.answer("Maintenance.HashKV", "now", present(answer));
     let answer = server.hash_kv(pb::HashKvRequest { revision: 100_000 }).await;
-    notes.answer("Maintenance.HashKV", "the future", answered(answer));
+    notes.answer("Maintenance.HashKV", "the future", present(answer));
     let answer = server.move_leader(pb::MoveLeaderRequest { target_id: 404 }).await;
     notes.answer("Maintenance.MoveLeader", "to nobody", answer);
+    let answer = server.move_leader(pb::MoveLeaderRequest { target_id: leader }).await;
+    notes.answer("Maintenance.MoveLeader", "to the leader", answer);
     let answer = server.snapshot(pb::SnapshotRequest {}).await;
-    let begins = match answer {
-        Ok(answer) => answer.into_inner().message().await.map(|_| Response::new("a stream")),
-        Err(status) => Err(status),
-    };
-    notes.answer("Maintenance.Snapshot", "any", begins);
+    let mut stream = answer.expect("a snapshot is served").into_inner();
+    let (mut messages, mut next) = (Vec::new(), stream.message().await);
+    while let Ok(Some(message)) = next {
+        messages.push(message);
+        next = stream.message().await;
+    }
+    notes.answer("Maintenance.Snapshot", "any", present(next.map(|_| Response::new(messages))));
 }
 
 /// With each alarm raised: what can still be done, and how it is cleared.
@@ -129,15 +126,19 @@ async fn note_alarms(notes: &mut Notes, server: &mut MaintenanceClient<Channel>)
         };
         let answer = server.alarm(request(Activate)).await;
         notes.answer("Maintenance.Alarm", raised, answer.map(alarms));
+        let answer = server.alarm(pb::AlarmRequest { alarm: 0, ..request(Deactivate) }).await;
+        notes.answer("Maintenance.Alarm", "cleared without a kind", answer.map(alarms));
+        let answer = server.alarm(request(Activate)).await;
+        notes.answer("Maintenance.Alarm", "raised again", answer.map(alarms));
         let key = || b"alarmed".to_vec().into();
         let put = pb::PutRequest { key: key(), ..pb::PutRequest::default() };
-        notes.answer("KV.Put", meanwhile, answered(kv.put(put).await));
+        notes.answer("KV.Put", meanwhile, present(kv.put(put).await));
         let delete = pb::DeleteRangeRequest { key: key(), ..pb::DeleteRangeRequest::default() };
-        notes.answer("KV.DeleteRange", meanwhile, answered(kv.delete_range(delete).await));
+        notes.answer("KV.DeleteRange", meanwhile, present(kv.delete_range(delete).await));
         let range = pb::RangeRequest { key: key(), ..pb::RangeRequest::default() };
-        notes.answer("KV.Range", meanwhile, answered(kv.range(range).await));
+        notes.answer("KV.Range", meanwhile, present(kv.range(range).await));
         let grant = pb::LeaseGrantRequest { ttl: 60, id: 77 };
-        notes.answer("Lease.LeaseGrant", meanwhile, answered(lease.lease_grant(grant).await));
+        notes.answer("Lease.LeaseGrant", meanwhile, present(lease.lease_grant(grant).await));
         let answer = server.alarm(pb::AlarmRequest::default()).await;
         notes.answer("Maintenance.Alarm", "those that are raised", answer.map(alarms));
         let answer = server.alarm(request(Deactivate)).await;

@@ -13,6 +13,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Request;
 use tonic::transport::Channel;
 
+use crate::fields::present;
 use crate::{Notes, in_time};
 
 type Client = AuthClient<Channel>;
@@ -357,16 +358,16 @@ async fn leases(notes: &mut Notes, root: &str, ann: &str) {
     notes.answer("KV.Txn", "a put to a lease with keys that may not be written", answer);
     let time = |id, keys| pb::LeaseTimeToLiveRequest { id, keys };
     let answer = client.lease_time_to_live(by(ann, time(201, true))).await;
-    let answer = answer.map(|answer| answer.map(|_| "an answer"));
+    let answer = present(answer);
     notes.answer("Lease.LeaseTimeToLive", "with keys that may not be read", answer);
     let answer = client.lease_time_to_live(time(201, false)).await;
-    let answer = answer.map(|answer| answer.map(|_| "an answer"));
+    let answer = present(answer);
     notes.answer("Lease.LeaseTimeToLive", "by nobody", answer);
     let answer = client.lease_leases(by(ann, pb::LeaseLeasesRequest {})).await;
-    let answer = answer.map(|answer| answer.map(|_| "an answer"));
+    let answer = present(answer);
     notes.answer("Lease.LeaseLeases", "by a user", answer);
     let answer = client.lease_leases(pb::LeaseLeasesRequest {}).await;
-    let answer = answer.map(|answer| answer.map(|_| "an answer"));
+    let answer = present(answer);
     notes.answer("Lease.LeaseLeases", "by nobody", answer);
     let revoke = || pb::LeaseRevokeRequest { id: 201 };
     let answer = client.lease_revoke(revoke()).await;
@@ -411,23 +412,23 @@ async fn servers(notes: &mut Notes, ann: &str) {
         let mut cluster = ClusterClient::new(notes.channel());
         let list = pb::MemberListRequest { linearizable: true };
         let answer = cluster.member_list(by(token, list)).await;
-        let answer = answer.map(|answer| answer.map(|_| "an answer"));
+        let answer = present(answer);
         notes.answer("Cluster.MemberList", case, answer);
         let mut server = MaintenanceClient::new(notes.channel());
         let answer = server.status(by(token, pb::StatusRequest {})).await;
-        let answer = answer.map(|answer| answer.map(|_| "an answer"));
+        let answer = present(answer);
         notes.answer("Maintenance.Status", case, answer);
         let answer = server.alarm(by(token, pb::AlarmRequest::default())).await;
-        let answer = answer.map(|answer| answer.map(|_| "an answer"));
+        let answer = present(answer);
         notes.answer("Maintenance.Alarm", case, answer);
         let answer = server.defragment(by(token, pb::DefragmentRequest {})).await;
-        let answer = answer.map(|answer| answer.map(|_| "an answer"));
+        let answer = present(answer);
         notes.answer("Maintenance.Defragment", case, answer);
         let answer = server.hash(by(token, pb::HashRequest {})).await;
-        let answer = answer.map(|answer| answer.map(|_| "an answer"));
+        let answer = present(answer);
         notes.answer("Maintenance.Hash", case, answer);
         let answer = server.hash_kv(by(token, pb::HashKvRequest { revision: 0 })).await;
-        let answer = answer.map(|answer| answer.map(|_| "an answer"));
+        let answer = present(answer);
         notes.answer("Maintenance.HashKV", case, answer);
     }
 }

@@ -35,7 +35,11 @@ impl Api {
                     let alarm = Alarm { kind, member: message.member_id };
                     self.set_alarm(&caller, alarm, action == AlarmAction::Activate).await
                 }
-                (_, None) => Err(Status::invalid_argument("althing: name the kind of alarm")),
+                // etcd accepts a request without a kind and changes nothing.
+                (_, None) => {
+                    let header = Some(self.header(self.door.revision(), self.door.term()));
+                    Ok(pb::AlarmResponse { header, alarms: Vec::new() })
+                }
             }
         })
         .await

@@ -200,7 +200,6 @@ impl Api {
         .await
     }
 
-    /// Lists alarms. The one there can be, for lack of space, comes and goes by itself.
     /// Keys are kept in memory and there is no file that could have holes: what compaction left is
     /// given back as time goes by, and there is nothing to wait for.
     pub(super) async fn defragment(
@@ -210,9 +209,7 @@ impl Api {
     ) -> Result<pb::DefragmentResponse, Status> {
         self.admitted(Method::Defragment, &credentials, |caller| async move {
             self.door.may(&caller, Ask::Administer).await?;
-            let revision = self.door.revision();
-            let header = Some(self.header(revision, self.door.term()));
-            Ok(pb::DefragmentResponse { header })
+            Ok(pb::DefragmentResponse { header: None })
         })
         .await
     }

@@ -101,8 +101,7 @@ impl Api {
                 return Err(status::not_changed(ChangeError::BadTransferee));
             };
             self.door.transfer_leadership(&caller, to).await?;
-            let header = Some(self.header(self.door.revision(), self.door.term()));
-            Ok(pb::MoveLeaderResponse { header })
+            Ok(pb::MoveLeaderResponse { header: None })
         })
         .await
     }
