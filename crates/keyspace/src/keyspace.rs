@@ -193,20 +193,7 @@ impl Keyspace {
     /// proposes and answers [`Rejection::NoSpace`]; applying never asks, because nodes may differ
     /// in size and must not differ in their answers.
     pub fn would_exceed(&self, command: &Command, quota: u64) -> bool {
-        let cost = match command {
-            Command::Put(put) => cost(&put.key, &put.value),
-            Command::Txn(txn) => cost_of(&txn.success).max(cost_of(&txn.failure)),
-            Command::LeaseGrant { .. } => QUOTA_OVERHEAD,
-            Command::DeleteRange(_)
-            | Command::Compact { .. }
-            | Command::PublishMember(_)
-            | Command::LeaseRevoke { .. }
-            | Command::LeaseExpire { .. }
-            | Command::LeaseNote { .. }
-            | Command::Auth(_)
-            | Command::SignIn(_)
-            | Command::Alarm { .. } => 0,
-        };
+        let cost = command.quota_cost();
         cost > 0 && self.size + cost > quota
     }
 
@@ -300,6 +287,26 @@ impl Keyspace {
         };
         self.live = self.live + usize::from(is_live) - usize::from(was_live);
         self.tie(&change.key, tied, tie);
+    }
+}
+
+impl Command {
+    /// The free space that the command needs, in bytes. See [`Keyspace::would_exceed`].
+    pub fn quota_cost(&self) -> u64 {
+        match self {
+            Self::Put(put) => cost(&put.key, &put.value),
+            Self::Txn(txn) => cost_of(&txn.success).max(cost_of(&txn.failure)),
+            Self::LeaseGrant { .. } => QUOTA_OVERHEAD,
+            Self::DeleteRange(_)
+            | Self::Compact { .. }
+            | Self::PublishMember(_)
+            | Self::LeaseRevoke { .. }
+            | Self::LeaseExpire { .. }
+            | Self::LeaseNote { .. }
+            | Self::Auth(_)
+            | Self::SignIn(_)
+            | Self::Alarm { .. } => 0,
+        }
     }
 }
 

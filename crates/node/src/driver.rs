@@ -439,6 +439,7 @@ impl<R: Replica> Driver<R> {
     /// Frees some of what compactions left.
     fn sweep(&mut self, now: Time) {
         let has_more = self.shared.keyspace_mut().sweep(SWEEP_CHANGES);
+        self.shared.space_alarm.update(self.shared.keyspace().size_bytes());
         let end = self.clock.now();
         let pause = if has_more { end.since(now) * SWEEP_PAUSE } else { EXPIRE_INTERVAL };
         self.sweep_at = end + pause.min(EXPIRE_INTERVAL);

@@ -14,6 +14,7 @@ use crate::consensus::Consensus;
 use crate::envelope::Envelope;
 use crate::leases::{LeaseQuestion, LeaseTime};
 use crate::members::{Card, ChangeError, MemberAnswer, MemberChange, Roster};
+use crate::space_alarm::SpaceAlarm;
 use crate::tokens::Tokens;
 use crate::watches::Watches;
 
@@ -142,6 +143,7 @@ pub(crate) struct Shared {
     pub(crate) name: String,
     pub(crate) consensus: Consensus,
     pub(crate) quota_bytes: u64,
+    pub(crate) space_alarm: SpaceAlarm,
     pub(crate) metrics: Metrics,
     pub(crate) storage_failed: OnceLock<String>,
     pub(crate) gauge: Gauge,
@@ -243,6 +245,7 @@ impl Shared {
             name,
             consensus,
             quota_bytes,
+            space_alarm: SpaceAlarm::new(),
             metrics: Metrics::default(),
             storage_failed: OnceLock::new(),
             gauge: Gauge::default(),
@@ -367,12 +370,19 @@ impl Handle {
         command: &'a Command,
     ) -> Result<Authorized<'a>, RequestError> {
         let keyspace = self.keyspace();
-        // Where its members are must be known to a full cluster too.
-        let is_exempt = matches!(command, Command::PublishMember(_));
-        if !is_exempt && keyspace.would_exceed(command, self.shared.quota_bytes) {
+        // Permissions come first, so that an unauthorized request cannot raise the alarm.
+        let authorized = keyspace.authorize(principal, command)?;
+        let quota = self.shared.quota_bytes;
+        if keyspace.would_exceed(command, quota) {
+            self.shared.space_alarm.raise(command.quota_cost(), keyspace.size_bytes(), quota);
             return Err(RequestError::NoSpace);
         }
-        Ok(keyspace.authorize(principal, command)?)
+        Ok(authorized)
+    }
+
+    /// Whether this node rejected a write that still does not fit.
+    pub(crate) fn has_space_alarm(&self) -> bool {
+        self.shared.space_alarm.is_raised()
     }
 
     /// Returns once the keyspace here is at least as new as every write that was acknowledged,

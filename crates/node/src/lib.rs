@@ -45,6 +45,7 @@ mod salvage;
 mod serving;
 mod settings;
 mod snapshots;
+mod space_alarm;
 mod tls;
 mod tokens;
 mod watches;

@@ -258,7 +258,8 @@ impl Api {
     /// Whether writes are refused for lack of space.
     pub(super) fn is_out_of_space(&self) -> bool {
         let status = self.door.status();
-        status.database_bytes.saturating_add(SPACE_OF_A_WRITE) > status.quota_bytes
+        self.door.has_space_alarm()
+            || status.database_bytes.saturating_add(SPACE_OF_A_WRITE) > status.quota_bytes
     }
 
     pub(super) fn header(&self, revision: i64, raft_term: u64) -> pb::ResponseHeader {

@@ -381,6 +381,10 @@ impl Door {
         self.handle.keyspace().is_alarmed(kind)
     }
 
+    pub(super) fn has_space_alarm(&self) -> bool {
+        self.handle.has_space_alarm()
+    }
+
     pub(super) fn alarms(&self) -> BTreeSet<Alarm> {
         self.handle.keyspace().alarms().clone()
     }

@@ -5,7 +5,7 @@ use std::time::Instant;
 
 use althing_consensus::Replica;
 use althing_core::{Ballot, Entry, LogId, Payload, Time};
-use althing_keyspace::{Command, Keyspace, Principal, Reply};
+use althing_keyspace::{Alarm, AlarmKind, Command, Keyspace, Principal, Reply};
 
 use super::Driver;
 use crate::envelope::Envelope;
@@ -145,6 +145,9 @@ fn apply_command(
             Reply::SignIn { sign_in, .. } => {
                 shared.tokens.signed_in(sign_in, shared.has_caught_up())
             }
+            Reply::Alarm { .. } if disarms_space_alarm(command, shared) => {
+                shared.space_alarm.clear()
+            }
             _ => {}
         }
     }
@@ -153,4 +156,10 @@ fn apply_command(
         let applied = outcome.map(|reply| Applied { reply, term: round, index });
         proposals.answer(proposal, applied.map_err(RequestError::Rejected));
     }
+}
+
+/// Whether the command clears NOSPACE for this node. Any member can have received that request.
+fn disarms_space_alarm(command: &[u8], shared: &Shared) -> bool {
+    let alarm = Alarm { kind: AlarmKind::NoSpace, member: shared.node.number() };
+    Command::decode(command) == Ok(Command::Alarm { alarm, is_raised: false })
 }

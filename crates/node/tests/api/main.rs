@@ -6,6 +6,7 @@ mod gzip;
 mod history;
 mod lease;
 mod line;
+mod space;
 mod watch;
 mod websocket;
 mod wellness;
