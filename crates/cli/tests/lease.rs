@@ -6,6 +6,7 @@ use std::io::{BufRead as _, BufReader};
 use std::process::Stdio;
 use std::time::Duration;
 
+use althing_etcd_api::etcdserverpb as pb;
 use serde_json::{Value, json};
 use support::{System, code, systems, wait_until};
 
@@ -134,4 +135,28 @@ fn a_lease_is_kept_alive_where_nobody_reads_that() {
         keeper.kill().expect("it still runs");
         keeper.wait().expect("it was started here");
     }
+}
+
+#[tokio::test]
+async fn an_abandoned_lease_ends_while_the_leader_keeps_changing() {
+    let cluster = support::Cluster::start(3, &[]);
+    let mut leases = pb::lease_client::LeaseClient::new(cluster.servers[0].channel());
+    leases.lease_grant(pb::LeaseGrantRequest { ttl: 3, id: 7 }).await.expect("it is granted");
+    let rotate = async {
+        while !leases
+            .lease_leases(pb::LeaseLeasesRequest {})
+            .await
+            .is_ok_and(|list| list.get_ref().leases.is_empty())
+        {
+            let leader = cluster.wait_for_leader().await;
+            let next = cluster.servers[(leader + 1) % 3].status().await;
+            let target_id = next.and_then(|next| next.header).map_or(0, |header| header.member_id);
+            let mut leader =
+                pb::maintenance_client::MaintenanceClient::new(cluster.servers[leader].channel());
+            // The next round repeats a failed transfer.
+            let _ = leader.move_leader(pb::MoveLeaderRequest { target_id }).await;
+            tokio::time::sleep(Duration::from_millis(200)).await;
+        }
+    };
+    tokio::time::timeout(support::PATIENCE, rotate).await.expect("the lease ends");
 }

@@ -1,11 +1,14 @@
+mod idle;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use althing_core::Time;
 
+use self::idle::IdleTimes;
 use crate::lease::LEASES_MAX;
 use crate::planted::{Bug, has};
-use crate::{Command, Lease};
+use crate::{Command, Lease, Reply};
 
 /// The clock of the leases, which only the leader runs.
 ///
@@ -15,14 +18,16 @@ use crate::{Command, Lease};
 ///
 /// **Why no lease ends early.** A new leader begins once everything before its leadership is
 /// applied, and gives each lease all the time that the log knows it to have, from then on. What an
-/// earlier leader granted began earlier. So the end only ever moves away, as long as what a lease
-/// was given is in the log or stems from the present leader. The first is seen to by
-/// [`Timed::must_note`], the second by whoever asks: an answer counts only if the leader that gave
-/// it still led when the question was put.
+/// earlier leader granted began earlier. It deducts only time in which the log proves that there
+/// was no renewal. So no lease ends early, as long as what a lease was given is in the log or stems
+/// from the present leader. [`Timed::must_note`] ensures the first. The caller ensures the second:
+/// an answer is valid only if the leader that gave it still led when the question was put.
 ///
 /// **How late one may end.** The time that a lease has used up is noted in the log each time that
 /// half of what was last noted is gone, so a change of leaders at most doubles what was left.
-/// Leases that are kept alive never come so far.
+/// A new leader also notes each inherited lease after 1, 2, 4, ... seconds until its first renewal.
+/// `lessor/idle.rs` adds up leaderships that are shorter than a second. An abandoned lease
+/// therefore ends however often the leader changes.
 ///
 /// What it is not: it decides nothing about keys, and nothing that it says counts before it is
 /// committed.
@@ -32,6 +37,9 @@ pub struct Lessor {
     leases: BTreeMap<i64, Clock>,
     /// When something is to be done about a lease; one entry at most for each.
     due: BTreeSet<(Time, i64)>,
+    /// When the marker of this leadership is due, until it is proposed. See [`IdleTimes`].
+    marker_at: Option<Time>,
+    idle: IdleTimes,
 }
 
 /// Less is not noted, in seconds.
@@ -47,6 +55,8 @@ struct Clock {
     noting: u32,
     /// Its end is on its way into the log.
     is_ending: bool,
+    /// The seconds that the lease had when this leadership began, until a renewal is in the log.
+    inherited: Option<i64>,
 }
 
 /// How much time a lease has.
@@ -67,13 +77,41 @@ impl Lessor {
         self.end();
         self.is_leading = true;
         for (id, lease) in leases {
-            self.start(now, id, lease.ttl(), lease.remaining());
+            self.start(now - self.idle.credit(now, id), id, lease.ttl(), Some(lease.remaining()));
+            self.marker_at = Some(now);
         }
     }
 
     /// The leadership is over; another one's clock counts.
     pub fn end(&mut self) {
-        *self = Self::default();
+        *self = Self { idle: std::mem::take(&mut self.idle), ..Self::default() };
+    }
+
+    /// Records that the opening entry of any leadership was applied. Every member calls this, and
+    /// passes every later reply to [`Self::applied`]. Installing a snapshot requires a new lessor.
+    pub fn opened<'a>(&mut self, now: Time, leases: impl Iterator<Item = (i64, &'a Lease)>) {
+        self.idle.opened(now, leases.map(|(id, _)| id));
+    }
+
+    /// Records the effect of an applied command on the leases.
+    pub fn applied(&mut self, now: Time, reply: &Reply) {
+        match reply {
+            Reply::LeaseGrant { id, ttl, .. } => self.granted(now, *id, *ttl),
+            Reply::LeaseRevoke { id, .. } => self.ended(*id),
+            Reply::LeaseExpire { ids } => ids.iter().for_each(|id| self.ended(*id)),
+            Reply::LeaseNote { remaining } if remaining.is_empty() => self.idle.marked(),
+            Reply::LeaseNote { remaining } => {
+                remaining.iter().for_each(|(id, seconds)| self.noted(*id, *seconds));
+            }
+            Reply::Put(_)
+            | Reply::DeleteRange(_)
+            | Reply::Txn(_)
+            | Reply::Compact { .. }
+            | Reply::PublishMember
+            | Reply::Auth { .. }
+            | Reply::SignIn { .. }
+            | Reply::Alarm { .. } => {}
+        }
     }
 
     /// Whether this clock counts.
@@ -84,16 +122,20 @@ impl Lessor {
     /// A lease was granted.
     pub fn granted(&mut self, now: Time, id: i64, ttl: i64) {
         if self.is_leading {
-            self.start(now, id, ttl, ttl);
+            self.ended(id);
+            self.start(now, id, ttl, None);
         }
     }
 
     /// A note about a lease was applied.
     pub fn noted(&mut self, id: i64, seconds: i64) {
+        self.idle.forget(id);
         self.advance(id, |clock| {
             // Only who keeps a lease alive notes the whole of its time; notes of ours say less.
             if seconds < clock.ttl {
                 clock.noting = clock.noting.saturating_sub(1);
+            } else {
+                clock.inherited = None;
             }
             clock.noted = seconds;
         });
@@ -101,6 +143,7 @@ impl Lessor {
 
     /// A lease has ended.
     pub fn ended(&mut self, id: i64) {
+        self.idle.forget(id);
         if let Some(clock) = self.leases.remove(&id) {
             self.due.remove(&(clock.next(), id));
         }
@@ -112,7 +155,7 @@ impl Lessor {
         let clock = self.leases.get_mut(&id).filter(|clock| !clock.is_ending)?;
         self.due.remove(&(clock.next(), id));
         clock.deadline = now + seconds(clock.ttl);
-        let knows_less = clock.noting > 0 || clock.noted < clock.ttl;
+        let knows_less = clock.noting > 0 || clock.noted < clock.ttl || clock.inherited.is_some();
         let must_note = knows_less && !has(Bug::SkipsNotes);
         self.due.insert((clock.next(), id));
         Some(Timed { ttl: clock.ttl, remaining: clock.ttl, must_note })
@@ -127,16 +170,20 @@ impl Lessor {
     /// What must be proposed now, if anything: that leases end, or how much time they have. Call
     /// [`Self::proposed`] with it once it is in the leader's own log, and then ask again.
     pub fn due(&self, now: Time) -> Option<Command> {
-        let due = self.due.iter().take_while(|(at, _)| *at <= now).map(|(_, id)| *id);
+        if self.marker_at.is_some() {
+            return Some(Command::LeaseNote { remaining: Vec::new() });
+        }
+        let due =
+            self.due.iter().take(LEASES_MAX).take_while(|(at, _)| *at <= now).map(|(_, id)| *id);
         let is_over = |id: &i64| self.leases[id].deadline <= now;
-        let ids: Vec<i64> = due.clone().filter(is_over).take(LEASES_MAX).collect();
+        let ids: Vec<i64> = due.clone().filter(is_over).collect();
         if !ids.is_empty() {
             return Some(Command::LeaseExpire { ids });
         }
-        // Rounded up: the next leader may begin at once, and must not end it early. No more than
-        // half of what was noted is left, so that this is less.
+        // Rounded up: the next leader may begin at once, and must not end it early. At least a
+        // second has passed since the last note, so this one is smaller.
         let note = |id: i64| (id, self.leases[&id].remaining_at_most(now));
-        let remaining: Vec<(i64, i64)> = due.map(note).take(LEASES_MAX).collect();
+        let remaining: Vec<(i64, i64)> = due.map(note).collect();
         (!remaining.is_empty()).then_some(Command::LeaseNote { remaining })
     }
 
@@ -149,6 +196,7 @@ impl Lessor {
                     self.advance(*id, |clock| clock.is_ending = true);
                 }
             }
+            Command::LeaseNote { remaining } if remaining.is_empty() => self.marker_at = None,
             Command::LeaseNote { remaining } => {
                 for (id, seconds) in remaining {
                     self.advance(*id, |clock| {
@@ -163,15 +211,15 @@ impl Lessor {
 
     /// When [`Self::due`] has something, unless a lease is renewed or granted before.
     pub fn wake_at(&self) -> Time {
-        self.due.first().map_or(Time::NEVER, |(at, _)| *at)
+        self.marker_at.or_else(|| self.due.first().map(|(at, _)| *at)).unwrap_or(Time::NEVER)
     }
 
-    fn start(&mut self, now: Time, id: i64, ttl: i64, remaining: i64) {
+    fn start(&mut self, now: Time, id: i64, ttl: i64, inherited: Option<i64>) {
+        let remaining = inherited.unwrap_or(ttl);
         let share = if has(Bug::ExpiresEarly) { 2 } else { 1 };
         let deadline = now + seconds(remaining) / share;
         let (noted, noting, is_ending) = (remaining, 0, false);
-        let clock = Clock { ttl, deadline, noted, noting, is_ending };
-        self.ended(id);
+        let clock = Clock { ttl, deadline, noted, noting, is_ending, inherited };
         self.leases.insert(id, clock);
         self.due.insert((clock.next(), id));
     }
@@ -189,8 +237,9 @@ impl Lessor {
 impl Clock {
     /// When something is to be done about it.
     fn next(&self) -> Time {
-        let half = self.noted / 2;
-        if half < NOTED_SECONDS_MIN { self.deadline } else { self.deadline - seconds(half) }
+        let doubling = self.inherited.map_or(0, |start| self.noted - (start - self.noted).max(1));
+        let left = doubling.max(self.noted / 2);
+        if left < NOTED_SECONDS_MIN { self.deadline } else { self.deadline - seconds(left) }
     }
 
     fn remaining(&self, now: Time) -> i64 {

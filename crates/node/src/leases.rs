@@ -52,6 +52,8 @@ pub(crate) enum LeaseMessage {
 
 /// What was refused is proposed again after this long.
 const PAUSE: Duration = Duration::from_millis(10);
+/// All inherited leases are due at the same moment. Heartbeats must not wait for all of them.
+const COMMANDS_PER_TURN_MAX: usize = 16;
 
 impl Leases {
     /// The most questions that wait for their answer at a time.
@@ -129,22 +131,17 @@ impl Leases {
 
     /// A command was applied, which may have begun or ended leases.
     pub(crate) fn applied(&mut self, now: Time, reply: &Reply) {
-        match reply {
-            Reply::LeaseGrant { id, ttl, .. } => self.lessor.granted(now, *id, *ttl),
-            Reply::LeaseRevoke { id, .. } => self.lessor.ended(*id),
-            Reply::LeaseExpire { ids } => ids.iter().for_each(|id| self.lessor.ended(*id)),
-            Reply::LeaseNote { remaining } => {
-                remaining.iter().for_each(|(id, seconds)| self.lessor.noted(*id, *seconds));
-            }
-            Reply::Put(_)
-            | Reply::DeleteRange(_)
-            | Reply::Txn(_)
-            | Reply::Compact { .. }
-            | Reply::PublishMember
-            | Reply::Auth { .. }
-            | Reply::SignIn { .. }
-            | Reply::Alarm { .. } => {}
-        }
+        self.lessor.applied(now, reply);
+    }
+
+    /// The opening entry of a leadership was applied.
+    pub(crate) fn opened(&mut self, now: Time, keyspace: &Keyspace) {
+        self.lessor.opened(now, keyspace.leases());
+    }
+
+    /// A snapshot replaced entries, which may have included renewals.
+    pub(crate) fn restored(&mut self) {
+        self.lessor = Lessor::default();
     }
 
     /// Proposes what is due, as long as `propose` takes it. It must refuse what it cannot put into
@@ -158,13 +155,14 @@ impl Leases {
         if now < self.pause_until {
             return;
         }
-        while let Some(command) = self.lessor.due(now) {
+        for _ in 0..COMMANDS_PER_TURN_MAX {
+            let Some(command) = self.lessor.due(now) else { return };
             if !propose(self.ballot, &command) {
-                self.pause_until = now + PAUSE;
-                return;
+                break;
             }
             self.lessor.proposed(&command);
         }
+        self.pause_until = now + PAUSE;
     }
 
     /// Lets no lease end before this.

@@ -2,6 +2,7 @@
 
 mod alarms;
 mod hashes;
+mod leader_changes;
 mod leases;
 mod ranges;
 mod refounding;

@@ -40,6 +40,7 @@ impl<R: Replica> Driver<R> {
                 Payload::Opening => {
                     keyspace.pass(entry.id.index);
                     self.proposals.opened(entry.id.ballot);
+                    self.leases.opened(now, &keyspace);
                     opened = Some(entry.id.ballot);
                 }
                 Payload::Configuration(configuration) => {

@@ -63,6 +63,7 @@ impl<R: Replica> Driver<R> {
             return;
         }
         self.installing = None;
+        self.leases.restored();
         self.applied = id;
         self.since_snapshot.entries = 0;
         self.since_snapshot.bytes = 0;

@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use althing_consensus::{ProposalId, Replica};
 use althing_core::{Entry, Index, LogId, Payload};
-use althing_keyspace::{Range, Reply as KeyspaceReply};
+use althing_keyspace::{Lessor, Range, Reply as KeyspaceReply};
 
 use super::snapshots::Job;
 use super::{Death, Server};
@@ -100,6 +100,7 @@ impl<R: Replica> Server<R> {
             shared.replies.push((request, reply));
         }
         if entry.payload == Payload::Opening {
+            self.lessor.opened(self.clock.show(shared.now), self.keyspace.leases());
             if self.leads() && entry.id.ballot == self.replica.status().promise {
                 self.lease_clock_begins(shared);
             }
@@ -142,6 +143,7 @@ impl<R: Replica> Server<R> {
 
     /// The keyspace goes on from a snapshot that was received.
     pub(super) fn install(&mut self, shared: &mut Shared, id: LogId) -> Result<(), Death> {
+        self.lessor = Lessor::default();
         match restore(&self.snapshots, id) {
             Ok(_) if shared.has(ServerBug::InstallsNothing) => {}
             Ok((keyspace, _)) => self.keyspace = keyspace,

@@ -34,18 +34,13 @@ impl<R: Replica> Server<R> {
     /// What the clock learns from a command that was applied, and what must hold of it.
     pub(super) fn lease_clock_learns(&mut self, shared: &mut Shared, reply: &KeyspaceReply) {
         let now = self.clock.show(shared.now);
+        self.lessor.applied(now, reply);
         match reply {
-            KeyspaceReply::LeaseGrant { id, ttl, .. } => self.lessor.granted(now, *id, *ttl),
-            KeyspaceReply::LeaseRevoke { id, .. } => self.lessor.ended(*id),
             KeyspaceReply::LeaseExpire { ids } => {
-                for id in ids {
-                    self.lessor.ended(*id);
-                    self.lease_ended(shared, *id);
-                }
+                ids.iter().for_each(|id| self.lease_ended(shared, *id))
             }
-            KeyspaceReply::LeaseNote { remaining } => {
-                shared.mark(Mark::LeaseNoted);
-                remaining.iter().for_each(|(id, seconds)| self.lessor.noted(*id, *seconds));
+            KeyspaceReply::LeaseNote { remaining } if !remaining.is_empty() => {
+                shared.mark(Mark::LeaseNoted)
             }
             _ => {}
         }
