@@ -50,10 +50,18 @@ pub(crate) struct History {
     older: Option<Arc<Older>>,
 }
 
+/// The superseded versions of a key.
+#[derive(Clone, Debug)]
+enum Older {
+    /// Needs one allocation instead of four. A large delete creates one of these for every key.
+    One(Version),
+    Many(Blocks),
+}
+
 /// Superseded versions, in blocks, so that a snapshot that shares them makes the next write copy
 /// one block and not all of a busy key's past.
 #[derive(Clone, Debug)]
-struct Older {
+struct Blocks {
     /// Never empty, and no block is.
     blocks: VecDeque<Arc<VecDeque<Version>>>,
 }
@@ -91,7 +99,7 @@ impl History {
         let superseded = std::mem::replace(&mut self.latest, version);
         match &mut self.older {
             Some(older) => Arc::make_mut(older).push(superseded),
-            None => self.older = Some(Arc::new(Older::new(superseded))),
+            None => self.older = Some(Arc::new(Older::One(superseded))),
         }
     }
 
@@ -99,7 +107,7 @@ impl History {
     /// the key must go.
     pub(crate) fn pop_latest(&mut self) -> Option<Version> {
         let older = Arc::make_mut(self.older.as_mut()?);
-        let (version, is_empty) = older.pop_back();
+        let (version, is_empty) = older.pop(Blocks::pop_back);
         if is_empty {
             self.older = None;
         }
@@ -117,7 +125,7 @@ impl History {
     /// Whether [`Self::pop_superseded`] would drop something.
     pub(crate) fn has_superseded(&self, by: Superseded) -> bool {
         let Some(older) = &self.older else { return false };
-        let oldest = &older.blocks[0][0];
+        let oldest = older.oldest();
         match by {
             Superseded::By(at) => oldest.at() < at,
             Superseded::ByOrDelete(at) => {
@@ -133,7 +141,7 @@ impl History {
             return None;
         }
         let older = Arc::make_mut(self.older.as_mut()?);
-        let (version, is_empty) = older.pop_front();
+        let (version, is_empty) = older.pop(Blocks::pop_front);
         if is_empty {
             self.older = None;
         }
@@ -163,12 +171,59 @@ impl History {
     }
 
     fn versions(&self) -> impl Iterator<Item = &Version> {
-        let older = self.older.iter().flat_map(|older| older.blocks.iter());
-        older.flat_map(|block| block.iter()).chain(std::iter::once(&self.latest))
+        let (one, many) = match self.older.as_deref() {
+            None => (None, None),
+            Some(Older::One(version)) => (Some(version), None),
+            Some(Older::Many(many)) => (None, Some(&many.blocks)),
+        };
+        let many = many.into_iter().flatten().flat_map(|block| block.iter());
+        one.into_iter().chain(many).chain(std::iter::once(&self.latest))
     }
 }
 
 impl Older {
+    fn oldest(&self) -> &Version {
+        match self {
+            Self::One(only) => only,
+            Self::Many(many) => &many.blocks[0][0],
+        }
+    }
+
+    fn at(&self, revision: i64) -> Option<&Version> {
+        match self {
+            Self::One(only) => (only.mod_revision <= revision).then_some(only),
+            Self::Many(many) => many.at(revision),
+        }
+    }
+
+    fn written(&self, at: (i64, u32)) -> Option<&Version> {
+        match self {
+            Self::One(only) => (only.at() == at).then_some(only),
+            Self::Many(many) => many.written(at),
+        }
+    }
+
+    fn push(&mut self, version: Version) {
+        match self {
+            Self::One(only) => {
+                let mut many = Blocks::new(only.clone());
+                many.push(version);
+                *self = Self::Many(many);
+            }
+            Self::Many(many) => many.push(version),
+        }
+    }
+
+    /// Takes the version at one end. If the flag is set, the caller must drop `self`.
+    fn pop(&mut self, end: fn(&mut Blocks) -> (Version, bool)) -> (Version, bool) {
+        match self {
+            Self::One(only) => (only.clone(), true),
+            Self::Many(many) => end(many),
+        }
+    }
+}
+
+impl Blocks {
     fn new(version: Version) -> Self {
         Self { blocks: VecDeque::from([block_of(version)]) }
     }
@@ -217,8 +272,5 @@ impl Older {
 }
 
 fn block_of(version: Version) -> Arc<VecDeque<Version>> {
-    // Room for one: a key that is written twice between compactions should not pay for four.
-    let mut block = VecDeque::with_capacity(1);
-    block.push_back(version);
-    Arc::new(block)
+    Arc::new(VecDeque::from([version]))
 }
