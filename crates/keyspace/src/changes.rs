@@ -1,4 +1,5 @@
 use std::collections::VecDeque;
+use std::sync::Arc;
 
 use crate::Key;
 
@@ -16,11 +17,11 @@ pub(crate) struct Change {
 /// a write superseded is found from the write. A watch walks it from its start revision on; entries
 /// leave only once their revision lies before the compacted one.
 ///
-/// Kept in blocks, so that it grows without ever moving what it holds.
-#[derive(Debug, Default)]
+/// Kept in blocks, so that it grows without ever moving what it holds. Clones share the blocks.
+#[derive(Clone, Debug, Default)]
 pub(crate) struct Changes {
     /// No block is empty, and all but the first and the last are full.
-    blocks: VecDeque<VecDeque<Change>>,
+    blocks: VecDeque<Arc<VecDeque<Change>>>,
     /// How many of the oldest were handed out by [`Self::next_of`].
     seen: usize,
 }
@@ -30,11 +31,13 @@ const BLOCK_CHANGES_MAX: usize = 1024;
 impl Changes {
     pub(crate) fn push(&mut self, change: Change) {
         match self.blocks.back_mut() {
-            Some(block) if block.len() < BLOCK_CHANGES_MAX => block.push_back(change),
+            Some(block) if block.len() < BLOCK_CHANGES_MAX => {
+                Arc::make_mut(block).push_back(change)
+            }
             _ => {
                 let mut block = VecDeque::with_capacity(BLOCK_CHANGES_MAX);
                 block.push_back(change);
-                self.blocks.push_back(block);
+                self.blocks.push_back(Arc::new(block));
             }
         }
     }
@@ -42,7 +45,7 @@ impl Changes {
     /// Takes the latest change back.
     pub(crate) fn pop_latest(&mut self) -> Option<Change> {
         let block = self.blocks.back_mut()?;
-        let change = block.pop_back();
+        let change = Arc::make_mut(block).pop_back();
         if block.is_empty() {
             self.blocks.pop_back();
         }
@@ -55,7 +58,7 @@ impl Changes {
         if block.front()?.revision >= revision {
             return None;
         }
-        let change = block.pop_front();
+        let change = Arc::make_mut(block).pop_front();
         if block.is_empty() {
             self.blocks.pop_front();
         }
@@ -72,7 +75,7 @@ impl Changes {
 
     /// Whether [`Self::pop_before`] or [`Self::next_of`] has something of this revision.
     pub(crate) fn has_garbage(&self, revision: i64) -> bool {
-        let oldest = self.blocks.front().and_then(VecDeque::front);
+        let oldest = self.blocks.front().and_then(|block| block.front());
         oldest.is_some_and(|change| change.revision < revision)
             || self.get(self.seen).is_some_and(|change| change.revision <= revision)
     }

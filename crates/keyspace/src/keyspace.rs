@@ -26,7 +26,9 @@ pub type Members = BTreeMap<NodeId, Member>;
 /// - The compacted revision is not greater; no reply tells what stood before it.
 /// - Every write of a greater revision than the compacted one stands in a history and in `changes`;
 ///   earlier ones stand in `changes` only while they wait to be swept.
-#[derive(Debug)]
+///
+/// A clone is cheap: it shares the data, and each side copies what it changes.
+#[derive(Clone, Debug)]
 pub struct Keyspace {
     /// All that can be read.
     pub(crate) state: Snapshot,
@@ -131,7 +133,7 @@ impl Keyspace {
         self.state.applied = index;
     }
 
-    fn execute(&mut self, command: Command, room: Room) -> Result<Reply, Rejection> {
+    pub(crate) fn execute(&mut self, command: Command, room: Room) -> Result<Reply, Rejection> {
         validate(&command)?;
         self.sweep_with_command();
         self.heed_alarms(&command)?;

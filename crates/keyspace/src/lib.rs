@@ -33,6 +33,7 @@
 
 mod alarms;
 mod auth;
+mod bounded;
 mod bytes;
 mod changes;
 mod command;

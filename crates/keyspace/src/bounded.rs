@@ -1,0 +1,113 @@
+//! Applies a command only if it is short, so that a server can run long commands on another thread.
+
+use althing_core::Index;
+
+use crate::txn::Room;
+use crate::{Authorized, Command, Key, Keyspace, Operation, Rejection, Reply, Txn};
+
+impl Keyspace {
+    /// Works like [`Self::apply`] if `is_heard`, and like [`Self::apply_unheard`] otherwise.
+    /// Returns `None` and changes nothing if the command can visit more than `keys_max` keys.
+    ///
+    /// # Panics
+    /// As [`Self::apply`].
+    pub fn apply_bounded(
+        &mut self,
+        index: Index,
+        command: &[u8],
+        is_heard: bool,
+        keys_max: usize,
+    ) -> Option<Result<Reply, Rejection>> {
+        let command = Authorized::open(&self.state, command);
+        if let Ok(command) = &command {
+            KeyBudget { keyspace: self, left: keys_max, counts_reads: is_heard }
+                .command(command)?;
+        }
+        self.pass(index);
+        let room = if is_heard { Room::default() } else { Room::none() };
+        Some(command.and_then(|command| self.execute(command, room)))
+    }
+}
+
+/// Counts the keys in ranges and leases. Each method returns `None` when the budget is exceeded.
+struct KeyBudget<'a> {
+    keyspace: &'a Keyspace,
+    left: usize,
+    counts_reads: bool,
+}
+
+impl KeyBudget<'_> {
+    fn command(&mut self, command: &Command) -> Option<()> {
+        match command {
+            Command::DeleteRange(delete) => self.range(&delete.key, &delete.range_end),
+            Command::Txn(txn) => self.txn(txn),
+            Command::LeaseRevoke { id } => self.lease(*id),
+            Command::LeaseExpire { ids } => ids.iter().try_for_each(|id| self.lease(*id)),
+            Command::Put(_)
+            | Command::Compact { .. }
+            | Command::PublishMember(_)
+            | Command::LeaseGrant { .. }
+            | Command::LeaseNote { .. }
+            | Command::Auth(_)
+            | Command::SignIn(_)
+            | Command::Alarm { .. } => Some(()),
+        }
+    }
+
+    fn txn(&mut self, txn: &Txn) -> Option<()> {
+        txn.compare.iter().try_for_each(|compare| self.range(&compare.key, &compare.range_end))?;
+        txn.success.iter().chain(&txn.failure).try_for_each(|operation| match operation {
+            Operation::Range(range) if self.counts_reads => {
+                self.range(&range.key, &range.range_end)
+            }
+            Operation::Range(_) | Operation::Put(_) => Some(()),
+            Operation::DeleteRange(delete) => self.range(&delete.key, &delete.range_end),
+            Operation::Txn(txn) => self.txn(txn),
+        })
+    }
+
+    fn range(&mut self, key: &Key, range_end: &Key) -> Option<()> {
+        self.spend(self.keyspace.reach(key, range_end, self.left.saturating_add(1)))
+    }
+
+    fn lease(&mut self, id: i64) -> Option<()> {
+        self.spend(self.keyspace.lease(id).map_or(0, |lease| lease.keys().len()))
+    }
+
+    fn spend(&mut self, keys: usize) -> Option<()> {
+        self.left = self.left.checked_sub(keys)?;
+        Some(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{DeleteRange, Put};
+
+    #[test]
+    fn every_way_to_delete_many_keys_is_bounded() {
+        let mut original = Keyspace::new();
+        let puts = ["a", "b", "c"].map(|key| Command::Put(Put { lease: 1, ..Put::new(key, "") }));
+        for command in std::iter::once(Command::LeaseGrant { id: 1, ttl: 9 }).chain(puts) {
+            original.apply_command(original.applied().next(), command).expect("a valid command");
+        }
+        let (hash, index) = (original.hash(), original.applied().next());
+        let delete = DeleteRange { key: "a".into(), range_end: "z".into(), prev_kv: false };
+        let txn = |operation| Txn { success: vec![operation], ..Txn::default() };
+        for command in [
+            Command::DeleteRange(delete.clone()),
+            Command::Txn(txn(Operation::Txn(txn(Operation::DeleteRange(delete))))),
+            Command::LeaseRevoke { id: 1 },
+            Command::LeaseExpire { ids: vec![1] },
+        ] {
+            let (mut copy, mut bytes) = (original.clone(), Vec::new());
+            command.encode(&mut bytes);
+            assert_eq!(copy.apply_bounded(index, &bytes, true, 2), None, "{command:?}");
+            assert_eq!(copy.hash(), hash);
+            let expected = original.clone().apply(index, &bytes);
+            assert_eq!(copy.apply_bounded(index, &bytes, true, 3), Some(expected));
+            assert_eq!((copy.key_count(), original.hash()), (0, hash));
+        }
+    }
+}
