@@ -3,6 +3,8 @@ mod comparison;
 mod event;
 mod members;
 mod snapshots;
+#[cfg(test)]
+mod tests;
 
 use std::convert::Infallible;
 use std::sync::Arc;
