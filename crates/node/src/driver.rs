@@ -1,6 +1,7 @@
 mod apply;
 mod comparison;
 mod event;
+mod long_command;
 mod members;
 mod snapshots;
 #[cfg(test)]
@@ -16,6 +17,7 @@ use althing_core::{Index, LogId, NodeId, Outbox, Time};
 use tokio::time::sleep_until;
 
 pub(crate) use self::event::{Alarm, End, Event, Inboxes};
+use self::long_command::LongCommand;
 use self::snapshots::SinceSnapshot;
 pub(crate) use self::snapshots::SnapshotPolicy;
 use crate::clock::Clock;
@@ -72,6 +74,10 @@ pub(crate) struct Driver<R: Replica> {
     commit: Index,
     /// The last entry in the keyspace.
     applied: LogId,
+    /// The entry after `applied`, while another thread applies it.
+    long_command: Option<LongCommand>,
+    /// The last entry that had to wait for a long command.
+    delayed_through: Index,
     policy: SnapshotPolicy,
     since_snapshot: SinceSnapshot,
     /// The snapshot that the keyspace is being replaced by; nothing is applied meanwhile.
@@ -155,6 +161,8 @@ impl<R: Replica> Driver<R> {
             leader: None,
             commit: parts.applied.index,
             applied: parts.applied,
+            long_command: None,
+            delayed_through: Index::ZERO,
             policy: parts.policy,
             since_snapshot: SinceSnapshot::default(),
             installing: None,
@@ -177,7 +185,7 @@ impl<R: Replica> Driver<R> {
         tokio::pin!(timer);
         loop {
             // A timer that fires early does no harm; moving it with every heartbeat would cost.
-            let wake_at = self.replica.wake_at().min(self.leases.wake_at());
+            let wake_at = self.replica.wake_at().min(self.leases_wake_at());
             let wake_at = wake_at.min(self.expire_at).min(self.sweep_at);
             self.wake_at = wake_at;
             let wake_at = self.clock.instant(wake_at).into();
@@ -186,6 +194,9 @@ impl<R: Replica> Driver<R> {
             }
             tokio::select! {
                 biased;
+                Some(finished) = LongCommand::finished(&mut self.long_command) => {
+                    self.finish_long_command(finished);
+                }
                 Some(event) = inboxes.events.recv() => self.event(event)?,
                 Some(inbound) = inboxes.received.recv() => self.inbound(inbound),
                 Some(request) = inboxes.requests.recv() => self.request(request),
@@ -308,11 +319,8 @@ impl<R: Replica> Driver<R> {
         // How long the process stands still after this line does not matter, since an answer may
         // show an older moment than that of its arrival, only none before the question.
         let now = self.clock.now();
-        if now > self.wake_at + LATE && now >= self.late_at + 10 * LATE {
-            // It stood still, and renewals that came in the meantime have not been read yet. Not
-            // that this could go on, where there is more to do than there is time for.
-            self.leases.wait_until(now + LATE);
-            self.late_at = now;
+        if now > self.wake_at + LATE {
+            self.postpone_lease_expiry(now);
         }
         if now >= self.expire_at {
             self.expire(now);
@@ -352,6 +360,14 @@ impl<R: Replica> Driver<R> {
         Ok(())
     }
 
+    /// Gives renewals time to arrive after a stall. The rate limit lets leases end under overload.
+    fn postpone_lease_expiry(&mut self, now: Time) {
+        if now >= self.late_at + 10 * LATE {
+            self.leases.wait_until(now + LATE);
+            self.late_at = now;
+        }
+    }
+
     /// Carries out all that must happen now; how much that was.
     fn carry_out_all(&mut self, now: Time) -> Result<usize, String> {
         let mut outputs = std::mem::take(&mut self.outputs);
@@ -385,6 +401,7 @@ impl<R: Replica> Driver<R> {
             Output::StoreChunk(chunk) => self.snapshot_job(Job::Store(chunk))?,
             Output::Install { snapshot } => {
                 self.proposals.passed_over();
+                self.long_command = None;
                 self.installing = Some(snapshot);
                 self.snapshot_job(Job::Restore { id: snapshot })?;
             }
@@ -427,8 +444,8 @@ impl<R: Replica> Driver<R> {
 
     fn expire(&mut self, now: Time) {
         self.expire_at = now + EXPIRE_INTERVAL;
-        let unknown = self.proposals.expire(now);
-        self.reads.expire(now);
+        let unknown = self.proposals.expire(now - self.extra_wait());
+        self.reads.expire(now, self.extra_wait());
         self.leases.expire(now);
         self.questions.expire(now);
         self.promote(now);
@@ -440,7 +457,9 @@ impl<R: Replica> Driver<R> {
 
     /// Frees some of what compactions left.
     fn sweep(&mut self, now: Time) {
-        let has_more = self.shared.keyspace_mut().sweep(SWEEP_CHANGES);
+        // The result of a long command would replace the swept keyspace.
+        let has_more =
+            self.long_command.is_none() && self.shared.keyspace_mut().sweep(SWEEP_CHANGES);
         self.shared.space_alarm.update(self.shared.keyspace().size_bytes());
         let end = self.clock.now();
         let pause = if has_more { end.since(now) * SWEEP_PAUSE } else { EXPIRE_INTERVAL };

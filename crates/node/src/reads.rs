@@ -109,7 +109,8 @@ impl Reads {
     }
 
     /// Gives up on what has waited too long, and asks again what got no answer.
-    pub(crate) fn expire(&mut self, now: Time) {
+    /// Reads that only wait for the keyspace get `extra_wait` more.
+    pub(crate) fn expire(&mut self, now: Time, extra_wait: Duration) {
         let late = |attempt: &Attempt| now.since(attempt.at) >= self.retry;
         let mut unanswered: Vec<ReadId> =
             self.asked.iter().filter(|(_, attempt)| late(attempt)).map(|(id, _)| *id).collect();
@@ -119,7 +120,7 @@ impl Reads {
         }
         give_up(&mut self.arrived, now, RequestError::NoLeader);
         self.ready.retain(|_, waiting| {
-            give_up(waiting, now, RequestError::TimedOut);
+            give_up(waiting, now - extra_wait, RequestError::TimedOut);
             !waiting.is_empty()
         });
     }
@@ -168,7 +169,7 @@ mod tests {
         let mut reads = Reads::new(TIMEOUT, RETRY, 7);
         let mut outcome = arrive(&mut reads);
         let old = reads.attempt(Time::ZERO, true).expect("a read waits");
-        reads.expire(Time::ZERO + RETRY);
+        reads.expire(Time::ZERO + RETRY, Duration::ZERO);
         let new = reads.attempt(Time::ZERO + RETRY, true).expect("it is asked again");
         assert_ne!(old, new);
         reads.answered(old, Index(1));
@@ -183,7 +184,7 @@ mod tests {
     fn a_read_without_a_leader_ends() {
         let mut reads = Reads::new(TIMEOUT, RETRY, 7);
         let mut outcome = arrive(&mut reads);
-        reads.expire(Time::ZERO + TIMEOUT);
+        reads.expire(Time::ZERO + TIMEOUT, Duration::ZERO);
         assert_eq!(outcome.try_recv(), Ok(Err(RequestError::NoLeader)));
     }
 }

@@ -111,6 +111,20 @@ impl Watches {
         }
     }
 
+    /// Works like [`Self::notice`], given the sorted keys that were written up to `revision`. The
+    /// cost depends on the number of watched ranges, and hardly on the number of keys.
+    pub(crate) fn notice_keys(&self, revision: i64, keys: &[Key]) {
+        let mut table = self.table();
+        let since = std::mem::replace(&mut table.noticed, revision) + 1;
+        let edge = |key: &Key| Edge::At(key.clone(), false);
+        for (range, all) in table.interests.iter() {
+            let first = keys.partition_point(|key| edge(key) < range.start);
+            if keys.get(first).is_some_and(|key| edge(key) < range.end) {
+                all.iter().for_each(|interested| interested.tell(since));
+            }
+        }
+    }
+
     /// What was written up to this revision has been told on.
     pub(crate) fn noticed(&self) -> i64 {
         self.table().noticed

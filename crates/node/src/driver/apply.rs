@@ -1,13 +1,14 @@
 //! What is committed goes into the keyspace, and what follows from it to those who wait.
 
 use std::sync::Arc;
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use althing_consensus::Replica;
+use althing_consensus::{ProposalId, Replica};
 use althing_core::{Ballot, Entry, LogId, Payload, Time};
-use althing_keyspace::{Alarm, AlarmKind, Command, Keyspace, Principal, Reply};
+use althing_keyspace::{Alarm, AlarmKind, Command, Keyspace, Principal, Rejection, Reply};
 
 use super::Driver;
+use super::long_command::{LongCommand, SHORT_KEYS_MAX};
 use crate::envelope::Envelope;
 use crate::handle::{Applied, RequestError, Shared};
 use crate::leases::Leases;
@@ -15,10 +16,12 @@ use crate::proposals::Proposals;
 
 /// About how many bytes of entries are applied before the driver looks at its inputs again.
 const APPLY_BYTES: usize = 1 << 20;
+/// The same limit as a time, because a small entry can delete thousands of keys.
+const APPLY_TIME: Duration = Duration::from_millis(20);
 
 impl<R: Replica> Driver<R> {
     pub(super) fn can_apply(&self) -> bool {
-        self.installing.is_none() && self.commit > self.applied.index
+        self.installing.is_none() && self.long_command.is_none() && self.commit > self.applied.index
     }
 
     /// Applies some of what is committed.
@@ -33,9 +36,6 @@ impl<R: Replica> Driver<R> {
         let mut settled = None;
         let mut hashed = None;
         for entry in self.replica.committed(self.applied.index, APPLY_BYTES) {
-            self.applied = entry.id;
-            self.since_snapshot.entries += 1;
-            self.since_snapshot.bytes += entry.payload.size() as u64;
             match &entry.payload {
                 Payload::Opening => {
                     keyspace.pass(entry.id.index);
@@ -54,13 +54,22 @@ impl<R: Replica> Driver<R> {
                 }
                 Payload::Command(bytes) => {
                     let waiting = (&mut self.proposals, &mut self.leases);
-                    apply_command(&mut keyspace, entry, bytes, &shared, waiting, now);
+                    self.long_command =
+                        apply_command(&mut keyspace, entry, bytes, &shared, waiting, now);
+                    if self.long_command.is_some() {
+                        break;
+                    }
                 }
             }
+            self.applied = entry.id;
+            self.since_snapshot.count(entry);
             if let Some(asked) = self.hash_after.take_if(|(index, _)| *index <= entry.id.index)
                 && asked.0 == entry.id.index
             {
                 hashed = Some((asked, keyspace.snapshot()));
+            }
+            if started.elapsed() > APPLY_TIME {
+                break;
             }
         }
         if let Some(ballot) = opened {
@@ -91,7 +100,7 @@ impl<R: Replica> Driver<R> {
     /// Proposes what the time of leases demands, into this node's own log only: what another leader
     /// would put into its log may be wrong by that leader's clock.
     pub(super) fn propose_due(&mut self, now: Time) {
-        if self.leases.wake_at() > now {
+        if self.leases_wake_at() > now {
             return;
         }
         let (replica, shared) = (&mut self.replica, &self.shared);
@@ -114,7 +123,8 @@ impl<R: Replica> Driver<R> {
     }
 }
 
-/// Applies one command and answers its client, if that client is ours.
+/// Applies one command and answers its client, if that client is ours. A long command is only
+/// started, and is returned.
 fn apply_command(
     keyspace: &mut Keyspace,
     entry: &Entry,
@@ -122,22 +132,22 @@ fn apply_command(
     shared: &Shared,
     (proposals, leases): (&mut Proposals, &mut Leases),
     now: Time,
-) {
-    let LogId { ballot: Ballot { round, .. }, index } = entry.id;
+) -> Option<LongCommand> {
+    let index = entry.id.index;
     let Ok(Envelope { origin, proposal, command }) = Envelope::open(bytes) else {
         // No node writes such an entry; the same on every node, it changes nothing.
         keyspace.pass(index);
-        return;
+        return None;
     };
     if Command::is_compaction(command) {
         // What it lets be forgotten is told on before: afterwards it could not be known whom it
         // concerns.
         shared.watches.notice(keyspace);
     }
-    let age = if origin == Some(shared.node) { proposals.age(now, proposal) } else { None };
-    let outcome = match age {
-        Some(_) => keyspace.apply(index, command),
-        None => keyspace.apply_unheard(index, command),
+    let is_heard = origin == Some(shared.node) && proposals.age(now, proposal).is_some();
+    let Some(outcome) = keyspace.apply_bounded(index, command, is_heard, SHORT_KEYS_MAX) else {
+        let (copy, proposal) = (keyspace.clone(), is_heard.then_some(proposal));
+        return Some(LongCommand::start(copy, entry.clone(), command.to_vec(), proposal, now));
     };
     if let Ok(reply) = &outcome {
         leases.applied(now, reply);
@@ -152,9 +162,25 @@ fn apply_command(
             _ => {}
         }
     }
-    if let Some(age) = age {
+    if is_heard {
+        answer(proposals, proposal, entry.id, outcome, shared, now);
+    }
+    None
+}
+
+/// Passes the outcome of an entry to the local client that proposed it.
+pub(super) fn answer(
+    proposals: &mut Proposals,
+    proposal: ProposalId,
+    entry: LogId,
+    outcome: Result<Reply, Rejection>,
+    shared: &Shared,
+    now: Time,
+) {
+    if let Some(age) = proposals.age(now, proposal) {
         shared.metrics.commit.observe(age);
-        let applied = outcome.map(|reply| Applied { reply, term: round, index });
+        let applied =
+            outcome.map(|reply| Applied { reply, term: entry.ballot.round, index: entry.index });
         proposals.answer(proposal, applied.map_err(RequestError::Rejected));
     }
 }

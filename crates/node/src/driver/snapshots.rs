@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use althing_consensus::Replica;
-use althing_core::{LogId, Time};
+use althing_core::{Entry, LogId, Time};
 use althing_keyspace::Keyspace;
 
 use super::Driver;
@@ -27,6 +27,13 @@ pub(super) struct SinceSnapshot {
     pub(super) entries: u64,
     pub(super) bytes: u64,
     pub(super) is_saving: bool,
+}
+
+impl SinceSnapshot {
+    pub(super) fn count(&mut self, entry: &Entry) {
+        self.entries += 1;
+        self.bytes += entry.payload.size() as u64;
+    }
 }
 
 impl<R: Replica> Driver<R> {

@@ -10,13 +10,14 @@ use althing_consensus::{
     TransferRefusal,
 };
 use althing_core::{Ballot, Change, ClusterId, Configuration, Entry, Index, NodeId, Op, Payload};
-use althing_keyspace::Keyspace;
-use tokio::sync::{mpsc, watch};
+use althing_keyspace::{Command, DeleteRange, KeyRange, Keyspace, Principal, Put};
+use tokio::sync::{mpsc, oneshot, watch};
 
 use super::*;
 use crate::Consensus;
 use crate::clock::Clock;
 use crate::driver::{Event, Parts};
+use crate::envelope::Envelope;
 use crate::handle::{Facts, Handle, RequestLimits, Shared};
 use crate::peers::{Membership, Peers, Surroundings};
 use crate::recollection::Recollection;
@@ -158,4 +159,71 @@ async fn a_snapshot_overtakes_entries_that_are_not_applied_yet() {
     driver.event(Event::ChunkStored { id: id(3), stored }).expect("nothing fails");
     driver.step().expect("nothing fails");
     assert!(matches!(jobs.try_recv(), Ok(Job::Restore { id: it }) if it == id(3)));
+}
+
+const KEYS: usize = long_command::SHORT_KEYS_MAX + 1;
+
+/// Returns a driver whose next entries are a long delete (proposal 1) and a put (proposal 2).
+async fn before_a_long_delete() -> (Driver<Late>, Receiver<Job>) {
+    let mut keyspace = Keyspace::new();
+    for number in 0..KEYS {
+        let put = Command::Put(Put::new(format!("k{number}").as_str(), ""));
+        keyspace.apply_command(keyspace.applied().next(), put).expect("a valid put");
+    }
+    let entry = |number, command| {
+        let command = keyspace.authorize(&Principal::Nobody, &command).expect("there are no users");
+        let bytes = Envelope::seal(NodeId::new(1).expect("not zero"), ProposalId(number), command);
+        Entry { id: id(KEYS as u64 + number), payload: Payload::Command(bytes) }
+    };
+    let delete = DeleteRange { key: "k".into(), range_end: "l".into(), prev_kv: false };
+    let entries =
+        vec![entry(1, Command::DeleteRange(delete)), entry(2, Command::Put(Put::new("k0", "")))];
+    let outputs = vec![Output::Commit { to: entries[1].id.index }];
+    driver(Late { entries, outputs, ..Late::new() }, keyspace).await
+}
+
+#[tokio::test]
+async fn the_driver_keeps_running_during_a_long_delete() {
+    let (mut driver, _jobs) = before_a_long_delete().await;
+    let shared = Arc::clone(&driver.shared);
+    driver.expire_at = Time::NEVER;
+    let outcomes = [1, 2].map(|number| {
+        let (respond, outcome) = oneshot::channel();
+        driver.proposals.park(Time::ZERO, ProposalId(number), Arc::new([]), respond);
+        outcome
+    });
+    let after_the_timeout = Time::ZERO + Duration::from_secs(10);
+    for _ in 0..3 {
+        driver.step().expect("nothing fails");
+        driver.expire(after_the_timeout);
+        assert_eq!(shared.keyspace().key_count(), KEYS, "readers see the old state");
+    }
+    let mailbox = Arc::default();
+    let _watches =
+        [(1, "k5", ""), (2, "a", "k0"), (3, "k5x", ""), (4, "a", "z")].map(|(id, key, end)| {
+            let range = KeyRange::new(key.into(), end.into()).expect("not empty");
+            shared.watches.begin(&range, id, &mailbox)
+        });
+
+    let finished = LongCommand::finished(&mut driver.long_command).await;
+    driver.finish_long_command(finished.expect("the delete was running"));
+    assert_eq!(shared.keyspace().key_count(), 0);
+    let revision = shared.keyspace().revision();
+    assert_eq!(mailbox.take(), [(1, revision), (4, revision)].into());
+    driver.expire(after_the_timeout);
+    driver.step().expect("nothing fails");
+    assert_eq!(shared.keyspace().key_count(), 1, "the put follows the delete");
+    for mut outcome in outcomes {
+        assert!(matches!(outcome.try_recv(), Ok(Ok(_))), "no request times out");
+    }
+}
+
+#[tokio::test]
+async fn a_snapshot_discards_a_running_long_command() {
+    let (mut driver, _jobs) = before_a_long_delete().await;
+    driver.step().expect("nothing fails");
+    assert!(driver.long_command.is_some());
+    let stored = Stored::Whole { configuration: Arc::default() };
+    driver.event(Event::ChunkStored { id: id(2 * KEYS as u64), stored }).expect("nothing fails");
+    assert!(LongCommand::finished(&mut driver.long_command).await.is_none());
 }

@@ -1,0 +1,115 @@
+//! Applies a command that visits many keys on another thread, so that consensus continues.
+//!
+//! The command runs on a clone of the keyspace, which then replaces the original in one step.
+//! Reads, watches and snapshots see the state before or after the command. Later entries wait.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use althing_consensus::{ProposalId, Replica};
+use althing_core::{Entry, Time};
+use althing_keyspace::{Key, Keyspace, Rejection, Reply};
+use tokio::task::{JoinHandle, spawn_blocking};
+
+use super::apply::answer;
+use super::{Driver, LATE};
+
+/// A command is long if it visits more keys than this. One key takes about a microsecond.
+pub(super) const SHORT_KEYS_MAX: usize = 10_000;
+
+/// Requests wait this much longer behind a long command. A timeout would report an unknown outcome
+/// for writes that are already committed.
+const EXTRA_WAIT: Duration = Duration::from_secs(30);
+
+/// A running long command. Dropping it discards the result.
+pub(super) struct LongCommand(JoinHandle<Finished>);
+
+/// The result of a long command.
+pub(super) struct Finished {
+    entry: Entry,
+    /// The local proposal that waits for the outcome.
+    proposal: Option<ProposalId>,
+    started: Time,
+    keyspace: Keyspace,
+    outcome: Result<Reply, Rejection>,
+    /// Sorted, so that finding the affected watches needs no pass over all keys.
+    changed: Vec<Key>,
+}
+
+impl LongCommand {
+    pub(super) fn start(
+        mut keyspace: Keyspace,
+        entry: Entry,
+        command: Vec<u8>,
+        proposal: Option<ProposalId>,
+        started: Time,
+    ) -> Self {
+        Self(spawn_blocking(move || {
+            let revision = keyspace.revision() + 1;
+            let outcome = match proposal {
+                Some(_) => keyspace.apply(entry.id.index, &command),
+                None => keyspace.apply_unheard(entry.id.index, &command),
+            };
+            let writes =
+                keyspace.happened_since(revision).expect("a new revision is not compacted");
+            let mut changed: Vec<Key> = writes.map(|write| write.key().clone()).collect();
+            changed.sort_unstable();
+            Finished { entry, proposal, started, keyspace, outcome, changed }
+        }))
+    }
+
+    /// Waits for the running command, if there is one. This is cancel safe.
+    pub(super) async fn finished(running: &mut Option<Self>) -> Option<Finished> {
+        let finished = (&mut running.as_mut()?.0).await;
+        *running = None;
+        Some(finished.expect("applying a command does not panic"))
+    }
+}
+
+impl<R: Replica> Driver<R> {
+    /// Publishes the result of a long command.
+    pub(super) fn finish_long_command(&mut self, finished: Finished) {
+        let Finished { entry, proposal, started, keyspace, outcome, changed } = finished;
+        let (now, shared) = (self.clock.now(), Arc::clone(&self.shared));
+        let mut current = shared.keyspace_mut();
+        let replaced = std::mem::replace(&mut *current, keyspace);
+        shared.watches.notice_keys(current.revision(), &changed);
+        drop(current);
+        self.applied = entry.id;
+        self.delayed_through = self.commit;
+        self.since_snapshot.count(&entry);
+        shared.metrics.apply.observe(now.since(started));
+        if let Ok(reply) = &outcome {
+            self.leases.applied(now, reply);
+        }
+        let mut outcome = Some(outcome);
+        if let Some(proposal) = proposal
+            && let Some(outcome) = outcome.take()
+        {
+            answer(&mut self.proposals, proposal, entry.id, outcome, &shared, now);
+        }
+        // Freeing millions of keys also takes longer than a heartbeat may wait.
+        spawn_blocking(move || drop((replaced, changed, outcome)));
+        if let Some(asked) = self.hash_after.take_if(|(index, _)| *index == entry.id.index) {
+            self.hash(asked, shared.keyspace().snapshot());
+        }
+        self.show_applied();
+        if now > started + LATE {
+            self.postpone_lease_expiry(now);
+        }
+        // Consecutive long commands must not keep leases alive forever.
+        self.propose_due(now);
+    }
+
+    /// Returns how long requests may currently wait beyond their timeout.
+    pub(super) fn extra_wait(&self) -> Duration {
+        let is_delayed = self.long_command.is_some() || self.applied.index < self.delayed_through;
+        if is_delayed { EXTRA_WAIT } else { Duration::ZERO }
+    }
+
+    /// Returns when the lease timers need attention. They wait during a long command, because
+    /// renewals get no response then.
+    pub(super) fn leases_wake_at(&self) -> Time {
+        if self.long_command.is_some() { Time::NEVER } else { self.leases.wake_at() }
+    }
+}
