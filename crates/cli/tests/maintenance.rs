@@ -155,3 +155,73 @@ async fn a_node_without_a_leader_rejects_every_request_that_requires_one() {
         assert_eq!(error.expect("an error").message(), "etcdserver: no leader");
     }
 }
+
+/// Writes `count` keys below `k/`. The count must be a multiple of 1,000.
+async fn fill(server: &support::Server, count: usize) {
+    let kv = server.kv();
+    let put = |number| {
+        let put = pb::PutRequest { key: format!("k/{number:08}").into(), ..Default::default() };
+        pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put)) }
+    };
+    for start in (0..count).step_by(1000) {
+        let batches = (start..start + 1000).step_by(125).map(async |first| {
+            let success = (first..first + 125).map(put).collect();
+            kv.clone().txn(pb::TxnRequest { success, ..Default::default() }).await
+        });
+        futures_util::future::try_join_all(batches).await.expect("the keys are written");
+    }
+}
+
+#[tokio::test]
+async fn a_large_delete_is_atomic_for_readers_and_watchers() {
+    let is_soak = std::env::var_os("ALTHING_SOAK").is_some();
+    let count = if is_soak { 2_000_000 } else { 12_000 };
+    let cluster = Cluster::start(3, &[]);
+    let leader = &cluster.servers[cluster.wait_for_leader().await];
+    fill(leader, count).await;
+    let term = leader.status().await.expect("a status").raft_term;
+    let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{}", leader.endpoint()));
+    let channel = endpoint.expect("an address").timeout(support::PATIENCE).connect_lazy();
+    let create =
+        pb::WatchCreateRequest { key: "k/".into(), range_end: "k0".into(), ..Default::default() };
+    let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
+    let mut watches =
+        pb::watch_client::WatchClient::new(channel.clone()).max_decoding_message_size(usize::MAX);
+    let watch = watches.watch(tokio_stream::once(pb::WatchRequest { request_union })).await;
+    let mut watch = watch.expect("a stream").into_inner();
+    let mut next_events = async || {
+        let message = tokio::time::timeout(support::PATIENCE, watch.message()).await;
+        message.expect("in time").expect("no error").expect("a response").events.len()
+    };
+    assert_eq!(next_events().await, 0, "the watch is created");
+
+    let mut kv = pb::kv_client::KvClient::new(channel).max_decoding_message_size(usize::MAX);
+    let delete = pb::DeleteRangeRequest { key: "k/".into(), range_end: "k0".into(), prev_kv: true };
+    let range = pb::RangeRequest {
+        key: "k/".into(),
+        range_end: "k0".into(),
+        count_only: true,
+        serializable: true,
+        ..Default::default()
+    };
+    let read = tokio::time::timeout(support::PATIENCE, async {
+        for server in &cluster.servers {
+            while let left @ 1.. =
+                server.kv().range(range.clone()).await.expect("a count").get_ref().count
+            {
+                assert_eq!(left as usize, count, "a reader sees all keys or none");
+                tokio::time::sleep(std::time::Duration::from_millis(10)).await;
+            }
+        }
+    });
+    // A linearizable read brings every follower up to date with the keys.
+    cluster.servers.iter().for_each(support::Server::wait_until_ready);
+    let (deleted, read) = tokio::join!(kv.delete_range(delete), read);
+    assert_eq!(deleted.expect("the delete succeeds").get_ref().prev_kvs.len(), count);
+    read.expect("every node applies the delete");
+    assert_eq!(next_events().await, count);
+    kv.put(pb::PutRequest { key: "k/".into(), ..Default::default() }).await.expect("a later put");
+    assert_eq!(next_events().await, 1);
+    // A loaded machine can cause an election at any time, so only the soak run checks the term.
+    assert!(!is_soak || leader.status().await.expect("a status").raft_term == term);
+}

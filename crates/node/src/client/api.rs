@@ -7,8 +7,8 @@ use std::sync::Arc;
 use althing_core::NodeId;
 use althing_etcd_api::etcdserverpb as pb;
 use althing_keyspace::{
-    Alarm, AlarmKind, Ask, Command, HashOfKeys, Principal, RangeReply, Rejection, Reply,
-    validate_range, validate_txn,
+    Alarm, AlarmKind, Ask, Command, HashOfKeys, OperationReply, Principal, RangeReply, Rejection,
+    Reply, TxnReply, validate_range, validate_txn,
 };
 use prost::Message;
 use tokio::sync::Semaphore;
@@ -16,6 +16,7 @@ use tonic::{Code, Status};
 
 use super::audit::Audit;
 use super::auth::{Guard, TokenSettings};
+use super::beside::beside;
 use super::credentials::Credentials;
 use super::door::Door;
 use super::throttle::Throttle;
@@ -109,7 +110,8 @@ impl Api {
                 unreachable!("a deletion is answered with what a deletion did");
             };
             let header = self.header(reply.revision, applied.term);
-            Ok(convert::delete_range_response(reply, header))
+            converted(reply.previous.len(), move || convert::delete_range_response(reply, header))
+                .await
         })
         .await
     }
@@ -137,7 +139,7 @@ impl Api {
                 (reply, applied.term)
             };
             let header = self.header(reply.revision, term);
-            convert::txn_response(reply, header)
+            converted(keys_in(&reply), move || convert::txn_response(reply, header)).await?
         })
         .await
     }
@@ -326,6 +328,25 @@ impl Api {
         self.door.metrics().requests.answered(method, code(&answer));
         answer
     }
+}
+
+/// Converts a reply with this many keys. A large reply is converted on another thread.
+async fn converted<T: Send + 'static>(
+    keys: usize,
+    convert: impl FnOnce() -> T + Send + 'static,
+) -> Result<T, Status> {
+    const INLINE_KEYS_MAX: usize = 10_000;
+    if keys > INLINE_KEYS_MAX { beside(|| convert).await } else { Ok(convert()) }
+}
+
+fn keys_in(reply: &TxnReply) -> usize {
+    let keys = |reply: &OperationReply| match reply {
+        OperationReply::Range(range) => range.kvs.len(),
+        OperationReply::DeleteRange(delete) => delete.previous.len(),
+        OperationReply::Txn(txn) => keys_in(txn),
+        OperationReply::Put(_) | OperationReply::Unread => 0,
+    };
+    reply.replies.iter().map(keys).sum()
 }
 
 fn code<T>(answer: &Result<T, Status>) -> Code {

@@ -279,6 +279,28 @@ impl Door {
         Ok(read(keyspace.revision(), &mut happened))
     }
 
+    /// Works like [`Self::read_history`], on another thread and without blocking writes.
+    ///
+    /// # Errors
+    /// The outer error means that the server stops.
+    pub(super) async fn read_long_history<T: Send + 'static>(
+        &self,
+        principal: &Principal,
+        range: &KeyRange,
+        revision: i64,
+        read: impl FnOnce(i64, &mut dyn Iterator<Item = Happened<'_>>) -> T + Send + 'static,
+    ) -> Result<Result<T, Rejection>, Status> {
+        let (principal, range) = (principal.clone(), range.clone());
+        beside(|| {
+            let keyspace = self.handle.keyspace().clone();
+            move || {
+                let mut happened = keyspace.watched_since(&principal, &range, revision)?;
+                Ok(read(keyspace.revision(), &mut happened))
+            }
+        })
+        .await
+    }
+
     /// Gives a lease all of its time again; `None` if there is no such lease.
     pub(super) async fn keep_alive(
         &self,

@@ -3,6 +3,7 @@
 //! What is compatible here is what etcd 3.4 and 3.5 answer, error bodies and status codes included,
 //! since several clients speak nothing else (Patroni, the PHP, Perl and Lua clients).
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::future::Future;
 use std::time::Duration;
@@ -297,7 +298,7 @@ fn observe(api: &Api) -> MethodRouter {
 fn stream<Q, A, F, S>(api: &Api, method: F) -> MethodRouter
 where
     Q: DeserializeOwned + Default + Send + 'static,
-    A: Serialize + Send + 'static,
+    A: Message + Serialize + 'static,
     F: Fn(Api, Credentials, ReceiverStream<Result<Q, Status>>) -> S + Clone + Send + Sync + 'static,
     S: Stream<Item = Result<A, Status>> + Send + 'static,
 {
@@ -312,29 +313,40 @@ where
 /// for the first one, and says if that is an error.
 async fn as_lines<A>(answers: impl Stream<Item = Result<A, Status>> + Send + 'static) -> Response
 where
-    A: Serialize + Send + 'static,
+    A: Message + Serialize + 'static,
 {
     let mut answers = Box::pin(answers);
     let first = answers.next().await;
     let refused = first.as_ref().and_then(|first| first.as_ref().err());
     let code = refused.map_or(StatusCode::OK, |status| http_status(status.code()));
-    let lines = tokio_stream::iter(first).chain(answers).map(|answer| {
+    let lines = tokio_stream::iter(first).chain(answers).then(|answer| async {
         let line = match answer {
-            Ok(answer) => json!({ "result": answer }),
-            Err(status) => {
-                let http = http_status(status.code());
-                json!({ "error": {
-                    "grpc_code": status.code() as i32,
-                    "http_code": http.as_u16(),
-                    "message": status.message(),
-                    "http_status": http.canonical_reason().unwrap_or_default(),
-                } })
+            Ok(answer) if Large::is(&answer) => {
+                beside(|| move || result_line(&answer)).await.flatten()
             }
+            answer => answer.and_then(|answer| result_line(&answer)),
         };
-        Ok::<_, Infallible>(format!("{line}\n"))
+        let mut line = line.unwrap_or_else(|status| error_line(&status));
+        line.push(b'\n');
+        Ok::<_, Infallible>(line)
     });
     let content_type = (CONTENT_TYPE, HeaderValue::from_static("application/json"));
     (code, [content_type], Body::from_stream(lines)).into_response()
+}
+
+fn result_line(answer: &impl Serialize) -> Result<Vec<u8>, Status> {
+    written(&BTreeMap::from([("result", answer)]))
+}
+
+fn error_line(status: &Status) -> Vec<u8> {
+    let http = http_status(status.code());
+    let line = json!({ "error": {
+        "grpc_code": status.code() as i32,
+        "http_code": http.as_u16(),
+        "message": status.message(),
+        "http_status": http.canonical_reason().unwrap_or_default(),
+    } });
+    line.to_string().into_bytes()
 }
 
 /// A route that reads a message, makes a call, and writes what it answered.

@@ -288,6 +288,9 @@ impl Future for Answer {
             let Ok(written) = ready!(self.answer.as_mut().poll(context));
             answer = written;
         }
+        if let Some(hint) = answer.extensions_mut().remove::<watch::EncodingHint>() {
+            answer = answer.map(|body| hint.wrap(body));
+        }
         let answer = in_the_words_of_etcd(answer);
         Poll::Ready(Ok(match self.call.take() {
             Some(call) => call.answer(answer, context),

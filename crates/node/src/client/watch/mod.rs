@@ -5,6 +5,7 @@
 //! piece of the history, and what it has not sent stays where it is. A client that is so slow that
 //! its history is compacted away is told so.
 
+mod encoding;
 mod watcher;
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -14,6 +15,7 @@ use std::sync::Arc;
 
 use althing_etcd_api::etcdserverpb as pb;
 use althing_keyspace::{Ask, Principal, Rejection};
+use futures_util::stream::BoxStream;
 use pb::watch_request::RequestUnion;
 use prost::Message as _;
 use tokio::sync::mpsc;
@@ -22,7 +24,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Request, Response, Status, Streaming};
 
+pub(super) use self::encoding::EncodingHint;
+use self::encoding::has_many_events;
 use self::watcher::{Piece, Wants, Watcher};
+use super::beside::beside;
 use super::credentials::Credentials;
 use super::{Api, REQUEST_BYTES_MAX, status};
 use crate::metrics::Method;
@@ -39,14 +44,14 @@ const READY_MAX: usize = 64;
 
 #[tonic::async_trait]
 impl pb::watch_server::Watch for Api {
-    type WatchStream = Answers;
+    type WatchStream = BoxStream<'static, Result<pb::WatchResponse, Status>>;
 
     async fn watch(
         &self,
         request: Request<Streaming<pb::WatchRequest>>,
-    ) -> Result<Response<Answers>, Status> {
+    ) -> Result<Response<Self::WatchStream>, Status> {
         let credentials = Credentials::of(&request);
-        Ok(Response::new(self.watch(credentials, request.into_inner())))
+        Ok(EncodingHint::attach(self.watch(credentials, request.into_inner())))
     }
 }
 
@@ -135,7 +140,7 @@ impl Watching {
         let mut witness_check = interval_at(Instant::now() + period, period);
         loop {
             if self.ready.is_empty() {
-                self.read_on();
+                self.read_on().await?;
             }
             // Nothing to send, and more to look at: others get their turn in between.
             let reads_on = self.ready.is_empty() && !self.behind.is_empty();
@@ -263,7 +268,7 @@ impl Watching {
     }
 
     /// Reads on for the next watch that is behind, or tells progress that is owed.
-    fn read_on(&mut self) {
+    async fn read_on(&mut self) -> Result<(), Status> {
         if self.owes_progress && self.behind.is_empty() {
             let noticed = self.api.door.watches().noticed();
             self.collect();
@@ -273,10 +278,10 @@ impl Watching {
                 self.ready.push_back(self.answer(ALL, noticed));
             }
         }
-        let Some(id) = self.next_turn() else { return };
-        let Some(watcher) = self.watchers.get_mut(&id) else { return };
+        let Some(id) = self.next_turn() else { return Ok(()) };
+        let Some(watcher) = self.watchers.get_mut(&id) else { return Ok(()) };
         let caller = self.caller.as_ref().expect("nobody's watches are never begun");
-        let read = watcher.read(&self.api.door, caller);
+        let read = watcher.read(&self.api.door, caller).await?;
         let fragments = watcher.wants().fragments;
         match read {
             Ok(Piece { events, through, has_more }) => {
@@ -286,12 +291,19 @@ impl Watching {
                 if !events.is_empty() {
                     self.api.door.metrics().watch_events.add(events.len() as u64);
                     let answer = pb::WatchResponse { events, ..self.answer(id, through) };
-                    self.ready.extend(if fragments { split(answer) } else { vec![answer] });
+                    self.ready.extend(match fragments {
+                        true if has_many_events(&answer) => {
+                            beside(|| move || split(answer)).await?
+                        }
+                        true => split(answer),
+                        false => vec![answer],
+                    });
                 }
             }
             Err(Rejection::Compacted) => self.fell_behind(id),
             Err(rejection) => self.lost_its_right(id, rejection),
         }
+        Ok(())
     }
 
     fn next_turn(&mut self) -> Option<i64> {

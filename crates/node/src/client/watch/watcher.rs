@@ -2,6 +2,7 @@ use althing_etcd_api::etcdserverpb as pb;
 use althing_etcd_api::mvccpb;
 use althing_keyspace::{Event, Happened, KeyRange, Principal, Rejection};
 use pb::watch_create_request::FilterType;
+use tonic::Status;
 
 use super::super::convert;
 use super::super::door::Door;
@@ -48,6 +49,8 @@ pub(super) struct Piece {
 const EVENT_BYTES: usize = 256 << 10;
 /// or beyond so many writes looked at, wanted or not.
 const WRITES: usize = 4096;
+/// A piece with more writes is read on another thread. One revision can have millions.
+const INLINE_WRITES_MAX: usize = 2 * WRITES;
 
 impl Wants {
     /// What a request asks for; `None` if no key can be in its range.
@@ -95,19 +98,42 @@ impl Watcher {
     ///
     /// # Errors
     /// What it has not been told yet was compacted away, or the caller may not read its keys any
-    /// more. It must end, and say so.
-    pub(super) fn read(&mut self, door: &Door, caller: &Principal) -> Result<Piece, Rejection> {
+    /// more. It must end, and say so. The outer error means that the server stops.
+    pub(super) async fn read(
+        &mut self,
+        door: &Door,
+        caller: &Principal,
+    ) -> Result<Result<Piece, Rejection>, Status> {
         let (range, next) = (&self.wants.range, self.next);
-        let piece = door
-            .read_history(caller, range, next, |present, happened| self.piece(present, happened))?;
-        self.next = self.next.max(piece.through + 1);
-        Ok(piece)
+        let short = door.read_history(caller, range, next, |present, history| {
+            let mut limited = history.take(INLINE_WRITES_MAX);
+            let piece = self.wants.piece(next, present, &mut limited);
+            (piece.has_more || history.next().is_none()).then_some(piece)
+        });
+        let piece = match short.transpose() {
+            Some(piece) => piece,
+            None => {
+                let wants = self.wants.clone();
+                door.read_long_history(caller, range, next, move |present, history| {
+                    wants.piece(next, present, history)
+                })
+                .await?
+            }
+        };
+        Ok(piece.inspect(|piece| self.next = next.max(piece.through + 1)))
     }
+}
 
-    fn piece(&self, present: i64, history: &mut dyn Iterator<Item = Happened<'_>>) -> Piece {
+impl Wants {
+    fn piece(
+        &self,
+        next: i64,
+        present: i64,
+        history: &mut dyn Iterator<Item = Happened<'_>>,
+    ) -> Piece {
         let mut piece = Piece { events: Vec::new(), through: present, has_more: false };
         let (mut bytes, mut writes) = (0, 0);
-        let mut revision = self.next;
+        let mut revision = next;
         for happened in history {
             if happened.revision() > revision {
                 if bytes >= EVENT_BYTES || writes >= WRITES {
@@ -118,11 +144,11 @@ impl Watcher {
                 revision = happened.revision();
             }
             writes += 1;
-            if !self.wants.range.contains(happened.key()) {
+            if !self.range.contains(happened.key()) {
                 continue;
             }
-            let event = happened.event(self.wants.previous);
-            let Some(event) = event.filter(|event| self.wants.wants(event)) else { continue };
+            let event = happened.event(self.previous);
+            let Some(event) = event.filter(|event| self.wants(event)) else { continue };
             bytes += size(&event);
             piece.events.push(convert::event(event));
         }

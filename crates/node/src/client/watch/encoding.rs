@@ -1,0 +1,84 @@
+//! Encodes gRPC watch responses with many events on another thread.
+//!
+//! tonic encodes a message while the response body is polled, usually on the consensus thread. The
+//! message stream therefore pauses before a large response and sets a hint. The body then makes its
+//! next poll on another thread.
+
+use std::future::poll_fn;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::task::{Context, Poll, Waker, ready};
+
+use althing_etcd_api::etcdserverpb::WatchResponse;
+use bytes::Bytes;
+use futures_util::StreamExt as _;
+use futures_util::stream::{self, BoxStream};
+use http_body::{Body as _, Frame};
+use http_body_util::StreamBody;
+use tonic::body::Body;
+use tonic::{Response, Status};
+
+use super::Answers;
+use crate::client::beside::beside;
+
+/// Encoding this many events takes about a millisecond.
+const INLINE_EVENTS_MAX: usize = 8192;
+
+pub(super) fn has_many_events(response: &WatchResponse) -> bool {
+    response.events.len() > INLINE_EVENTS_MAX
+}
+
+/// A response extension that is set while the next message is large.
+#[derive(Clone, Default)]
+pub(in crate::client) struct EncodingHint(Arc<AtomicBool>);
+
+impl EncodingHint {
+    /// Builds a response whose messages set the hint.
+    pub(super) fn attach(
+        mut answers: Answers,
+    ) -> Response<BoxStream<'static, Result<WatchResponse, Status>>> {
+        let hint = Self::default();
+        let (is_large, mut held) = (Arc::clone(&hint.0), None);
+        let messages = stream::poll_fn(move |context| {
+            if held.is_none() {
+                held = ready!(answers.poll_next_unpin(context));
+                if matches!(&held, Some(Ok(response)) if has_many_events(response)) {
+                    is_large.store(true, Ordering::Relaxed);
+                    context.waker().wake_by_ref();
+                    return Poll::Pending;
+                }
+            }
+            Poll::Ready(held.take())
+        });
+        let mut response = Response::new(messages.boxed());
+        response.extensions_mut().insert(hint);
+        response
+    }
+
+    /// Wraps the encoded body of that response.
+    pub(in crate::client) fn wrap(self, body: Body) -> Body {
+        let frames = stream::try_unfold(body, move |body| self.clone().next_frame(body));
+        Body::new(StreamBody::new(frames))
+    }
+
+    async fn next_frame(self, mut body: Body) -> Result<Option<(Frame<Bytes>, Body)>, Status> {
+        loop {
+            let inline = poll_fn(|context| match self.0.swap(false, Ordering::Relaxed) {
+                true => Poll::Ready(Poll::Pending),
+                false => Pin::new(&mut body).poll_frame(context).map(Poll::Ready),
+            });
+            let mut polled = inline.await;
+            if polled.is_pending() {
+                let encode = move || {
+                    let mut context = Context::from_waker(Waker::noop());
+                    (Pin::new(&mut body).poll_frame(&mut context), body)
+                };
+                (polled, body) = beside(|| encode).await?;
+            }
+            if let Poll::Ready(frame) = polled {
+                return Ok(frame.transpose()?.map(|frame| (frame, body)));
+            }
+        }
+    }
+}
