@@ -34,6 +34,7 @@ const DIFFERENCES: &[(&str, &str, &str)] = &[
     ("Election.Proclaim", "without saying as whom", "the code is InvalidArgument"),
     ("Election.Resign", "without saying as whom", "the code is InvalidArgument"),
     ("Cluster.MemberAdd", "a second learner", "added: there may be as many as there are members"),
+    ("Cluster.MemberUpdate", "a learner", "it stays a learner"),
     ("Cluster.MemberRemove", "the only one", "the code is FailedPrecondition, as by etcd 3.5"),
     ("Maintenance.Alarm", "none is raised", HEADER),
     ("KV.Compact", "by a user", ROOT),
@@ -153,6 +154,7 @@ async fn everything(system: &System) -> Vec<Note> {
     let mut notes =
         Notes { channel: system.channel(), forgets_revisions: false, notes: Vec::new() };
     let noting = async {
+        servers::note_empty_store(&mut notes).await;
         keys::note(&mut notes).await;
         leases::note(&mut notes).await;
         watches::note(&mut notes).await;

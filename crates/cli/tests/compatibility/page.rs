@@ -11,12 +11,25 @@ const INTRODUCTION: &str = "\
 # What etcd's clients find here
 
 Written by `cargo test -p althing-cli --test compatibility`, which makes the same calls to Althing
-and to Debian's etcd 3.4 and compares the answers, code and words of errors included; who answered
-and in which term is left out. A difference that is not in this table fails the test, and so does
+and to Debian's etcd 3.4 and compares the answers, code and words of errors included. Fields whose
+values depend on the server are compared by presence. Althing's extra fields are numbered from 1000.
+A difference that is not in this table fails the test, and so does
 one that is in it and is none. After a wanted change, `UPDATE_DOCUMENTS=1` writes this page anew.
 
 | call | compared | differences |
 |---|---:|---|
+";
+
+const TRANSPORTS: &str = "
+## Transports
+
+- gRPC requests may be compressed with gzip. Responses are not compressed.
+- `/v3/watch` and `/v3/lease/keepalive` accept a WebSocket. Each message is one JSON document.
+- A token goes into the header `Token` or `Authorization`, with or without the prefix
+  `Grpc-Metadata-`. A WebSocket can also offer the subprotocols `Bearer, TOKEN`.
+- A node without a leader rejects every request with `hasleader: true`. It ends open streams with
+  that header after about three seconds.
+- `--cors` lists the allowed browser origins. The default is none, whereas etcd allows all.
 ";
 
 /// Holds the page against what was found, or writes it.
@@ -32,6 +45,7 @@ pub(crate) fn check(notes: &[Note]) {
             differs.map(|(_, case, reason)| format!("{case}: {reason}")).collect();
         page += &format!("| {call} | {count} | {} |\n", reasons.join("; "));
     }
+    page += TRANSPORTS;
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(PAGE);
     if std::env::var_os("UPDATE_DOCUMENTS").is_some() {
         std::fs::write(&path, &page).expect("the page can be written");

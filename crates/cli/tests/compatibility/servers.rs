@@ -17,6 +17,13 @@ pub(crate) async fn note(notes: &mut Notes) {
     maintenance(notes).await;
 }
 
+pub(crate) async fn note_empty_store(notes: &mut Notes) {
+    let answer =
+        MaintenanceClient::new(notes.channel()).hash_kv(pb::HashKvRequest::default()).await;
+    let answer = answer.map(|answer| answer.map(|hash| hash.compact_revision));
+    notes.answer("Maintenance.HashKV", "before the first compaction", answer);
+}
+
 async fn members(notes: &mut Notes) {
     let mut cluster = ClusterClient::new(notes.channel());
     let list = pb::MemberListRequest { linearizable: true };
@@ -67,14 +74,14 @@ async fn learners(notes: &mut Notes, mut cluster: ClusterClient<Channel>) {
         .as_ref()
         .map_or(0, |answer| answer.get_ref().member.as_ref().map_or(0, |member| member.id));
     notes.answer("Cluster.MemberAdd", "a second learner", present(second));
-    let answer = cluster.member_remove(pb::MemberRemoveRequest { id }).await;
-    notes.answer("Cluster.MemberRemove", "a learner", present(answer));
-    let answer = cluster.member_remove(pb::MemberRemoveRequest { id }).await;
-    notes.answer("Cluster.MemberRemove", "one that was removed", answer);
     if second_id != 0 {
         let removal = pb::MemberRemoveRequest { id: second_id };
         cluster.member_remove(removal).await.expect("it was added");
     }
+    let answer = cluster.member_remove(pb::MemberRemoveRequest { id }).await;
+    notes.answer("Cluster.MemberRemove", "a learner", present(answer));
+    let answer = cluster.member_remove(pb::MemberRemoveRequest { id }).await;
+    notes.answer("Cluster.MemberRemove", "one that was removed", answer);
 }
 
 async fn maintenance(notes: &mut Notes) {
@@ -101,7 +108,8 @@ async fn maintenance(notes: &mut Notes) {
     let mut stream = answer.expect("a snapshot is served").into_inner();
     let (mut messages, mut next) = (Vec::new(), stream.message().await);
     while let Ok(Some(message)) = next {
-        messages.push(message);
+        // The size of the snapshot decides whether `remaining_bytes` is ever set.
+        messages.push(pb::SnapshotResponse { remaining_bytes: 0, ..message });
         next = stream.message().await;
     }
     notes.answer("Maintenance.Snapshot", "any", present(next.map(|_| Response::new(messages))));

@@ -252,7 +252,9 @@ impl Api {
                 .await?;
             let header = Some(self.header(present, self.door.term()));
             let HashOfKeys { hash, compacted } = hash;
-            Ok(pb::HashKvResponse { header, hash: folded(hash), compact_revision: compacted })
+            // etcd reports -1 before the first compaction.
+            let compact_revision = if compacted == 0 { -1 } else { compacted };
+            Ok(pb::HashKvResponse { header, hash: folded(hash), compact_revision })
         })
         .await
     }

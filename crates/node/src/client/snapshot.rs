@@ -64,12 +64,11 @@ impl Api {
         let turn = self.backups.try_acquire().map_err(|_| {
             Status::resource_exhausted("two snapshots are being sent already; come back later")
         })?;
-        let header = self.header(snapshot.revision(), self.door.term());
         let messages = messages.clone();
         let runtime = Runtime::current();
         let sending = tokio::task::spawn_blocking(move || {
             let size = backup::state_size(&snapshot);
-            let mut sender = Sender { header, messages, runtime, left: backup::whole_size(size) };
+            let mut sender = Sender { messages, runtime, left: backup::whole_size(size) };
             // Where the client is gone there is nobody to tell.
             let _ = sender.send(snapshot, size);
         });
@@ -80,7 +79,6 @@ impl Api {
 }
 
 struct Sender {
-    header: pb::ResponseHeader,
     messages: mpsc::Sender<Result<pb::SnapshotResponse, Status>>,
     runtime: Runtime,
     left: u64,
@@ -110,11 +108,8 @@ impl Sender {
 
     fn pass_on(&mut self, blob: Vec<u8>) -> Result<(), Gone> {
         self.left -= blob.len() as u64;
-        let message = pb::SnapshotResponse {
-            header: Some(self.header),
-            remaining_bytes: self.left,
-            blob: blob.into(),
-        };
+        let message =
+            pb::SnapshotResponse { header: None, remaining_bytes: self.left, blob: blob.into() };
         let sending = timeout(SILENCE_MAX, self.messages.send(Ok(message)));
         match self.runtime.block_on(sending) {
             Ok(Ok(())) => Ok(()),
