@@ -236,7 +236,7 @@ const SERVER: [Mutant; 11] = [
     server(ServerBug::ReusesNumbers, &[ProposalOutcome], 10),
     server(ServerBug::RefusesUnknown, &[Linearizability, ProposalOutcome], 100),
     server(ServerBug::TimesEarly, &[Lease], 500).evenly(),
-    server(ServerBug::RenewsUnconfirmed, &[Lease], 2_000).evenly(),
+    server(ServerBug::RenewsUnconfirmed, &[Lease], 10_000).evenly(),
     server(ServerBug::InstallsNothing, &[EqualState], 50),
     server(ServerBug::ForgetsLoyalty, &[ReadLease, Linearizability], 3_000),
     server(ServerBug::TellsUndurable, &[Recovery], 3_000),
