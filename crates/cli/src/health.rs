@@ -74,7 +74,7 @@ impl Health {
                 let alarms = alarms.filter_map(|alarm| AlarmType::try_from(alarm.alarm).ok());
                 alarms.map(|alarm| alarm.as_str_name().to_owned()).collect()
             }
-            // Only root may ask for them, but every user is told how an endpoint is.
+            // Older servers list alarms for root only, but show them in every user's status.
             None => match answered(client.call(Effect::Read, ask_status).await)? {
                 Some(status) => status.errors.iter().filter_map(|it| alarm_in(it)).collect(),
                 None => return Ok("its alarms are shown to users only"),

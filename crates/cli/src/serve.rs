@@ -128,6 +128,7 @@ pub(crate) fn node_settings(settings: Settings, tokens: TokenSettings) -> althin
         lease_drift: settings.lease_drift,
         quota_bytes: settings.quota,
         retention: settings.retention,
+        allowed_origins: settings.cors,
         snapshot_entries: settings.snapshot_entries,
         corrupt_check_time: settings.corrupt_check_time,
         ..althing_node::Settings::new(settings.name, settings.data, members)

@@ -4,6 +4,8 @@ mod support;
 
 use std::collections::BTreeSet;
 use std::fs;
+use std::io::{Read as _, Write as _};
+use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -121,5 +123,20 @@ fn every_command_has_a_page_of_the_manual() {
     assert!(page("althing.1").contains("Exit codes"));
     for name in ["althing-serve.1", "althing-kv-put.1", "althing-certificate-node.1"] {
         assert!(page(name).contains(".SH SYNOPSIS"), "{name}");
+    }
+}
+
+#[test]
+fn cors_admits_only_the_listed_origins() {
+    let cluster = Cluster::start(1, &["--cors", "https://a.example, HTTPS://B.example,"]);
+    for (origin, status) in [("https://b.example", " 200 "), ("https://c.example", " 403 ")] {
+        let port = cluster.servers[0].client;
+        let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
+        let head = format!("POST /v3/maintenance/status HTTP/1.0\r\nOrigin: {origin}");
+        let request = format!("{head}\r\nContent-Length: 2\r\n\r\n{{}}");
+        stream.write_all(request.as_bytes()).expect("it reads");
+        let mut response = String::new();
+        stream.read_to_string(&mut response).expect("it answers");
+        assert!(response.lines().next().is_some_and(|line| line.contains(status)), "{response}");
     }
 }

@@ -18,6 +18,7 @@ use std::num::NonZero;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use althing_node::client::AllowedOrigins;
 use althing_node::{Consensus, Retention};
 use clap::Args;
 use serde_json::{Map, json};
@@ -107,6 +108,8 @@ pub(crate) struct Settings {
     pub(crate) tokens: Tokens,
     /// Where administrative calls and refusals are written down.
     pub(crate) audit_log: Option<PathBuf>,
+    /// The browser origins that may call the client API.
+    pub(crate) cors: AllowedOrigins,
     /// What connections are under, and who may connect.
     pub(crate) security: Security,
 }
@@ -157,6 +160,7 @@ impl Settings {
             corrupt_check_time: layers.get("corrupt-check-time", duration::parse)?,
             tokens: layers.get("auth-token", tokens::parse)?,
             audit_log: layers.find("audit-log", folder)?,
+            cors: layers.find("cors", origins)?.unwrap_or_default(),
             listen_metrics: layers.find("listen-metrics", str::parse)?,
             security: Security::read(layers)?,
             name,
@@ -278,6 +282,11 @@ pub(crate) fn word(text: &str) -> Result<String, String> {
         return Err("expected a word without blanks, commas and equals signs".to_owned());
     }
     Ok(text.to_owned())
+}
+
+fn origins(text: &str) -> Result<AllowedOrigins, String> {
+    let list = input::list(text).collect::<Vec<_>>().join(",");
+    list.parse::<AllowedOrigins>().map_err(|error| error.to_string())
 }
 
 fn folder(text: &str) -> Result<PathBuf, String> {

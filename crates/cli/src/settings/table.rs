@@ -24,7 +24,7 @@ pub(super) struct Setting {
 }
 
 /// In the order in which they are shown.
-pub(super) const SETTINGS: [Setting; 30] = [
+pub(super) const SETTINGS: [Setting; 31] = [
     setting("name", "NAME", "The name of this node, one of those in --initial-cluster", |it| {
         it.name.clone()
     })
@@ -166,6 +166,12 @@ pub(super) const SETTINGS: [Setting; 30] = [
         "FILE",
         "Append a line of JSON to this file for every administrative call and every refusal",
         |it| path(&it.audit_log),
+    ),
+    setting(
+        "cors",
+        "ORIGIN,..",
+        "Browser origins that may call the client API, or * for all [default: none]",
+        |it| it.cors.to_string(),
     ),
     tls(
         "tls-cert",

@@ -67,6 +67,7 @@ fn nothing_said_is_one_node_on_loopback() {
             "",
             "",
             "",
+            "",
             "false",
         ]
     );
