@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use tokio::runtime::Builder;
+use tokio::runtime::{Builder, Handle};
 use tokio::task::AbortHandle;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 
 use crate::engine::{Claim, ClaimId, Engine};
 
@@ -29,6 +29,7 @@ pub(crate) struct PendingReleases {
     claims: Arc<Mutex<Claims>>,
     /// An idle task that owns the [`Completion`].
     sentinel: AbortHandle,
+    runtime: Handle,
 }
 
 /// The engine is kept per claim, so that an idle sentinel does not keep it open.
@@ -43,11 +44,18 @@ impl PendingReleases {
             let _completion = completion;
             std::future::pending::<()>().await;
         });
-        Self { claims, sentinel: sentinel.abort_handle() }
+        Self { claims, sentinel: sentinel.abort_handle(), runtime: Handle::current() }
     }
 
+    /// Ignores a guard that the shutdown itself drops: the blocking work or the child process of
+    /// its task can still be running.
     pub(crate) fn insert(&self, engine: &Arc<dyn Engine>, claim: &Arc<Claim>) {
-        lock(&self.claims).insert(claim.id, (engine.clone(), claim.clone()));
+        // A runtime that shuts down cancels a new task immediately.
+        let probe = self.runtime.spawn(std::future::pending::<()>());
+        if !probe.is_finished() {
+            lock(&self.claims).insert(claim.id, (engine.clone(), claim.clone()));
+        }
+        probe.abort();
     }
 
     pub(crate) fn remove(&self, claim: &Claim) {
@@ -83,7 +91,11 @@ impl Drop for Completion {
 fn release(claims: &Claims) {
     IS_COMPLETING.set(true);
     let Ok(runtime) = Builder::new_current_thread().enable_all().build() else { return };
-    let releases = claims.values().map(|(engine, claim)| engine.leave(claim));
+    let releases = claims.values().map(async |(engine, claim)| {
+        while engine.leave(claim).await.is_err_and(|error| error.is_transient()) {
+            sleep(DELAY_MAX / 20).await;
+        }
+    });
     let _ = runtime.block_on(async { timeout(DELAY_MAX, join_all(releases)).await });
     // A name lookup that hangs must not extend the delay.
     runtime.shutdown_background();
@@ -91,4 +103,30 @@ fn release(claims: &Claims) {
 
 fn lock(claims: &Mutex<Claims>) -> MutexGuard<'_, Claims> {
     claims.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::Althing;
+
+    #[test]
+    fn the_guards_of_running_tasks_stay_held() {
+        const TASKS: usize = 32;
+        let runtime = || Builder::new_current_thread().enable_all().build().expect("a runtime");
+        let althing = runtime().block_on(async {
+            let althing = Althing::connect("mem:running-tasks").await.expect("it is always there");
+            for number in 0..TASKS {
+                // One lease each, so that some tasks are dropped before their sentinel.
+                let lease = Duration::from_secs(600 + number as u64);
+                let guard = althing.lock(&number.to_string()).acquire().lease(lease).await;
+                tokio::spawn(async move {
+                    let _guard = guard;
+                    std::future::pending::<()>().await;
+                });
+            }
+            althing
+        });
+        assert_eq!(runtime().block_on(althing.lines()).expect("a list").len(), TASKS);
+    }
 }

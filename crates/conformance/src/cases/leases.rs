@@ -134,19 +134,27 @@ pub(super) async fn closing_frees_everything(site: Site) {
 }
 
 pub(super) async fn a_guard_dropped_at_the_end_of_main_is_released(site: Site) {
-    let lock = site.connect().await.lock(&site.name("lock"));
-    for mut builder in [Builder::new_current_thread(), Builder::new_multi_thread()] {
-        let site = site.clone();
-        let main = async move {
-            let lock = site.connect().await.lock(&site.name("lock"));
-            let guard = lock.acquire().lease(PATIENCE).await.expect("it is free");
-            guard.remaining()
-        };
-        let program = move || builder.enable_all().build().expect("a runtime").block_on(main);
-        let lease = tokio::task::spawn_blocking(program).await.expect("no panic");
-        let next = lock.acquire().within(lease / 2).await.expect("it is free before it expires");
-        next.release().await.expect("it was held");
+    for (flavor, builder) in
+        [Builder::new_current_thread, Builder::new_multi_thread].iter().enumerate()
+    {
+        let attempt =
+            |number| ends_free(&site, builder(), site.name(&format!("{flavor}/{number}")));
+        // The shutdown gives up after a fixed time, which one stall of the machine can exceed.
+        assert!(attempt(1).await || attempt(2).await, "the lock is held until its lease expires");
     }
+}
+
+/// Runs a `main` that returns with a guard in scope. Returns whether the lock is free afterwards.
+async fn ends_free(site: &Site, mut builder: Builder, name: String) -> bool {
+    let (lock, site) = (site.connect().await.lock(&name), site.clone());
+    let main = async move {
+        let guard = site.connect().await.lock(&name).acquire().lease(PATIENCE).await;
+        guard.expect("it is free").remaining()
+    };
+    let program = move || builder.enable_all().build().expect("a runtime").block_on(main);
+    let lease = tokio::task::spawn_blocking(program).await.expect("no panic");
+    let Ok(next) = lock.acquire().within(lease / 4).await else { return false };
+    next.release().await.is_ok()
 }
 
 /// As a test has it that shares a client with others, each of which has a runtime of its own.

@@ -10,6 +10,7 @@ use tokio::time::timeout;
 
 use super::{Row, Value};
 use crate::engines::anchor::Anchor;
+use crate::shutdown::IS_COMPLETING;
 use crate::{Error, ErrorKind};
 
 /// How one connection to a server is made, and what is done with it.
@@ -88,7 +89,8 @@ impl<D: Driver> Pool<D> {
     ) -> Result<Vec<Row>, Error> {
         let pool = self.clone();
         let answer = tokio::spawn(async move {
-            let _slot = if is_urgent {
+            // The tasks of a runtime that is shutting down can hold all slots.
+            let _slot = if is_urgent || IS_COMPLETING.get() {
                 None
             } else {
                 let slot = timeout(PATIENCE, pool.slots.acquire()).await;
