@@ -29,7 +29,7 @@ pub(super) fn of_connecting(error: tokio_postgres::Error, server: &str) -> Error
             let hint = "put it into the URL, or into the environment as PGPASSWORD";
             Error::new(ErrorKind::Denied, message).hint(hint)
         }
-        "" if is_untrusted(&error) => {
+        "" if certificate_error(&error).is_some() => {
             Error::new(ErrorKind::Denied, format!("the certificate of {server} is not trusted"))
                 .hint("check `sslrootcert`, and with `sslmode=verify-full` the host name")
         }
@@ -40,10 +40,14 @@ pub(super) fn of_connecting(error: tokio_postgres::Error, server: &str) -> Error
     found.caused_by(error)
 }
 
-/// Whether the server's certificate failed verification.
-pub(super) fn is_untrusted(error: &tokio_postgres::Error) -> bool {
-    let cause = error.source().and_then(|cause| cause.downcast_ref::<std::io::Error>()?.get_ref());
-    matches!(cause.and_then(|it| it.downcast_ref()), Some(rustls::Error::InvalidCertificate(_)))
+/// Why the server's certificate failed verification, if it did.
+pub(super) fn certificate_error(
+    error: &tokio_postgres::Error,
+) -> Option<&rustls::CertificateError> {
+    match error.source()?.downcast_ref::<std::io::Error>()?.get_ref()?.downcast_ref()? {
+        rustls::Error::InvalidCertificate(why) => Some(why),
+        _ => None,
+    }
 }
 
 /// The driver has no other sign of it than its words.

@@ -101,7 +101,9 @@ impl Tls {
             Ok(connected) => return Ok(connected),
             Err(error) => error,
         };
-        let is_untrusted = failure::is_untrusted(&error);
+        // rustls rejects certificates that libpq accepts. Those must not cause a downgrade.
+        let is_untrusted =
+            failure::certificate_error(&error) == Some(&CertificateError::UnknownIssuer);
         let Some(second) = second.filter(|_| is_rejected(&error) || is_untrusted) else {
             return Err(error);
         };
