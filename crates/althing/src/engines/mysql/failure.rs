@@ -13,7 +13,8 @@ pub(super) fn of_connecting(error: mysql_async::Error, place: &str) -> Error {
     let mysql_async::Error::Server(said) = &error else {
         if error.to_string().contains("invalid peer certificate") {
             let message = format!("the certificate of the database at {place} is not trusted");
-            let hint = "check `ssl-ca`, and with `ssl-mode=VERIFY_IDENTITY` the host name";
+            let hint = "check `ssl-ca`, and with `ssl-mode=VERIFY_IDENTITY` the host name; a \
+                        self-signed certificate needs `CA:FALSE`";
             return Error::new(ErrorKind::Denied, message).hint(hint).caused_by(error);
         }
         let message = format!("the database at {place} cannot be reached");
