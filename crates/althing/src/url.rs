@@ -158,6 +158,15 @@ impl FromStr for EngineUrl {
         if has_login && (path.contains('@') || names.any(|name| name.contains('@'))) {
             return Err(unclear());
         }
+        // A wrong separator makes `password=` a part of a value that errors quote.
+        let values = query.split('&').filter(|pair| !pair.starts_with("password="));
+        let values = values.filter_map(|pair| Some(pair.split_once('=')?.1));
+        let hosts = authority.rsplit('@').next().unwrap_or_default();
+        let has_password = |part: &str| part.to_ascii_lowercase().contains("password=");
+        if !is_local && values.chain([hosts, path]).any(has_password) {
+            let hint = "write `?` before the first option and `&` between options";
+            return Err(wrong("the URL has `password=` in a wrong place".to_owned()).hint(hint));
+        }
         url.hides_options = has_login && query.contains('@') || query.contains("password=");
         match url.read(authority, path, query) {
             Ok(()) => Ok(url),

@@ -12,7 +12,12 @@ pub(super) fn read(path: &str, option: &str, label: &str) -> Result<String, Erro
     let invalid = |fault: &str| {
         Error::new(ErrorKind::Input, format!("the file {path} of the option `{option}` {fault}"))
     };
-    let bytes = std::fs::read(path).map_err(|error| invalid("cannot be read").caused_by(error))?;
+    let bytes = std::fs::read(path).map_err(|error| {
+        // A value that names no file can be the key itself in base64.
+        let unnamed =
+            || Error::new(ErrorKind::Input, format!("the `{option}` file cannot be read"));
+        if label.ends_with("KEY") { unnamed() } else { invalid("cannot be read") }.caused_by(error)
+    })?;
     if matches!(bytes[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
         return Err(invalid("is UTF-16").hint("save it as UTF-8"));
     }

@@ -21,6 +21,8 @@ async fn a_malformed_url_does_not_reveal_its_password() {
             "//app:a@127.0.0.1:1?SECRET@127.0.0.1:1/1",
             "//app:a@127.0.0.1:1/SECRET?SECRET=b@127.0.0.1:1/1",
             "//127.0.0.1:1/1?password=a&SECRET",
+            "//127.0.0.1:1/1?prefix=a;password=SECRET",
+            "//127.0.0.1:1/1&password=SECRET",
             "//app:SECRET",
             "app:SECRET@127.0.0.1:1/1",
         ] {
@@ -47,4 +49,6 @@ async fn a_malformed_pem_file_is_not_quoted() {
         assert!(shown.contains("line breaks"), "{shown}");
         refusal(&format!("{start}={key}")).await;
     }
+    std::fs::write(&file, "-----BEGIN CERTIFICATE-----\n").expect("a write");
+    refusal(&format!("etcds://127.0.0.1:1?cert={}&key=SECRET", file.path().display())).await;
 }
