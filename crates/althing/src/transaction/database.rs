@@ -193,13 +193,8 @@ impl<C: Connection> Home<C> {
             }
         }
         let dialed = async {
-            let mut in_flight = InFlight::new((self.dial)().await?);
+            let mut in_flight = self.dial_in_sync().await?;
             let connection = in_flight.connection();
-            // A connection from the program's pool has an unknown history.
-            check_in_sync(connection).await.map_err(|refusal| {
-                let message = format!("a connection to {} is unusable: {refusal}", self.name);
-                Error::new(ErrorKind::Unreachable, message).caused_by(refusal)
-            })?;
             if self.abilities.is_own {
                 connection.run(&C::DIALECT.set_up()).await.map_err(|refusal| {
                     let message = format!("{} gives no session of our own: {refusal}", self.name);
@@ -212,6 +207,21 @@ impl<C: Connection> Home<C> {
             let message = format!("{} cannot be reached", self.name);
             Err(Error::new(ErrorKind::Unreachable, message))
         })
+    }
+
+    /// A connection from the program's pool can be dead or out of sync. It is replaced once.
+    async fn dial_in_sync(&self) -> Result<InFlight<C>, Error> {
+        let mut is_replacement = false;
+        loop {
+            let mut in_flight = InFlight::new((self.dial)().await?);
+            let Err(refusal) = check_in_sync(in_flight.connection()).await else {
+                return Ok(in_flight);
+            };
+            if std::mem::replace(&mut is_replacement, true) {
+                let message = format!("a connection to {} is unusable: {refusal}", self.name);
+                return Err(Error::new(ErrorKind::Unreachable, message).caused_by(refusal));
+            }
+        }
     }
 
     /// Closes those that nobody uses: one of them was dead.

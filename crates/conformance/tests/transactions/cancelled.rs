@@ -36,6 +36,13 @@ pub(crate) async fn a_cancelled_statement_affects_no_other_transaction(bank: Ban
     go_on(&mut own).await;
     let barrier = Barrier::new("order", 0, "do").expect("valid headers");
     barrier.enter(&mut own).await.expect_err("the response belongs to another statement");
+    let fresh = Conn::from_url(&bank.mysql_url).await.expect("a server");
+    let pool = std::sync::Mutex::new(vec![fresh, own]);
+    let dial = move || {
+        let connection = pool.lock().expect("no panic").pop().expect("two dials at most");
+        Box::pin(async { Ok(connection) }) as _
+    };
+    Database::open("stale", 0, dial).await.expect("the first connection is replaced");
 
     let (mut blocker, connection) =
         tokio_postgres::connect(&bank.postgres_url, NoTls).await.expect("a server");
