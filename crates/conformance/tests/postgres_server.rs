@@ -526,8 +526,11 @@ async fn roles_with_different_search_paths_share_their_locks() {
     let _held = racing[0].lock("lock").acquire().await.expect("it is free");
     assert!(racing[1].lock("lock").try_acquire().await.expect("an answer").is_none());
 
-    // An older client creates a second set under its own search path.
+    // A table of that name alone is not a set. An older client also creates the functions.
     administrator.batch_execute("CREATE TABLE althing_leases ()").await.expect("it may");
+    hands_over(&deployment.url(), "other").await;
+    let function = "CREATE FUNCTION althing_grant() RETURNS void LANGUAGE sql AS 'SELECT'";
+    administrator.batch_execute(function).await.expect("it may");
     timeout(PATIENCE, guard.lost()).await.expect("the next renewal notices");
     for refused in [lock.acquire().await.err(), Althing::connect(&deployment.url()).await.err()] {
         let refused = refused.expect("two sets are refused");

@@ -76,11 +76,14 @@ impl Schema {
     }
 }
 
-/// The catalog rows of a prefix's lease tables in all schemas. Every role may read them.
+/// The catalog rows of a prefix's lease tables in all schemas. Every role may read them. A copy or
+/// an unrelated table of the same name has no functions beside it.
 fn lease_tables(prefix: &str) -> String {
     format!(
         "pg_class leases
-          WHERE relname = '{prefix}_leases' AND relkind = 'r' AND relpersistence <> 't'"
+          WHERE relname = '{prefix}_leases' AND relkind = 'r' AND relpersistence <> 't'
+            AND EXISTS (SELECT FROM pg_proc
+                         WHERE pronamespace = relnamespace AND proname = '{prefix}_grant')"
     )
 }
 
