@@ -4,6 +4,7 @@ use std::fmt;
 use std::sync::{Arc, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
+use futures_util::stream::{self, StreamExt as _};
 use tokio::runtime::{self, Handle};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
@@ -190,6 +191,14 @@ pub(super) async fn in_time<T>(
     answer: impl Future<Output = Result<T, Refusal>>,
 ) -> Result<T, Refusal> {
     timeout(TIMEOUT, answer).await.unwrap_or(Err(Refusal::Timeout))
+}
+
+/// Limits the reads in flight. A session answers in order, so a renewal waits behind all of them.
+pub(super) fn in_batches<F: Future>(
+    reads: impl Iterator<Item = F>,
+) -> impl Future<Output = Vec<F::Output>> {
+    const IN_FLIGHT_MAX: usize = 64;
+    stream::iter(reads.collect::<Vec<_>>()).buffered(IN_FLIGHT_MAX).collect()
 }
 
 /// Whether a new connection, or a new session, may bring another answer.

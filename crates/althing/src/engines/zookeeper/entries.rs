@@ -7,12 +7,12 @@
 //! number.
 
 use async_trait::async_trait;
-use futures_util::future::{join, join_all, join3};
+use futures_util::future::{join, join3};
 use tokio::time::Instant;
 use zookeeper_client::{Client, CreateMode, Error as Refusal, MultiWriteResult, Stat};
 
 use super::ZooKeeper;
-use super::ensemble::{TIMEOUT, in_time, judge};
+use super::ensemble::{TIMEOUT, in_batches, in_time, judge};
 use super::lines::any;
 use super::nodes::decode;
 use crate::Error;
@@ -55,7 +55,7 @@ impl Entries for ZooKeeper {
                     async move { (key, client.get_data(&path).await) }
                 });
                 let mut entries = Vec::new();
-                for (key, read) in join_all(read).await {
+                for (key, read) in in_batches(read).await {
                     match read {
                         Ok((value, stat)) => entries.push(entry(key, value, &stat)),
                         Err(Refusal::NoNode) => {}

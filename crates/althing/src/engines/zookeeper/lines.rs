@@ -5,12 +5,12 @@ use std::panic::AssertUnwindSafe;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use futures_util::future::{FutureExt as _, join, join_all, select_all, try_join_all};
+use futures_util::future::{FutureExt as _, join, select_all, try_join_all};
 use tokio::time::{Instant, timeout};
 use zookeeper_client::{Client, CreateMode, Error as Refusal, OneshotWatcher, Stat};
 
 use super::ZooKeeper;
-use super::ensemble::{TIMEOUT, in_time, judge};
+use super::ensemble::{TIMEOUT, in_batches, in_time, judge};
 use super::leases::{Held, Tenure};
 use super::nodes::{Seat, decode};
 use crate::engine::{Access, Claim, Kind, Lease, Line, Lines, Place, Standing, Token};
@@ -351,7 +351,7 @@ impl ZooKeeper {
                     let client = &client;
                     async move { client.get_data(&path).await }
                 });
-                let read = join_all(read).await;
+                let read = in_batches(read).await;
                 let mut occupied = Vec::new();
                 for (seat, read) in seats.into_iter().zip(read) {
                     match read {
