@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::try_join;
 use redis::aio::MultiplexedConnection;
 use redis::io::tcp::TcpSettings;
+use redis::io::tcp::socket2::TcpKeepalive;
 use redis::{
     AsyncConnectionConfig, Client, ConnectionAddr, FromRedisValue, IntoConnectionInfo as _,
     ProtocolVersion, PushInfo, PushKind, RedisConnectionInfo, RedisResult, Script, TlsCertificates,
@@ -301,9 +302,11 @@ fn client(url: &mut EngineUrl) -> Result<(Client, String), Error> {
     };
     let invalid = |error| wrong(format!("the way to {address} cannot be set up")).caused_by(error);
     let info = to.into_connection_info().map_err(invalid)?;
+    // The connection for subscriptions can be idle for longer than a NAT remembers it.
+    let keepalive = TcpKeepalive::new().with_time(Duration::from_secs(10));
     let info = info
         .set_redis_settings(settings)
-        .set_tcp_settings(TcpSettings::default().set_nodelay(true));
+        .set_tcp_settings(TcpSettings::default().set_nodelay(true).set_keepalive(keepalive));
     let root_cert = match url.take("ca") {
         Some(_) if !is_secret => {
             return Err(wrong("the option `ca` is for a URL of `rediss:`".to_owned()));
