@@ -76,7 +76,7 @@ fn entry(key: &str, value: Value) -> Result<(&'static str, String), Failure> {
         (_, Value::String(text)) => Some(text),
         (_, Value::Integer(number)) => Some(number.to_string()),
         (_, Value::Boolean(flag)) => Some(flag.to_string()),
-        ("initial-cluster" | "join", Value::Array(items)) => {
+        ("initial-cluster" | "join" | "cors", Value::Array(items)) => {
             let items: Option<Vec<&str>> = items.iter().map(Value::as_str).collect();
             items.map(|items| items.join(","))
         }
@@ -88,7 +88,7 @@ fn entry(key: &str, value: Value) -> Result<(&'static str, String), Failure> {
     words.map(|words| (known, words)).ok_or_else(|| {
         let expected = match known {
             "initial-cluster" => "a text, a list of texts, or a table of names and addresses",
-            "join" => "a text or a list of texts",
+            "join" | "cors" => "a text or a list of texts",
             _ => "a text or a whole number",
         };
         Failure::usage(format!("`{key}` has a value of the wrong kind"))

@@ -209,3 +209,11 @@ fn a_node_founds_a_cluster_or_joins_one() {
     let both = refusal(&["--join", "a:1"], &[("ALTHING_INITIAL_CLUSTER", "default=b:1")]);
     assert!(both.contains("cannot do both"), "{both}");
 }
+
+#[test]
+fn origins_can_be_an_array_in_the_file() {
+    let file = file("cors = ['https://a.example', 'http://b.example']");
+    let path = file.path().to_str().expect("UTF-8");
+    let (settings, _) = resolve(&["--config", path], &[]).expect("a valid file");
+    assert_eq!(settings.cors.to_string(), "https://a.example,http://b.example");
+}
