@@ -16,7 +16,9 @@ use crate::Invariant::{
     Liveness, LogMatching, Membership, Monotonic, ProposalOutcome, Quorum, ReadLease, Recovery,
     StateMachineSafety, Watch,
 };
-use crate::{Bug, Consensus, Diary, Invariant, Options, ServerBug, Violation, run};
+use crate::{
+    Bug, Consensus, Diary, Fault, FaultSet, Invariant, Options, ServerBug, Violation, run,
+};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
@@ -47,7 +49,7 @@ pub struct Kill {
 }
 
 impl Mutant {
-    /// Looks for it as a run does that looks for anything.
+    /// Looks for it with the checks of an ordinary run.
     pub fn hunt(&self) -> Option<Kill> {
         (1..=self.seeds_max).find_map(|seed| self.shows_in(seed))
     }
@@ -76,12 +78,24 @@ impl Mutant {
             bug: Some(self.bug),
             is_eager,
             diary: Diary::Never,
+            faults: self.faults(),
             storm: if self.is_even { MINUTE } else { Options::default().storm },
             operations: NonZero::new(if self.is_even { 10 } else { 0 }),
             ..Options::default()
         };
         let violation = run(seed, &options).violations.into_iter().next()?;
         wanted.contains(&violation.invariant).then_some(Kill { seed, violation })
+    }
+
+    fn faults(&self) -> FaultSet {
+        match self.bug {
+            // The first renewal after an election goes through the log. The bug therefore needs an
+            // isolated leader that has led for a while, which is rare when nodes also crash.
+            Bug::Server(ServerBug::RenewsUnconfirmed) => {
+                FaultSet::NONE.with(Fault::Partition).with(Fault::OneWay)
+            }
+            _ => FaultSet::ALL,
+        }
     }
 }
 
@@ -236,7 +250,7 @@ const SERVER: [Mutant; 11] = [
     server(ServerBug::ReusesNumbers, &[ProposalOutcome], 10),
     server(ServerBug::RefusesUnknown, &[Linearizability, ProposalOutcome], 100),
     server(ServerBug::TimesEarly, &[Lease], 500).evenly(),
-    server(ServerBug::RenewsUnconfirmed, &[Lease], 10_000).evenly(),
+    server(ServerBug::RenewsUnconfirmed, &[Lease], 2_000).evenly(),
     server(ServerBug::InstallsNothing, &[EqualState], 50),
     server(ServerBug::ForgetsLoyalty, &[ReadLease, Linearizability], 3_000),
     server(ServerBug::TellsUndurable, &[Recovery], 3_000),

@@ -34,7 +34,7 @@ const LATE: [(Consensus, &str, u64); 47] = [
     (Consensus::Raft, "log IgnoresFailedSync", 575),
     (Consensus::Raft, "log SkipsReceivedNameSync", 81),
     (Consensus::Raft, "server ForgetsLoyalty", 587),
-    (Consensus::Raft, "server RenewsUnconfirmed", 2_473),
+    (Consensus::Raft, "server RenewsUnconfirmed", 134),
     (Consensus::Raft, "server TellsUndurable", 295),
     (Consensus::Raft, "server TimesEarly", 74),
     (Consensus::Paxos, "consensus DropsBehindSnapshot", 1_641),
@@ -59,7 +59,7 @@ const LATE: [(Consensus, &str, u64); 47] = [
     (Consensus::Paxos, "log SkipsSettling", 71),
     (Consensus::Paxos, "log TakesTorn", 69),
     (Consensus::Paxos, "server ForgetsLoyalty", 587),
-    (Consensus::Paxos, "server RenewsUnconfirmed", 1_927),
+    (Consensus::Paxos, "server RenewsUnconfirmed", 391),
     (Consensus::Paxos, "server TellsUndurable", 53),
 ];
 
