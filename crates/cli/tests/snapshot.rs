@@ -171,6 +171,7 @@ fn what_is_no_whole_backup_is_refused() {
             let output = snapshot(&["status", &wrong.display().to_string()]);
             assert_eq!(code(&output), Some(1), "byte {position}: {output:?}");
             assert!(told(&output).contains("cannot use"), "{output:?}");
+            assert!(told(&output).contains("make one with"), "{output:?}");
         }
     }
     for length in [0, 10, 31, 32, 33, whole.len() - 1] {
