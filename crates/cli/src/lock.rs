@@ -70,8 +70,8 @@ pub(crate) async fn run(
     let althing = wait.connect(global, &arguments.engine).await?;
     // Before this there is nothing to be given back, and a signal may end us as any program.
     let mut signals = Signals::listen_to_all()?;
-    let wish = althing.lock(&arguments.name).acquire().lease(arguments.ttl);
-    let held = match Held::acquire(althing, wait.limit(wish), &mut signals).await {
+    let request = althing.lock(&arguments.name).acquire().lease(arguments.ttl);
+    let held = match Held::acquire(althing, wait.limit(request), &mut signals).await {
         Ok(Acquired::Held(held)) => held,
         Ok(Acquired::Interrupted(code)) => return Ok(Outcome::Exit(code)),
         Err(failure) => return wait.failed(failure, global.format()),

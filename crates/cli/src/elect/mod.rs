@@ -81,8 +81,8 @@ pub(crate) async fn run(
     let mut wait = arguments.wait;
     let althing = wait.connect(global, &arguments.engine).await?;
     let mut signals = Signals::listen_to_all()?;
-    let wish = althing.election(&arguments.name).campaign(value.as_bytes()).lease(arguments.ttl);
-    let held = match Held::acquire(althing, wait.limit(wish), &mut signals).await {
+    let request = althing.election(&arguments.name).campaign(value.as_bytes()).lease(arguments.ttl);
+    let held = match Held::acquire(althing, wait.limit(request), &mut signals).await {
         Ok(Acquired::Held(held)) => held,
         Ok(Acquired::Interrupted(code)) => return Ok(Outcome::Exit(code)),
         Err(failure) => return wait.failed(failure, global.format()),

@@ -59,11 +59,11 @@ impl Held {
     /// Waits for what is wished. Whatever ends the wait otherwise, nothing is left behind.
     pub(crate) async fn acquire(
         althing: Althing,
-        wish: Acquire,
+        request: Acquire,
         signals: &mut Signals,
     ) -> Result<Acquired, Failure> {
         let got = tokio::select! {
-            got = wish.into_future() => got.map(Ok),
+            got = request.into_future() => got.map(Ok),
             signal = signals.received() => Ok(Err(exit_code(signal))),
             never = say_that_it_waits() => match never {},
         };
