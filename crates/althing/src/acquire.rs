@@ -8,9 +8,9 @@ use tokio::time::timeout;
 use tracing::Instrument as _;
 
 use crate::client::Client;
-use crate::engine::{Access, Claim, Line};
+use crate::engine::{Access, Claim, Resource};
 use crate::guard::Guard;
-use crate::presence::{Presence, Trouble, warn_if_persistent};
+use crate::presence::{ActiveClaim, LastError, warn_if_persistent};
 use crate::session::{Length, Session};
 use crate::{Error, ErrorKind, boxed, clock, observe, owner};
 
@@ -36,7 +36,7 @@ use crate::{Error, ErrorKind, boxed, clock, observe, owner};
 #[derive(Debug)]
 pub struct Acquire {
     client: Arc<Client>,
-    line: Result<Line, Error>,
+    line: Result<Resource, Error>,
     access: Access,
     patience: Patience,
     length: Length,
@@ -59,7 +59,11 @@ impl Acquire {
     /// How long a lease is unless another length is asked for.
     pub const LEASE: Duration = Duration::from_secs(10);
 
-    pub(crate) fn new(client: &Arc<Client>, line: &Result<Line, Error>, access: Access) -> Self {
+    pub(crate) fn new(
+        client: &Arc<Client>,
+        line: &Result<Resource, Error>,
+        access: Access,
+    ) -> Self {
         Self {
             client: client.clone(),
             line: line.clone(),
@@ -135,7 +139,7 @@ impl Acquire {
         }
         // Whoever waits for as long as it takes hears nothing of it.
         let is_told = matches!(self.patience, Patience::AtMost(_));
-        let trouble = if is_told { Trouble::noted() } else { Trouble::default() };
+        let trouble = if is_told { LastError::noted() } else { LastError::default() };
         let start = clock::now();
         let span = tracing::debug_span!("acquire", %line);
         let acquired = pin!(self.hold(line, &trouble).instrument(span));
@@ -151,7 +155,7 @@ impl Acquire {
     }
 
     /// Gets it, or shares it with whoever holds it under the same name.
-    async fn hold(&self, line: &Line, trouble: &Trouble) -> Result<Guard, Error> {
+    async fn hold(&self, line: &Resource, trouble: &LastError) -> Result<Guard, Error> {
         let acquired = pin!(self.stand_in_line(line, trouble));
         let Some(owner) = &self.owner else { return acquired.await };
         let shared = self.client.owners().of(line, owner);
@@ -163,7 +167,7 @@ impl Acquire {
     /// Claims what is wanted. Whoever waits does so for the engine too, if that is away. Whoever
     /// loses the place while waiting has lost nothing yet, and gets a new one at the end of the
     /// line.
-    async fn stand_in_line(&self, line: &Line, trouble: &Trouble) -> Result<Guard, Error> {
+    async fn stand_in_line(&self, line: &Resource, trouble: &LastError) -> Result<Guard, Error> {
         let waits = self.patience != Patience::None;
         let (mut is_second_try, mut failures) = (false, 0);
         loop {
@@ -180,7 +184,7 @@ impl Acquire {
                 Err(error) => return Err(error),
             };
             let claim = self.claim(line, &session);
-            let mut presence = Presence::new(&self.client, session, claim, trouble);
+            let mut presence = ActiveClaim::new(&self.client, session, claim, trouble);
             let error = match presence.admitted().await {
                 Ok(token) => return Ok(Guard::new(presence, token)),
                 Err(error) => error,
@@ -198,7 +202,7 @@ impl Acquire {
         }
     }
 
-    fn claim(&self, line: &Line, session: &Session) -> Claim {
+    fn claim(&self, line: &Resource, session: &Session) -> Claim {
         let owner = || match &self.owner {
             Some(owner) => owner.as_bytes().into(),
             None => owner::this_process(),

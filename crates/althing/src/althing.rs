@@ -2,7 +2,7 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use crate::client::Client;
-use crate::engine::{Engine, Guarantees, Kind, Line, Place, Weakness};
+use crate::engine::{Engine, Guarantees, Kind, Member, Resource, Weakness};
 use crate::url::EngineUrl;
 use crate::{Barrier, Election, Error, ErrorKind, Group, Kv, Lock, RwLock, Semaphore, engines};
 
@@ -110,7 +110,7 @@ impl Althing {
     ///
     /// # Errors
     /// The engine does not answer.
-    pub async fn lines(&self) -> Result<Vec<Line>, Error> {
+    pub async fn lines(&self) -> Result<Vec<Resource>, Error> {
         self.client.engine().lines().await
     }
 
@@ -118,8 +118,8 @@ impl Althing {
     ///
     /// # Errors
     /// The engine does not answer.
-    pub async fn places(&self, kind: Kind, name: &str) -> Result<Vec<Place>, Error> {
-        self.client.engine().places(&Line::new(kind, name)?).await
+    pub async fn places(&self, kind: Kind, name: &str) -> Result<Vec<Member>, Error> {
+        self.client.engine().places(&Resource::new(kind, name)?).await
     }
 
     /// Ends all that is held through this connection, and waits until the engine knows. Call it

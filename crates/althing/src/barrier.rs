@@ -3,7 +3,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::client::Client;
-use crate::engine::{Access, Kind, Line, Place, Token};
+use crate::engine::{Access, Kind, Member, Resource, Token};
 use crate::{Acquire, Error, Watch};
 
 /// A gate that opens when so many have come, and closes behind them; made by
@@ -14,7 +14,7 @@ use crate::{Acquire, Error, Watch};
 #[derive(Clone, Debug)]
 pub struct Barrier {
     client: Arc<Client>,
-    line: Result<Line, Error>,
+    line: Result<Resource, Error>,
     parties: NonZeroU32,
 }
 
@@ -46,7 +46,7 @@ impl Barrier {
                 // Whoever leaves is counted no longer, so all stay until everybody has seen it
                 // open. The mark says so to those who look when some have left already.
                 guard.proclaim(last.to_string()).await?;
-                let is_late = |place: &Place| place.token <= last && !is_marked(place);
+                let is_late = |place: &Member| place.token <= last && !is_marked(place);
                 while Self::next(&mut watch).await?.iter().any(is_late) {}
                 Ok(())
             })
@@ -59,20 +59,20 @@ impl Barrier {
     }
 
     /// Who is there, once that has changed. The place is kept where the engine is away for a while.
-    async fn next(watch: &mut Watch) -> Result<Vec<Place>, Error> {
+    async fn next(watch: &mut Watch) -> Result<Vec<Member>, Error> {
         loop {
             match watch.next().await {
                 Err(error) if error.is_transient() => {
                     tracing::debug!(%error, "asking again");
                     tokio::time::sleep(PAUSE).await;
                 }
-                places => return places.map(<[Place]>::to_vec),
+                places => return places.map(<[Member]>::to_vec),
             }
         }
     }
 
     /// The last one of the round in which `own` passes, if it is complete.
-    fn round(&self, places: &[Place], own: Token) -> Option<Token> {
+    fn round(&self, places: &[Member], own: Token) -> Option<Token> {
         // Those up to the last mark pass in a round that is complete, though not all may know yet.
         let before = places.iter().filter_map(mark).max();
         if before.is_some_and(|last| own <= last) {
@@ -84,11 +84,11 @@ impl Barrier {
 }
 
 /// The last one of the round in which this place has passed.
-fn mark(place: &Place) -> Option<Token> {
+fn mark(place: &Member) -> Option<Token> {
     std::str::from_utf8(&place.payload).ok()?.parse().ok().and_then(Token::new)
 }
 
-fn is_marked(place: &Place) -> bool {
+fn is_marked(place: &Member) -> bool {
     mark(place).is_some()
 }
 
@@ -97,16 +97,16 @@ mod tests {
     use super::*;
     use crate::Althing;
 
-    fn place(token: u64, payload: &str) -> Place {
+    fn place(token: u64, payload: &str) -> Member {
         let token = Token::new(token).expect("not zero");
-        Place { token, is_shared: false, payload: payload.into(), age: None }
+        Member { token, is_shared: false, payload: payload.into(), age: None }
     }
 
     #[tokio::test]
     async fn a_round_takes_nobody_from_the_one_before() {
         let althing = Althing::connect("mem:rounds").await.expect("memory");
         let barrier = althing.barrier("gate", NonZeroU32::new(2).expect("two"));
-        let round = |places: &[Place], own| {
+        let round = |places: &[Member], own| {
             let last = barrier.round(places, Token::new(own).expect("not zero"));
             last.map(Token::number)
         };

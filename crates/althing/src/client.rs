@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use tokio::runtime::Handle;
 
-use crate::engine::{Engine, Kind, Line};
+use crate::engine::{Engine, Kind, Resource};
 use crate::owner::Owners;
 use crate::sessions::Sessions;
 use crate::{Error, ErrorKind};
@@ -44,12 +44,12 @@ impl Client {
     }
 
     /// The line of this kind and name, if the engine can keep such lines right.
-    pub(crate) fn line(&self, kind: Kind, name: &str) -> Result<Line, Error> {
+    pub(crate) fn line(&self, kind: Kind, name: &str) -> Result<Resource, Error> {
         let guarantees = self.engine().guarantees();
         if let Some((_, why)) = guarantees.refused.iter().find(|(refused, _)| *refused == kind) {
             let message = format!("{} has no {kind}: {why}", guarantees.engine);
             return Err(Error::new(ErrorKind::Unsupported, message));
         }
-        Line::new(kind, name)
+        Resource::new(kind, name)
     }
 }

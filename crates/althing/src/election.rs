@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use crate::client::Client;
-use crate::engine::{Access, Kind, Line, Place};
+use crate::engine::{Access, Kind, Member, Resource};
 use crate::{Acquire, Error, Watch};
 
 /// One leader among many, who says something that all can read; made by
@@ -22,7 +22,7 @@ use crate::{Acquire, Error, Watch};
 #[derive(Clone, Debug)]
 pub struct Election {
     client: Arc<Client>,
-    line: Result<Line, Error>,
+    line: Result<Resource, Error>,
 }
 
 impl Election {
@@ -41,7 +41,7 @@ impl Election {
     ///
     /// # Errors
     /// The engine does not answer.
-    pub async fn leader(&self) -> Result<Option<Place>, Error> {
+    pub async fn leader(&self) -> Result<Option<Member>, Error> {
         let line = self.line.clone()?;
         Ok(self.client.engine().places(&line).await?.into_iter().next())
     }
@@ -60,7 +60,7 @@ impl Election {
 #[derive(Debug)]
 pub struct Observer {
     watch: Watch,
-    told: Option<Option<Place>>,
+    told: Option<Option<Member>>,
 }
 
 impl Observer {
@@ -69,12 +69,12 @@ impl Observer {
     ///
     /// # Errors
     /// The engine did not answer. Asking again goes on where this was.
-    pub async fn next(&mut self) -> Result<Option<&Place>, Error> {
+    pub async fn next(&mut self) -> Result<Option<&Member>, Error> {
         loop {
             let leader = self.watch.next().await?.first();
             let told = self.told.as_ref().map(Option::as_slice);
             if !told.is_some_and(|told| {
-                Place::are_as_known(leader.map_or(&[], std::slice::from_ref), told)
+                Member::are_as_known(leader.map_or(&[], std::slice::from_ref), told)
             }) {
                 self.told = Some(leader.cloned());
                 break;

@@ -1,7 +1,7 @@
 use std::sync::Arc;
 
 use crate::client::Client;
-use crate::engine::{Access, Kind, Line, Place};
+use crate::engine::{Access, Kind, Member, Resource};
 use crate::{Acquire, Error, Watch};
 
 /// All who are there, each with what they say of themselves; made by
@@ -21,7 +21,7 @@ use crate::{Acquire, Error, Watch};
 #[derive(Clone, Debug)]
 pub struct Group {
     client: Arc<Client>,
-    line: Result<Line, Error>,
+    line: Result<Resource, Error>,
 }
 
 impl Group {
@@ -40,7 +40,7 @@ impl Group {
     ///
     /// # Errors
     /// The engine does not answer.
-    pub async fn members(&self) -> Result<Vec<Place>, Error> {
+    pub async fn members(&self) -> Result<Vec<Member>, Error> {
         let line = self.line.clone()?;
         self.client.engine().places(&line).await
     }

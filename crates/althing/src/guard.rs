@@ -2,7 +2,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::engine::Token;
-use crate::presence::Presence;
+use crate::presence::ActiveClaim;
 use crate::session::Loss;
 use crate::{Error, clock, observe};
 
@@ -27,7 +27,7 @@ pub struct Guard(Arc<Holding>);
 /// What one guard holds, or several of the same owner.
 #[derive(Debug)]
 pub(crate) struct Holding {
-    presence: Presence,
+    presence: ActiveClaim,
     token: Token,
     since: Duration,
     /// Whether it was gone when it was to be given back.
@@ -35,7 +35,7 @@ pub(crate) struct Holding {
 }
 
 impl Guard {
-    pub(crate) fn new(presence: Presence, token: Token) -> Self {
+    pub(crate) fn new(presence: ActiveClaim, token: Token) -> Self {
         Self(Arc::new(Holding { presence, token, since: clock::now(), was_lost: false }))
     }
 
@@ -43,7 +43,7 @@ impl Guard {
         &self.0
     }
 
-    pub(crate) fn presence(&self) -> &Presence {
+    pub(crate) fn presence(&self) -> &ActiveClaim {
         &self.0.presence
     }
 

@@ -37,7 +37,9 @@ pub use acquire::Acquire;
 pub use althing::Althing;
 pub use barrier::Barrier;
 pub use election::{Election, Observer};
-pub use engine::{Entry, Place, Token, Write};
+#[expect(deprecated, reason = "the former name stays available")]
+pub use engine::Place;
+pub use engine::{Entry, Member, Token, Write};
 pub use error::{Error, ErrorKind};
 pub use group::Group;
 pub use guard::Guard;

@@ -2,14 +2,14 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use crate::client::Client;
-use crate::engine::{Access, Kind, Line};
+use crate::engine::{Access, Kind, Resource};
 use crate::{Acquire, Error, Guard};
 
 /// One holder at a time, first come, first served; made by [`Althing::lock`](crate::Althing::lock).
 #[derive(Clone, Debug)]
 pub struct Lock {
     client: Arc<Client>,
-    line: Result<Line, Error>,
+    line: Result<Resource, Error>,
 }
 
 impl Lock {
@@ -37,7 +37,7 @@ impl Lock {
 #[derive(Clone, Debug)]
 pub struct RwLock {
     client: Arc<Client>,
-    line: Result<Line, Error>,
+    line: Result<Resource, Error>,
 }
 
 impl RwLock {
@@ -61,7 +61,7 @@ impl RwLock {
 #[derive(Clone, Debug)]
 pub struct Semaphore {
     client: Arc<Client>,
-    line: Result<Line, Error>,
+    line: Result<Resource, Error>,
     permits: NonZeroU32,
 }
 

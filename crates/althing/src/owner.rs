@@ -5,9 +5,9 @@ use std::sync::{Arc, LazyLock, Mutex, PoisonError, Weak};
 
 use tokio::sync::Mutex as AsyncMutex;
 
-use crate::engine::{Access, Line};
+use crate::engine::{Access, Resource};
 use crate::guard::{Guard, Holding};
-use crate::presence::Trouble;
+use crate::presence::LastError;
 use crate::{Error, ErrorKind};
 
 /// What a holder is called that did not say: its machine and its process.
@@ -22,14 +22,14 @@ pub(crate) fn this_process() -> Arc<[u8]> {
 
 /// What those owners hold who have a name.
 #[derive(Debug, Default)]
-pub(crate) struct Owners(Mutex<BTreeMap<(Line, String), Arc<Owned>>>);
+pub(crate) struct Owners(Mutex<BTreeMap<(Resource, String), Arc<Owned>>>);
 
 /// What one owner holds of one line. Who asks while another asks waits for that one's answer.
 #[derive(Debug, Default)]
 pub(crate) struct Owned(AsyncMutex<Weak<Holding>>);
 
 impl Owners {
-    pub(crate) fn of(&self, line: &Line, owner: &str) -> Arc<Owned> {
+    pub(crate) fn of(&self, line: &Resource, owner: &str) -> Arc<Owned> {
         let mut owners = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         owners.retain(|_, owned| Arc::strong_count(owned) > 1 || owned.is_held());
         owners.entry((line.clone(), owner.to_owned())).or_default().clone()
@@ -50,7 +50,7 @@ impl Owned {
         &self,
         wanted: Access,
         waits: bool,
-        trouble: &Trouble,
+        trouble: &LastError,
         acquire: impl Future<Output = Result<Guard, Error>>,
     ) -> Option<Result<Guard, Error>> {
         let mut held = match self.0.try_lock() {

@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, FutureExt as _};
 
 use crate::client::Client;
-use crate::engine::{Claim, Kind, Line, Standing, Token};
+use crate::engine::{Claim, Kind, QueuePosition, Resource, Token};
 use crate::session::{Loss, Session};
 use crate::{Error, ErrorKind, background};
 
@@ -18,7 +18,7 @@ use crate::{Error, ErrorKind, background};
 /// Dropped, it leaves: in the background, for as long as its session lives, and never before a
 /// request for a place that is still on its way has been answered. So a task may be cancelled at
 /// any moment.
-pub(crate) struct Presence {
+pub(crate) struct ActiveClaim {
     client: Arc<Client>,
     session: Arc<Session>,
     claim: Arc<Claim>,
@@ -36,12 +36,12 @@ pub(crate) struct Presence {
     is_removed: Arc<AtomicBool>,
     /// Whether it was to say something, and nobody has answered yet.
     is_unheard: AtomicBool,
-    trouble: Trouble,
+    trouble: LastError,
 }
 
 /// Why a wish is not fulfilled yet, noted where patience may end before that.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Trouble(Option<Arc<Mutex<Reason>>>);
+pub(crate) struct LastError(Option<Arc<Mutex<Reason>>>);
 
 #[derive(Debug, Default)]
 enum Reason {
@@ -51,7 +51,7 @@ enum Reason {
     Busy,
 }
 
-impl Trouble {
+impl LastError {
     /// Some that is noted.
     pub(crate) fn noted() -> Self {
         Self(Some(Arc::default()))
@@ -73,7 +73,7 @@ impl Trouble {
     }
 
     /// What to say of a wish that was given up after so long.
-    pub(crate) fn after(&self, limit: Duration, line: &Line) -> Error {
+    pub(crate) fn after(&self, limit: Duration, line: &Resource) -> Error {
         let take = |noted: &Arc<Mutex<Reason>>| {
             std::mem::take(&mut *noted.lock().unwrap_or_else(PoisonError::into_inner))
         };
@@ -89,14 +89,14 @@ impl Trouble {
     }
 }
 
-type Entering = BoxFuture<'static, Result<Option<Standing>, Error>>;
+type Entering = BoxFuture<'static, Result<Option<QueuePosition>, Error>>;
 
-impl Presence {
+impl ActiveClaim {
     pub(crate) fn new(
         client: &Arc<Client>,
         session: Arc<Session>,
         claim: Claim,
-        trouble: &Trouble,
+        trouble: &LastError,
     ) -> Self {
         Self {
             client: client.clone(),
@@ -164,7 +164,7 @@ impl Presence {
     }
 
     /// Waits until those who are before us have gone.
-    async fn wait(&self, mut standing: Standing) -> Result<Standing, Error> {
+    async fn wait(&self, mut standing: QueuePosition) -> Result<QueuePosition, Error> {
         while !standing.is_admitted(self.claim.access) {
             let waited = tokio::select! {
                 loss = self.session.lost() => return Err(self.lost(loss)),
@@ -182,7 +182,7 @@ impl Presence {
     }
 
     /// Takes a place, asking again until there is an answer.
-    async fn enter(&mut self) -> Result<Option<Standing>, Error> {
+    async fn enter(&mut self) -> Result<Option<QueuePosition>, Error> {
         let mut failures = 0_u64;
         loop {
             let unanswered = self.entering.get_mut().unwrap_or_else(PoisonError::into_inner);
@@ -208,7 +208,7 @@ impl Presence {
         }
     }
 
-    async fn look(&self) -> Result<Option<Standing>, Error> {
+    async fn look(&self) -> Result<Option<QueuePosition>, Error> {
         loop {
             match self.session.engine().look(&self.claim).await {
                 Ok(standing) => return Ok(standing),
@@ -322,7 +322,7 @@ impl Presence {
     }
 }
 
-impl Drop for Presence {
+impl Drop for ActiveClaim {
     fn drop(&mut self) {
         if self.has_left || self.was_admitted && self.session.runs_out() {
             return;
@@ -379,7 +379,7 @@ async fn leave(session: &Session, claim: &Arc<Claim>, may_arrive: bool) -> Resul
 
 /// Logs an error that keeps a wait from succeeding, at doubling intervals. A wait without a limit
 /// would otherwise never report it.
-pub(crate) fn warn_if_persistent(failures: u64, line: &Line, error: &Error) {
+pub(crate) fn warn_if_persistent(failures: u64, line: &Resource, error: &Error) {
     if failures >= 8 && failures.is_power_of_two() {
         tracing::warn!("still waiting for {line} after {failures} failed attempts: {error}");
     }
@@ -388,7 +388,7 @@ pub(crate) fn warn_if_persistent(failures: u64, line: &Line, error: &Error) {
 /// The shortest pause between two requests of which the first has failed.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
-impl fmt::Debug for Presence {
+impl fmt::Debug for ActiveClaim {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Presence").field("claim", &self.claim).finish_non_exhaustive()
     }

@@ -84,11 +84,11 @@ impl Words {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::{Access, ClaimId, Kind, Lease, Line};
+    use crate::engine::{Access, ClaimId, Kind, Lease, Resource};
 
     #[test]
     fn a_word_that_was_overtaken_is_followed_by_the_newer_one() {
-        let line = Line::new(Kind::Election, "leader").expect("a name");
+        let line = Resource::new(Kind::Election, "leader").expect("a name");
         let lease = Lease { id: "lease".into(), ttl: Duration::from_secs(1) };
         let (id, access, payload) = (ClaimId::new(1), Access::Exclusive, Arc::default());
         let claim = Arc::new(Claim { line, id, lease, access, waits: true, payload });

@@ -3,8 +3,8 @@
 use std::io::{self, Write as _};
 use std::time::Duration;
 
-use althing::engine::{Kind, Line};
-use althing::{Althing, ErrorKind, Place};
+use althing::engine::{Kind, Resource};
+use althing::{Althing, ErrorKind, Member};
 use clap::Args;
 use serde_json::{Value, json};
 
@@ -45,7 +45,7 @@ pub(crate) async fn run(
     let althing = arguments.engine.connect(global).await?;
     let shown = match althing.lines().await {
         Ok(lines) => {
-            let is_wanted = |line: &Line| {
+            let is_wanted = |line: &Resource| {
                 line.name().starts_with(&arguments.prefix) && arguments.is_wanted(line.kind())
             };
             let mut shown = Vec::new();
@@ -86,17 +86,17 @@ impl LocksArguments {
     }
 }
 
-type Lines = Vec<(Line, Vec<(Place, State)>)>;
+type Listing = Vec<(Resource, Vec<(Member, State)>)>;
 
 /// Whatever has exactly the name that was given; `None` where nothing is to be seen of that. A
 /// right to the locks of a name need not be one to everything that can have it.
 async fn of_one_name(
     althing: &Althing,
     arguments: &LocksArguments,
-) -> Result<Option<Lines>, Failure> {
-    let mut seen: Option<Lines> = None;
+) -> Result<Option<Listing>, Failure> {
+    let mut seen: Option<Listing> = None;
     for kind in Kind::ALL.into_iter().filter(|kind| arguments.is_wanted(*kind)) {
-        let line = Line::new(kind, &arguments.prefix)?;
+        let line = Resource::new(kind, &arguments.prefix)?;
         match places(althing, &line).await {
             Ok(places) => seen.get_or_insert_default().push((line, places)),
             Err(failure) if failure.kind == failure::Kind::Denied => {}
@@ -111,7 +111,7 @@ async fn of_one_name(
 /// What somebody does in a line.
 type State = &'static str;
 
-async fn places(althing: &Althing, line: &Line) -> Result<Vec<(Place, State)>, Failure> {
+async fn places(althing: &Althing, line: &Resource) -> Result<Vec<(Member, State)>, Failure> {
     let places = althing.places(line.kind(), line.name()).await?;
     let readers = places.iter().take_while(|place| place.is_shared).count();
     let state = |position: usize| match line.kind() {
@@ -125,8 +125,8 @@ async fn places(althing: &Althing, line: &Line) -> Result<Vec<(Place, State)>, F
     Ok(places.into_iter().zip(states).collect())
 }
 
-fn as_json(lines: &[(Line, Vec<(Place, State)>)]) -> Value {
-    let place = |(place, state): &(Place, State)| {
+fn as_json(lines: &[(Resource, Vec<(Member, State)>)]) -> Value {
+    let place = |(place, state): &(Member, State)| {
         json!({
             "token": place.token.number(),
             "state": state,
@@ -134,14 +134,14 @@ fn as_json(lines: &[(Line, Vec<(Place, State)>)]) -> Value {
             "seconds": place.age.map(|age| age.as_secs()),
         })
     };
-    let line = |(line, places): &(Line, Vec<(Place, State)>)| {
+    let line = |(line, places): &(Resource, Vec<(Member, State)>)| {
         let places: Vec<Value> = places.iter().map(place).collect();
         json!({ "kind": line.kind().word(), "name": line.name(), "places": places })
     };
     json!({ "lines": lines.iter().map(line).collect::<Vec<_>>() })
 }
 
-fn as_table(lines: &[(Line, Vec<(Place, State)>)]) -> String {
+fn as_table(lines: &[(Resource, Vec<(Member, State)>)]) -> String {
     const OWNER_COLUMNS_MAX: usize = 40;
     let mut table = output::table(&["kind", "name", "state", "owner", "for", "token"]);
     for (line, places) in lines {
@@ -155,7 +155,7 @@ fn as_table(lines: &[(Line, Vec<(Place, State)>)]) -> String {
     output::table_text(&table)
 }
 
-fn as_raw(lines: &[(Line, Vec<(Place, State)>)]) -> String {
+fn as_raw(lines: &[(Resource, Vec<(Member, State)>)]) -> String {
     let mut text = String::new();
     for (line, places) in lines {
         for (place, state) in places {

@@ -3,7 +3,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use althing::engine::{
-    Claim, Engine, Entries, Guarantees, Lease, Line, Lines, Place, Standing, Write, Written,
+    Claim, Engine, Entries, Guarantees, Lease, Member, QueuePosition, Resource, WaitQueues, Write,
+    Written,
 };
 use althing::{Entry, Error, ErrorKind, Token};
 use async_trait::async_trait;
@@ -86,7 +87,7 @@ impl Engine for Between {
 }
 
 #[async_trait]
-impl Lines for Between {
+impl WaitQueues for Between {
     async fn grant(&self, ttl: Duration) -> Result<Lease, Error> {
         self.engine.grant(ttl).await
     }
@@ -101,7 +102,7 @@ impl Lines for Between {
         self.engine.revoke(lease).await
     }
 
-    async fn enter(&self, claim: &Claim) -> Result<Option<Standing>, Error> {
+    async fn enter(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
         let standing = self.ask().enter(claim).await?;
         if self.does(Mischief::EnterLate) {
             *self.late.lock().expect("no panic") = Some(claim.clone());
@@ -114,15 +115,15 @@ impl Lines for Between {
         Ok(standing)
     }
 
-    async fn look(&self, claim: &Claim) -> Result<Option<Standing>, Error> {
+    async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
         self.ask().look(claim).await
     }
 
-    async fn gone(&self, line: &Line, places: &[Token]) -> Result<(), Error> {
+    async fn gone(&self, line: &Resource, places: &[Token]) -> Result<(), Error> {
         self.engine.gone(line, places).await
     }
 
-    fn ends_with_connection(&self, line: &Line) -> bool {
+    fn ends_with_connection(&self, line: &Resource) -> bool {
         self.engine.ends_with_connection(line)
     }
 
@@ -155,15 +156,15 @@ impl Lines for Between {
         self.engine.say(claim, payload).await
     }
 
-    async fn places(&self, line: &Line) -> Result<Vec<Place>, Error> {
+    async fn places(&self, line: &Resource) -> Result<Vec<Member>, Error> {
         self.ask().places(line).await
     }
 
-    async fn changed(&self, line: &Line, known: &[Place]) -> Result<(), Error> {
+    async fn changed(&self, line: &Resource, known: &[Member]) -> Result<(), Error> {
         self.engine.changed(line, known).await
     }
 
-    async fn lines(&self) -> Result<Vec<Line>, Error> {
+    async fn lines(&self) -> Result<Vec<Resource>, Error> {
         self.engine.lines().await
     }
 }

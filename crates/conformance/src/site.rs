@@ -2,7 +2,7 @@ use std::error::Error as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use althing::engine::{Guarantees, Kind, Line, Reach};
+use althing::engine::{Guarantees, Kind, Reach, Resource};
 use althing::{Althing, Error, ErrorKind};
 
 use crate::PATIENCE;
@@ -77,7 +77,7 @@ impl Site {
     }
 
     /// Waits until so many stand in a line.
-    pub async fn wait_for(&self, althing: &Althing, line: &Line, count: usize) {
+    pub async fn wait_for(&self, althing: &Althing, line: &Resource, count: usize) {
         let start = Instant::now();
         loop {
             let places =

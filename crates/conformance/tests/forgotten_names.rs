@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use althing::engine::{Access, Claim, ClaimId, Engine, Kind, Lease, Line};
+use althing::engine::{Access, Claim, ClaimId, Engine, Kind, Lease, Resource};
 use althing_conformance::{Deployment, connect, servers};
 use futures_util::stream::{self, StreamExt as _};
 use tokio::time::{Instant, timeout_at};
@@ -27,7 +27,7 @@ async fn waits(deployment: Deployment, count: usize) {
     let engine = connect(&deployment.url()).await.engine().clone();
     let lease = engine.grant(Duration::from_secs(40)).await.expect("a lease");
     let claim = |kind, name: String, access| Claim {
-        line: Line::new(kind, &name).expect("a name"),
+        line: Resource::new(kind, &name).expect("a name"),
         id: ClaimId::new(rand::random()),
         lease: lease.clone(),
         access,

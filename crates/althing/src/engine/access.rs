@@ -51,7 +51,7 @@ impl Access {
 
 /// Where a claim stands in its line.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Standing {
+pub struct QueuePosition {
     /// The number of its place.
     pub token: Token,
     /// The nearest places before it that stand in its way, as [`Access::ahead`] gives them: never
@@ -62,7 +62,7 @@ pub struct Standing {
     pub ahead: Vec<Token>,
 }
 
-impl Standing {
+impl QueuePosition {
     /// Whether the claim holds what it wants.
     pub fn is_admitted(&self, access: Access) -> bool {
         access.permits().is_none_or(|permits| self.ahead.len() < permits.get() as usize)
@@ -83,7 +83,7 @@ mod tests {
         let is_holder = |(number, access): &(u64, Access)| {
             let before = numbered.iter().rev().filter(|(other, _)| other < number);
             let ahead = access.ahead(before.map(|(other, who)| (token(*other), who.is_shared())));
-            Standing { token: token(*number), ahead }.is_admitted(*access)
+            QueuePosition { token: token(*number), ahead }.is_admitted(*access)
         };
         numbered.iter().filter(|place| is_holder(place)).map(|(number, _)| *number).collect()
     }

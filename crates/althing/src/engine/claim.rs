@@ -3,7 +3,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::access::Access;
-use super::line::Line;
+use super::line::Resource;
 
 /// A lease that an engine has granted.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -18,7 +18,7 @@ pub struct Lease {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
     /// Which line.
-    pub line: Line,
+    pub line: Resource,
     /// Which claim.
     pub id: ClaimId,
     /// What its place hangs on.
@@ -33,8 +33,8 @@ pub struct Claim {
 
 /// The name of a claim, drawn by whoever makes it: so a request of which nobody knows whether it
 /// arrived can be made again, and a place given up of which nobody knows whether it exists. Where
-/// the engine [remembers names](super::Lines::remembers_names), a claim may have that of one on the
-/// same lease that has ended, if no request about it can arrive any more.
+/// the engine [remembers names](super::WaitQueues::remembers_names), a claim may have that of one
+/// on the same lease that has ended, if no request about it can arrive any more.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClaimId(u128);
 

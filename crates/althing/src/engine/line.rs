@@ -91,12 +91,12 @@ impl FromStr for Kind {
 
 /// Which line: what it is for, and its name.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Line {
+pub struct Resource {
     kind: Kind,
     name: Arc<str>,
 }
 
-impl Line {
+impl Resource {
     /// The longest name, in bytes: what every engine can keep in an index.
     pub const NAME_BYTES_MAX: usize = 512;
 
@@ -127,7 +127,7 @@ impl Line {
 }
 
 /// What is held of it, as a sentence begins with it.
-impl fmt::Display for Line {
+impl fmt::Display for Resource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let what = match self.kind {
             Kind::Lock => "the lock",
@@ -150,7 +150,7 @@ pub(crate) fn check_name(what: &str, name: &str) -> Result<(), Error> {
     if name.is_empty() {
         return wrong("is empty".to_owned());
     }
-    if name.len() > Line::NAME_BYTES_MAX {
+    if name.len() > Resource::NAME_BYTES_MAX {
         return wrong(format!("has {} bytes", name.len()));
     }
     if let Some(found) = name.chars().find(|character| character.is_control()) {
@@ -161,7 +161,7 @@ pub(crate) fn check_name(what: &str, name: &str) -> Result<(), Error> {
 
 /// Somebody's place in a line.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
+pub struct Member {
     /// Its number. Where a server lines claims up by itself, a place that waits has one above all
     /// tokens, and gets another when it is its turn.
     pub token: Token,
@@ -173,7 +173,7 @@ pub struct Place {
     pub age: Option<Duration>,
 }
 
-impl Place {
+impl Member {
     /// Whether a line is as it was known: the same places, which say the same.
     pub fn are_as_known(now: &[Self], known: &[Self]) -> bool {
         let is_same = |(a, b): (&Self, &Self)| a.token == b.token && a.payload == b.payload;
@@ -187,12 +187,12 @@ mod tests {
 
     #[test]
     fn a_name_is_refused_only_for_what_an_engine_cannot_keep() {
-        let longest = "n".repeat(Line::NAME_BYTES_MAX);
+        let longest = "n".repeat(Resource::NAME_BYTES_MAX);
         for good in ["a", " ", "a/b c", "Ünï-çødé 报告 🦀", "%2F..", &longest] {
-            assert!(Line::new(Kind::Lock, good).is_ok(), "{good:?}");
+            assert!(Resource::new(Kind::Lock, good).is_ok(), "{good:?}");
         }
         for bad in ["", "a\0b", "a\nb", "\u{7f}", &(longest + "n")] {
-            let refused = Line::new(Kind::Lock, bad).expect_err(bad);
+            let refused = Resource::new(Kind::Lock, bad).expect_err(bad);
             assert_eq!(refused.kind(), ErrorKind::Input);
         }
     }

@@ -21,12 +21,12 @@ mod entry;
 mod guarantees;
 mod line;
 
-pub use access::{Access, Standing};
+pub use access::{Access, QueuePosition};
 pub use claim::{Claim, ClaimId, Lease};
 pub use entry::{Condition, Entry, Write, Written};
 pub use guarantees::{Durability, Guarantees, Reach, Wakes, Weakness};
 pub(crate) use line::check_name;
-pub use line::{Kind, Line, Place, Token};
+pub use line::{Kind, Member, Resource, Token};
 
 use std::fmt;
 use std::time::Duration;
@@ -36,10 +36,26 @@ use futures_util::future::BoxFuture;
 
 use crate::Error;
 
+// A trait has no alias that can be deprecated, so its former name is only hidden.
+#[doc(hidden)]
+pub use WaitQueues as Lines;
+
+/// Former name of [`Resource`].
+#[deprecated(since = "0.1.0", note = "use `Resource`")]
+pub type Line = Resource;
+
+/// Former name of [`Member`].
+#[deprecated(since = "0.1.0", note = "use `Member`")]
+pub type Place = Member;
+
+/// Former name of [`QueuePosition`].
+#[deprecated(since = "0.1.0", note = "use `QueuePosition`")]
+pub type Standing = QueuePosition;
+
 /// A server, a file or a piece of memory that keeps lines and entries.
 ///
 /// `althing-conformance` is the suite that says whether one does it right.
-pub trait Engine: Lines + Entries + fmt::Debug + Send + Sync + 'static {
+pub trait Engine: WaitQueues + Entries + fmt::Debug + Send + Sync + 'static {
     /// What it promises, with what was found out about the server when it was opened.
     fn guarantees(&self) -> &Guarantees;
 
@@ -62,7 +78,7 @@ pub trait Engine: Lines + Entries + fmt::Debug + Send + Sync + 'static {
 /// fails with [`ErrorKind::Unknown`](crate::ErrorKind::Unknown); it never waits for ever, but for
 /// the two that say so. A call may be dropped at any moment, and made again.
 #[async_trait]
-pub trait Lines: Send + Sync {
+pub trait WaitQueues: Send + Sync {
     /// Begins a lease. Its length is `ttl`, or what the engine makes of that, which the answer
     /// says.
     async fn grant(&self, ttl: Duration) -> Result<Lease, Error>;
@@ -80,18 +96,18 @@ pub trait Lines: Send + Sync {
     ///
     /// # Errors
     /// [`ErrorKind::Lost`](crate::ErrorKind::Lost) where the lease has ended.
-    async fn enter(&self, claim: &Claim) -> Result<Option<Standing>, Error>;
+    async fn enter(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error>;
 
     /// Where the claim stands; `None` where its place is gone.
-    async fn look(&self, claim: &Claim) -> Result<Option<Standing>, Error>;
+    async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error>;
 
     /// Waits until one of these places is gone, however it went, and comes back soon after; at once
     /// where one is gone already. It may come back without a reason, but not in a tight loop.
-    async fn gone(&self, line: &Line, places: &[Token]) -> Result<(), Error>;
+    async fn gone(&self, line: &Resource, places: &[Token]) -> Result<(), Error>;
 
     /// Whether a place in this line ends with the connection that it was taken on. No other server
     /// knows of it then, and [`is_gone`](Self::is_gone) tells when it has ended.
-    fn ends_with_connection(&self, _line: &Line) -> bool {
+    fn ends_with_connection(&self, _line: &Resource) -> bool {
         false
     }
 
@@ -121,14 +137,14 @@ pub trait Lines: Send + Sync {
     }
 
     /// Every place of a line, the first one first.
-    async fn places(&self, line: &Line) -> Result<Vec<Place>, Error>;
+    async fn places(&self, line: &Resource) -> Result<Vec<Member>, Error>;
 
     /// Waits until a line is not as it was known, be it a place or what one says; otherwise as
-    /// [`Lines::gone`].
-    async fn changed(&self, line: &Line, known: &[Place]) -> Result<(), Error>;
+    /// [`WaitQueues::gone`].
+    async fn changed(&self, line: &Resource, known: &[Member]) -> Result<(), Error>;
 
     /// Every line that has a place, in order.
-    async fn lines(&self) -> Result<Vec<Line>, Error>;
+    async fn lines(&self) -> Result<Vec<Resource>, Error>;
 }
 
 /// Keys with values.
@@ -144,6 +160,6 @@ pub trait Entries: Send + Sync {
     async fn write(&self, write: &Write) -> Result<Written, Error>;
 
     /// Waits until the entries under `prefix` are not as they were known; otherwise as
-    /// [`Lines::gone`].
+    /// [`WaitQueues::gone`].
     async fn altered(&self, prefix: &str, known: &[Entry]) -> Result<(), Error>;
 }

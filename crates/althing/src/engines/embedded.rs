@@ -33,7 +33,7 @@ use crate::engine::Engine;
 use crate::url::{EngineUrl, Host};
 use crate::{Error, ErrorKind, clock};
 
-use super::etcd::{self, Member};
+use super::etcd::{self, EmbeddedNode};
 
 /// How long the other members are waited for.
 const FOUNDING_MAX: Duration = Duration::from_secs(60);
@@ -101,7 +101,7 @@ impl Resident {
     }
 }
 
-impl Member for Resident {
+impl EmbeddedNode for Resident {
     fn stopped(&self) -> BoxFuture<'static, ()> {
         let mut running = self.running.subscribe();
         // Nothing is ever sent.

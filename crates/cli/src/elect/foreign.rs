@@ -1,6 +1,6 @@
 //! Who leads on an engine that is named by a URL.
 
-use althing::Place;
+use althing::Member;
 use serde_json::{Value, json};
 
 use crate::Outcome;
@@ -45,7 +45,7 @@ pub(crate) async fn run(
     }
 }
 
-fn shown(leader: Option<&Place>, format: Format) -> Vec<u8> {
+fn shown(leader: Option<&Member>, format: Format) -> Vec<u8> {
     let mut line = match (format, leader) {
         (Format::Json, Some(place)) => json_text(
             json!({ "leader": json_bytes(&place.payload), "token": place.token.number() }),

@@ -5,8 +5,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use althing::engine::{
-    Claim, Engine, Entries, Entry, Guarantees, Lease, Line, Lines, Place, Standing, Token, Write,
-    Written,
+    Claim, Engine, Entries, Entry, Guarantees, Lease, Member, QueuePosition, Resource, Token,
+    WaitQueues, Write, Written,
 };
 use althing::services::{Coordinator, Saga, Step};
 use althing::{Althing, Error, ErrorKind};
@@ -106,7 +106,7 @@ impl Engine for Faulty {
 }
 
 #[tonic::async_trait]
-impl Lines for Faulty {
+impl WaitQueues for Faulty {
     async fn grant(&self, ttl: Duration) -> Result<Lease, Error> {
         self.inner.engine().grant(ttl).await
     }
@@ -119,15 +119,15 @@ impl Lines for Faulty {
         self.inner.engine().revoke(lease).await
     }
 
-    async fn enter(&self, claim: &Claim) -> Result<Option<Standing>, Error> {
+    async fn enter(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
         self.inner.engine().enter(claim).await
     }
 
-    async fn look(&self, claim: &Claim) -> Result<Option<Standing>, Error> {
+    async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
         self.inner.engine().look(claim).await
     }
 
-    async fn gone(&self, line: &Line, places: &[Token]) -> Result<(), Error> {
+    async fn gone(&self, line: &Resource, places: &[Token]) -> Result<(), Error> {
         self.inner.engine().gone(line, places).await
     }
 
@@ -139,15 +139,15 @@ impl Lines for Faulty {
         self.inner.engine().say(claim, payload).await
     }
 
-    async fn places(&self, line: &Line) -> Result<Vec<Place>, Error> {
+    async fn places(&self, line: &Resource) -> Result<Vec<Member>, Error> {
         self.inner.engine().places(line).await
     }
 
-    async fn changed(&self, line: &Line, known: &[Place]) -> Result<(), Error> {
+    async fn changed(&self, line: &Resource, known: &[Member]) -> Result<(), Error> {
         self.inner.engine().changed(line, known).await
     }
 
-    async fn lines(&self) -> Result<Vec<Line>, Error> {
+    async fn lines(&self) -> Result<Vec<Resource>, Error> {
         self.inner.engine().lines().await
     }
 }

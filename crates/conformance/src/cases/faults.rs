@@ -2,7 +2,7 @@ use std::future::IntoFuture as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use althing::engine::{Access, Claim, ClaimId, Durability, Kind, Line};
+use althing::engine::{Access, Claim, ClaimId, Durability, Kind, Resource};
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
@@ -48,7 +48,7 @@ pub(super) async fn a_place_whose_answer_was_lost_is_found_again(
 ) {
     let (proxies, url) = proxies(deployment).await;
     let (far, near) = (connect(&url).await.engine().clone(), site.connect().await.engine().clone());
-    let line = Line::new(Kind::Lock, &site.name("lock")).expect("a name");
+    let line = Resource::new(Kind::Lock, &site.name("lock")).expect("a name");
     let lease = far.grant(Duration::from_secs(20)).await.expect("a lease");
     let id = ClaimId::new(rand::random());
     let access = Access::Exclusive;

@@ -1,7 +1,7 @@
 use std::future::IntoFuture as _;
 use std::time::{Duration, Instant};
 
-use althing::engine::{Kind, Line};
+use althing::engine::{Kind, Resource};
 use althing::{Althing, ErrorKind, Token};
 use rustix::process::Signal;
 use tokio::runtime::Builder;
@@ -93,7 +93,7 @@ pub(super) async fn a_dead_waiter_holds_nobody_up(site: Site) {
     }
     let althing = site.connect().await;
     let name = site.name("lock");
-    let line = Line::new(Kind::Lock, &name).expect("a name");
+    let line = Resource::new(Kind::Lock, &name).expect("a name");
     let guard = althing.lock(&name).acquire().await.expect("it is free");
     let dead = site.holder(&name);
     site.wait_for(&althing, &line, 2).await;
@@ -204,7 +204,7 @@ async fn hand_over(site: &Site, althing: &Althing, name: &str) {
     let wish = || althing.lock(name).acquire().lease(site.lease()).within(PATIENCE);
     let holder = wish().await.expect("it is free");
     let waiter = tokio::spawn(wish().into_future());
-    site.wait_for(althing, &Line::new(Kind::Lock, name).expect("a name"), 2).await;
+    site.wait_for(althing, &Resource::new(Kind::Lock, name).expect("a name"), 2).await;
     holder.release().await.expect("it was held");
     let next = waiter.await.expect("no panic").expect("it is free again");
     next.release().await.expect("it was held");

@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use althing::engine::{Kind, Line};
+use althing::engine::{Kind, Resource};
 use althing::{Althing, ErrorKind};
 use futures_util::future::join_all;
 
@@ -65,7 +65,7 @@ pub(super) async fn whoever_waits_is_served_in_order(site: Site) {
     }
     let althing = site.connect().await;
     let name = site.name("lock");
-    let line = Line::new(Kind::Lock, &name).expect("a name");
+    let line = Resource::new(Kind::Lock, &name).expect("a name");
     let guard = althing.lock(&name).acquire().await.expect("it is free");
     let served = Arc::new(Mutex::new(Vec::new()));
     let mut waiting = Vec::new();
@@ -127,7 +127,7 @@ pub(super) async fn a_release_wakes_few(site: Site) {
     let counted = Between::new(watcher.engine().clone());
     let waiters = Althing::with_engine(counted.clone());
     let name = site.name("lock");
-    let line = Line::new(Kind::Lock, &name).expect("a name");
+    let line = Resource::new(Kind::Lock, &name).expect("a name");
     let guard = holder.lock(&name).acquire().await.expect("it is free");
     let waiting = (0..WAITERS).map(|_| {
         let lock = waiters.lock(&name);
@@ -158,7 +158,7 @@ pub(super) async fn a_release_wakes_few(site: Site) {
 
 pub(super) async fn names_are_told_apart_byte_by_byte(site: Site) {
     let althing = site.connect().await;
-    let longest = "n".repeat(Line::NAME_BYTES_MAX - site.name("").len());
+    let longest = "n".repeat(Resource::NAME_BYTES_MAX - site.name("").len());
     let names = [
         "a",
         "A",
@@ -188,14 +188,14 @@ pub(super) async fn names_are_told_apart_byte_by_byte(site: Site) {
     }
     let lines = althing.lines().await.expect("they can be read");
     for name in names {
-        let line = Line::new(Kind::Lock, &site.name(name)).expect("a name");
+        let line = Resource::new(Kind::Lock, &site.name(name)).expect("a name");
         assert!(lines.contains(&line), "{line} is not among the lines");
     }
 }
 
 pub(super) async fn names_that_cannot_be_are_refused(site: Site) {
     let althing = site.connect().await;
-    let too_long = "n".repeat(Line::NAME_BYTES_MAX + 1);
+    let too_long = "n".repeat(Resource::NAME_BYTES_MAX + 1);
     for name in ["", "a\0b", "a\nb", &too_long] {
         let refused = althing.lock(name).acquire().await.expect_err("no such name");
         assert_eq!(refused.kind(), ErrorKind::Input, "{name:?}");
@@ -283,7 +283,7 @@ pub(super) async fn a_farewell_that_arrives_too_late_takes_nothing_away(site: Si
 pub(super) async fn who_stands_in_line_can_be_seen(site: Site) {
     let (one, other) = (site.connect().await, site.connect().await);
     let name = site.name("lock");
-    let line = Line::new(Kind::Lock, &name).expect("a name");
+    let line = Resource::new(Kind::Lock, &name).expect("a name");
     let guard = one.lock(&name).acquire().owner("ann").await.expect("it is free");
     let lock = other.lock(&name);
     let waiting = tokio::spawn(async move { lock.acquire().owner("ben").await });

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use althing::ErrorKind;
-use althing::engine::{Kind, Line};
+use althing::engine::{Kind, Resource};
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
@@ -49,7 +49,7 @@ pub(super) async fn a_writer_gets_its_turn(site: Site) {
     }
     let althing = site.connect().await;
     let lock = althing.rw_lock(&site.name("lock"));
-    let line = Line::new(Kind::ReadWriteLock, &site.name("lock")).expect("a name");
+    let line = Resource::new(Kind::ReadWriteLock, &site.name("lock")).expect("a name");
     let reader = lock.read().await.expect("it is free");
     let writer = tokio::spawn({
         let lock = lock.clone();

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use althing::ErrorKind;
-use althing::engine::{Access, Claim, ClaimId, Engine, Kind, Lease, Line, Token};
+use althing::engine::{Access, Claim, ClaimId, Engine, Kind, Lease, Resource, Token};
 use tokio::time::timeout;
 
 use crate::{PATIENCE, Site};
 
-fn claim(line: &Line, lease: &Lease, access: Access) -> Claim {
+fn claim(line: &Resource, lease: &Lease, access: Access) -> Claim {
     let id = ClaimId::new(rand::random());
     let (line, lease) = (line.clone(), lease.clone());
     Claim { line, id, lease, access, waits: true, payload: b"payload"[..].into() }
@@ -29,7 +29,7 @@ fn before(site: &Site, own: Token, them: Token) -> Vec<Token> {
 
 pub(super) async fn a_claim_that_is_made_twice_has_one_place(site: Site) {
     let engine = site.connect().await.engine().clone();
-    let line = Line::new(Kind::Lock, &site.name("lock")).expect("a name");
+    let line = Resource::new(Kind::Lock, &site.name("lock")).expect("a name");
     let lease = engine.grant(site.lease()).await.expect("a lease");
     for waits in [true, false] {
         let claim = Claim { waits, ..claim(&line, &lease, Access::Exclusive) };
@@ -45,7 +45,7 @@ pub(super) async fn a_claim_that_is_made_twice_has_one_place(site: Site) {
 
 pub(super) async fn who_does_not_want_to_wait_takes_no_place(site: Site) {
     let engine = site.connect().await.engine().clone();
-    let line = Line::new(Kind::Lock, &site.name("lock")).expect("a name");
+    let line = Resource::new(Kind::Lock, &site.name("lock")).expect("a name");
     let lease = engine.grant(site.lease()).await.expect("a lease");
     enter(&*engine, &claim(&line, &lease, Access::Exclusive)).await;
     let refused = Claim { waits: false, ..claim(&line, &lease, Access::Exclusive) };
@@ -58,7 +58,7 @@ pub(super) async fn who_does_not_want_to_wait_takes_no_place(site: Site) {
 /// Whoever waits may find nobody before them, and still have nothing.
 pub(super) async fn a_waiter_whose_lease_has_ended_is_not_admitted(site: Site) {
     let engine = site.connect().await.engine().clone();
-    let line = Line::new(Kind::Lock, &site.name("lock")).expect("a name");
+    let line = Resource::new(Kind::Lock, &site.name("lock")).expect("a name");
     let holder_lease = engine.grant(Duration::from_secs(30)).await.expect("a lease");
     let waiter_lease = engine.grant(Duration::from_secs(30)).await.expect("a lease");
     let holder = claim(&line, &holder_lease, Access::Exclusive);
@@ -80,7 +80,7 @@ pub(super) async fn a_waiter_whose_lease_has_ended_is_not_admitted(site: Site) {
 /// Also where what keeps it alive is a connection that still stands.
 pub(super) async fn a_lease_that_nobody_renews_ends(site: Site) {
     let (one, other) = (site.connect().await, site.connect().await);
-    let line = Line::new(Kind::Lock, &site.name("lock")).expect("a name");
+    let line = Resource::new(Kind::Lock, &site.name("lock")).expect("a name");
     let lease = one.engine().grant(site.lease()).await.expect("a lease");
     let claim = claim(&line, &lease, Access::Exclusive);
     enter(&**one.engine(), &claim).await;
@@ -95,7 +95,7 @@ pub(super) async fn a_long_line_is_seen_right(site: Site) {
         return;
     }
     let engine = site.connect().await.engine().clone();
-    let line = Line::new(Kind::ReadWriteLock, &site.name("lock")).expect("a name");
+    let line = Resource::new(Kind::ReadWriteLock, &site.name("lock")).expect("a name");
     let lease = engine.grant(Duration::from_secs(30)).await.expect("a lease");
     let (writer, _) = enter(&*engine, &claim(&line, &lease, Access::Exclusive)).await;
     let mut last = writer;

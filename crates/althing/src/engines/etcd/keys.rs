@@ -8,7 +8,7 @@
 use althing_etcd_api::mvccpb::KeyValue;
 
 use crate::Error;
-use crate::engine::{Claim, Kind, Line, Token};
+use crate::engine::{Claim, Kind, Resource, Token};
 use crate::url::EngineUrl;
 
 /// What the keys of other kinds than locks and elections begin with.
@@ -43,7 +43,7 @@ pub(super) struct Seen {
 
 impl Home {
     /// The keys of `line`, after what all keys begin with.
-    pub(super) fn new(prefix: &str, line: &Line) -> Self {
+    pub(super) fn new(prefix: &str, line: &Resource) -> Self {
         let (kind, name) = (line.kind(), line.name());
         let prefix = match kind {
             Kind::Lock | Kind::Election => format!("{prefix}{name}/"),
@@ -72,16 +72,18 @@ impl Home {
 /// The line in which a key is a place, given what all keys begin with and the lease it hangs on.
 ///
 /// A key of etcd's own clients does not tell a lock from an election, and counts as a lock.
-pub(super) fn line(prefix: &str, key: &[u8], lease: i64) -> Option<Line> {
+pub(super) fn line(prefix: &str, key: &[u8], lease: i64) -> Option<Resource> {
     let key = std::str::from_utf8(key).ok()?.strip_prefix(prefix)?;
     let (home, place) = key.rsplit_once('/')?;
     let mark = mark(place, lease)?;
-    let line: Result<Line, Error> = match home.strip_prefix(HIDDEN) {
+    let line: Result<Resource, Error> = match home.strip_prefix(HIDDEN) {
         Some(hidden) => {
             let (kind, name) = hidden.split_once('/')?;
-            kind.parse().and_then(|kind| Line::new(kind, name))
+            kind.parse().and_then(|kind| Resource::new(kind, name))
         }
-        None => mark.unwrap_or(Kind::Lock.word()).parse().and_then(|kind| Line::new(kind, home)),
+        None => {
+            mark.unwrap_or(Kind::Lock.word()).parse().and_then(|kind| Resource::new(kind, home))
+        }
     };
     line.ok()
 }
@@ -125,7 +127,7 @@ mod tests {
         KeyValue { key, lease: 0xa1, create_revision: 7, ..KeyValue::default() }
     }
 
-    fn claim(line: &Line, access: Access) -> Claim {
+    fn claim(line: &Resource, access: Access) -> Claim {
         let lease = Lease { id: "a1".into(), ttl: Duration::from_secs(1) };
         let id = ClaimId::new(3);
         Claim { line: line.clone(), id, lease, access, waits: true, payload: Arc::default() }
@@ -134,9 +136,9 @@ mod tests {
     #[test]
     fn a_place_is_found_again_in_its_own_line_only() {
         let names = ["a", "a/b", "a/", "a.lock", "/"];
-        let lines: Vec<Line> = Kind::ALL
+        let lines: Vec<Resource> = Kind::ALL
             .iter()
-            .flat_map(|kind| names.map(|name| Line::new(*kind, name).expect(name)))
+            .flat_map(|kind| names.map(|name| Resource::new(*kind, name).expect(name)))
             .collect();
         for own in &lines {
             let key = Home::new("p", own).key(&claim(own, Access::Exclusive));
@@ -159,19 +161,19 @@ mod tests {
     #[test]
     fn what_etcds_clients_write_counts_in_locks_and_elections() {
         for kind in Kind::ALL {
-            let line = Line::new(kind, "a").expect("a name");
+            let line = Resource::new(kind, "a").expect("a name");
             let place = Home::new("", &line).place(&pair("a/a1"));
             assert_eq!(place.is_some(), matches!(kind, Kind::Lock | Kind::Election));
         }
         for entry in ["a/a2", "a/config", "a/a1.lock", "a/a1/b"] {
-            let line = Line::new(Kind::Lock, "a").expect("a name");
+            let line = Resource::new(Kind::Lock, "a").expect("a name");
             assert_eq!(Home::new("", &line).place(&pair(entry)), None, "{entry}");
         }
     }
 
     #[test]
     fn a_reader_is_known_by_its_key() {
-        let line = Line::new(Kind::ReadWriteLock, "a").expect("a name");
+        let line = Resource::new(Kind::ReadWriteLock, "a").expect("a name");
         let home = Home::new("", &line);
         for access in [Access::Shared, Access::Exclusive] {
             let seen = home.place(&pair(&home.key(&claim(&line, access))));

@@ -22,7 +22,7 @@ use super::leases::number;
 use super::link::Repeat;
 use super::refusal::if_permitted;
 use super::store::{by_age, created_at, mention, none_since, one, put, under, written_at};
-use crate::engine::{Claim, Lease, Line, Lines, Place, Standing, Token};
+use crate::engine::{Claim, Lease, Member, QueuePosition, Resource, Token, WaitQueues};
 use crate::{Error, ErrorKind};
 
 /// How many places at the front of a line are read beside those that a claim may wait for. Whoever
@@ -78,7 +78,11 @@ impl Etcd {
     }
 
     /// Where a claim stands whose line begins like this; `None` where its place is gone.
-    async fn standing(&self, seat: &Seat<'_>, front: &Part) -> Result<Option<Standing>, Error> {
+    async fn standing(
+        &self,
+        seat: &Seat<'_>,
+        front: &Part,
+    ) -> Result<Option<QueuePosition>, Error> {
         let own = front.places.iter().position(|(_, key)| *key == seat.key);
         if let Some(position) = own {
             let token = front.places[position].0.token;
@@ -86,7 +90,7 @@ impl Etcd {
             let nearest = before.iter().rev().map(|(seen, _)| (seen.token, seen.is_shared));
             let ahead = seat.claim.access.ahead(nearest);
             self.note(&ahead, before);
-            return Ok(Some(Standing { token, ahead }));
+            return Ok(Some(QueuePosition { token, ahead }));
         }
         if front.is_whole {
             return Ok(None);
@@ -95,7 +99,7 @@ impl Etcd {
         let own = own.kvs.first().and_then(|pair| seat.home.place(pair));
         let Some(Seen { token, .. }) = own else { return Ok(None) };
         let ahead = self.ahead(seat, token.number(), true, None).await?;
-        Ok(ahead.map(|ahead| Standing { token, ahead }))
+        Ok(ahead.map(|ahead| QueuePosition { token, ahead }))
     }
 
     /// The places in the claim's way among those created before a revision, the nearest first.
@@ -154,8 +158,8 @@ impl Etcd {
     async fn unless_it_waits(
         &self,
         claim: &Claim,
-        standing: Standing,
-    ) -> Result<Option<Standing>, Error> {
+        standing: QueuePosition,
+    ) -> Result<Option<QueuePosition>, Error> {
         if claim.waits || standing.is_admitted(claim.access) {
             return Ok(Some(standing));
         }
@@ -180,7 +184,7 @@ impl Etcd {
             self.ahead(seat, last, false, None).await?.unwrap_or_default()
         };
         let token = Token::new(last).ok_or_else(past_counting)?;
-        Ok(Standing { token, ahead }.is_admitted(access))
+        Ok(QueuePosition { token, ahead }.is_admitted(access))
     }
 }
 
@@ -188,7 +192,7 @@ impl Etcd {
 const TRIES_MAX: u32 = 4;
 
 #[async_trait]
-impl Lines for Etcd {
+impl WaitQueues for Etcd {
     async fn grant(&self, ttl: Duration) -> Result<Lease, Error> {
         self.leases.grant(ttl, 0).await
     }
@@ -206,7 +210,7 @@ impl Lines for Etcd {
     ///
     /// It is sent once only: a second one could succeed, its place be given up, and the first one
     /// arrive after that. Whoever called knows how to end what came of it.
-    async fn enter(&self, claim: &Claim) -> Result<Option<Standing>, Error> {
+    async fn enter(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
         let seat = self.seat(claim);
         let lease = number(&claim.lease)?;
         let mut seen_at = 0;
@@ -236,7 +240,7 @@ impl Lines for Etcd {
                 let token = u64::try_from(outcome.revision).ok().and_then(Token::new);
                 let token = token.ok_or_else(past_counting)?;
                 let ahead = self.ahead(&seat, token.number(), true, Some(part)).await?;
-                let standing = Standing { token, ahead: ahead.ok_or_else(gone)? };
+                let standing = QueuePosition { token, ahead: ahead.ok_or_else(gone)? };
                 return self.unless_it_waits(claim, standing).await;
             }
             let front = seat.see(&part);
@@ -253,13 +257,13 @@ impl Lines for Etcd {
 
     /// Whoever is before the claim can only go, and nobody else can come in there. So an answer
     /// that is a little old names too many at worst, and the wait for them ends at once.
-    async fn look(&self, claim: &Claim) -> Result<Option<Standing>, Error> {
+    async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
         let seat = self.seat(claim);
         let front = self.store.range_nearby(seat.front()).await?;
         self.standing(&seat, &seat.see(&front)).await
     }
 
-    async fn gone(&self, line: &Line, places: &[Token]) -> Result<(), Error> {
+    async fn gone(&self, line: &Resource, places: &[Token]) -> Result<(), Error> {
         let (Some(first), Some(last)) = (places.iter().min(), places.iter().max()) else {
             return Ok(());
         };
@@ -327,17 +331,17 @@ impl Lines for Etcd {
         }
     }
 
-    async fn places(&self, line: &Line) -> Result<Vec<Place>, Error> {
+    async fn places(&self, line: &Resource) -> Result<Vec<Member>, Error> {
         let home = Home::new(&self.prefix, line);
         let range = self.store.range(by_age(SortOrder::Ascend, under(&home.prefix))).await?;
         let places = range.kvs.iter().filter_map(|pair| {
             let Seen { token, is_shared } = home.place(pair)?;
-            Some(Place { token, is_shared, payload: pair.value.to_vec(), age: None })
+            Some(Member { token, is_shared, payload: pair.value.to_vec(), age: None })
         });
         Ok(places.collect())
     }
 
-    async fn changed(&self, line: &Line, known: &[Place]) -> Result<(), Error> {
+    async fn changed(&self, line: &Resource, known: &[Member]) -> Result<(), Error> {
         let home = Home::new(&self.prefix, line);
         let watched = WatchCreateRequest {
             key: start_of(&home.prefix).into(),
@@ -345,7 +349,7 @@ impl Lines for Etcd {
             ..Default::default()
         };
         let watching = self.store.watches.begin(&[watched]).await?;
-        if !Place::are_as_known(&self.places(line).await?, known) {
+        if !Member::are_as_known(&self.places(line).await?, known) {
             return Ok(());
         }
         // Keys of other lines may begin alike, and have a slash more.
@@ -357,7 +361,7 @@ impl Lines for Etcd {
         Ok(())
     }
 
-    async fn lines(&self) -> Result<Vec<Line>, Error> {
+    async fn lines(&self) -> Result<Vec<Resource>, Error> {
         let mut lines = match if_permitted(self.lines_of_leases().await)? {
             Some(lines) => lines,
             None => self.lines_under_prefix().await?,
@@ -371,7 +375,7 @@ impl Lines for Etcd {
 impl Etcd {
     /// Every place hangs on a lease, and a lease knows its keys: so nothing needs to be written
     /// down about a line, and a store with millions of other keys need not be searched.
-    async fn lines_of_leases(&self) -> Result<Vec<Line>, Error> {
+    async fn lines_of_leases(&self) -> Result<Vec<Resource>, Error> {
         // A member answers for its leases from what it knows; after this it knows what happened
         // before.
         self.store.catch_up(&self.prefix).await?;
@@ -385,14 +389,14 @@ impl Etcd {
                     async |channel| LeaseClient::new(channel).lease_time_to_live(request).await;
                 let keys = self.store.calls.call(Repeat::Harmless, ask).await?.keys;
                 let lines = keys.iter().filter_map(|key| keys::line(&self.prefix, key, lease.id));
-                Ok::<Vec<Line>, Error>(lines.collect())
+                Ok::<Vec<Resource>, Error>(lines.collect())
             })
             .buffer_unordered(AT_ONCE);
         lines.try_concat().await
     }
 
     /// Scans the prefix page by page, for a user who may not inspect the leases of other users.
-    async fn lines_under_prefix(&self) -> Result<Vec<Line>, Error> {
+    async fn lines_under_prefix(&self) -> Result<Vec<Resource>, Error> {
         let mut page = RangeRequest { limit: PAGE_MAX, keys_only: true, ..under(&self.prefix) };
         let mut lines = Vec::new();
         loop {

@@ -59,11 +59,11 @@ struct Etcd {
     names: Names,
     guarantees: Guarantees,
     /// A member that lives in this process, and must live as long as we ask it.
-    member: Option<Box<dyn Member>>,
+    member: Option<Box<dyn EmbeddedNode>>,
 }
 
 /// A member of the cluster that stops when it is dropped.
-pub(crate) trait Member: Send + Sync {
+pub(crate) trait EmbeddedNode: Send + Sync {
     /// Waits until it has stopped.
     fn stopped(&self) -> BoxFuture<'static, ()>;
 }
@@ -92,7 +92,7 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
 /// The same through a member that lives in this process.
 pub(crate) async fn open_with(
     url: &mut EngineUrl,
-    member: Option<Box<dyn Member>>,
+    member: Option<Box<dyn EmbeddedNode>>,
 ) -> Result<Arc<dyn Engine>, Error> {
     let prefix = keys::prefix(url);
     let timeout = timeout_of(url)?;

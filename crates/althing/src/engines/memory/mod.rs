@@ -16,8 +16,8 @@ use tokio::task::coop;
 use crate::Error;
 use crate::clock;
 use crate::engine::{
-    Claim, Durability, Engine, Entries, Entry, Guarantees, Lease, Line, Lines, Place, Reach,
-    Standing, Token, Wakes, Write, Written,
+    Claim, Durability, Engine, Entries, Entry, Guarantees, Lease, Member, QueuePosition, Reach,
+    Resource, Token, WaitQueues, Wakes, Write, Written,
 };
 use crate::url::EngineUrl;
 use state::State;
@@ -93,7 +93,7 @@ impl Engine for Memory {
 }
 
 #[async_trait]
-impl Lines for Memory {
+impl WaitQueues for Memory {
     async fn grant(&self, ttl: Duration) -> Result<Lease, Error> {
         Ok(self.now().await.grant(ttl))
     }
@@ -107,15 +107,15 @@ impl Lines for Memory {
         Ok(())
     }
 
-    async fn enter(&self, claim: &Claim) -> Result<Option<Standing>, Error> {
+    async fn enter(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
         self.now().await.enter(claim)
     }
 
-    async fn look(&self, claim: &Claim) -> Result<Option<Standing>, Error> {
+    async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
         Ok(self.now().await.look(claim))
     }
 
-    async fn gone(&self, line: &Line, places: &[Token]) -> Result<(), Error> {
+    async fn gone(&self, line: &Resource, places: &[Token]) -> Result<(), Error> {
         let departures = self.now().await.departures(line, places);
         if departures.len() < places.len() || places.is_empty() {
             return Ok(());
@@ -139,19 +139,19 @@ impl Lines for Memory {
         Ok(self.now().await.say(claim, payload))
     }
 
-    async fn places(&self, line: &Line) -> Result<Vec<Place>, Error> {
+    async fn places(&self, line: &Resource) -> Result<Vec<Member>, Error> {
         Ok(self.now().await.places(line))
     }
 
-    async fn changed(&self, line: &Line, known: &[Place]) -> Result<(), Error> {
+    async fn changed(&self, line: &Resource, known: &[Member]) -> Result<(), Error> {
         let mut changes = self.now().await.changes(line);
-        while Place::are_as_known(&self.now().await.places(line), known) {
+        while Member::are_as_known(&self.now().await.places(line), known) {
             self.wait(&mut changes).await;
         }
         Ok(())
     }
 
-    async fn lines(&self) -> Result<Vec<Line>, Error> {
+    async fn lines(&self) -> Result<Vec<Resource>, Error> {
         Ok(self.now().await.lines())
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 use tokio::sync::watch;
 
 use crate::engine::{
-    Claim, ClaimId, Condition, Entry, Lease, Line, Place, Standing, Token, Write, Written,
+    Claim, ClaimId, Condition, Entry, Lease, Member, QueuePosition, Resource, Token, Write, Written,
 };
 use crate::{Error, ErrorKind};
 
@@ -30,10 +30,10 @@ pub(super) struct State {
     next_end: Duration,
     /// When each lease ends.
     leases: BTreeMap<Arc<str>, Duration>,
-    lines: BTreeMap<Line, BTreeMap<Token, Occupied>>,
+    lines: BTreeMap<Resource, BTreeMap<Token, Occupied>>,
     entries: BTreeMap<String, Kept>,
     /// Who waits for a change of a line.
-    line_watchers: BTreeMap<Line, watch::Sender<()>>,
+    line_watchers: BTreeMap<Resource, watch::Sender<()>>,
     /// Who waits for a change of any entry.
     entry_watchers: watch::Sender<()>,
 }
@@ -100,7 +100,7 @@ impl State {
         self.end(&lease.id);
     }
 
-    pub(super) fn enter(&mut self, claim: &Claim) -> Result<Option<Standing>, Error> {
+    pub(super) fn enter(&mut self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
         if !self.leases.contains_key(&claim.lease.id) {
             return Err(Error::new(ErrorKind::Lost, "the lease has ended"));
         }
@@ -125,7 +125,7 @@ impl State {
         Ok(Some(standing))
     }
 
-    pub(super) fn look(&self, claim: &Claim) -> Option<Standing> {
+    pub(super) fn look(&self, claim: &Claim) -> Option<QueuePosition> {
         self.find(claim).map(|token| self.standing(claim, token))
     }
 
@@ -143,9 +143,9 @@ impl State {
         true
     }
 
-    pub(super) fn places(&self, line: &Line) -> Vec<Place> {
+    pub(super) fn places(&self, line: &Resource) -> Vec<Member> {
         let places = self.lines.get(line).into_iter().flatten();
-        let show = |(token, place): (&Token, &Occupied)| Place {
+        let show = |(token, place): (&Token, &Occupied)| Member {
             token: *token,
             is_shared: place.is_shared,
             payload: place.payload.clone(),
@@ -154,19 +154,19 @@ impl State {
         places.map(show).collect()
     }
 
-    pub(super) fn lines(&self) -> Vec<Line> {
+    pub(super) fn lines(&self) -> Vec<Resource> {
         self.lines.keys().cloned().collect()
     }
 
     /// What tells that a place is gone, for each of these that is still there.
-    pub(super) fn departures(&self, line: &Line, places: &[Token]) -> Vec<watch::Receiver<()>> {
+    pub(super) fn departures(&self, line: &Resource, places: &[Token]) -> Vec<watch::Receiver<()>> {
         let Some(there) = self.lines.get(line) else { return Vec::new() };
         let there = places.iter().filter_map(|token| there.get(token));
         there.map(|place| place.departure.subscribe()).collect()
     }
 
     /// What tells that a line has changed.
-    pub(super) fn changes(&mut self, line: &Line) -> watch::Receiver<()> {
+    pub(super) fn changes(&mut self, line: &Resource) -> watch::Receiver<()> {
         self.line_watchers.retain(|_, watchers| watchers.receiver_count() > 0);
         self.line_watchers.entry(line.clone()).or_default().subscribe()
     }
@@ -224,11 +224,11 @@ impl State {
         places.find(|(_, place)| place.claim == claim.id).map(|(token, _)| *token)
     }
 
-    fn standing(&self, claim: &Claim, token: Token) -> Standing {
+    fn standing(&self, claim: &Claim, token: Token) -> QueuePosition {
         let before =
             self.lines.get(&claim.line).into_iter().flat_map(|places| places.range(..token).rev());
         let ahead = claim.access.ahead(before.map(|(token, place)| (*token, place.is_shared)));
-        Standing { token, ahead }
+        QueuePosition { token, ahead }
     }
 
     /// Ends a lease, and empties the places that hang on it.
@@ -236,14 +236,14 @@ impl State {
         if self.leases.remove(lease).is_none() {
             return;
         }
-        let lines: Vec<Line> = self.lines.keys().cloned().collect();
+        let lines: Vec<Resource> = self.lines.keys().cloned().collect();
         for line in lines {
             self.vacate(&line, |places| places.retain(|_, place| place.lease != *lease));
         }
     }
 
     /// Takes places out of a line.
-    fn vacate(&mut self, line: &Line, take: impl FnOnce(&mut BTreeMap<Token, Occupied>)) {
+    fn vacate(&mut self, line: &Resource, take: impl FnOnce(&mut BTreeMap<Token, Occupied>)) {
         let Some(places) = self.lines.get_mut(line) else { return };
         let before = places.len();
         take(places);
@@ -256,7 +256,7 @@ impl State {
         self.tell(line);
     }
 
-    fn tell(&self, line: &Line) {
+    fn tell(&self, line: &Resource) {
         if let Some(watchers) = self.line_watchers.get(line) {
             watchers.send_replace(());
         }

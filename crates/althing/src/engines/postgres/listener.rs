@@ -110,7 +110,7 @@ fn concerns(payload: &str, topic: &Topic) -> bool {
     let Some((token, what)) = payload.split_once(' ') else { return false };
     match topic {
         Topic::Places(_, places) => places.iter().any(|place| token == place.to_string()),
-        Topic::Line(line) => what
+        Topic::Resource(line) => what
             .split_once('/')
             .is_some_and(|(kind, name)| kind == line.kind().word() && name == line.name()),
         Topic::Keys(prefix) => {
@@ -122,14 +122,14 @@ fn concerns(payload: &str, topic: &Topic) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::engine::{Kind, Line, Token};
+    use crate::engine::{Kind, Resource, Token};
 
     #[test]
     fn a_notification_wakes_whom_it_concerns() {
-        let lock = Line::new(Kind::Lock, "x").expect("a name");
+        let lock = Resource::new(Kind::Lock, "x").expect("a name");
         let tokens = [9, 7].map(|token| Token::new(token).expect("a token"));
         let places = Topic::Places(lock, tokens.into());
-        let line = Topic::Line(Line::new(Kind::Group, "a/b c").expect("a name"));
+        let line = Topic::Resource(Resource::new(Kind::Group, "a/b c").expect("a name"));
         let keys = Topic::Keys("dir/".to_owned());
         let concerned = |payload| [&places, &line, &keys].map(|topic| concerns(payload, topic));
         assert_eq!(concerned("7 lock/x"), [true, false, false]);

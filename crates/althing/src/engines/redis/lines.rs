@@ -3,7 +3,9 @@ use std::time::Duration;
 use async_trait::async_trait;
 
 use super::Redis;
-use crate::engine::{Access, Claim, Kind, Lease, Line, Lines, Place, Standing, Token};
+use crate::engine::{
+    Access, Claim, Kind, Lease, Member, QueuePosition, Resource, Token, WaitQueues,
+};
 use crate::{Error, ErrorKind};
 
 /// The shortest lease: one that a round trip to another continent does not outlast.
@@ -12,7 +14,7 @@ pub(super) const LEASE_MIN: Duration = Duration::from_millis(500);
 pub(super) const LEASE_MAX: Duration = Duration::from_secs(10 * 365 * 86_400);
 
 #[async_trait]
-impl Lines for Redis {
+impl WaitQueues for Redis {
     async fn grant(&self, ttl: Duration) -> Result<Lease, Error> {
         let ttl = ttl.clamp(LEASE_MIN, LEASE_MAX);
         let id: String = self.server.run("grant", microseconds(ttl)).await?;
@@ -27,7 +29,7 @@ impl Lines for Redis {
         self.server.run("revoke", &*lease.id).await
     }
 
-    async fn enter(&self, claim: &Claim) -> Result<Option<Standing>, Error> {
+    async fn enter(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
         let who = (claim.id.to_string(), word(&claim.line), role(claim), permits(claim));
         let how = (&*claim.lease.id, u8::from(claim.waits), &*claim.payload);
         match &self.server.run::<Vec<u64>>("enter", (who, how)).await?[..] {
@@ -36,12 +38,12 @@ impl Lines for Redis {
         }
     }
 
-    async fn look(&self, claim: &Claim) -> Result<Option<Standing>, Error> {
+    async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
         let who = (claim.id.to_string(), word(&claim.line), role(claim), permits(claim));
         standing(&self.server.run::<Vec<u64>>("look", who).await?)
     }
 
-    async fn gone(&self, line: &Line, places: &[Token]) -> Result<(), Error> {
+    async fn gone(&self, line: &Resource, places: &[Token]) -> Result<(), Error> {
         if places.is_empty() {
             return Ok(());
         }
@@ -64,25 +66,25 @@ impl Lines for Redis {
         self.server.run("say", (claim.id.to_string(), payload)).await
     }
 
-    async fn places(&self, line: &Line) -> Result<Vec<Place>, Error> {
+    async fn places(&self, line: &Resource) -> Result<Vec<Member>, Error> {
         Ok(self.look_at(line).await?.0)
     }
 
-    async fn changed(&self, line: &Line, known: &[Place]) -> Result<(), Error> {
+    async fn changed(&self, line: &Resource, known: &[Member]) -> Result<(), Error> {
         let listener = self.server.listen([format!("line:{}", word(line))], "");
         loop {
             self.server.subscribe(&listener).await?;
             let (places, stay_us) = self.look_at(line).await?;
-            if !Place::are_as_known(&places, known) || self.wait(&listener, stay_us).await {
+            if !Member::are_as_known(&places, known) || self.wait(&listener, stay_us).await {
                 return Ok(());
             }
         }
     }
 
-    async fn lines(&self) -> Result<Vec<Line>, Error> {
+    async fn lines(&self) -> Result<Vec<Resource>, Error> {
         let words: Vec<String> = self.server.run("lines", None::<&str>).await?;
         // A kind that only a later version knows is none of ours.
-        let mut lines: Vec<Line> = words.iter().filter_map(|word| read(word).ok()).collect();
+        let mut lines: Vec<Resource> = words.iter().filter_map(|word| read(word).ok()).collect();
         lines.sort();
         Ok(lines)
     }
@@ -90,12 +92,12 @@ impl Lines for Redis {
 
 impl Redis {
     /// The places of a line, and for how many microseconds all of them stay if no lease is renewed.
-    async fn look_at(&self, line: &Line) -> Result<(Vec<Place>, Option<u64>), Error> {
+    async fn look_at(&self, line: &Resource) -> Result<(Vec<Member>, Option<u64>), Error> {
         let found: Vec<(u64, String, Vec<u8>, i64, i64)> =
             self.server.run("places", word(line)).await?;
         let stay_us = found.iter().filter_map(|place| u64::try_from(place.4).ok()).min();
         let place = |(token, role, payload, age_us, _): (u64, String, Vec<u8>, i64, i64)| {
-            Ok(Place {
+            Ok(Member {
                 token: token_of(token)?,
                 is_shared: role == READER,
                 payload,
@@ -112,13 +114,13 @@ pub(super) fn microseconds(length: Duration) -> u64 {
 }
 
 /// A line in keys and channels.
-fn word(line: &Line) -> String {
+fn word(line: &Resource) -> String {
     format!("{}:{}", line.kind(), line.name())
 }
 
-fn read(word: &str) -> Result<Line, Error> {
+fn read(word: &str) -> Result<Resource, Error> {
     let (kind, name) = word.split_once(':').unwrap_or_default();
-    Line::new(kind.parse()?, name)
+    Resource::new(kind.parse()?, name)
 }
 
 const READER: &str = "reader";
@@ -139,10 +141,10 @@ fn permits(claim: &Claim) -> u32 {
 }
 
 /// A claim's place, and those ahead of it.
-fn standing(numbers: &[u64]) -> Result<Option<Standing>, Error> {
+fn standing(numbers: &[u64]) -> Result<Option<QueuePosition>, Error> {
     let [token, ahead @ ..] = numbers else { return Ok(None) };
     let ahead = ahead.iter().map(|token| token_of(*token)).collect::<Result<_, Error>>()?;
-    Ok(Some(Standing { token: token_of(*token)?, ahead }))
+    Ok(Some(QueuePosition { token: token_of(*token)?, ahead }))
 }
 
 fn token_of(number: u64) -> Result<Token, Error> {

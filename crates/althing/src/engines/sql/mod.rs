@@ -26,8 +26,8 @@ use std::time::Duration;
 use async_trait::async_trait;
 
 use crate::engine::{
-    Access, Claim, Condition, Engine, Entries, Entry, Guarantees, Kind, Lease, Line, Lines, Place,
-    Standing, Token, Write, Written,
+    Access, Claim, Condition, Engine, Entries, Entry, Guarantees, Kind, Lease, Member,
+    QueuePosition, Resource, Token, WaitQueues, Write, Written,
 };
 use crate::{Error, ErrorKind};
 
@@ -62,9 +62,9 @@ pub(super) trait Server: fmt::Debug + Send + Sync + 'static {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Topic {
     /// One of these places of a line to go; the greatest comes first.
-    Places(Line, Vec<Token>),
+    Places(Resource, Vec<Token>),
     /// A line to change.
-    Line(Line),
+    Resource(Resource),
     /// An entry under this prefix to change.
     Keys(String),
 }
@@ -123,7 +123,7 @@ pub(super) fn microseconds(time: Duration) -> i64 {
 /// The last of all keys that begin with `prefix`, or more than it: keys have at most 512 bytes, and
 /// no character has more of them, or greater ones, than this one.
 pub(super) fn last_key(prefix: &str) -> String {
-    format!("{prefix}{}", "\u{10ffff}".repeat(Line::NAME_BYTES_MAX / 4))
+    format!("{prefix}{}", "\u{10ffff}".repeat(Resource::NAME_BYTES_MAX / 4))
 }
 
 /// What a write asks of the entry, as a number: -1 is nothing, 0 that there is none.
@@ -142,7 +142,7 @@ impl<S: Server> Database<S> {
     async fn on_line(
         &self,
         routine: &'static str,
-        line: &Line,
+        line: &Resource,
         more: impl IntoIterator<Item = Value>,
     ) -> Result<Vec<Row>, Error> {
         let line = [line.kind().word().into(), line.name().into()];
@@ -150,12 +150,12 @@ impl<S: Server> Database<S> {
     }
 
     /// A line, and how long it stays as it is if nobody does anything.
-    async fn line(&self, line: &Line) -> Result<(Vec<Place>, Duration), Error> {
+    async fn line(&self, line: &Resource) -> Result<(Vec<Member>, Duration), Error> {
         let mut rest = Duration::MAX;
         let rows = self.on_line("line", line, []).await?;
         let place = |row: Row| {
             rest = rest.min(row.time(4)?);
-            Ok(Place {
+            Ok(Member {
                 token: row.token(0)?,
                 is_shared: row.number(1)? != 0,
                 payload: row.bytes(2)?,
@@ -189,10 +189,10 @@ impl<S: Server> Database<S> {
 }
 
 /// The token of the claim's own place comes first, then those in its way.
-fn standing(rows: &[Row]) -> Result<Option<Standing>, Error> {
+fn standing(rows: &[Row]) -> Result<Option<QueuePosition>, Error> {
     let Some((own, ahead)) = rows.split_first() else { return Ok(None) };
     let ahead = ahead.iter().map(|row| row.token(0)).collect::<Result<_, _>>()?;
-    Ok(Some(Standing { token: own.token(0)?, ahead }))
+    Ok(Some(QueuePosition { token: own.token(0)?, ahead }))
 }
 
 impl<S: Server> Engine for Database<S> {
@@ -206,7 +206,7 @@ impl<S: Server> Engine for Database<S> {
 }
 
 #[async_trait]
-impl<S: Server> Lines for Database<S> {
+impl<S: Server> WaitQueues for Database<S> {
     async fn grant(&self, ttl: Duration) -> Result<Lease, Error> {
         let (id, ttl) = (new_lease(), lease_length(ttl));
         self.0.call("grant", &[id.into(), microseconds(ttl).into()]).await?;
@@ -222,7 +222,7 @@ impl<S: Server> Lines for Database<S> {
         self.0.call("revoke", &[lease_number(lease)?.into()]).await.map(|_| ())
     }
 
-    async fn enter(&self, claim: &Claim) -> Result<Option<Standing>, Error> {
+    async fn enter(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
         let more = [
             claim.id.to_string().into(),
             lease_number(&claim.lease)?.into(),
@@ -241,13 +241,13 @@ impl<S: Server> Lines for Database<S> {
         if standing.is_none() && !may_be_refused { Err(lease_has_ended()) } else { Ok(standing) }
     }
 
-    async fn look(&self, claim: &Claim) -> Result<Option<Standing>, Error> {
+    async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
         let (id, access) = (claim.id.to_string(), claim.access);
         let more = [id.into(), Value::Flag(access.is_shared()), permits(access).into()];
         standing(&self.on_line("look", &claim.line, more).await?)
     }
 
-    async fn gone(&self, line: &Line, places: &[Token]) -> Result<(), Error> {
+    async fn gone(&self, line: &Resource, places: &[Token]) -> Result<(), Error> {
         if places.is_empty() {
             return Ok(());
         }
@@ -277,24 +277,24 @@ impl<S: Server> Lines for Database<S> {
         Ok(!self.on_line("say", &claim.line, more).await?.is_empty())
     }
 
-    async fn places(&self, line: &Line) -> Result<Vec<Place>, Error> {
+    async fn places(&self, line: &Resource) -> Result<Vec<Member>, Error> {
         Ok(self.line(line).await?.0)
     }
 
-    async fn changed(&self, line: &Line, known: &[Place]) -> Result<(), Error> {
-        let mut news = self.0.listen(Topic::Line(line.clone()));
+    async fn changed(&self, line: &Resource, known: &[Member]) -> Result<(), Error> {
+        let mut news = self.0.listen(Topic::Resource(line.clone()));
         loop {
             let (places, rest) = self.line(line).await?;
-            if !Place::are_as_known(&places, known) {
+            if !Member::are_as_known(&places, known) {
                 return Ok(());
             }
             news.next(rest).await;
         }
     }
 
-    async fn lines(&self) -> Result<Vec<Line>, Error> {
+    async fn lines(&self) -> Result<Vec<Resource>, Error> {
         let rows = self.0.call("lines", &[]).await?;
-        let line = |row: &Row| Line::new(row.text(0)?.parse::<Kind>()?, &row.text(1)?);
+        let line = |row: &Row| Resource::new(row.text(0)?.parse::<Kind>()?, &row.text(1)?);
         let mut lines = rows.iter().map(line).collect::<Result<Vec<_>, _>>()?;
         lines.sort();
         Ok(lines)
@@ -413,9 +413,9 @@ mod tests {
 
     #[tokio::test]
     async fn what_happens_between_the_look_and_the_wait_is_noticed() {
-        let line = Line::new(Kind::Lock, "lock").expect("a name");
+        let line = Resource::new(Kind::Lock, "lock").expect("a name");
         let token = Token::new(1).expect("not zero");
-        let place = Place { token, is_shared: false, payload: Vec::new(), age: None };
+        let place = Member { token, is_shared: false, payload: Vec::new(), age: None };
         let entry = Entry { key: "key".to_owned(), value: Vec::new(), revision: 1 };
         let database = || Database(Changing::default());
         let (one, two, three) = (database(), database(), database());

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 use super::{News, Pause, Topic};
-use crate::engine::{Kind, Line, Token};
+use crate::engine::{Kind, Resource, Token};
 
 /// Who waits for what in this process.
 #[derive(Debug, Default)]
@@ -24,7 +24,7 @@ struct State {
 impl State {
     /// The one that asks, of those who wait for places of a line to go as somebody does who waits
     /// for these.
-    fn first_with(&self, line: &Line, places: &[Token]) -> Option<u64> {
+    fn first_with(&self, line: &Resource, places: &[Token]) -> Option<u64> {
         let asks_for_all = |others: &[Token]| {
             // Where one after the other has its turn, what is in the way of the first is in the way
             // of all. A reader's turn may come before that of a writer who came first, though, and
@@ -147,7 +147,7 @@ mod tests {
     use super::*;
 
     fn subscribe(subscriptions: &Arc<Subscriptions>, kind: Kind, places: &[u64]) -> Subscription {
-        let line = Line::new(kind, "line").expect("a name");
+        let line = Resource::new(kind, "line").expect("a name");
         let places = places.iter().map(|place| Token::new(*place).expect("a token"));
         let pause = Pause::new(Duration::from_millis(1), Duration::from_millis(1));
         subscriptions.subscribe(Topic::Places(line, places.collect()), pause)

@@ -76,6 +76,6 @@ fn tell(file: &File, subscriptions: &Subscriptions) {
     let places: BTreeSet<Token> = rows.iter().filter_map(|row| row.token(0).ok()).collect();
     subscriptions.wake(|topic| match topic {
         Topic::Places(_, awaited) => awaited.iter().any(|place| !places.contains(place)),
-        Topic::Line(_) | Topic::Keys(_) => true,
+        Topic::Resource(_) | Topic::Keys(_) => true,
     });
 }

@@ -13,7 +13,9 @@ use super::ZooKeeper;
 use super::ensemble::{TIMEOUT, in_batches, in_time, judge};
 use super::leases::{Held, Tenure};
 use super::nodes::{Seat, decode};
-use crate::engine::{Access, Claim, Kind, Lease, Line, Lines, Place, Standing, Token};
+use crate::engine::{
+    Access, Claim, Kind, Lease, Member, QueuePosition, Resource, Token, WaitQueues,
+};
 use crate::{Error, ErrorKind};
 
 /// A wait ends after so long even where nothing was told: whoever waits looks again, in case a word
@@ -21,7 +23,7 @@ use crate::{Error, ErrorKind};
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 #[async_trait]
-impl Lines for ZooKeeper {
+impl WaitQueues for ZooKeeper {
     async fn grant(&self, ttl: Duration) -> Result<Lease, Error> {
         self.leases.grant(&self.ensemble, ttl).await
     }
@@ -34,7 +36,7 @@ impl Lines for ZooKeeper {
         self.leases.revoke(lease).await
     }
 
-    async fn enter(&self, claim: &Claim) -> Result<Option<Standing>, Error> {
+    async fn enter(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
         let tenure = self.leases.of(&claim.lease)?;
         // A node whose making went unanswered is found again, and no second one is made.
         if tenure.held(claim).is_some()
@@ -59,11 +61,11 @@ impl Lines for ZooKeeper {
         self.unless_it_waits(claim, standing).await
     }
 
-    async fn look(&self, claim: &Claim) -> Result<Option<Standing>, Error> {
+    async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
         none_if_lost(self.stand(claim).await)
     }
 
-    async fn gone(&self, line: &Line, places: &[Token]) -> Result<(), Error> {
+    async fn gone(&self, line: &Resource, places: &[Token]) -> Result<(), Error> {
         if places.is_empty() {
             return Ok(());
         }
@@ -110,15 +112,15 @@ impl Lines for ZooKeeper {
         none_if_lost(self.speak(claim, payload).await)
     }
 
-    async fn places(&self, line: &Line) -> Result<Vec<Place>, Error> {
+    async fn places(&self, line: &Resource) -> Result<Vec<Member>, Error> {
         let places = self.occupied(&self.paths.line(line)).await?.into_iter();
         let place = |(seat, stat, payload): (Seat, Stat, Vec<u8>)| {
-            Ok(Place { token: token(&stat)?, is_shared: seat.is_shared, payload, age: None })
+            Ok(Member { token: token(&stat)?, is_shared: seat.is_shared, payload, age: None })
         };
         places.map(place).collect()
     }
 
-    async fn changed(&self, line: &Line, known: &[Place]) -> Result<(), Error> {
+    async fn changed(&self, line: &Resource, known: &[Member]) -> Result<(), Error> {
         let dir = self.paths.line(line);
         let watch = |client: Client| {
             let dir = dir.clone();
@@ -138,13 +140,13 @@ impl Lines for ZooKeeper {
         };
         // Whatever happens after this look is told.
         let watchers = self.ensemble.read(watch).await.map_err(judge)?;
-        if !watchers.is_empty() && Place::are_as_known(&self.places(line).await?, known) {
+        if !watchers.is_empty() && Member::are_as_known(&self.places(line).await?, known) {
             any(watchers).await;
         }
         Ok(())
     }
 
-    async fn lines(&self) -> Result<Vec<Line>, Error> {
+    async fn lines(&self) -> Result<Vec<Resource>, Error> {
         let mut lines = Vec::new();
         for kind in Kind::ALL {
             let dir = self.paths.kind(kind);
@@ -163,7 +165,7 @@ impl Lines for ZooKeeper {
             for (name, stat) in self.ensemble.read(read).await.map_err(judge)? {
                 let has_places = stat.is_some_and(|stat| stat.num_children > 0);
                 let name = decode(&name).filter(|_| has_places);
-                lines.extend(name.and_then(|name| Line::new(kind, &name).ok()));
+                lines.extend(name.and_then(|name| Resource::new(kind, &name).ok()));
             }
         }
         lines.sort();
@@ -176,8 +178,8 @@ impl ZooKeeper {
     async fn unless_it_waits(
         &self,
         claim: &Claim,
-        standing: Standing,
-    ) -> Result<Option<Standing>, Error> {
+        standing: QueuePosition,
+    ) -> Result<Option<QueuePosition>, Error> {
         if !claim.waits && !standing.is_admitted(claim.access) {
             self.leave(claim).await?;
             return Ok(None);
@@ -185,7 +187,7 @@ impl ZooKeeper {
         Ok(Some(standing))
     }
 
-    async fn stand(&self, claim: &Claim) -> Result<Option<Standing>, Error> {
+    async fn stand(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
         let Ok(tenure) = self.leases.of(&claim.lease) else { return Ok(None) };
         let Some(held) = tenure.held(claim) else { return Ok(None) };
         let line = self.paths.line(&claim.line);
@@ -310,7 +312,7 @@ impl ZooKeeper {
         claim: &Claim,
         (own, own_token): (Seat, Token),
         mut all: Vec<Seat>,
-    ) -> Result<Option<Standing>, Error> {
+    ) -> Result<Option<QueuePosition>, Error> {
         self.names.note(own_token, &own.name);
         let line = self.paths.line(&claim.line);
         loop {
@@ -333,7 +335,7 @@ impl ZooKeeper {
                 tokens.push(token);
             }
             if tokens.len() == ahead.len() {
-                return Ok(Some(Standing { token: own_token, ahead: tokens }));
+                return Ok(Some(QueuePosition { token: own_token, ahead: tokens }));
             }
             // One of them has gone meanwhile, and another may be behind it.
             all = in_time(seats(client, &line)).await.map_err(judge)?;

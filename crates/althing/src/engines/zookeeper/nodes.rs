@@ -8,7 +8,7 @@
 
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 
-use crate::engine::{Claim, ClaimId, Kind, Line};
+use crate::engine::{Claim, ClaimId, Kind, Resource};
 
 /// What cannot be in a node's name, or stands for something else there. What is no ASCII is encoded
 /// too: servers refuse a part of it.
@@ -27,7 +27,7 @@ impl Paths {
         Self { root: format!("/{root}") }
     }
 
-    pub(super) fn line(&self, line: &Line) -> String {
+    pub(super) fn line(&self, line: &Resource) -> String {
         format!("{}/{}", self.kind(line.kind()), encode(line.name()))
     }
 

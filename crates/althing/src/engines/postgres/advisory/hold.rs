@@ -11,7 +11,7 @@ use tokio::time::timeout;
 use super::super::driver::Postgres;
 use super::queue::Queue;
 use super::session::Session;
-use crate::engine::{Claim, Line, Place, Standing, Token};
+use crate::engine::{Claim, Member, QueuePosition, Resource, Token};
 use crate::engines::sql::{PATIENCE, Pool, lease_has_ended};
 use crate::{Error, clock};
 
@@ -87,9 +87,9 @@ impl State {
 
     /// The server alone knows who is before it: what has to go is the place in which it waits
     /// itself.
-    fn standing(&self) -> Option<Result<Option<Standing>, Error>> {
-        let holds = |token| Some(Standing { token, ahead: Vec::new() });
-        let waits = |token| Some(Standing { token, ahead: vec![token] });
+    fn standing(&self) -> Option<Result<Option<QueuePosition>, Error>> {
+        let holds = |token| Some(QueuePosition { token, ahead: Vec::new() });
+        let waits = |token| Some(QueuePosition { token, ahead: vec![token] });
         match &self.stage {
             Stage::Answered(answer) => Some(answer.clone().map(holds)),
             Stage::Left => Some(Ok(None)),
@@ -123,7 +123,7 @@ impl Hold {
         &self.claim
     }
 
-    pub(super) fn line(&self) -> &Line {
+    pub(super) fn line(&self) -> &Resource {
         &self.claim.line
     }
 
@@ -154,11 +154,11 @@ impl Hold {
     }
 
     /// Its place, if it waits behind others of ours, and since when it does.
-    pub(super) fn place_here(&self) -> Option<(Duration, Place)> {
+    pub(super) fn place_here(&self) -> Option<(Duration, Member)> {
         let state = self.state();
         let (Stage::Queued, Some(Ok(token))) = (&state.stage, &state.place) else { return None };
         let (payload, age) = (self.claim.payload.to_vec(), Some(self.age()));
-        Some((self.since, Place { token: *token, is_shared: false, payload, age }))
+        Some((self.since, Member { token: *token, is_shared: false, payload, age }))
     }
 
     /// How long ago it asked for the lock.
@@ -194,7 +194,7 @@ impl Hold {
     /// Where it stands, as soon as that is known; `None` where it has left.
     ///
     /// No timer is needed here, since whoever [tells](super::waits::tell) them their place has one.
-    pub(super) async fn standing(&self) -> Result<Option<Standing>, Error> {
+    pub(super) async fn standing(&self) -> Result<Option<QueuePosition>, Error> {
         // Most is known already, and needs no preparations to wait for it.
         let known = self.state().standing();
         match known {
@@ -393,7 +393,7 @@ mod tests {
     use crate::engine::{Access, ClaimId, Kind, Lease};
 
     fn hold() -> Hold {
-        let line = Line::new(Kind::Lock, "lock").expect("a name");
+        let line = Resource::new(Kind::Lock, "lock").expect("a name");
         let lease = Lease { id: "lease".into(), ttl: Duration::from_secs(10) };
         let (id, access, payload) = (ClaimId::new(1), Access::Exclusive, Arc::default());
         Hold::new(&Claim { line, id, lease, access, waits: true, payload }, Arc::default())
@@ -424,7 +424,7 @@ mod tests {
             hold.standing().await
         };
         let ((), standing) = tokio::join!(async { hold.hears(Ok(token)) }, waiting);
-        let holds = Standing { token, ahead: Vec::new() };
+        let holds = QueuePosition { token, ahead: Vec::new() };
         assert_eq!(standing.expect("an answer"), Some(holds));
     }
 }

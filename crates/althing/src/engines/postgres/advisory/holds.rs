@@ -7,7 +7,7 @@ use tokio::task::AbortHandle;
 use super::hold::Hold;
 use super::queue::Queue;
 use crate::clock;
-use crate::engine::{Claim, ClaimId, Lease, Line, Place, Token};
+use crate::engine::{Claim, ClaimId, Lease, Member, Resource, Token};
 
 /// What a claim can expect that asks for a lock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub(super) enum Chances {
 /// The claims that this process has.
 #[derive(Debug, Default)]
 pub(super) struct Holds {
-    wanted: Mutex<BTreeMap<Line, Wanted>>,
+    wanted: Mutex<BTreeMap<Resource, Wanted>>,
     /// The task that tells them where they wait, while somebody may.
     teller: Mutex<Option<AbortHandle>>,
 }
@@ -80,7 +80,7 @@ impl Holds {
     }
 
     /// Takes note that another process has this lock.
-    pub(super) fn note_taken(&self, line: &Line) {
+    pub(super) fn note_taken(&self, line: &Resource) {
         if let Some(wanted) = self.lock().get_mut(line) {
             wanted.taken = Some(clock::now());
         }
@@ -127,12 +127,12 @@ impl Holds {
     }
 
     /// Whether the server has been asked for a lock for longer than this and says nothing.
-    pub(super) fn is_silent(&self, line: &Line, long: Duration) -> bool {
+    pub(super) fn is_silent(&self, line: &Resource, long: Duration) -> bool {
         of_line(&self.lock(), line).any(|hold| hold.silence() > Some(long))
     }
 
     /// The places of those who have not asked the server yet, the first one first.
-    pub(super) fn places_here(&self, line: &Line) -> Vec<Place> {
+    pub(super) fn places_here(&self, line: &Resource) -> Vec<Member> {
         let mut places: Vec<_> =
             of_line(&self.lock(), line).filter_map(|hold| hold.place_here()).collect();
         places.sort_by_key(|(since, _)| *since);
@@ -140,7 +140,7 @@ impl Holds {
     }
 
     /// The one that has this place.
-    pub(super) fn at(&self, line: &Line, place: Token) -> Option<Arc<Hold>> {
+    pub(super) fn at(&self, line: &Resource, place: Token) -> Option<Arc<Hold>> {
         of_line(&self.lock(), line).find(|hold| hold.is_at(place)).cloned()
     }
 
@@ -156,18 +156,18 @@ impl Holds {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Line, Wanted>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Resource, Wanted>> {
         self.wanted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-fn all(wanted: &BTreeMap<Line, Wanted>) -> impl Iterator<Item = &Arc<Hold>> {
+fn all(wanted: &BTreeMap<Resource, Wanted>) -> impl Iterator<Item = &Arc<Hold>> {
     wanted.values().flat_map(|wanted| wanted.holds.values())
 }
 
 fn of_line<'a>(
-    wanted: &'a BTreeMap<Line, Wanted>,
-    line: &Line,
+    wanted: &'a BTreeMap<Resource, Wanted>,
+    line: &Resource,
 ) -> impl Iterator<Item = &'a Arc<Hold>> + use<'a> {
     wanted.get(line).into_iter().flat_map(|wanted| wanted.holds.values())
 }
@@ -178,7 +178,7 @@ mod tests {
     use crate::engine::{Access, Kind};
 
     fn claim(number: u128) -> Claim {
-        let line = Line::new(Kind::Lock, "lock").expect("a name");
+        let line = Resource::new(Kind::Lock, "lock").expect("a name");
         let lease = Lease { id: "lease".into(), ttl: Duration::from_secs(10) };
         let (id, access, payload) = (ClaimId::new(number), Access::Exclusive, Arc::default());
         Claim { line, id, lease, access, waits: true, payload }

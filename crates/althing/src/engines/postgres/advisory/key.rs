@@ -3,7 +3,7 @@ use std::error::Error;
 use bytes::BytesMut;
 use tokio_postgres::types::{IsNull, ToSql, Type, accepts, to_sql_checked};
 
-use crate::engine::Line;
+use crate::engine::Resource;
 
 /// What the lock of a line is known by, before the server hashes it. It is put together where it is
 /// sent.
@@ -11,7 +11,7 @@ use crate::engine::Line;
 pub(super) struct Key<'a>([&'a str; 5]);
 
 impl<'a> Key<'a> {
-    pub(super) fn new(prefix: &'a str, line: &'a Line) -> Self {
+    pub(super) fn new(prefix: &'a str, line: &'a Resource) -> Self {
         Self([prefix, " advisory ", line.kind().word(), "/", line.name()])
     }
 

@@ -40,8 +40,8 @@ use super::Functions;
 use super::driver::Postgres;
 use super::listener::ASKS;
 use crate::engine::{
-    Claim, Durability, Engine, Entries, Entry, Guarantees, Kind, Lease, Line, Lines, Place,
-    Standing, Token, Wakes, Write, Written,
+    Claim, Durability, Engine, Entries, Entry, Guarantees, Kind, Lease, Member, QueuePosition,
+    Resource, Token, WaitQueues, Wakes, Write, Written,
 };
 use crate::engines::sql::{
     Database, News as _, PATIENCE, Pause, Pool, Row, Server as _, lease_has_ended,
@@ -137,7 +137,7 @@ impl Advisory {
 
     /// Where a claim stands. Where that cannot be found out it is forgotten: whoever looks again
     /// learns that the place is gone, and takes another one.
-    async fn standing(&self, hold: &Arc<Hold>) -> Result<Option<Standing>, Error> {
+    async fn standing(&self, hold: &Arc<Hold>) -> Result<Option<QueuePosition>, Error> {
         hold.standing().await.inspect_err(|_| self.give_up(hold))
     }
 
@@ -207,12 +207,12 @@ impl Advisory {
 
     /// Every place of a line, those that hold the lock first; but of those whom another process has
     /// wait, the first one alone.
-    async fn seen(&self, line: &Line) -> Result<Vec<Place>, Error> {
+    async fn seen(&self, line: &Resource) -> Result<Vec<Member>, Error> {
         let key = Key::new(self.rows.0.schema.prefix(), line).text();
         let rows = self.rows.0.call("sessions", &[key.into()]).await?;
         let place = |row: &Row| {
             let payload = row.text(2)?.into_bytes();
-            Ok(Place { token: row.token(0)?, is_shared: row.flag(1)?, payload, age: None })
+            Ok(Member { token: row.token(0)?, is_shared: row.flag(1)?, payload, age: None })
         };
         let mut places = rows.iter().map(place).collect::<Result<Vec<_>, Error>>()?;
         places.extend(self.holds.places_here(line));
@@ -233,7 +233,7 @@ impl Drop for Trying<'_> {
 }
 
 /// Whether such lines are advisory locks.
-fn is_advisory(line: &Line) -> bool {
+fn is_advisory(line: &Resource) -> bool {
     matches!(line.kind(), Kind::Lock | Kind::ReadWriteLock)
 }
 
@@ -248,7 +248,7 @@ impl Engine for Advisory {
 }
 
 #[async_trait]
-impl Lines for Advisory {
+impl WaitQueues for Advisory {
     async fn grant(&self, ttl: Duration) -> Result<Lease, Error> {
         let sent = clock::now();
         let lease = self.rows.grant(ttl.min(LEASE_MAX)).await?;
@@ -285,7 +285,7 @@ impl Lines for Advisory {
         self.rows.revoke(lease).await
     }
 
-    async fn enter(&self, claim: &Claim) -> Result<Option<Standing>, Error> {
+    async fn enter(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
         if !is_advisory(&claim.line) {
             return self.rows.enter(claim).await;
         }
@@ -304,7 +304,7 @@ impl Lines for Advisory {
             turn = hold.queue().try_turn();
             // In a box, so that whoever has to wait at once has less to carry around.
             if let Some(token) = self.take(&hold).boxed().await? {
-                return Ok(Some(Standing { token, ahead: Vec::new() }));
+                return Ok(Some(QueuePosition { token, ahead: Vec::new() }));
             }
             if !claim.waits {
                 self.forget(&hold);
@@ -316,7 +316,7 @@ impl Lines for Advisory {
         self.standing(&hold).await
     }
 
-    async fn look(&self, claim: &Claim) -> Result<Option<Standing>, Error> {
+    async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
         if !is_advisory(&claim.line) {
             return self.rows.look(claim).await;
         }
@@ -325,7 +325,7 @@ impl Lines for Advisory {
         self.standing(&hold).await
     }
 
-    async fn gone(&self, line: &Line, places: &[Token]) -> Result<(), Error> {
+    async fn gone(&self, line: &Resource, places: &[Token]) -> Result<(), Error> {
         if !is_advisory(line) {
             return self.rows.gone(line, places).await;
         }
@@ -361,7 +361,7 @@ impl Lines for Advisory {
         }
     }
 
-    fn ends_with_connection(&self, line: &Line) -> bool {
+    fn ends_with_connection(&self, line: &Resource) -> bool {
         is_advisory(line)
     }
 
@@ -383,22 +383,22 @@ impl Lines for Advisory {
         }
     }
 
-    async fn places(&self, line: &Line) -> Result<Vec<Place>, Error> {
+    async fn places(&self, line: &Resource) -> Result<Vec<Member>, Error> {
         if is_advisory(line) { self.seen(line).await } else { self.rows.places(line).await }
     }
 
-    async fn changed(&self, line: &Line, known: &[Place]) -> Result<(), Error> {
+    async fn changed(&self, line: &Resource, known: &[Member]) -> Result<(), Error> {
         if !is_advisory(line) {
             return self.rows.changed(line, known).await;
         }
         let mut pause = Pause::new(ASKS.0, ASKS.1);
-        while Place::are_as_known(&self.seen(line).await?, known) {
+        while Member::are_as_known(&self.seen(line).await?, known) {
             pause.next(Duration::MAX).await;
         }
         Ok(())
     }
 
-    async fn lines(&self) -> Result<Vec<Line>, Error> {
+    async fn lines(&self) -> Result<Vec<Resource>, Error> {
         let message = "PostgreSQL knows no names of advisory locks, only a hash of each";
         let hint = "ask who stands in a line by its name, or leave `mode=advisory` out";
         Err(Error::new(ErrorKind::Unsupported, message).hint(hint))
