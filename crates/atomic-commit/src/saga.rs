@@ -64,7 +64,7 @@ impl Plan {
 impl fmt::Display for OutOfOrder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { step, after } = self;
-        write!(f, "step {step} waits for step {after}, which does not stand before it")
+        write!(f, "step {step} depends on step {after}, which is not an earlier step")
     }
 }
 

@@ -160,7 +160,7 @@ impl<'a> Reader<'a> {
     pub fn string(&mut self, max: usize) -> Result<String, DecodeError> {
         let bytes = self.bytes(max)?;
         let text = core::str::from_utf8(bytes)
-            .map_err(|_| DecodeError::Invalid { what: "text that is not UTF-8" })?;
+            .map_err(|_| DecodeError::Invalid { what: "invalid UTF-8" })?;
         Ok(text.into())
     }
 
@@ -179,7 +179,7 @@ impl<'a> Reader<'a> {
     pub fn count(&mut self) -> Result<u64, DecodeError> {
         match self.u64()? {
             count if count <= COUNT_MAX => Ok(count),
-            _ => Err(DecodeError::Invalid { what: "a count beyond all counting" }),
+            _ => Err(DecodeError::Invalid { what: "an index or term is out of range" }),
         }
     }
 
@@ -241,9 +241,9 @@ pub enum DecodeError {
 impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::EndOfInput => f.write_str("the input ends inside a value"),
+            Self::EndOfInput => f.write_str("unexpected end of input"),
             Self::TooLong { length, max } => {
-                write!(f, "a length of {length} bytes is over the limit of {max}")
+                write!(f, "a length of {length} bytes exceeds the limit of {max}")
             }
             Self::UnknownTag { what, tag } => write!(f, "unknown {what} tag {tag}"),
             Self::Invalid { what } => f.write_str(what),

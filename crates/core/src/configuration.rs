@@ -374,7 +374,7 @@ impl Configuration {
     /// The input ends early, something is over its bound, or it is no configuration that
     /// [`Self::encode`] writes.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        const JUMBLED: DecodeError = DecodeError::Invalid { what: "a jumbled configuration" };
+        const JUMBLED: DecodeError = DecodeError::Invalid { what: "malformed configuration" };
         let flags = reader.u8()?;
         if flags > 3 {
             return Err(JUMBLED);
@@ -490,7 +490,7 @@ fn bounded(reader: &mut Reader<'_>, max: usize) -> Result<usize, DecodeError> {
 fn node_after(reader: &mut Reader<'_>, last: Option<NodeId>) -> Result<NodeId, DecodeError> {
     match NodeId::new(reader.u64()?) {
         Some(node) if last.is_none_or(|last| last < node) => Ok(node),
-        _ => Err(DecodeError::Invalid { what: "members that do not ascend" }),
+        _ => Err(DecodeError::Invalid { what: "member ids are not in ascending order" }),
     }
 }
 

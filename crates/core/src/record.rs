@@ -169,7 +169,7 @@ pub fn decode_entries(reader: &mut Reader<'_>) -> Result<Vec<Entry>, DecodeError
     for _ in 0..count {
         let entry = Entry::decode(reader)?;
         if next.is_some_and(|next| next != entry.id.index) {
-            return Err(DecodeError::Invalid { what: "entries with a gap" });
+            return Err(DecodeError::Invalid { what: "entry indexes are not contiguous" });
         }
         next = Some(entry.id.index.next());
         entries.push(entry);

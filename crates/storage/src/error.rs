@@ -72,35 +72,35 @@ impl fmt::Display for OpenError {
             }
             Self::Damaged { file, offset, why } => write!(
                 f,
-                "{file} is damaged at byte {offset}: {why}; what this node had promised may be \
-                 lost, so it must be rebuilt from its peers: remove it from the cluster and add it \
-                 as a new node with an empty data folder"
+                "{file} is damaged at byte {offset}: {why}; this node may have lost votes or \
+                 acknowledged entries, so it must be rebuilt from its peers: remove it from the \
+                 cluster and add it as a new node with an empty data folder"
             ),
             Self::NoIdentity { file } => write!(
                 f,
-                "the data folder holds {file} but no identity file, so it cannot be told whose it \
-                 is; put the identity file back, or use an empty folder"
+                "the data folder contains {file} but no identity file, so its owner is unknown; \
+                 restore the identity file, or use an empty folder"
             ),
             Self::OtherCluster { found, expected } => write!(
                 f,
-                "the data folder belongs to cluster {found}, not to {expected}; use the folder of \
-                 this cluster, or an empty one, or go on with the names, the token and the write \
-                 quorum that it was founded with"
+                "the data folder belongs to cluster {found}, not to {expected}; use this \
+                 cluster's data folder or an empty one, or start with the member names, cluster \
+                 token and write quorum that the folder was bootstrapped with"
             ),
             Self::OtherNode { found, expected } => write!(
                 f,
-                "the data folder belongs to node {found}, not to {expected}; use the folder of \
-                 this node, or an empty one"
+                "the data folder belongs to node {found}, not to {expected}; use this node's \
+                 data folder or an empty one"
             ),
             Self::OtherProtocol { found, expected } => write!(
                 f,
-                "the data folder was written under {found}, not under {expected}; start the node \
-                 with the protocol of its folder, or with an empty one"
+                "the data folder was written under {found}, not under {expected}; start the \
+                 node with the same consensus protocol, or with an empty data folder"
             ),
             Self::NewerFormat { file, found, supported } => write!(
                 f,
-                "{file} has format version {found}, newer than the {supported} known to this \
-                 version; start the node with the version that wrote it"
+                "{file} has format version {found}, but this build supports only up to \
+                 {supported}; start the node with the Althing version that wrote it"
             ),
         }
     }
@@ -128,7 +128,9 @@ impl fmt::Display for WalError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Disk(error) => error.fmt(f),
-            Self::Poisoned => f.write_str("the log takes nothing more after an earlier disk error"),
+            Self::Poisoned => {
+                f.write_str("the write-ahead log rejects writes after an earlier disk error")
+            }
         }
     }
 }
@@ -179,7 +181,7 @@ impl fmt::Display for SnapshotError {
                  folder"
             ),
             Self::Rejected { offset, why } => {
-                write!(f, "a received snapshot is not valid at byte {offset}: {why}")
+                write!(f, "the received snapshot is invalid at byte {offset}: {why}")
             }
         }
     }

@@ -49,7 +49,7 @@ impl Holdings {
         let mut holdings = Self::default();
         for _ in 0..reader.u32()? {
             let member = NodeId::new(reader.u64()?);
-            let member = member.ok_or(DecodeError::Invalid { what: "node zero" })?;
+            let member = member.ok_or(DecodeError::Invalid { what: "node id is zero" })?;
             holdings.0.insert(member, reader.index()?);
         }
         reader.finish()?;
@@ -65,7 +65,7 @@ impl Store {
     pub fn holdings<D: Disk>(disk: &D) -> Result<Holdings, OpenError> {
         let size_max = size_of::<u32>() + 2 * size_of::<u64>() * Holdings::MEMBERS_MAX;
         let Some(bytes) = note::read(disk, FILE, size_max)? else { return Ok(Holdings::default()) };
-        let why = "it is malformed";
+        let why = "malformed content";
         let damaged = |_| OpenError::Damaged { file: FILE.into(), offset: 0, why };
         Holdings::decode(&bytes).map_err(damaged)
     }

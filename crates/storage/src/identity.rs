@@ -46,12 +46,12 @@ pub(crate) fn load<D: Disk>(disk: &D) -> Result<Option<Found>, OpenError> {
     let Some(bytes) = note::read(disk, FILE, SIZE_MAX)? else { return Ok(None) };
     let damaged = |why| OpenError::Damaged { file: FILE.into(), offset: 0, why };
     let mut reader = Reader::new(&bytes);
-    let version = version(&mut reader).map_err(|_| damaged("it is malformed"))?;
+    let version = version(&mut reader).map_err(|_| damaged("malformed content"))?;
     if !(1..=FORMAT_VERSION).contains(&version) {
         let supported = FORMAT_VERSION;
         return Err(OpenError::NewerFormat { file: FILE.into(), found: version, supported });
     }
-    let (identity, stage) = decode(&mut reader).map_err(|_| damaged("it is malformed"))?;
+    let (identity, stage) = decode(&mut reader).map_err(|_| damaged("malformed content"))?;
     Ok(Some(Found { identity, stage, is_old: version < FORMAT_VERSION }))
 }
 
@@ -86,7 +86,7 @@ pub(crate) fn check(found: Identity, expected: &Identity) -> Result<(), OpenErro
 
 fn version(reader: &mut Reader<'_>) -> Result<u32, DecodeError> {
     if reader.take(MAGIC.len())? != MAGIC {
-        return Err(DecodeError::Invalid { what: "not an identity" });
+        return Err(DecodeError::Invalid { what: "wrong magic bytes" });
     }
     reader.u32()
 }
@@ -94,7 +94,8 @@ fn version(reader: &mut Reader<'_>) -> Result<u32, DecodeError> {
 fn decode(reader: &mut Reader<'_>) -> Result<(Identity, Stage), DecodeError> {
     let stage = if reader.bool()? { Stage::Founded } else { Stage::Claimed };
     let cluster = ClusterId(reader.u64()?);
-    let node = NodeId::new(reader.u64()?).ok_or(DecodeError::Invalid { what: "node zero" })?;
+    let node =
+        NodeId::new(reader.u64()?).ok_or(DecodeError::Invalid { what: "node id is zero" })?;
     let protocol = reader.string(PROTOCOL_SIZE_MAX)?;
     reader.finish()?;
     Ok((Identity { cluster, node, protocol }, stage))

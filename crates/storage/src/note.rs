@@ -22,14 +22,14 @@ pub(crate) fn read<D: Disk>(
     let mut bytes = vec![0; size_max + size_of::<u32>() + 1];
     let read = file.read_at(0, &mut bytes)?;
     if read == bytes.len() {
-        return Err(damaged("it is too long"));
+        return Err(damaged("the file is too long"));
     }
     bytes.truncate(read);
-    let (_, checksum) = bytes.split_last_chunk().ok_or_else(|| damaged("it is too short"))?;
+    let (_, checksum) = bytes.split_last_chunk().ok_or_else(|| damaged("the file is too short"))?;
     let checksum = u32::from_le_bytes(*checksum);
     bytes.truncate(read - size_of::<u32>());
     if crc32c::crc32c(&bytes) != checksum {
-        return Err(damaged("it does not check"));
+        return Err(damaged("checksum mismatch"));
     }
     Ok(Some(bytes))
 }
@@ -54,7 +54,7 @@ pub(crate) fn read_number<D: Disk>(disk: &D, name: &str) -> Result<Option<u64>, 
     let Some(bytes) = read(disk, name, size_of::<u64>())? else { return Ok(None) };
     let mut reader = Reader::new(&bytes);
     let number = reader.u64().and_then(|number| reader.finish().map(|()| number));
-    let why = "it is malformed";
+    let why = "malformed content";
     number.map(Some).map_err(|_| OpenError::Damaged { file: name.into(), offset: 0, why })
 }
 

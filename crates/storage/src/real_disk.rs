@@ -55,7 +55,7 @@ impl RealDisk {
             match sync_folder(above) {
                 // Who may only pass through it has not made it, and some systems sync no folder.
                 Err(error) if new == 0 && is_refused(&error) => {}
-                synced => synced.map_err(failed("sync the folder of"))?,
+                synced => synced.map_err(failed("sync the parent folder of"))?,
             }
         }
         let lock = lock(&path)?;
@@ -78,7 +78,7 @@ impl RealDisk {
             && !name.starts_with('.')
             && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
         if !is_plain || name == LOCK_FILE {
-            let kind = DiskErrorKind::Failed("this is not the name of a file of ours".into());
+            let kind = DiskErrorKind::Failed("invalid or reserved file name".into());
             return Err(DiskError { operation, file: name.into(), kind });
         }
         Ok(self.0.path.join(name))

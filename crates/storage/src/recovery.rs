@@ -124,7 +124,7 @@ fn oldest_needed(last: &Scan) -> Result<SegmentNumber, OpenError> {
             Ok(number) if number >= oldest && number <= last.head.number => oldest = number,
             _ => {
                 let offset = place.offset as u64;
-                let why = "it names an impossible segment as the oldest";
+                let why = "a purge frame names an invalid oldest segment";
                 return Err(OpenError::Damaged { file: last.file.clone(), offset, why });
             }
         }
@@ -172,7 +172,7 @@ impl History {
         if let Some((file, offset, expected)) = self.before.take()
             && scan.sequence != expected
         {
-            let why = "a frame here does not check, although a later segment was written after it";
+            let why = "invalid frame, although a later segment exists";
             return Err(OpenError::Damaged { file, offset, why });
         }
         let replay = self.replay.get_or_insert_with(|| Replay::new(&scan.head));
@@ -181,7 +181,7 @@ impl History {
             OpenError::Damaged { file, offset, why }
         };
         if !replay.agrees_with(&scan.head) {
-            return Err(damaged(0, "its head contradicts the segments before it"));
+            return Err(damaged(0, "the segment header contradicts the preceding segments"));
         }
         for place in &scan.places {
             if matches!(place.kind, Kind::Records { first: true, .. }) {

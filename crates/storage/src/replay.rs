@@ -71,10 +71,10 @@ impl Replay {
         let mut pending = match (first, self.pending.take()) {
             (true, _) => Vec::new(),
             (false, Some(pending)) => pending,
-            (false, None) => return Err("a commit continues here that began nowhere"),
+            (false, None) => return Err("a commit continues without a first frame"),
         };
         if pending.len() + body.len() > COMMIT_SIZE_MAX {
-            return Err("a commit is longer than any that is written");
+            return Err("a commit exceeds the maximum size");
         }
         pending.extend_from_slice(body);
         if last {
@@ -87,7 +87,7 @@ impl Replay {
     /// The state, if it is whole.
     pub(crate) fn finish(self) -> Result<Replayed, &'static str> {
         if self.first > self.begin.index.next() {
-            return Err("entries are needed that stand in no segment");
+            return Err("required entries are missing from all segments");
         }
         let Self { promise, begin, entries, acceptances, .. } = self;
         Ok(Replayed { promise, begin, entries, acceptances })
@@ -102,7 +102,7 @@ impl Replay {
         while reader.remaining() > 0 {
             match Record::decode(&mut reader).map_err(|_| "a record is malformed")? {
                 Record::Promise(ballot) if ballot < self.promise => {
-                    return Err("a promise is taken back");
+                    return Err("the promised ballot or term decreases");
                 }
                 Record::Promise(ballot) => self.promise = ballot,
                 Record::Append(entries) => self.append(entries)?,
@@ -119,7 +119,7 @@ impl Replay {
     fn append(&mut self, entries: Vec<Entry>) -> Result<(), &'static str> {
         let first = entries.first().ok_or("an append is empty")?.id.index;
         if first <= self.begin.index {
-            return Err("an append stands before the begin of the log");
+            return Err("an append starts before the start of the log");
         }
         if first > self.last().next() {
             return Err("an append leaves a gap");
@@ -129,7 +129,7 @@ impl Replay {
             self.first = first;
         } else {
             let kept =
-                usize::try_from(first.since(self.first)).map_err(|_| "an index is too high")?;
+                usize::try_from(first.since(self.first)).map_err(|_| "an index is too large")?;
             self.entries.truncate(if has(Bug::KeepsOverwritten) { usize::MAX } else { kept });
         }
         self.entries.extend(entries);
@@ -140,10 +140,10 @@ impl Replay {
 
     fn accept(&mut self, acceptance: Acceptance) -> Result<(), &'static str> {
         if acceptance.through > self.last() || acceptance.through <= self.begin.index {
-            return Err("an acceptance covers what is not in the log");
+            return Err("an acceptance refers to entries outside the log");
         }
         if acceptance.ballot > self.promise {
-            return Err("an acceptance stands before the promise that goes with it");
+            return Err("an acceptance has a higher ballot than the current promise");
         }
         self.acceptances.accept(acceptance);
         self.reach = self.reach.max(acceptance.through);
@@ -152,17 +152,17 @@ impl Replay {
 
     fn begin_after(&mut self, id: LogId, kept: bool) -> Result<(), &'static str> {
         if id.index < self.begin.index {
-            return Err("the begin of the log moves back");
+            return Err("the start of the log moves backwards");
         }
         if !kept {
             self.entries.clear();
             self.acceptances.clear();
             self.first = id.index.next();
         } else if id.index > self.last() {
-            return Err("the log begins after its end");
+            return Err("the log starts after its end");
         } else if id.index >= self.first {
             let gone = id.index.next().since(self.first);
-            self.entries.drain(..usize::try_from(gone).map_err(|_| "an index is too high")?);
+            self.entries.drain(..usize::try_from(gone).map_err(|_| "an index is too large")?);
             self.first = id.index.next();
         }
         self.acceptances.begin_after(id.index);

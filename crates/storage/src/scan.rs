@@ -37,23 +37,25 @@ impl Scan {
         let damaged = |why| OpenError::Damaged { file: number.file(), offset: 0, why };
         let mut block = vec![0; BLOCK];
         let length = file.read_at(0, &mut block)?;
-        let frame =
-            frame::open(&block[..length]).ok_or_else(|| damaged("its head does not check"))?;
+        let frame = frame::open(&block[..length])
+            .ok_or_else(|| damaged("the segment header is truncated or has a wrong checksum"))?;
         if frame.kind != Kind::Head {
-            return Err(damaged("it begins with something that is not a head"));
+            return Err(damaged("the first frame is not a segment header"));
         }
         let head = Head::decode(frame.body).map_err(|fault| match fault {
             HeadFault::Version(found) if found > FORMAT_VERSION => {
                 let supported = FORMAT_VERSION;
                 OpenError::NewerFormat { file: number.file(), found, supported }
             }
-            HeadFault::Version(_) | HeadFault::Malformed => damaged("its head is malformed"),
+            HeadFault::Version(_) | HeadFault::Malformed => {
+                damaged("the segment header is malformed")
+            }
         })?;
         if head.number != number || head.oldest > number {
-            return Err(damaged("its head belongs to another segment"));
+            return Err(damaged("the segment header belongs to another segment"));
         }
         if head.size > SEGMENT_SIZE_MAX || file.length()? != head.size {
-            return Err(damaged("its length is not the one that its head states"));
+            return Err(damaged("the file length differs from the length in the segment header"));
         }
         let mut bytes = vec![0; usize::try_from(head.size).expect("it is at most a GiB")];
         let read = file.read_at(0, &mut bytes)?;
@@ -97,7 +99,7 @@ impl Scan {
                 return Err(OpenError::Damaged {
                     file: self.file.clone(),
                     offset: self.end as u64,
-                    why: "a frame here does not check, although a later one was begun after it",
+                    why: "invalid frame, although a later frame follows it",
                 });
             }
         }

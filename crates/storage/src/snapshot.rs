@@ -279,7 +279,7 @@ impl<F: DiskFile> SnapshotReader<F> {
             return Err(SnapshotError::Damaged {
                 file: name,
                 offset: 0,
-                why: "it does not begin as a snapshot of this state",
+                why: "the header is invalid or belongs to another snapshot",
             });
         };
         Ok(Self {
@@ -309,18 +309,18 @@ impl<F: DiskFile> SnapshotReader<F> {
         let read = self.file.read_at(self.offset, &mut self.buffer)?;
         let mut reader = Reader::new(&self.buffer[..read]);
         let (Ok(length), Ok(stored)) = (reader.u32(), reader.u32()) else {
-            return Err(self.damaged("it ends here, before its trailer"));
+            return Err(self.damaged("the file ends before its trailer"));
         };
         let length = length as usize;
         if length == 0 {
             return self.check_trailer(read).map(|()| None);
         }
         if length > BLOCK_SIZE || read < BLOCK_HEADER_SIZE + length {
-            return Err(self.damaged("a block is cut short or has an impossible length"));
+            return Err(self.damaged("a block is truncated or has an invalid length"));
         }
         let content = BLOCK_HEADER_SIZE..BLOCK_HEADER_SIZE + length;
         if checksum(self.seed, self.count, &self.buffer[content.clone()]) != stored {
-            return Err(self.damaged("a block does not check"));
+            return Err(self.damaged("block checksum mismatch"));
         }
         self.offset += content.end as u64;
         self.total += length as u64;
@@ -330,7 +330,7 @@ impl<F: DiskFile> SnapshotReader<F> {
 
     fn check_trailer(&mut self, read: usize) -> Result<(), SnapshotError> {
         if self.buffer[..read] != trailer(self.seed, self.total, self.count) {
-            return Err(self.damaged("its trailer does not check, or bytes follow it"));
+            return Err(self.damaged("the trailer is invalid or followed by extra bytes"));
         }
         self.is_finished = true;
         Ok(())
@@ -401,7 +401,7 @@ pub(crate) fn read_header<F: DiskFile>(file: &F) -> Result<Vec<u8>, DiskError> {
 
 /// The configuration in the header of the snapshot of this state.
 fn check_header(bytes: &[u8], id: LogId) -> Result<Option<Configuration>, DecodeError> {
-    const OTHER: DecodeError = DecodeError::Invalid { what: "not this snapshot" };
+    const OTHER: DecodeError = DecodeError::Invalid { what: "invalid snapshot header" };
     let (body, checksum) = bytes.split_last_chunk::<4>().ok_or(DecodeError::EndOfInput)?;
     if crc32c::crc32c(body) != u32::from_le_bytes(*checksum) {
         return Err(OTHER);

@@ -194,7 +194,7 @@ fn reconcile<D: Disk>(
         if begin == LogId::ZERO {
             return Ok(());
         }
-        let why = "the file is missing, and the log begins after it";
+        let why = "the snapshot that the log starts from is missing";
         return Err(OpenError::Damaged { file: file_of(begin), offset: 0, why });
     };
     if wal.holds(id) || has(Bug::SkipsReconciling) {

@@ -152,7 +152,7 @@ fn decode_outline(reader: &mut Reader<'_>) -> Result<Outline, DecodeError> {
         let run = reader.log_id()?;
         let before = runs.last().copied().unwrap_or(begin);
         if run.index <= before.index || run.ballot < before.ballot {
-            return Err(DecodeError::Invalid { what: "runs that do not ascend" });
+            return Err(DecodeError::Invalid { what: "log runs are not in ascending order" });
         }
         runs.push(run);
     }
@@ -172,7 +172,7 @@ fn decode_promise(reader: &mut Reader<'_>) -> Result<Promise, DecodeError> {
     let entries = decode_entries(reader)?;
     require_following(previous, &entries)?;
     if more && entries.is_empty() {
-        return Err(DecodeError::Invalid { what: "a part of a promise without entries" });
+        return Err(DecodeError::Invalid { what: "a partial promise has no entries" });
     }
     Ok(Promise { previous, entries, more, commit, acceptances })
 }

@@ -153,10 +153,10 @@ fn decode_append<P: Protocol>(reader: &mut Reader<'_>) -> Result<Body<P>, Decode
 /// Fails unless the entries are a piece of a log that comes right after `previous`.
 pub(crate) fn require_following(previous: Index, entries: &[Entry]) -> Result<(), DecodeError> {
     if entries.first().is_some_and(|first| first.id.index != previous.next()) {
-        return Err(DecodeError::Invalid { what: "entries that do not follow the previous one" });
+        return Err(DecodeError::Invalid { what: "the entries do not follow the previous index" });
     }
     if !entries.is_sorted_by_key(|entry| entry.id.ballot) {
-        return Err(DecodeError::Invalid { what: "entries with falling ballots" });
+        return Err(DecodeError::Invalid { what: "entry ballots decrease" });
     }
     Ok(())
 }
