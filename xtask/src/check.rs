@@ -1,4 +1,4 @@
-//! Everything that can be judged without running the product.
+//! Static checks: everything that needs no running product.
 
 use std::path::Path;
 use std::time::Instant;
@@ -8,7 +8,7 @@ use anyhow::Result;
 use crate::command::{cargo, find, succeeds};
 use crate::{layering, tidy};
 
-/// Runs every check, also after one failed, cheapest first; whether all passed.
+/// Runs every check, cheapest first, and continues after a failure. Returns whether all passed.
 pub(crate) fn run(root: &Path) -> Result<bool> {
     let steps: [(&str, Step); 6] = [
         ("layering", layering::check),
@@ -66,7 +66,7 @@ fn documentation(root: &Path) -> Result<bool> {
 
 fn dependency_policy(root: &Path) -> Result<bool> {
     if !root.join("deny.toml").is_file() {
-        println!("deny.toml is missing: it says which licences and sources are allowed");
+        println!("deny.toml is missing: it lists the allowed licences and sources");
         return Ok(false);
     }
     if find("cargo-deny").is_none() {
@@ -78,7 +78,7 @@ fn dependency_policy(root: &Path) -> Result<bool> {
     };
     let keeps_rules = deny(&["check", "bans", "licenses", "sources"])?;
     if !deny(&["fetch", "db"])? {
-        println!("skipped: known vulnerabilities, since their list cannot be fetched from here");
+        println!("skipped: vulnerability check, because the advisory database is unreachable");
         return Ok(keeps_rules);
     }
     Ok(deny(&["check", "--disable-fetch", "advisories"])? && keeps_rules)

@@ -1,5 +1,4 @@
-//! Clients of etcd in other languages, for the tests: taken from PyPI and npm into a folder beside
-//! what cargo builds.
+//! Installs the Python and Node.js etcd clients that the tests use, in cargo's target folder.
 
 use std::fs;
 use std::path::Path;
@@ -9,16 +8,16 @@ use anyhow::{Context as _, Result};
 
 use crate::command::{succeeds, target};
 
-/// What is taken from PyPI.
+/// Packages from PyPI.
 const PYTHON: [&str; 2] = ["etcd3gw==2.7.0", "aetcd==1.0.0"];
-/// What is taken from npm.
+/// Package from npm.
 const NODE: &str = "etcd3@1.1.2";
 
-/// What the tests say that miss them. It is no failure where every test must run: a registry that
-/// cannot be reached is nothing that a change can mend.
-pub(crate) const REASON: &str = "the clients are not installed";
+/// The skip reason of tests that need these clients. It is allowed even with `--no-skip`, because
+/// no code change can fix an unreachable registry.
+pub(crate) const SKIP_REASON: &str = "the clients are not installed";
 
-/// Installs them unless they are there, and says so when it cannot.
+/// Installs the clients if they are missing. Prints a message if the installation fails.
 pub(crate) fn install(root: &Path) -> Result<()> {
     let folder = target(root).join("clients");
     let complete = folder.join("complete");
@@ -27,14 +26,14 @@ pub(crate) fn install(root: &Path) -> Result<()> {
         return Ok(());
     }
     if folder.exists() {
-        fs::remove_dir_all(&folder).context("cannot remove the former clients")?;
+        fs::remove_dir_all(&folder).context("cannot remove the outdated clients")?;
     }
-    fs::create_dir_all(&folder).context("cannot make the folder of the clients")?;
+    fs::create_dir_all(&folder).context("cannot create the clients' folder")?;
     println!("installing {}, {NODE}", PYTHON.join(", "));
     if install_python(&folder) && install_node(&folder) {
-        fs::write(complete, wanted).context("cannot write into the folder of the clients")?;
+        fs::write(complete, wanted).context("cannot write to the clients' folder")?;
     } else {
-        println!("cannot install them from PyPI and npm");
+        println!("cannot install the clients from PyPI and npm");
     }
     Ok(())
 }
@@ -45,7 +44,7 @@ fn install_python(folder: &Path) -> bool {
         let mut command = Command::new(python);
         runs(command.args(["-m", "venv"]).arg(&folder))
     };
-    // Debian keeps what makes environments in a package of its own.
+    // Debian ships `venv` as a separate package.
     let mut apt = Command::new("apt-get");
     apt.args(["install", "--yes", "--quiet", "python3-venv"]);
     let is_made =

@@ -1,16 +1,16 @@
-//! Starting other programs, with what was started said aloud.
+//! Helpers that start other programs.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context as _, Result};
 
-/// The cargo that started this program, run in `root`.
+/// Returns a command that runs, in `root`, the cargo that started this program.
 pub(crate) fn cargo(root: &Path, arguments: &[&str]) -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     command.current_dir(root).args(arguments);
-    // What cargo says of this package is not meant for others. Some build scripts look at it, and
-    // would build again what `cargo build` has built, with all that needs it.
+    // Cargo sets these variables for xtask itself. Some build scripts track them, so passing them
+    // on would cause needless rebuilds.
     for (name, _) in std::env::vars_os() {
         let name = name.to_string_lossy();
         if name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_") {
@@ -20,7 +20,7 @@ pub(crate) fn cargo(root: &Path, arguments: &[&str]) -> Command {
     command
 }
 
-/// The same command, which gets a core only when nobody else wants it.
+/// Returns `command` with the lowest CPU priority.
 pub(crate) fn nice(command: &Command) -> Command {
     let mut nice = Command::new("nice");
     nice.args(["-n", "19"]).arg(command.get_program()).args(command.get_args());
@@ -36,20 +36,20 @@ pub(crate) fn nice(command: &Command) -> Command {
     nice
 }
 
-/// Runs `command` with its output passed through; says whether it succeeded.
+/// Runs `command` with inherited output. Returns whether it succeeded.
 pub(crate) fn succeeds(command: &mut Command) -> Result<bool> {
     let program = command.get_program().to_string_lossy().into_owned();
     let status = command.status().with_context(|| format!("cannot start {program}"))?;
     Ok(status.success())
 }
 
-/// Where `program` lies in PATH.
+/// Looks `program` up in `PATH`.
 pub(crate) fn find(program: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
     std::env::split_paths(&path).map(|folder| folder.join(program)).find(|file| file.is_file())
 }
 
-/// Where cargo builds.
+/// Returns cargo's target folder.
 pub(crate) fn target(root: &Path) -> PathBuf {
     std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), |it| root.join(it))
 }

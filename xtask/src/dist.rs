@@ -1,5 +1,5 @@
-//! What people install: an archive and a Debian package with the program, its manual, completions,
-//! unit, alerts and dashboard.
+//! Release packages: a tar archive and a Debian package with the binary, man pages, completions,
+//! systemd unit, alerts and dashboard.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
@@ -10,10 +10,10 @@ use anyhow::{Context as _, Result, ensure};
 
 use crate::command::{cargo, succeeds, target};
 
-/// The version of what is packed: the workspace's.
+/// The package version, equal to the workspace version.
 const VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// After the package was unpacked: who runs the node. Installing it starts nothing.
+/// Post-install script. It creates the service user and does not start the service.
 const POSTINST: &str = "\
 #!/bin/sh
 set -e
@@ -26,7 +26,7 @@ if [ -d /run/systemd/system ]; then
 fi
 ";
 
-/// Before the package is removed.
+/// Pre-removal script. It stops and disables the service.
 const PRERM: &str = "\
 #!/bin/sh
 set -e
@@ -35,7 +35,7 @@ if [ -d /run/systemd/system ] && [ \"$1\" = remove ]; then
 fi
 ";
 
-/// Builds the program and packs it; both files lie in `packages` beside what cargo builds.
+/// Builds the binary and writes the packages to `packages` in cargo's target folder.
 pub(crate) fn run(root: &Path) -> Result<bool> {
     let mut build =
         cargo(root, &["build", "--profile", "dist", "--locked", "--package", "althing-cli"]);
@@ -49,10 +49,10 @@ pub(crate) fn run(root: &Path) -> Result<bool> {
     Ok(true)
 }
 
-/// Packs `program` into an archive and, where Debian's tools are, a package.
+/// Packs `program` into an archive, and into a Debian package if `dpkg-deb` is installed.
 fn pack(root: &Path, program: &Path, dist: &Path) -> Result<Vec<PathBuf>> {
     if dist.exists() {
-        fs::remove_dir_all(dist).context("cannot remove what was packed before")?;
+        fs::remove_dir_all(dist).context("cannot remove the previous packages")?;
     }
     let tree = dist.join("tree");
     lay_out(root, program, &tree)?;
@@ -62,11 +62,11 @@ fn pack(root: &Path, program: &Path, dist: &Path) -> Result<Vec<PathBuf>> {
     } else {
         println!("no Debian package: dpkg-deb is not installed");
     }
-    fs::remove_dir_all(&tree).context("cannot remove what was laid out")?;
+    fs::remove_dir_all(&tree).context("cannot remove the staging folder")?;
     Ok(made)
 }
 
-/// Puts every file where it belongs below the root of a system.
+/// Copies every file to its install path under `tree`.
 fn lay_out(root: &Path, program: &Path, tree: &Path) -> Result<()> {
     copy(program, &tree.join("usr/bin/althing"), 0o755)?;
     let ops = root.join("ops");
@@ -85,7 +85,7 @@ fn lay_out(root: &Path, program: &Path, tree: &Path) -> Result<()> {
     ] {
         copy(&from, &tree.join(to), 0o644)?;
     }
-    // The alerts name its pages.
+    // The alert rules link to the runbook.
     for page in fs::read_dir(root.join("docs/runbook"))? {
         let page = page?;
         let to = tree.join("usr/share/doc/althing/docs/runbook").join(page.file_name());
@@ -93,7 +93,10 @@ fn lay_out(root: &Path, program: &Path, tree: &Path) -> Result<()> {
     }
     let manual = tree.join("usr/share/man/man1");
     fs::create_dir_all(&manual)?;
-    ensure!(succeeds(Command::new(program).arg("manual").arg(&manual))?, "no manual was written");
+    ensure!(
+        succeeds(Command::new(program).arg("manual").arg(&manual))?,
+        "cannot generate the man pages"
+    );
     for (shell, to) in [
         ("bash", "usr/share/bash-completion/completions/althing"),
         ("zsh", "usr/share/zsh/vendor-completions/_althing"),
@@ -148,8 +151,8 @@ fn copy(from: &Path, to: &Path, mode: u32) -> Result<()> {
 }
 
 fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<()> {
-    let folder = path.parent().context("a file lies in a folder")?;
-    fs::create_dir_all(folder).with_context(|| format!("cannot make {}", folder.display()))?;
+    let folder = path.parent().context("the path has no parent folder")?;
+    fs::create_dir_all(folder).with_context(|| format!("cannot create {}", folder.display()))?;
     fs::write(path, bytes).with_context(|| format!("cannot write {}", path.display()))?;
     fs::set_permissions(path, fs::Permissions::from_mode(mode))?;
     Ok(())
@@ -159,7 +162,7 @@ fn write(path: &Path, bytes: &[u8], mode: u32) -> Result<()> {
 mod tests {
     use super::*;
 
-    /// A program that stands in for the real one: here it is about where things are put.
+    /// A stand-in for the binary, because this test checks only the file layout.
     const PROGRAM: &str = "#!/bin/sh\nif [ \"$1\" = manual ]; then echo page > \"$2/althing.1\"\n\
                            else echo \"completions for $2\"; fi\n";
 
@@ -170,14 +173,14 @@ mod tests {
         let folder = std::env::temp_dir().join(name);
         let program = folder.join("althing");
         write(&program, PROGRAM.as_bytes(), 0o755).expect("writable");
-        let made = pack(root, &program, &folder.join("dist")).expect("it packs");
+        let made = pack(root, &program, &folder.join("dist")).expect("packing succeeds");
         let list = |file: &Path| {
             let mut command = match file.extension().and_then(|it| it.to_str()) {
                 Some("deb") => Command::new("dpkg-deb"),
                 _ => Command::new("tar"),
             };
             let flag = if command.get_program() == "tar" { "-tzf" } else { "--contents" };
-            let output = command.arg(flag).arg(file).output().expect("it lists");
+            let output = command.arg(flag).arg(file).output().expect("the package can be listed");
             String::from_utf8(output.stdout).expect("names are text")
         };
         for file in &made {
@@ -194,6 +197,6 @@ mod tests {
                 assert!(contents.contains(expected), "{}: {contents}", file.display());
             }
         }
-        fs::remove_dir_all(folder).expect("it is ours");
+        fs::remove_dir_all(folder).expect("the test folder can be removed");
     }
 }

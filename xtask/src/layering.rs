@@ -1,5 +1,5 @@
-//! Arrows between the crates point one way. The order below is the whole rule; what `cargo
-//! metadata` reports is held against it, for ordinary, build and test dependencies alike.
+//! Checks that dependencies between workspace crates follow the layers in [`ORDER`]. Normal, build
+//! and dev dependencies all count.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -9,8 +9,8 @@ use serde_json::Value;
 
 use crate::command::cargo;
 
-/// Each row: what stands on the right may use what stands on the left, and through it everything
-/// that is further down. Crates on one side of a row never see each other by virtue of that row.
+/// Rows of `(lower, upper)`. Each upper crate may depend on each lower crate, and transitively on
+/// their lower crates. A row allows no dependency between crates on the same side.
 const ORDER: &[(&[&str], &[&str])] = &[
     (
         &["althing-core"],
@@ -36,61 +36,60 @@ const ORDER: &[(&[&str], &[&str])] = &[
     (&["althing-node"], &["althing"]),
     (&["althing-node", "althing", "althing-sim"], &["althing-cli"]),
     (&["althing", "althing-ring"], &["althing-conformance"]),
-    // Its servers are for the tests and examples of the program.
+    // The command's tests and examples use the conformance crate's servers.
     (&["althing-conformance"], &["althing-cli"]),
 ];
 
-/// What only uses: these may depend on every crate, and no crate may depend on them.
+/// Tool crates. They may depend on any other crate, and no crate may depend on them.
 const TOOLS: &[&str] = &["althing-bench", "althing-fuzz", "xtask"];
 
-/// Asks cargo for the arrows and prints those that point the wrong way.
+/// Prints the dependencies that violate the layering. Returns whether there are none.
 pub(crate) fn check(root: &Path) -> Result<bool> {
     let output = cargo(root, &["metadata", "--no-deps", "--format-version", "1"])
         .stderr(std::process::Stdio::inherit())
         .output()
         .context("cannot run cargo metadata")?;
     ensure!(output.status.success(), "cargo metadata failed");
-    let arrows = arrows(&serde_json::from_slice(&output.stdout)?)?;
-    let violations = violations(&arrows);
+    let dependency_graph = dependency_graph(&serde_json::from_slice(&output.stdout)?)?;
+    let violations = violations(&dependency_graph);
     for violation in &violations {
         println!("{violation}");
     }
     Ok(violations.is_empty())
 }
 
-/// Each member of the workspace with the members it depends on, whatever the kind of dependency.
-fn arrows(metadata: &Value) -> Result<BTreeMap<String, BTreeSet<String>>> {
+/// Maps each workspace member to the members that it depends on.
+fn dependency_graph(metadata: &Value) -> Result<BTreeMap<String, BTreeSet<String>>> {
     let packages = metadata["packages"].as_array().context("cargo metadata: no packages")?;
     let name = |value: &Value| value["name"].as_str().map(str::to_owned);
     let members: BTreeSet<String> = packages.iter().filter_map(name).collect();
-    let mut arrows = BTreeMap::new();
+    let mut dependency_graph = BTreeMap::new();
     for package in packages {
         let dependencies = package["dependencies"].as_array().context("no dependencies")?;
         let inside = dependencies.iter().filter_map(name).filter(|name| members.contains(name));
-        arrows.insert(name(package).context("a package without a name")?, inside.collect());
+        dependency_graph
+            .insert(name(package).context("a package without a name")?, inside.collect());
     }
-    Ok(arrows)
+    Ok(dependency_graph)
 }
 
-fn violations(arrows: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
+fn violations(dependency_graph: &BTreeMap<String, BTreeSet<String>>) -> Vec<String> {
     let mut violations = Vec::new();
-    for (from, targets) in arrows {
+    for (from, targets) in dependency_graph {
         if !is_known(from) {
-            violations.push(format!(
-                "{from}: has no place in the order of crates; give it one in {}",
-                file!()
-            ));
+            violations.push(format!("{from}: is in no layer; add it to ORDER in {}", file!()));
             continue;
         }
         for to in targets {
-            // A crate may name itself as a test dependency to switch on its own features.
+            // A crate may be its own dev-dependency, to enable its features in tests.
             if to == from || TOOLS.contains(&from.as_str()) && !TOOLS.contains(&to.as_str()) {
                 continue;
             }
-            if !below(from).contains(to.as_str()) {
-                let may = Vec::from_iter(below(from)).join(", ");
-                let may = if may.is_empty() { "none of the crates here" } else { &may };
-                violations.push(format!("{from} -> {to}: wrong way; {from} may use {may}"));
+            if !allowed_dependencies(from).contains(to.as_str()) {
+                let may = Vec::from_iter(allowed_dependencies(from)).join(", ");
+                let may = if may.is_empty() { "no workspace crate" } else { &may };
+                violations
+                    .push(format!("{from} -> {to}: layering violation; {from} may use {may}"));
             }
         }
     }
@@ -102,14 +101,14 @@ fn is_known(name: &str) -> bool {
         || ORDER.iter().any(|(lower, upper)| lower.contains(&name) || upper.contains(&name))
 }
 
-/// Every crate that `name` may use, near or far.
-fn below(name: &str) -> BTreeSet<&'static str> {
+/// Returns every crate that `name` may depend on, directly or transitively.
+fn allowed_dependencies(name: &str) -> BTreeSet<&'static str> {
     let mut found = BTreeSet::new();
     for (lower, upper) in ORDER {
         if upper.contains(&name) {
             for crate_below in *lower {
                 found.insert(*crate_below);
-                found.extend(below(crate_below));
+                found.extend(allowed_dependencies(crate_below));
             }
         }
     }
@@ -125,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn arrows_down_the_order_pass() {
+    fn dependencies_on_lower_layers_pass() {
         for (from, to) in [
             ("althing-consensus", "althing-core"),
             ("althing-sim", "althing-storage"),
@@ -141,7 +140,7 @@ mod tests {
     }
 
     #[test]
-    fn arrows_up_sideways_or_into_a_tool_fail() {
+    fn upward_sideways_and_tool_dependencies_fail() {
         for (from, to) in [
             ("althing-core", "althing-consensus"),
             ("althing-consensus", "althing-storage"),
@@ -161,13 +160,13 @@ mod tests {
     }
 
     #[test]
-    fn a_crate_without_a_place_fails_by_name() {
+    fn a_crate_in_no_layer_is_reported() {
         let found = judge("althing-extra", "althing-core");
-        assert!(found[0].starts_with("althing-extra: has no place"), "{found:?}");
+        assert!(found[0].starts_with("althing-extra: is in no layer"), "{found:?}");
     }
 
     #[test]
-    fn test_and_build_dependencies_count_and_strangers_do_not() {
+    fn dev_and_build_dependencies_count_and_external_ones_do_not() {
         let metadata = serde_json::json!({"packages": [
             {"name": "althing-core", "dependencies": [
                 {"name": "serde", "kind": null},
@@ -176,7 +175,7 @@ mod tests {
             {"name": "althing-sim", "dependencies": []},
             {"name": "althing-node", "dependencies": []},
         ]});
-        let arrows = arrows(&metadata).expect("well formed");
-        assert_eq!(violations(&arrows).len(), 2);
+        let dependency_graph = dependency_graph(&metadata).expect("well formed");
+        assert_eq!(violations(&dependency_graph).len(), 2);
     }
 }

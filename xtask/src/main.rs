@@ -1,9 +1,8 @@
-//! The project's own chores, one command each: `cargo xtask check`, `test` and `dist`.
+//! Project tasks: `cargo xtask check`, `test`, `mutants` and `dist`.
 //!
-//! `check` answers whether the tree may be merged without running it: formatting, lints,
-//! documentation, the direction of the arrows between crates, tidiness and the dependency policy.
-//! `test` finds or installs what the tests need, runs them all and says what did not run.
-//! Both are what the continuous integration calls, so a pass here is a pass there.
+//! `check` runs the static checks: formatting, lints, documentation, crate layering, style rules
+//! and dependency policy. `test` installs what the tests need, runs them and lists skipped tests.
+//! CI runs exactly these two.
 
 mod check;
 mod clients;
@@ -21,7 +20,7 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 const USAGE: &str = "\
-usage: cargo xtask <chore>
+usage: cargo xtask <task>
 
   check                          format, clippy, docs, layering, tidiness, dependency policy
   tidy                           only the layering and the tidiness, in a second
@@ -31,7 +30,7 @@ usage: cargo xtask <chore>
                                  --no-skip  a skipped test is a failure (the default under CI)
                                  --soak     also the long runs (sets ALTHING_SOAK=1)
   mutants                        plant every bug of the catalogue; each must be found
-  dist                           build what people install: an archive and a Debian package
+  dist                           build the release archive and the Debian package
 
 example: cargo xtask test -- --package althing-core
 ";
@@ -43,7 +42,7 @@ fn main() -> ExitCode {
         Some("tidy") if arguments.len() == 1 => check::run_tidy(&root()),
         Some("test") => match test::Options::parse(&arguments[1..]) {
             Ok(options) => test::run(&root(), &options),
-            Err(complaint) => return usage(&complaint),
+            Err(message) => return usage(&message),
         },
         Some("mutants") if arguments.len() == 1 => mutants::run(&root()),
         Some("dist") if arguments.len() == 1 => dist::run(&root()),
@@ -51,8 +50,8 @@ fn main() -> ExitCode {
             print!("{USAGE}");
             return ExitCode::SUCCESS;
         }
-        Some(other) => return usage(&format!("there is no chore `{other}`")),
-        None => return usage("no chore given"),
+        Some(other) => return usage(&format!("unknown task `{other}`")),
+        None => return usage("no task given"),
     };
     match result {
         Ok(true) => ExitCode::SUCCESS,
@@ -64,15 +63,15 @@ fn main() -> ExitCode {
     }
 }
 
-fn usage(complaint: &str) -> ExitCode {
-    eprintln!("error: {complaint}\n\n{USAGE}");
+fn usage(message: &str) -> ExitCode {
+    eprintln!("error: {message}\n\n{USAGE}");
     ExitCode::from(2)
 }
 
-/// The checkout: the folder above this crate, as Cargo says that it is now. Two checkouts that
-/// share a target folder may share this program, and where it was built is only one of them.
+/// Returns the root of the checkout. The run-time variable takes precedence over the build-time
+/// one, because checkouts that share a target folder also share this binary.
 fn root() -> PathBuf {
     let built = || env!("CARGO_MANIFEST_DIR").into();
     let here = PathBuf::from(std::env::var_os("CARGO_MANIFEST_DIR").unwrap_or_else(built));
-    here.parent().expect("the xtask crate lies inside the checkout").to_owned()
+    here.parent().expect("the xtask crate is inside the checkout").to_owned()
 }

@@ -1,4 +1,4 @@
-//! Plants every bug of the simulator's catalogue and looks whether the simulator finds it.
+//! Mutation test: plants each catalogued bug and checks that the simulator finds it.
 
 use std::path::Path;
 
@@ -6,7 +6,7 @@ use anyhow::Result;
 
 use crate::command::{cargo, succeeds};
 
-/// Builds the pure crates so that bugs can be planted in them, and hunts; whether all were killed.
+/// Runs the simulator with the `planted-bugs` feature. Returns whether every bug was found.
 pub(crate) fn run(root: &Path) -> Result<bool> {
     let arguments = [
         "run",

@@ -1,4 +1,4 @@
-//! One test program: how it is built, and run.
+//! Builds and runs one test executable.
 
 use std::ffi::OsStr;
 use std::fs;
@@ -12,13 +12,13 @@ use tempfile::NamedTempFile;
 
 use crate::command::{cargo, nice};
 
-/// A name and a value for the environment.
+/// The name and value of an environment variable.
 pub(crate) type Variable<'a> = (&'a str, &'a OsStr);
 
-/// Who gets a core that several want.
+/// CPU priority of a child process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Priority {
-    Usual,
+    Normal,
     Lowest,
 }
 
@@ -28,30 +28,30 @@ impl Priority {
     }
 }
 
-/// How programs are run.
+/// Options for running test programs.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Manner<'a> {
-    /// How many tests a program has going at a time.
+pub(crate) struct RunOptions<'a> {
+    /// Number of tests that a program runs in parallel.
     pub(crate) threads: usize,
     pub(crate) priority: Priority,
     pub(crate) variables: &'a [Variable<'a>],
-    /// What is not as usual, for whoever reads the output.
+    /// Suffix for the program's name in the output, such as " on Multi-Paxos".
     pub(crate) note: &'a str,
 }
 
-/// A test program that is built.
+/// A built test executable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Program {
-    /// Its source, as seen from the top of the checkout.
+    /// The source path, relative to the checkout.
     pub(crate) source: String,
     file: PathBuf,
-    /// The folder of its package, which it expects to run in.
+    /// The package folder, used as the working directory.
     folder: PathBuf,
 }
 
 impl Program {
-    /// Builds those that `arguments` choose, as `cargo test` does; `None` if that fails, which
-    /// cargo says aloud.
+    /// Builds the tests that the `cargo test` `arguments` select. Returns `None` if the build
+    /// fails; cargo prints the errors.
     pub(crate) fn build(
         root: &Path,
         arguments: &[&str],
@@ -66,7 +66,7 @@ impl Program {
         Ok(output.status.success().then_some(programs))
     }
 
-    /// What a message of cargo says of a test program, if it is about one.
+    /// Parses one JSON message from cargo. Returns `None` unless it describes a test executable.
     fn read(message: &str, root: &Path) -> Option<Self> {
         let message: Value = serde_json::from_str(message).ok()?;
         let path = |value: &Value| value.as_str().map(PathBuf::from);
@@ -81,30 +81,30 @@ impl Program {
         })
     }
 
-    /// Whether it is one of these sources, or lies in one of these folders.
+    /// Returns whether the source is one of `sources` or is inside one of them.
     pub(crate) fn is_among(&self, sources: &[&str]) -> bool {
         sources.iter().any(|source| Path::new(&self.source).starts_with(source))
     }
 
-    /// Runs it to its end: how it ended, what it said, and how long that took.
-    pub(crate) fn run(&self, manner: &Manner<'_>) -> Result<(ExitStatus, String, Duration)> {
+    /// Runs the program. Returns its exit status, output and duration.
+    pub(crate) fn run(&self, options: &RunOptions<'_>) -> Result<(ExitStatus, String, Duration)> {
         let began = Instant::now();
-        // A file, since what a test leaves behind could hold a pipe open for ever.
-        let said = NamedTempFile::new().context("cannot write what a test says")?;
-        let output = said.reopen().context("cannot write what a test says")?;
-        let errors = output.try_clone().context("cannot write what a test says")?;
-        let mut command = manner.priority.of(Command::new(&self.file));
+        // The output goes to a file, because a leaked child process could keep a pipe open forever.
+        let printed = NamedTempFile::new().context("cannot create the test output file")?;
+        let output = printed.reopen().context("cannot open the test output file")?;
+        let errors = output.try_clone().context("cannot open the test output file")?;
+        let mut command = options.priority.of(Command::new(&self.file));
         let status = command
             .current_dir(&self.folder)
             .env("CARGO_MANIFEST_DIR", &self.folder)
-            .env("RUST_TEST_THREADS", manner.threads.to_string())
-            .envs(manner.variables.iter().copied())
+            .env("RUST_TEST_THREADS", options.threads.to_string())
+            .envs(options.variables.iter().copied())
             .stdin(Stdio::null())
             .stdout(output)
             .stderr(errors)
             .status()
             .with_context(|| format!("cannot start {}", self.file.display()))?;
-        let output = fs::read(said.path()).context("cannot read what a test said")?;
+        let output = fs::read(printed.path()).context("cannot read the test output")?;
         let output = String::from_utf8_lossy(&output).trim().to_owned();
         Ok((status, output, began.elapsed()))
     }
@@ -115,14 +115,14 @@ pub(crate) mod tests {
     use super::*;
     use crate::command::find;
 
-    /// A program that every system has.
-    pub(crate) fn known(name: &str) -> Program {
-        let file = find(name).expect("every system has it");
+    /// Returns a standard system program as a test program.
+    pub(crate) fn system_program(name: &str) -> Program {
+        let file = find(name).expect("the program is installed");
         Program { source: name.to_owned(), file, folder: "/".into() }
     }
 
     #[test]
-    fn cargo_says_which_programs_are_tests() {
+    fn test_executables_are_read_from_cargo_messages() {
         let message = |test: bool| {
             serde_json::json!({
                 "reason": "compiler-artifact",

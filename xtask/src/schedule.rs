@@ -1,5 +1,5 @@
-//! Which test programs run when, and on which build. Cargo runs one after the other, and a core has
-//! nothing to do where a program has a single test, a long one at its end, or waits for a server.
+//! Runs test programs in parallel. Cargo runs them one at a time, which leaves cores idle while a
+//! test waits for a server.
 
 use std::collections::VecDeque;
 use std::num::NonZero;
@@ -12,12 +12,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context as _, Result, bail};
 
 use crate::command::{cargo, nice};
-use crate::program::{Manner, Priority, Program, Variable};
+use crate::program::{Priority, Program, RunOptions, Variable};
 use crate::tally::Tally;
 
-/// Sources, or folders of them, whose programs keep every core busy and look at no clock. They run
-/// beside all others, in the time that those leave.
-const TIMELESS: [&str; 6] = [
+/// CPU-bound tests that do not depend on real time. They run in the background at the lowest
+/// priority.
+const CPU_BOUND: [&str; 6] = [
     "crates/atomic-commit/tests/model.rs",
     "crates/consensus/tests/golden.rs",
     "crates/consensus/tests/synod_model.rs",
@@ -26,12 +26,12 @@ const TIMELESS: [&str; 6] = [
     "fuzz",
 ];
 
-/// The folder of those programs in which many tests share a few servers: one at a time.
-const CROWDED: [&str; 1] = ["crates/conformance"];
+/// Programs whose tests share a few servers. They run one at a time, each with several threads.
+const SHARED_SERVERS: [&str; 1] = ["crates/conformance"];
 
-/// The tests that plant bugs and look whether they are found. They need a build of the pure crates
-/// in which bugs can be planted, which no other test should run on. The whole workspace is named
-/// because a part of it would have other features of the crates it shares, and a build of each.
+/// Cargo arguments for the planted-bug tests, which need a separate build with the `planted-bugs`
+/// feature. `--workspace` keeps the features of shared dependencies unchanged, so these are not
+/// rebuilt.
 const PLANTED: [&str; 13] = [
     "--workspace",
     "--features",
@@ -48,8 +48,8 @@ const PLANTED: [&str; 13] = [
     "synod_model",
 ];
 
-/// The tests of real servers whose outcome could depend on how these agree. That is by Raft unless
-/// `ALTHING_CONSENSUS` says otherwise, which every such test heeds; these run on both.
+/// Server tests whose result may depend on the consensus protocol. They run on Raft, then again
+/// with `ALTHING_CONSENSUS=paxos`.
 const ON_PAXOS: [&str; 16] = [
     "crates/cli/tests/catch_up.rs",
     "crates/cli/tests/coordination.rs",
@@ -69,80 +69,80 @@ const ON_PAXOS: [&str; 16] = [
     "crates/node/tests/api",
 ];
 
-/// Builds all tests, and runs them with the environment `variables`; whether all passed. What runs
-/// a second time, in another way, gets `short` instead.
+/// Builds and runs all tests with the environment `variables`. Repeat runs (Multi-Paxos, planted
+/// bugs) get the environment `short` instead. Returns whether all passed, and the counts.
 pub(crate) fn run_all(
     root: &Path,
     variables: &[Variable<'_>],
     short: &[Variable<'_>],
 ) -> Result<(bool, Tally)> {
-    let Some(programs) = Program::build(root, &["--workspace"], Priority::Usual)? else {
+    let Some(programs) = Program::build(root, &["--workspace"], Priority::Normal)? else {
         return Ok((false, Tally::default()));
     };
     let again: Vec<_> = programs.iter().filter(|it| it.is_among(&ON_PAXOS)).cloned().collect();
-    let (timeless, others) = part(programs, &TIMELESS);
-    let (crowded, others) = part(others, &CROWDED);
+    let (cpu_bound, others) = partition(programs, &CPU_BOUND);
+    let (shared_servers, others) = partition(others, &SHARED_SERVERS);
 
     let cores = thread::available_parallelism().map_or(1, NonZero::get);
-    let alone = Manner { threads: cores, priority: Priority::Usual, variables, note: "" };
-    let beside = Manner { priority: Priority::Lowest, ..alone };
-    let planted = Manner { variables: short, note: " with planted bugs", ..beside };
-    let usual = Manner { threads: 1, ..alone };
+    let parallel = RunOptions { threads: cores, priority: Priority::Normal, variables, note: "" };
+    let background = RunOptions { priority: Priority::Lowest, ..parallel };
+    let planted = RunOptions { variables: short, note: " with planted bugs", ..background };
+    let serial = RunOptions { threads: 1, ..parallel };
     let on_paxos = [short, &[("ALTHING_CONSENSUS", "paxos".as_ref())]].concat();
-    let on_paxos = Manner { variables: &on_paxos, note: " on Multi-Paxos", ..usual };
+    let on_paxos = RunOptions { variables: &on_paxos, note: " on Multi-Paxos", ..serial };
 
     let results = Results::default();
     let ran = thread::scope(|scope| {
-        let besides = scope.spawn(|| {
-            results.run(with(&beside, timeless), 1)?;
-            results.run_examples(root, variables)?;
+        let background_lane = scope.spawn(|| {
+            results.run(with(&background, cpu_bound), 1)?;
+            results.run_doctests(root, variables)?;
             match Program::build(root, &PLANTED, Priority::Lowest)? {
                 Some(programs) => results.run(with(&planted, programs), 1),
-                None => bail!("the tests that plant bugs cannot be built"),
+                None => bail!("cannot build the planted-bug tests"),
             }
         });
         let ran = results
-            .run(with(&alone, crowded), 1)
-            .and_then(|()| results.run(with(&usual, others).chain(with(&on_paxos, again)), cores));
-        besides.join().expect("a lane does not panic").and(ran)
+            .run(with(&parallel, shared_servers), 1)
+            .and_then(|()| results.run(with(&serial, others).chain(with(&on_paxos, again)), cores));
+        background_lane.join().expect("a lane does not panic").and(ran)
     });
-    // Also where something could not be run, those that failed are named.
+    // Failed programs are listed even if another program could not be started.
     let ended = results.end();
     ran.map(|()| ended)
 }
 
-/// Those that are among `sources`, and the others.
-fn part(programs: Vec<Program>, sources: &[&str]) -> (Vec<Program>, Vec<Program>) {
+/// Splits `programs` into those among `sources` and the rest.
+fn partition(programs: Vec<Program>, sources: &[&str]) -> (Vec<Program>, Vec<Program>) {
     programs.into_iter().partition(|program| program.is_among(sources))
 }
 
-/// Programs that are run in one manner.
+/// Pairs each program with its run options.
 fn with<'a>(
-    manner: &'a Manner<'a>,
+    options: &'a RunOptions<'a>,
     programs: Vec<Program>,
-) -> impl Iterator<Item = (&'a Manner<'a>, Program)> {
-    programs.into_iter().map(move |program| (manner, program))
+) -> impl Iterator<Item = (&'a RunOptions<'a>, Program)> {
+    programs.into_iter().map(move |program| (options, program))
 }
 
-/// Which programs failed, and what all have said.
+/// The failed programs and the total test counts.
 #[derive(Default)]
 struct Results(Mutex<(Vec<String>, Tally)>);
 
 impl Results {
-    /// Runs programs one after the other, in so many lanes.
+    /// Runs the programs in order, at most `lanes` at a time.
     fn run<'a>(
         &self,
-        programs: impl Iterator<Item = (&'a Manner<'a>, Program)>,
+        programs: impl Iterator<Item = (&'a RunOptions<'a>, Program)>,
         lanes: usize,
     ) -> Result<()> {
         let queue = Mutex::new(programs.collect::<VecDeque<_>>());
         let next = || queue.lock().unwrap_or_else(PoisonError::into_inner).pop_front();
         let run_next = || -> Result<()> {
-            while let Some((manner, program)) = next() {
-                let name = format!("{}{}", program.source, manner.note);
+            while let Some((options, program)) = next() {
+                let name = format!("{}{}", program.source, options.note);
                 println!("{name} begins");
-                let (status, output, taken) = program.run(manner)?;
-                self.note(&name, status, &output, taken);
+                let (status, output, elapsed) = program.run(options)?;
+                self.note(&name, status, &output, elapsed);
             }
             Ok(())
         };
@@ -152,29 +152,29 @@ impl Results {
         })
     }
 
-    /// Runs the examples of the documentation, of which cargo makes no programs that stay.
-    fn run_examples(&self, root: &Path, variables: &[Variable<'_>]) -> Result<()> {
+    /// Runs the doctests through cargo, because they have no separate executables.
+    fn run_doctests(&self, root: &Path, variables: &[Variable<'_>]) -> Result<()> {
         let began = Instant::now();
         let arguments = ["test", "--locked", "--no-fail-fast", "--workspace", "--doc"];
         let mut command = nice(&cargo(root, &arguments));
         let output = command.envs(variables.iter().copied()).stderr(Stdio::inherit()).output();
         let output = output.context("cannot start cargo")?;
-        let said = String::from_utf8_lossy(&output.stdout);
-        self.note("examples of the documentation", output.status, &said, began.elapsed());
+        let printed = String::from_utf8_lossy(&output.stdout);
+        self.note("doctests", output.status, &printed, began.elapsed());
         Ok(())
     }
 
-    fn note(&self, name: &str, status: ExitStatus, output: &str, taken: Duration) {
-        // Whoever has the lock prints, so that the outputs do not mix.
+    fn note(&self, name: &str, status: ExitStatus, output: &str, elapsed: Duration) {
+        // Printing under the lock keeps the outputs from interleaving.
         let mut results = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        println!("{name}: {:.1} s\n{output}\n", taken.as_secs_f64());
+        println!("{name}: {:.1} s\n{output}\n", elapsed.as_secs_f64());
         output.lines().for_each(|line| results.1.read(line));
         if !status.success() {
             results.0.push(format!("FAILED: {name}: {status}"));
         }
     }
 
-    /// Names those that failed; whether there are none.
+    /// Prints the failed programs. Returns whether all passed, and the counts.
     fn end(self) -> (bool, Tally) {
         let (failed, tally) = self.0.into_inner().unwrap_or_else(PoisonError::into_inner);
         failed.iter().for_each(|program| println!("{program}"));
@@ -185,17 +185,19 @@ impl Results {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::program::tests::known;
+    use crate::program::tests::system_program;
 
     #[test]
     fn one_program_that_fails_is_a_failure() {
-        let manner = |priority| Manner { threads: 1, priority, variables: &[], note: "" };
+        let options = |priority| RunOptions { threads: 1, priority, variables: &[], note: "" };
         let passes = |names: [&str; 3], priority| {
-            let (results, manner) = (Results::default(), manner(priority));
-            results.run(with(&manner, names.map(known).into()), 2).expect("they can be started");
+            let (results, options) = (Results::default(), options(priority));
+            results
+                .run(with(&options, names.map(system_program).into()), 2)
+                .expect("they can be started");
             results.end().0
         };
-        for priority in [Priority::Usual, Priority::Lowest] {
+        for priority in [Priority::Normal, Priority::Lowest] {
             assert!(passes(["true", "true", "true"], priority));
             assert!(!passes(["true", "false", "true"], priority));
         }
@@ -204,7 +206,7 @@ mod tests {
     #[test]
     fn every_source_that_is_named_is_there() {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("it is in the workspace");
-        for source in TIMELESS.iter().chain(&CROWDED).chain(&ON_PAXOS) {
+        for source in CPU_BOUND.iter().chain(&SHARED_SERVERS).chain(&ON_PAXOS) {
             assert!(root.join(source).exists(), "{source}");
         }
     }

@@ -1,6 +1,6 @@
-//! What test programs say of themselves.
+//! Counts test results in libtest output.
 
-/// How many tests passed and failed, and which did not run.
+/// The numbers of passed and failed tests, and the names of ignored tests.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Tally {
     pub(crate) passed: usize,
@@ -9,13 +9,14 @@ pub(crate) struct Tally {
 }
 
 impl Tally {
-    /// Counts what a line of a test program's output tells.
+    /// Adds the results in one line of test output.
     pub(crate) fn read(&mut self, line: &str) {
         if let Some(counts) = line.strip_prefix("test result: ") {
             self.passed += count(counts, " passed");
             self.failed += count(counts, " failed");
         } else if let Some(test) = line.strip_prefix("test ") {
-            // `test name ... ignored, reason`; doc tests name their file and line before the dots.
+            // The format is `test name ... ignored, reason`. A doctest's name includes its file and
+            // line.
             let ignored = test.split_once(" ... ignored").map(|(name, _)| name.to_owned());
             self.ignored.extend(ignored);
         }

@@ -1,5 +1,4 @@
-//! Runs every test, and says aloud which did not run: a test that was skipped in silence is one
-//! that passes for ever.
+//! Runs all tests and lists the skipped ones, so that no test is skipped unnoticed.
 //!
 //! A test that lacks a tool appends a line `SKIPPED: its name: why` to the file that the
 //! environment variable `ALTHING_SKIPPED` names, and returns.
@@ -16,7 +15,7 @@ use crate::program::Variable;
 use crate::tally::Tally;
 use crate::{clients, schedule};
 
-/// What the tests use beside Rust: the program, the Debian package that has it, and what for.
+/// External tools that the tests need: program, Debian package and purpose.
 const TOOLS: [(&str, &str, &str); 13] = [
     ("etcdctl", "etcd-client", "the tests that speak to Althing with etcd's own client"),
     ("etcd", "etcd-server", "the tests that compare Althing with etcd"),
@@ -33,22 +32,22 @@ const TOOLS: [(&str, &str, &str); 13] = [
     ("openssl", "openssl", "the tests that reach engines with a certificate"),
 ];
 
-/// A program without a name of its own.
+/// ZooKeeper has no executable in `PATH`, so its jar is looked up instead.
 const ZOOKEEPER: &str = "/usr/share/java/zookeeper.jar";
 
-/// The variable that has tests run for longer than anybody waits.
+/// The environment variable that enables long soak tests.
 const SOAK: &str = "ALTHING_SOAK";
 
-/// What the command line asked for.
+/// Command-line options of `cargo xtask test`.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Options {
     no_skip: bool,
     soak: bool,
-    passed_on: Vec<String>,
+    cargo_arguments: Vec<String>,
 }
 
 impl Options {
-    /// Reads the arguments after `test`; an error says which one is unknown.
+    /// Parses the arguments after `test`. The error names an unknown option.
     pub(crate) fn parse(arguments: &[String]) -> Result<Self, String> {
         let mut options = Self { no_skip: is_set("CI"), ..Self::default() };
         for (position, argument) in arguments.iter().enumerate() {
@@ -56,7 +55,7 @@ impl Options {
                 "--no-skip" => options.no_skip = true,
                 "--soak" => options.soak = true,
                 "--" => {
-                    options.passed_on = arguments[position + 1..].to_vec();
+                    options.cargo_arguments = arguments[position + 1..].to_vec();
                     break;
                 }
                 other => return Err(format!("`test` has no option `{other}`")),
@@ -70,23 +69,25 @@ fn is_set(variable: &str) -> bool {
     std::env::var(variable).is_ok_and(|value| !matches!(&*value, "" | "0" | "false"))
 }
 
-/// Runs the tests; whether all that ran passed and, where asked, all ran.
+/// Runs the tests. Returns `false` if one failed, or was skipped under `--no-skip`.
 pub(crate) fn run(root: &Path, options: &Options) -> Result<bool> {
     let mut skipped = find_tools();
     clients::install(root)?;
-    let file = NamedTempFile::new().context("cannot write what is skipped")?;
+    let file = NamedTempFile::new().context("cannot create the list of skipped tests")?;
     let short = [("ALTHING_SKIPPED", file.path().as_os_str())];
     let mut variables = short.to_vec();
     if options.soak {
         variables.push((SOAK, "1".as_ref()));
     }
-    let (passed, tally) = if options.passed_on.is_empty() {
+    let (passed, tally) = if options.cargo_arguments.is_empty() {
         schedule::run_all(root, &variables, &short)?
     } else {
-        let passed_on: Vec<&str> = options.passed_on.iter().map(String::as_str).collect();
-        run_by_cargo(root, &passed_on, &variables)?
+        let cargo_arguments: Vec<&str> =
+            options.cargo_arguments.iter().map(String::as_str).collect();
+        run_by_cargo(root, &cargo_arguments, &variables)?
     };
-    let reported = std::fs::read_to_string(file.path()).context("cannot read what was skipped")?;
+    let reported =
+        std::fs::read_to_string(file.path()).context("cannot read the list of skipped tests")?;
     skipped.extend(reported.lines().map(str::to_owned));
     skipped.extend(tally.ignored.iter().map(|test| format!("SKIPPED: {test}: marked #[ignore]")));
     skipped.sort();
@@ -96,7 +97,7 @@ pub(crate) fn run(root: &Path, options: &Options) -> Result<bool> {
     for line in &skipped {
         println!("{line}");
     }
-    let must_run = |line: &String| !line.contains(clients::REASON);
+    let must_run = |line: &String| !line.contains(clients::SKIP_REASON);
     if options.no_skip && skipped.iter().any(must_run) {
         println!("FAILED: every test must run here (--no-skip, or CI is set)");
         return Ok(false);
@@ -104,7 +105,8 @@ pub(crate) fn run(root: &Path, options: &Options) -> Result<bool> {
     Ok(passed)
 }
 
-/// Installs what is missing where that is possible, and names what stays missing.
+/// Installs missing tools if possible. Returns a `SKIPPED` line for each tool that is still
+/// missing.
 fn find_tools() -> Vec<String> {
     let missing = || TOOLS.iter().filter(|(program, ..)| find_tool(program).is_none());
     let packages: Vec<&str> = missing().map(|(_, package, _)| *package).collect();
@@ -112,17 +114,20 @@ fn find_tools() -> Vec<String> {
         install(&packages);
     }
     let name = |(program, package, purpose): &(&str, &str, &str)| {
-        format!("SKIPPED: {program}: not found, so {purpose} (Debian: apt-get install {package})")
+        format!(
+            "SKIPPED: {program}: not found; needed by {purpose} (Debian: apt-get install \
+             {package})"
+        )
     };
     missing().map(name).collect()
 }
 
-/// Debian keeps servers in `sbin` at times, which not every PATH has.
+/// Also searches `/usr/sbin`, which holds some Debian servers and is not in every `PATH`.
 fn find_tool(program: &str) -> Option<PathBuf> {
     find(program).or_else(|| Some(Path::new("/usr/sbin").join(program)).filter(|p| p.is_file()))
 }
 
-/// Whether this is Debian, or built on it, and ours to install on.
+/// Returns whether this process runs as root on Debian or a derivative.
 fn can_install() -> bool {
     let release = std::fs::read_to_string("/etc/os-release").unwrap_or_default();
     let is_debian = release
@@ -134,7 +139,7 @@ fn can_install() -> bool {
     is_debian && is_root && find("apt-get").is_some()
 }
 
-/// Installs `packages`; what fails is told and shows again as a missing tool.
+/// Installs `packages` with apt. A failure is printed and later reported as a missing tool.
 fn install(packages: &[&str]) {
     println!("installing {}", packages.join(", "));
     let apt_get = |arguments: &[&str]| {
@@ -144,15 +149,15 @@ fn install(packages: &[&str]) {
     };
     let mut arguments = vec!["install", "--yes", "--quiet", "--no-install-recommends"];
     arguments.extend(packages);
-    // The lists of packages of a fresh container are empty or old: then a second try helps.
+    // A fresh container has no package lists, so a failure is retried after `apt-get update`.
     let installed = apt_get(&arguments) || (apt_get(&["update", "--quiet"]) && apt_get(&arguments));
     if !installed {
         println!("cannot install {}", packages.join(", "));
     }
 }
 
-/// Runs what `arguments` choose, of the whole workspace unless they name packages, with the output
-/// passed through line by line, and reads along.
+/// Runs `cargo test` with `arguments`, on the whole workspace unless they select packages. Forwards
+/// the output and counts the results.
 fn run_by_cargo(
     root: &Path,
     arguments: &[&str],
@@ -164,10 +169,10 @@ fn run_by_cargo(
     }
     command.args(arguments).envs(variables.iter().copied()).stdout(Stdio::piped());
     let mut child = command.spawn().context("cannot start cargo to run the tests")?;
-    let output = child.stdout.take().expect("the output was asked for");
+    let output = child.stdout.take().expect("stdout is piped");
     let mut tally = Tally::default();
     for line in BufReader::new(output).split(b'\n') {
-        let line = line.context("cannot read what the tests print")?;
+        let line = line.context("cannot read the test output")?;
         let line = String::from_utf8_lossy(&line);
         println!("{line}");
         tally.read(&line);
@@ -188,7 +193,7 @@ mod tests {
         let options = parse(&["--soak", "--no-skip", "--", "-p", "xtask", "--soak"]);
         let options = options.expect("known options");
         assert!(options.soak && options.no_skip);
-        assert_eq!(options.passed_on, ["-p", "xtask", "--soak"]);
+        assert_eq!(options.cargo_arguments, ["-p", "xtask", "--soak"]);
         assert!(parse(&["--sake"]).expect_err("unknown").contains("--sake"));
     }
 }

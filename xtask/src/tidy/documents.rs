@@ -1,25 +1,25 @@
-//! The rules for the documents: the map names every crate, and translations say the same.
+//! Rules for documents: `ARCHITECTURE.md` names every crate, and each translation has the structure
+//! of its original.
 
 use super::{File, Finding};
 
-/// Lines of the map above which nobody keeps it true.
-const MAP_LINES_MAX: usize = 150;
-/// The map.
-const MAP: &str = "ARCHITECTURE.md";
-/// Ends the name of a translation; its original has the same name without it.
+/// Maximum length of `ARCHITECTURE.md`, in lines.
+const ARCHITECTURE_LINES_MAX: usize = 150;
+const ARCHITECTURE: &str = "ARCHITECTURE.md";
+/// File name suffix of a Chinese translation.
 const TRANSLATED: &str = ".zh-CN.md";
 
-/// Holds the rules for documents against the whole checkout.
+/// Checks all documents.
 pub(crate) fn check(files: &[File]) -> Vec<Finding> {
     let mut findings = Vec::new();
-    findings.extend(map(files));
+    findings.extend(architecture(files));
     findings.extend(required(files));
     for translation in files.iter().filter(|file| file.path.ends_with(TRANSLATED)) {
         let original = translation.path.replace(TRANSLATED, ".md");
         match find(files, &original) {
             Some(original) => findings.extend(same_shape(original, translation)),
             None => {
-                let message = format!("there is no {original} that it translates; write that one");
+                let message = format!("the original {original} is missing");
                 findings.push(Finding::new(&translation.path, 0, message));
             }
         }
@@ -33,28 +33,29 @@ fn find<'a>(files: &'a [File], path: &str) -> Option<&'a File> {
 
 fn required(files: &[File]) -> Vec<Finding> {
     const REQUIRED: [&str; 5] =
-        ["README.md", "README.zh-CN.md", MAP, "CONTRIBUTING.md", "CHANGELOG.md"];
+        ["README.md", "README.zh-CN.md", ARCHITECTURE, "CONTRIBUTING.md", "CHANGELOG.md"];
     let missing = REQUIRED.into_iter().filter(|path| find(files, path).is_none());
     missing.map(|path| Finding::new(path, 0, "is missing; write it")).collect()
 }
 
-fn map(files: &[File]) -> Vec<Finding> {
-    let Some(map) = find(files, MAP) else { return Vec::new() };
+fn architecture(files: &[File]) -> Vec<Finding> {
+    let Some(map) = find(files, ARCHITECTURE) else { return Vec::new() };
     let mut findings = Vec::new();
     let lines = map.text.lines().count();
-    if lines > MAP_LINES_MAX {
-        let message = format!("{lines} lines (at most {MAP_LINES_MAX}); move detail into docs/");
-        findings.push(Finding::new(MAP, 0, message));
+    if lines > ARCHITECTURE_LINES_MAX {
+        let message =
+            format!("{lines} lines (at most {ARCHITECTURE_LINES_MAX}); move detail into docs/");
+        findings.push(Finding::new(ARCHITECTURE, 0, message));
     }
     let manifests = files.iter().filter_map(|file| file.path.strip_suffix("/Cargo.toml"));
     for folder in manifests.filter(|folder| !map.text.contains(&format!("`{folder}`"))) {
-        let message = format!("does not name `{folder}`; say what it is and must never do");
-        findings.push(Finding::new(MAP, 0, message));
+        let message = format!("does not name `{folder}`; add its purpose and invariant");
+        findings.push(Finding::new(ARCHITECTURE, 0, message));
     }
     findings
 }
 
-/// A translation has the headings of its original, level by level, and its code word for word.
+/// Checks that a translation has the same heading levels and code blocks as its original.
 fn same_shape(original: &File, translation: &File) -> Vec<Finding> {
     let (one, other) = (Shape::of(&original.text), Shape::of(&translation.text));
     let mut findings = Vec::new();
@@ -91,7 +92,7 @@ fn same_shape(original: &File, translation: &File) -> Vec<Finding> {
 struct Shape {
     /// The level of each heading.
     headings: Vec<usize>,
-    /// Each block of code with the line of its fence, from 1.
+    /// Each code block, with the 1-based line number of its opening fence.
     code: Vec<(usize, String)>,
 }
 
@@ -156,10 +157,12 @@ mod tests {
     #[test]
     fn the_map_names_every_crate_and_stays_short() {
         let manifest = file("crates/a/Cargo.toml", "");
-        let found = |text: &str| map(&[file(MAP, text), file("crates/a/Cargo.toml", "")]).len();
+        let found = |text: &str| {
+            architecture(&[file(ARCHITECTURE, text), file("crates/a/Cargo.toml", "")]).len()
+        };
         assert_eq!(found("`crates/a` is it.\n"), 0);
         assert_eq!(found("`crates/ab` is it.\n"), 1);
-        assert_eq!(found(&"`crates/a`\n".repeat(MAP_LINES_MAX + 1)), 1);
-        assert!(required(&[manifest]).iter().any(|finding| finding.path == MAP));
+        assert_eq!(found(&"`crates/a`\n".repeat(ARCHITECTURE_LINES_MAX + 1)), 1);
+        assert!(required(&[manifest]).iter().any(|finding| finding.path == ARCHITECTURE));
     }
 }

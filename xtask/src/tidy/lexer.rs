@@ -1,9 +1,9 @@
-//! Just enough of Rust's grammar to tell code from comments and from text in quotes.
+//! A minimal Rust lexer that separates code from comments and literals.
 
-/// `source` with comments and the insides of literals replaced by blanks and dots, line breaks
-/// kept, so that line numbers hold and nothing quoted is taken for code.
+/// Returns `source` with comments replaced by spaces and literals by dots. Line breaks stay, so
+/// line numbers are unchanged.
 ///
-/// The inside of a literal becomes dots rather than blanks because its lines are code.
+/// Literals become dots because their lines count as code.
 pub(crate) fn blank_out(source: &str) -> String {
     let mut lexer = Lexer { rest: source, out: String::with_capacity(source.len()) };
     while !lexer.rest.is_empty() {
@@ -69,7 +69,8 @@ fn block_comment(text: &str) -> usize {
     text.len()
 }
 
-/// The length of `r##"` and its number of hashes, where a raw string starts here.
+/// Returns the length of the opening `r##"` and its number of hashes, if `text` starts with a raw
+/// string.
 fn raw_string(text: &str) -> Option<(usize, usize)> {
     let prefix = ["br", "cr", "r"].into_iter().find(|prefix| text.starts_with(prefix))?;
     let after = &text[prefix.len()..];
@@ -90,7 +91,7 @@ fn quoted(text: &str) -> usize {
     text.len()
 }
 
-/// The length of the character literal that starts here; `None` for a lifetime.
+/// Returns the length of the character literal at the start of `text`, or `None` for a lifetime.
 fn character(text: &str) -> Option<usize> {
     let inside = text.strip_prefix('\'')?;
     if let Some(escape) = inside.strip_prefix('\\') {
@@ -101,7 +102,7 @@ fn character(text: &str) -> Option<usize> {
     inside[first..].starts_with('\'').then_some(first + 2)
 }
 
-/// Blanks the modules that are compiled for tests only, in source that [`blank_out`] has seen.
+/// Removes inline `#[cfg(test)]` modules from the output of [`blank_out`]. Line breaks stay.
 pub(crate) fn cut_tests(blanked: &str) -> String {
     const MARK: &str = "#[cfg(test)]";
     let mut out = String::with_capacity(blanked.len());
@@ -124,7 +125,7 @@ pub(crate) fn cut_tests(blanked: &str) -> String {
     out
 }
 
-/// How far it is to just behind the brace that closes the one at the start of `text`.
+/// Returns the offset just after the brace that closes the one at the start of `text`.
 fn matching_brace(text: &str) -> usize {
     let mut depth = 0_usize;
     for (at, c) in text.char_indices() {
@@ -142,13 +143,13 @@ fn matching_brace(text: &str) -> usize {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Function {
     pub(crate) name: String,
-    /// Where its `fn` stands, from 1.
+    /// The 1-based line number of the `fn` keyword.
     pub(crate) line: usize,
-    /// From its `fn` to its closing brace, both counted.
+    /// Number of lines from `fn` to the closing brace, inclusive.
     pub(crate) lines: usize,
 }
 
-/// The functions in source that [`blank_out`] has seen, in the order of their `fn`.
+/// Returns the functions in the output of [`blank_out`], in source order.
 pub(crate) fn functions(blanked: &str) -> Vec<Function> {
     let mut functions = Vec::new();
     for (at, _) in blanked.match_indices("fn ") {
@@ -170,7 +171,7 @@ pub(crate) fn functions(blanked: &str) -> Vec<Function> {
     functions
 }
 
-/// Where the body of a function opens, after its name; `None` where it is only declared.
+/// Returns the offset of the body's opening brace, or `None` for a declaration without a body.
 fn body(after: &str) -> Option<usize> {
     let mut depth = 0_i32;
     for (at, c) in after.char_indices() {

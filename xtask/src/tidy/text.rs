@@ -2,8 +2,8 @@
 
 use super::{File, Finding};
 
-/// Words that must not stand in the tree, and what to do instead. Written in two pieces here, so
-/// that this table does not find itself.
+/// Forbidden strings, each with advice. They are split in two so that this table does not match
+/// itself.
 const WORDS: [(&str, &str); 6] = [
     (concat!("TO", "DO"), "do it, or say in one sentence to the user what is left out"),
     (concat!("FIX", "ME"), "fix it, or say in one sentence to the user what does not work"),
@@ -13,7 +13,7 @@ const WORDS: [(&str, &str); 6] = [
     (concat!("issue", "s/open/"), "say why in the comment itself; a number tells a reader nothing"),
 ];
 
-/// Holds the rules for any text against one file.
+/// Checks one text file.
 pub(crate) fn check(file: &File) -> Vec<Finding> {
     let mut findings = Vec::new();
     for (number, line) in (1..).zip(file.text.split('\n')) {
@@ -21,10 +21,10 @@ pub(crate) fn check(file: &File) -> Vec<Finding> {
             findings.push(Finding::new(&file.path, number, message));
         };
         if line.contains('\t') {
-            find("a tab; indent with blanks".to_owned());
+            find("a tab; indent with spaces".to_owned());
         }
         if line.ends_with([' ', '\r']) {
-            find("blanks at the end of the line; cut them".to_owned());
+            find("trailing whitespace; remove it".to_owned());
         }
         for (word, instead) in WORDS {
             if line.contains(word) {
@@ -32,17 +32,17 @@ pub(crate) fn check(file: &File) -> Vec<Finding> {
             }
         }
         if cites_issue(line) {
-            find("an issue's number; say why in the sentence itself".to_owned());
+            find("an issue number; state the reason instead".to_owned());
         }
     }
     if !file.text.is_empty() && !file.text.ends_with('\n') {
-        findings.push(Finding::new(&file.path, 0, "the last line does not end; end it"));
+        findings.push(Finding::new(&file.path, 0, "no newline at the end of the file"));
     }
     findings
 }
 
-/// Whether the line speaks of an issue of this project by number, as in `issue #` and a digit.
-/// Another project's, written `name#123`, is a source like any other.
+/// Returns whether the line cites one of this project's issues by number. A reference to another
+/// project, written `name#123`, is allowed.
 fn cites_issue(line: &str) -> bool {
     let line = line.to_ascii_lowercase();
     line.match_indices("issue ").any(|(at, word)| {
