@@ -1,12 +1,13 @@
-//! Tidiness: the rules of taste that a tool can hold, because rules in prose fade.
+//! Style rules that a tool can enforce.
 //!
-//! A rule is a function from files to [`Finding`]s, and has a test that plants a violation. Every
-//! finding names what to do instead.
+//! A rule maps files to [`Finding`]s and has a test with a violation. Every finding says how to fix
+//! it.
 
 mod documents;
 mod lexer;
 mod source;
 mod text;
+mod wording;
 
 use std::fmt;
 use std::path::Path;
@@ -15,19 +16,19 @@ use anyhow::{Context as _, Result};
 
 /// One text file of the checkout.
 pub(crate) struct File {
-    /// From the root of the checkout, with `/` between folders.
+    /// Path relative to the checkout, with `/` as the separator.
     path: String,
     text: String,
 }
 
-/// One place where a rule does not hold.
+/// A violation of a rule.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Finding {
     path: String,
-    /// From 1; 0 where the whole file is meant.
+    /// The 1-based line number, or 0 for the whole file.
     line: usize,
     message: String,
-    /// Only worth saying; does not fail the check.
+    /// A warning is printed but does not fail the check.
     is_warning: bool,
 }
 
@@ -51,35 +52,35 @@ impl fmt::Display for Finding {
     }
 }
 
-/// Reads the checkout, prints every finding, and says whether only warnings were among them.
+/// Checks the checkout and prints every finding. Returns whether all findings are warnings.
 pub(crate) fn check(root: &Path) -> Result<bool> {
     let mut files = Vec::new();
     collect(root, root, &mut files)?;
     files.sort_by(|one, other| one.path.cmp(&other.path));
-    let findings = judge(&files);
+    let findings = apply_rules(&files);
     for finding in &findings {
         println!("{finding}");
     }
     Ok(findings.iter().all(|finding| finding.is_warning))
 }
 
-/// Holds every rule against `files`, which are in ascending order of their paths.
-fn judge(files: &[File]) -> Vec<Finding> {
+/// Applies every rule to `files`, which are sorted by path.
+fn apply_rules(files: &[File]) -> Vec<Finding> {
     let mut findings = Vec::new();
     for file in files {
         findings.extend(text::check(file));
+        findings.extend(wording::check(file));
         if file.path.ends_with(".rs") {
             findings.extend(source::check(file));
         }
     }
-    findings.extend(source::check_ratchet(files));
     findings.extend(documents::check(files));
     findings
 }
 
-/// What is ours to keep tidy, by the end of its name. Golden scripts are not in it: their bytes
-/// are the test.
-const KINDS: [&str; 9] = ["rs", "toml", "md", "sh", "yml", "yaml", "js", "html", "css"];
+/// Extensions of the checked files. Golden scripts are excluded, because their exact bytes are the
+/// test.
+const EXTENSIONS: [&str; 9] = ["rs", "toml", "md", "sh", "yml", "yaml", "js", "html", "css"];
 
 fn collect(root: &Path, folder: &Path, files: &mut Vec<File>) -> Result<()> {
     for entry in folder.read_dir().with_context(|| format!("cannot read {}", folder.display()))? {
@@ -92,7 +93,7 @@ fn collect(root: &Path, folder: &Path, files: &mut Vec<File>) -> Result<()> {
             if !is_hidden && name != "target" {
                 collect(root, &path, files)?;
             }
-        } else if kind.is_file() && is_ours(&path) {
+        } else if kind.is_file() && is_checked(&path) {
             let relative = path.strip_prefix(root).expect("found below the root");
             let text = std::fs::read_to_string(&path)
                 .with_context(|| format!("cannot read {} as text", path.display()))?;
@@ -102,11 +103,11 @@ fn collect(root: &Path, folder: &Path, files: &mut Vec<File>) -> Result<()> {
     Ok(())
 }
 
-fn is_ours(path: &Path) -> bool {
+fn is_checked(path: &Path) -> bool {
     let extension = path.extension().and_then(|extension| extension.to_str());
     let folder = path.parent().and_then(Path::file_name);
     let is_script = folder.is_some_and(|folder| folder == ".ci");
-    is_script || extension.is_some_and(|extension| KINDS.contains(&extension))
+    is_script || extension.is_some_and(|extension| EXTENSIONS.contains(&extension))
 }
 
 #[cfg(test)]

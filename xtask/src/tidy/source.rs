@@ -1,35 +1,33 @@
 //! The rules for Rust files.
 
-use super::lexer::{blank_out, cut_tests, functions};
+use super::lexer::{Function, blank_out, cut_tests, functions};
 use super::{File, Finding};
 
-/// Code lines above which a file asks to be taken apart.
+/// A file with more code lines than this gets a warning.
 const FILE_LINES_WARN: usize = 600;
-/// Code lines above which a file is refused.
+/// Maximum number of code lines in a file.
 const FILE_LINES_MAX: usize = 1000;
-/// Lines of a function above which it is refused, unless it stands in [`LONG_FUNCTIONS`].
+/// Maximum number of lines in a function.
 const FUNCTION_LINES_MAX: usize = 70;
-/// Columns of a line.
+/// Maximum line width, in characters.
 const COLUMNS_MAX: usize = 100;
 
-/// The ratchet: functions that were longer when the rule came, with their length. One may shrink,
-/// never grow, and leaves the list when it fits. Do not add to it: take the function apart.
-const LONG_FUNCTIONS: &[(&str, &str, usize)] = &[];
-
-/// Macros that say "not finished", and what to do instead.
+/// Macros that mark unfinished code, each with advice.
 const UNFINISHED: [(&str, &str); 3] = [
     (concat!("to", "do!"), "finish it, or refuse the input with an error that says so"),
     (concat!("unim", "plemented!"), "finish it, or refuse the input with an error that says so"),
     (concat!("db", "g!"), "remove it, or return what you wanted to see"),
 ];
 
-/// Holds the rules for one file against it.
+/// Checks one Rust file.
 pub(crate) fn check(file: &File) -> Vec<Finding> {
     let blanked = blank_out(&file.text);
     let mut findings = Vec::new();
-    findings.extend(size(file, &cut_tests(&blanked)));
+    let code = cut_tests(&blanked);
+    findings.extend(size(file, &code));
+    findings.extend(long_functions(file, &code));
     findings.extend(unfinished(file, &blanked));
-    findings.extend(introduction(file));
+    findings.extend(header(file));
     for (number, line) in (1..).zip(file.text.lines()) {
         if line.chars().count() > COLUMNS_MAX {
             let message = format!("longer than {COLUMNS_MAX} columns; break the line");
@@ -41,7 +39,7 @@ pub(crate) fn check(file: &File) -> Vec<Finding> {
 
 fn size(file: &File, code: &str) -> Option<Finding> {
     let lines = code.lines().filter(|line| !line.trim().is_empty()).count();
-    let advice = "take it apart along its nouns, a file each";
+    let advice = "split it into one file per responsibility";
     if lines > FILE_LINES_MAX {
         let message = format!("{lines} lines of code (never over {FILE_LINES_MAX}); {advice}");
         Some(Finding::new(&file.path, 0, message))
@@ -66,48 +64,34 @@ fn unfinished(file: &File, blanked: &str) -> Vec<Finding> {
     findings
 }
 
-/// The root of a crate opens with what the crate is.
-fn introduction(file: &File) -> Option<Finding> {
-    let is_root = file.path.ends_with("src/lib.rs") || file.path.ends_with("src/main.rs");
-    let is_introduced = file.text.trim_start().starts_with("//!");
-    (is_root && !is_introduced).then(|| {
-        Finding::new(&file.path, 1, "the crate does not say what it is; open it with a `//!`")
+/// Checks that a source file starts with a `//!` header. Test files are exempt.
+fn header(file: &File) -> Option<Finding> {
+    let is_source = file.path.contains("/src/") && !is_test(&file.path);
+    let has_header = file.text.trim_start().starts_with("//!");
+    (is_source && !has_header).then(|| {
+        Finding::new(
+            &file.path,
+            1,
+            "no module header; start the file with a `//!` line that names its job",
+        )
     })
 }
 
-/// Holds the length of every function against the limit and the list of exceptions.
-pub(crate) fn check_ratchet(files: &[File]) -> Vec<Finding> {
-    ratchet(files, LONG_FUNCTIONS)
+/// Checks that no function outside tests is longer than [`FUNCTION_LINES_MAX`].
+fn long_functions(file: &File, code: &str) -> Vec<Finding> {
+    if is_test(&file.path) {
+        return Vec::new();
+    }
+    let long = functions(code).into_iter().filter(|function| function.lines > FUNCTION_LINES_MAX);
+    let finding = |Function { name, line, lines }| {
+        let message =
+            format!("`{name}` has {lines} lines (at most {FUNCTION_LINES_MAX}); split it");
+        Finding::new(&file.path, line, message)
+    };
+    long.map(finding).collect()
 }
 
-fn ratchet(files: &[File], exceptions: &[(&str, &str, usize)]) -> Vec<Finding> {
-    let mut unused = exceptions.to_vec();
-    let mut findings = Vec::new();
-    for file in files.iter().filter(|file| file.path.ends_with(".rs") && !is_test(&file.path)) {
-        for function in functions(&cut_tests(&blank_out(&file.text))) {
-            if function.lines <= FUNCTION_LINES_MAX {
-                continue;
-            }
-            let is_this = |e: &(&str, &str, usize)| e.0 == file.path && e.1 == function.name;
-            let exception = unused.iter().position(is_this);
-            let limit = exception.map_or(FUNCTION_LINES_MAX, |at| unused.swap_remove(at).2);
-            if function.lines > limit {
-                let message = format!(
-                    "`{}` has {} lines (at most {limit}); name its parts and call them",
-                    function.name, function.lines
-                );
-                findings.push(Finding::new(&file.path, function.line, message));
-            }
-        }
-    }
-    for (path, name, _) in unused {
-        let message = format!("`{name}` fits now or is gone; take it off LONG_FUNCTIONS");
-        findings.push(Finding::new(path, 0, message));
-    }
-    findings
-}
-
-/// Tables in tests are long for a good reason.
+/// Returns whether `path` is a test file. Table-driven tests may be long.
 fn is_test(path: &str) -> bool {
     path.contains("/tests/") || path.ends_with("/tests.rs")
 }
@@ -152,9 +136,9 @@ mod tests {
     }
 
     #[test]
-    fn a_crate_that_does_not_say_what_it_is_fails() {
+    fn a_source_file_without_a_header_fails() {
         for (path, count) in
-            [("crates/a/src/lib.rs", 1), ("xtask/src/main.rs", 1), ("crates/a/src/b.rs", 0)]
+            [("crates/a/src/lib.rs", 1), ("crates/a/src/b.rs", 1), ("crates/a/src/tests.rs", 0)]
         {
             assert_eq!(messages(&file(path, "mod a;\n")).len(), count, "{path}");
         }
@@ -168,16 +152,10 @@ mod tests {
     }
 
     #[test]
-    fn a_long_function_fails_and_the_ratchet_only_turns_one_way() {
-        let function = |lines: usize| format!("fn a() {{\n{}}}\n", "b();\n".repeat(lines - 2));
-        let found = |lines, exceptions: &[(&str, &str, usize)]| {
-            ratchet(&[file("src/a.rs", &function(lines))], exceptions).len()
-        };
-        assert_eq!(found(70, &[]), 0);
-        assert_eq!(found(71, &[]), 1);
-        assert_eq!(found(80, &[("src/a.rs", "a", 80)]), 0);
-        assert_eq!(found(81, &[("src/a.rs", "a", 80)]), 1, "it grew");
-        assert_eq!(found(70, &[("src/a.rs", "a", 80)]), 1, "it fits now");
-        assert_eq!(ratchet(&[file("a/tests/b.rs", &function(200))], &[]).len(), 0);
+    fn a_long_function_fails_outside_tests() {
+        for (path, lines, count) in [("a.rs", 70, 0), ("a.rs", 71, 1), ("a/tests/b.rs", 200, 0)] {
+            let function = format!("fn a() {{\n{}}}\n", "b();\n".repeat(lines - 2));
+            assert_eq!(messages(&file(path, &function)).len(), count, "{path}, {lines} lines");
+        }
     }
 }
