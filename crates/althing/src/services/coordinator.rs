@@ -206,7 +206,7 @@ impl Coordinator {
     pub async fn forget(&self, id: &str) -> Result<bool, Error> {
         let Some((transaction, revision)) = self.0.read(id).await? else { return Ok(false) };
         if transaction.work.ending().is_none() {
-            return Err(Error::new(ErrorKind::Busy, format!("{id} has not ended")));
+            return Err(Error::new(ErrorKind::Busy, format!("transaction {id} has not finished")));
         }
         let delete = Write::delete(key(id)).if_revision(revision);
         Ok(self.0.althing.kv().write(delete).await?.is_some())
@@ -255,7 +255,10 @@ impl Coordinator {
         if self.0.read(id).await?.is_some_and(|(found, _)| found.is_same_request(&transaction)) {
             return Ok(());
         }
-        Err(Error::new(ErrorKind::Busy, format!("there is another transaction called {id}")))
+        Err(Error::new(
+            ErrorKind::Busy,
+            format!("a different transaction with the ID {id} already exists"),
+        ))
     }
 }
 
@@ -282,7 +285,7 @@ impl Shared {
     pub(super) async fn read(&self, id: &str) -> Result<Option<(Transaction, u64)>, Error> {
         let Some(entry) = self.althing.kv().get(&key(id)).await? else { return Ok(None) };
         let transaction = Transaction::decode(&entry.value).map_err(|error| {
-            let message = format!("the entry of {id} was changed by somebody else");
+            let message = format!("the stored state of transaction {id} is invalid");
             Error::new(ErrorKind::Server, message).caused_by(error)
         })?;
         Ok(Some((transaction, entry.revision)))
@@ -328,8 +331,8 @@ fn check_id(id: &str) -> Result<(), Error> {
     if (1..=64).contains(&id.len()) && id.bytes().all(is_plain) {
         return Ok(());
     }
-    let message = format!("a transaction cannot have the name `{}`", id.escape_debug());
-    let hint = "at most 64 letters, digits, `_`, `.` and `-`";
+    let message = format!("invalid transaction ID `{}`", id.escape_debug());
+    let hint = "use 1 to 64 letters, digits, `_`, `.` and `-`";
     Err(Error::new(ErrorKind::Input, message).hint(hint))
 }
 

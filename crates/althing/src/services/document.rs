@@ -174,14 +174,14 @@ impl Transaction {
     pub(super) fn checked(&self) -> Result<Vec<u8>, Error> {
         let kept = self.encode();
         if kept.len() > BYTES_MAX {
-            let message = format!("the transaction would take more than {BYTES_MAX} bytes");
-            let hint = "send services the number of a thing, and not the thing";
+            let message =
+                format!("the transaction would exceed the size limit of {BYTES_MAX} bytes");
+            let hint = "send IDs in the request bodies instead of large data";
             return Err(Error::new(ErrorKind::Input, message).hint(hint));
         }
         // Any depth can be written, but not read.
         serde_json::from_slice::<Self>(&kept).map_err(|error| {
-            Error::new(ErrorKind::Input, "what services are sent is nested too deep")
-                .caused_by(error)
+            Error::new(ErrorKind::Input, "a request body is nested too deeply").caused_by(error)
         })?;
         Ok(kept)
     }
@@ -269,7 +269,8 @@ impl Work {
         check(&reservation.confirm, "`confirm`")?;
         check(&reservation.cancel, "`cancel`")?;
         let Self::Tcc { reservations, is_confirmed: None, .. } = self else {
-            let message = "nothing can be reserved in it any more";
+            let message =
+                "the transaction does not accept reservations: it is already decided, or is a saga";
             return Err(Error::new(ErrorKind::Aborted, message));
         };
         reservations.push(reservation);
@@ -281,7 +282,7 @@ impl Work {
         let holds = match self {
             Self::Tcc { is_confirmed, .. } => *is_confirmed.get_or_insert(is_wanted),
             Self::Saga { .. } if is_wanted => {
-                let message = "a saga needs no confirmation: it goes on by itself";
+                let message = "a saga cannot be confirmed: it runs automatically";
                 return Err(Error::new(ErrorKind::Aborted, message));
             }
             Self::Saga { .. } => {
@@ -296,8 +297,11 @@ impl Work {
         if holds == is_wanted {
             return Ok(());
         }
-        let message =
-            if holds { "it is carried through already" } else { "it was cancelled before" };
+        let message = if holds {
+            "the transaction is already confirmed or completed"
+        } else {
+            "the transaction is already cancelled"
+        };
         Err(Error::new(ErrorKind::Aborted, message))
     }
 

@@ -66,7 +66,10 @@ pub(super) async fn lead(shared: Arc<Shared>) {
             led.and_then(|ended| ended)
         };
         if let Err(error) = led.await {
-            tracing::warn!(%error, "no services are called for a while");
+            tracing::warn!(
+                %error,
+                "the coordinator is not calling services; retrying the leader election"
+            );
             tokio::time::sleep(PAUSES.0).await;
         }
     }
@@ -142,7 +145,7 @@ async fn drive(shared: Arc<Shared>, subject: Subject, changed: Arc<Notify>, turn
             Ok(Some((transaction, _))) if transaction.work.ending().is_none() => transaction,
             Ok(_) => return,
             Err(error) => {
-                tracing::warn!(%error, transaction = id, "it cannot be read");
+                tracing::warn!(%error, transaction = id, "cannot read the transaction; retrying");
                 tokio::time::sleep(PAUSES.0).await;
                 continue;
             }
@@ -189,7 +192,11 @@ async fn drive(shared: Arc<Shared>, subject: Subject, changed: Arc<Notify>, turn
             other => other,
         };
         if let Err(error) = written {
-            tracing::warn!(%error, transaction = id, "what has happened is not written yet");
+            tracing::warn!(
+                %error,
+                transaction = id,
+                "cannot save the progress of the transaction; retrying"
+            );
             tokio::time::sleep(REWRITING).await;
             continue;
         }
@@ -247,7 +254,7 @@ async fn insist(
                 transaction = id,
                 service,
                 error,
-                "a service does not do what it is asked"
+                "service call keeps failing; retrying"
             );
             // Whoever changes the transaction at the same time may have ended it.
             let note = |it: &mut Transaction| {
@@ -263,7 +270,11 @@ async fn insist(
         pause = (pause * 2).min(PAUSES.1);
     }
     if trouble.is_some() {
-        tracing::info!(transaction = id, service = host(&url), "the service has done it now");
+        tracing::info!(
+            transaction = id,
+            service = host(&url),
+            "service call succeeded after retries"
+        );
     }
     false
 }
@@ -305,7 +316,7 @@ async fn ask(client: &Client, name: &str, call: Call, url: &str, body: &str) -> 
     match request.send().await.map(|answer| answer.status()) {
         Ok(status) if status.is_success() => Answer::Done,
         Ok(StatusCode::CONFLICT) if operation.can_be_refused() => Answer::Refused,
-        Ok(status) => Answer::Failed(format!("it answered {status}")),
+        Ok(status) => Answer::Failed(format!("HTTP status {status}")),
         Err(error) => Answer::Failed(reason(error)),
     }
 }

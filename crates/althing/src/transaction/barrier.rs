@@ -43,7 +43,8 @@ impl Barrier {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
         let is_known = ["do", "try", "undo", "confirm", "cancel"].contains(&operation);
         if !is_known || transaction.len() > NAME_LENGTH_MAX || !transaction.bytes().all(is_plain) {
-            let message = "these are not the headers of a coordinator".to_owned();
+            let message =
+                "invalid transaction ID or operation in the coordinator's headers".to_owned();
             return Err(Refusal { code: None, message });
         }
         let name = format!("{transaction}/{branch}");

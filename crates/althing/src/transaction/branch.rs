@@ -98,7 +98,7 @@ impl<C: Connection> Branch<C> {
             begun = begin().await?;
         }
         begun.map_err(|refusal| {
-            let message = format!("{} begins no transaction: {refusal}", home.name());
+            let message = format!("cannot begin a transaction on {}: {refusal}", home.name());
             let is_silent = refusal.code.is_none();
             let kind = if is_silent { ErrorKind::Unreachable } else { ErrorKind::Server };
             Error::new(kind, message).caused_by(refusal)
@@ -116,7 +116,7 @@ impl<C: Connection> Branch<C> {
     }
 
     fn open_connection(&mut self) -> Result<&mut C, Refusal> {
-        let gone = || Refusal { code: None, message: "its connection is gone".to_owned() };
+        let gone = || Refusal { code: None, message: "the connection is closed".to_owned() };
         self.connection.as_mut().ok_or_else(gone)
     }
 
@@ -198,7 +198,9 @@ impl<C: Connection> Part for Branch<C> {
         if !self.prepares() {
             self.undo().await;
             let name = self.home.name();
-            let message = format!("{name} cannot prepare its part, and another one decides");
+            let message = format!(
+                "{name} cannot prepare its branch, and another participant decides the outcome"
+            );
             let error = Error::new(ErrorKind::Aborted, message);
             return Reply::Refused(error.hint(C::DIALECT.hint_to_prepare()));
         }

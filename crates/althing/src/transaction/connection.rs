@@ -144,7 +144,7 @@ impl Refusal {
     }
 
     pub(super) fn timed_out() -> Self {
-        Self { code: None, message: "it does not answer".to_owned() }
+        Self { code: None, message: "timed out waiting for a response".to_owned() }
     }
 
     /// Whether the database said this.

@@ -214,7 +214,11 @@ async fn ask_last(part: &dyn Part) -> Decision {
             Ok(false) => return Decision::Abort,
             Err(refusal) => {
                 let database = resolver.name();
-                tracing::warn!(database, %refusal, "it does not say what it decided");
+                tracing::warn!(
+                    database,
+                    %refusal,
+                    "cannot read the outcome from the deciding database; retrying"
+                );
                 tokio::time::sleep(PAUSE).await;
             }
         }

@@ -83,8 +83,8 @@ impl<C: Connection> Database<C> {
         if !home.forgetful.is_empty() {
             let (name, settings) = (&home.name, home.forgetful.join(", "));
             tracing::warn!(
-                "{name} does not wait for its disk ({settings}): a crash of its machine can undo \
-                 its part of a transaction, and no other"
+                "{name} does not sync commits to disk ({settings}): a machine crash can undo \
+                 its branch of a transaction while the other branches stay committed"
             );
         }
         Ok(Self(Arc::new(home)))
@@ -121,7 +121,7 @@ impl<C: Connection> Database<C> {
     pub async fn resolve(&self, name: &str, is_commit: bool) -> Result<(), Refusal> {
         let statement = C::DIALECT.finish_named(name, is_commit).ok_or_else(|| Refusal {
             code: None,
-            message: format!("nothing can be prepared under the name `{name}`"),
+            message: format!("`{name}` is not a valid name of a prepared transaction"),
         })?;
         self.0.run(&statement).await.map(|_| ())
     }
@@ -153,7 +153,7 @@ impl<C: Connection> Home<C> {
             if let Err(refusal) = made {
                 // Two that make it at once get in each other's way.
                 run_autocommitted(connection, &C::DIALECT.find(&[])).await.map_err(|_| {
-                    let hint = format!("run this as its owner: {}", C::DIALECT.install());
+                    let hint = format!("run this as the database owner: {}", C::DIALECT.install());
                     failed(refusal).hint(hint)
                 })?;
             }
@@ -197,14 +197,15 @@ impl<C: Connection> Home<C> {
             let connection = in_flight.connection();
             if self.abilities.is_own {
                 connection.run(&C::DIALECT.set_up()).await.map_err(|refusal| {
-                    let message = format!("{} gives no session of our own: {refusal}", self.name);
+                    let message =
+                        format!("cannot open a dedicated session on {}: {refusal}", self.name);
                     Error::new(ErrorKind::Server, message).caused_by(refusal)
                 })?;
             }
             Ok((in_flight.finish(), true))
         };
         timeout(PATIENCE, dialed).await.unwrap_or_else(|_| {
-            let message = format!("{} cannot be reached", self.name);
+            let message = format!("timed out connecting to {}", self.name);
             Err(Error::new(ErrorKind::Unreachable, message))
         })
     }
@@ -292,8 +293,8 @@ pub(super) fn check_name(name: &str) -> Result<String, Error> {
     let is_plain =
         |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"_-".contains(&byte);
     if name.is_empty() || name.len() > 24 || !name.bytes().all(is_plain) {
-        let message = format!("a database cannot have the name `{name}`");
-        let hint = "at most 24 of a-z, 0-9, _ and -";
+        let message = format!("invalid database name `{name}`");
+        let hint = "use 1 to 24 characters of a-z, 0-9, _ and -";
         return Err(Error::new(ErrorKind::Input, message).hint(hint));
     }
     Ok(name.to_owned())

@@ -31,7 +31,8 @@ pub(super) const SESSION_RESET: &str = "26000";
 pub(super) const FORGOTTEN_AT_ONCE: usize = 1000;
 
 /// What follows from a database that cannot prepare.
-pub(super) const ONLY_ONE: &str = "only one that cannot can write in a transaction";
+pub(super) const ONLY_ONE: &str =
+    "a transaction can write to at most one participant that cannot prepare";
 
 impl Dialect {
     /// Sets up a session of PostgreSQL that is ours alone, and fails where it is not.
@@ -335,8 +336,8 @@ impl Dialect {
     pub(super) const fn hint_to_prepare(self) -> &'static str {
         match self {
             Self::Postgres => {
-                "set max_prepared_transactions in its postgresql.conf to at least as many as \
-                 max_connections, and start it again"
+                "set max_prepared_transactions in postgresql.conf to at least max_connections, \
+                 and restart the server"
             }
             Self::MySql | Self::Sqlite => ONLY_ONE,
         }
@@ -374,21 +375,26 @@ impl Dialect {
 
     /// Why a branch could not be prepared, in a sentence with a next step.
     pub(super) fn explain(self, place: &str, refusal: &Refusal) -> Error {
-        const ENDED_BY_HAND: &str = "the transaction was ended by a COMMIT or ROLLBACK of your own";
-        let said = format!("{place} could not prepare its part: {refusal}");
+        const ENDED_BY_HAND: &str =
+            "the transaction was ended by a COMMIT or ROLLBACK from the application";
+        let said = format!("{place} could not prepare its branch: {refusal}");
         let hint = match refusal.code.as_deref().unwrap_or_default() {
-            "25P02" => "a statement before had failed; look at its error",
+            "25P02" => "an earlier statement failed; check its error",
             "23502" | "25006" => ENDED_BY_HAND,
-            SESSION_RESET => "the session was reset by a DISCARD or DEALLOCATE of your own",
+            SESSION_RESET => {
+                "the session was reset by a DISCARD or DEALLOCATE from the application"
+            }
             "55000" | "53200" if self == Self::Postgres => {
-                "raise max_prepared_transactions in its postgresql.conf and start it again"
+                "raise max_prepared_transactions in postgresql.conf, and restart the server"
             }
             "0A000" => {
                 "a branch can use neither temporary tables nor LISTEN, NOTIFY or cursors WITH HOLD"
             }
             "1" if refusal.message.contains("savepoint") => ENDED_BY_HAND,
-            "5" => "somebody else had the file for too long; try again",
-            "42P01" | "1146" => "the table althing_transactions is gone; open the database again",
+            "5" => "another connection locked the SQLite file for too long; retry the transaction",
+            "42P01" | "1146" => {
+                "the table althing_transactions is missing; reopen the database to create it"
+            }
             _ => "",
         };
         let error = Error::new(ErrorKind::Aborted, said).caused_by(refusal.clone());

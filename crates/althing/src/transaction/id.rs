@@ -95,7 +95,7 @@ impl FromStr for TransactionId {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
-        let wrong = || Error::new(ErrorKind::Input, format!("`{text}` names no transaction"));
+        let wrong = || Error::new(ErrorKind::Input, format!("invalid transaction ID `{text}`"));
         let mut parts = text.split('-').map(|part| u64::from_str_radix(part, 16));
         let mut part = || parts.next().and_then(Result::ok).ok_or_else(wrong);
         let id = Self { owner: part()?, run: part()?, number: part()? };

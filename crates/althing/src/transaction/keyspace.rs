@@ -111,12 +111,12 @@ impl Branch {
 
     fn refused(&self, why: impl fmt::Display) -> Error {
         let name = &self.keys.cluster.name;
-        Error::new(ErrorKind::Aborted, format!("{name} could not do its part: {why}"))
+        Error::new(ErrorKind::Aborted, format!("the branch on {name} failed: {why}"))
     }
 
     fn has_changed(&self) -> Reply {
-        let error = self.refused("a key was written by somebody else since it was read");
-        Reply::Refused(error.hint("begin the transaction again"))
+        let error = self.refused("a key was modified after the transaction read it");
+        Reply::Refused(error.hint("retry the transaction"))
     }
 }
 
@@ -144,7 +144,8 @@ impl Part for Branch {
 
     async fn prepare(&mut self, _: Option<String>) -> Reply {
         if !self.only_reads() {
-            let error = self.refused("it cannot prepare it, and another one decides");
+            let error =
+                self.refused("it cannot prepare, and another participant decides the outcome");
             return Reply::Refused(error.hint(ONLY_ONE));
         }
         match self.keys.cluster.keys.are_unchanged(&self.keys.changes).await {

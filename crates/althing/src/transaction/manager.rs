@@ -27,7 +27,7 @@ pub struct Transactions {
 }
 
 /// [`Transactions`] that are about to be opened.
-#[must_use = "it is to be opened"]
+#[must_use = "a builder does nothing until `open` is called"]
 pub struct Opening {
     log: String,
     databases: Vec<Arc<dyn Resolver>>,
@@ -89,7 +89,7 @@ impl Transactions {
     /// It is of another decision log; or the log or a database cannot be asked now.
     pub async fn outcome(&self, id: TransactionId) -> Result<Outcome, Error> {
         if id.owner != self.shared.log.owner() {
-            let message = format!("{id} is of another decision log, which alone knows of it");
+            let message = format!("transaction {id} belongs to another decision log");
             return Err(Error::new(ErrorKind::Input, message));
         }
         if let Some(is_committed) = self.shared.active().get(&id) {
@@ -100,7 +100,7 @@ impl Transactions {
         }
         for (name, database) in &self.shared.databases {
             let found = database.knows_of(id).await.map_err(|refusal| {
-                let message = format!("{name} does not say what became of {id}: {refusal}");
+                let message = format!("cannot query {name} for the outcome of {id}: {refusal}");
                 Error::new(ErrorKind::Unreachable, message).caused_by(refusal)
             })?;
             if found {
@@ -197,7 +197,7 @@ impl Opening {
 async fn sweep_for_ever(shared: Arc<Shared>, every: Duration) {
     loop {
         if let Err(error) = sweep(&shared).await {
-            tracing::warn!(%error, "what is left of transactions cannot be resolved");
+            tracing::warn!(%error, "cannot resolve in-doubt transactions");
         }
         // What was left over has to wait a moment too: a server that went away is not back at once.
         tokio::time::sleep(every / 10).await;
@@ -255,8 +255,10 @@ impl Shared {
         if self.databases.contains_key(name) {
             return Ok(());
         }
-        let message = format!("the transactions were opened without the database `{name}`");
-        Err(Error::new(ErrorKind::Input, message).hint("add it before `open`"))
+        let message =
+            format!("the database `{name}` is not registered with the transaction manager");
+        Err(Error::new(ErrorKind::Input, message)
+            .hint("add it to the builder before calling `open`"))
     }
 }
 

@@ -34,12 +34,12 @@ impl Sqlite {
             Box::pin(async move {
                 let opened = tokio::task::spawn_blocking(move || {
                     File::open(&path).map(SqliteConnection::from).map_err(|error| {
-                        let message = format!("the file {path} cannot be opened: {error}");
+                        let message = format!("cannot open the SQLite file {path}: {error}");
                         Error::new(ErrorKind::Unreachable, message).caused_by(error)
                     })
                 });
                 opened.await.unwrap_or_else(|_| {
-                    Err(Error::new(ErrorKind::Unreachable, "the program is ending"))
+                    Err(Error::new(ErrorKind::Unreachable, "the program is shutting down"))
                 })
             }) as _
         };

@@ -230,7 +230,10 @@ impl Sweep<'_> {
         let done = done.map_err(unreachable)?;
         if done && is_commit && decider == Some(Decider::Log) {
             let transaction = branch.transaction;
-            tracing::warn!(%transaction, "the decision log has forgotten that it was committed");
+            tracing::warn!(
+                %transaction,
+                "a committed transaction is missing from the decision log"
+            );
         }
         Ok(done.then_some(is_commit))
     }

@@ -150,7 +150,8 @@ impl Transaction {
     fn next_parts(&self, count: u64) -> Result<u64, Error> {
         let has = self.parts.len() as u64;
         if has + count > TransactionId::PARTS_MAX {
-            let message = format!("a transaction has at most {} parts", TransactionId::PARTS_MAX);
+            let message =
+                format!("a transaction has at most {} branches", TransactionId::PARTS_MAX);
             return Err(Error::new(ErrorKind::Input, message));
         }
         Ok(has + 1)
@@ -188,8 +189,8 @@ impl Transaction {
         match timeout(Self::PATIENCE, outcome).await {
             Ok(Ok(outcome)) => outcome.map(|()| Committed { id, settled }),
             Ok(Err(_)) | Err(_) => {
-                let message = format!("it is not known yet whether {id} is committed");
-                let hint = "ask for its outcome later";
+                let message = format!("the outcome of transaction {id} is not known yet");
+                let hint = "query it later with `Transactions::outcome`";
                 Err(Error::new(ErrorKind::Unknown, message).hint(hint))
             }
         }
@@ -238,8 +239,10 @@ impl Committed {
         if self.settled.await.unwrap_or(false) {
             return Ok(());
         }
-        let message = format!("{} is committed, but not yet in every database", self.id);
-        Err(Error::new(ErrorKind::Unreachable, message).hint("it follows when that is back"))
+        let message =
+            format!("transaction {} is committed, but not yet applied in every database", self.id);
+        Err(Error::new(ErrorKind::Unreachable, message)
+            .hint("a recovery sweep completes it when the database is reachable again"))
     }
 }
 

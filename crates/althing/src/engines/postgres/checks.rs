@@ -39,7 +39,10 @@ pub(super) async fn examine(
 ) -> Result<Guarantees, Error> {
     let rows = pool.run(QUESTION).await?;
     let [row] = &rows[..] else {
-        return Err(Error::new(ErrorKind::Server, "PostgreSQL does not know its own database"));
+        return Err(Error::new(
+            ErrorKind::Server,
+            "PostgreSQL returned no settings for the current database",
+        ));
     };
     let (version, number) = (row.text(0)?, row.number(1)?);
     let (is_read_only, is_unsynced) = (row.flag(2)?, row.flag(3)?);
@@ -49,20 +52,25 @@ pub(super) async fn examine(
     let oldest = if is_advisory { OLDEST_WITH_ADVISORY } else { OLDEST };
     if number < oldest {
         let message = format!("{name} is too old");
-        let hint = format!("it must be {} or newer", oldest / 10_000);
+        let hint = format!("upgrade to PostgreSQL {} or newer", oldest / 10_000);
         return Err(Error::new(ErrorKind::Unsupported, message).hint(hint));
     }
     if is_read_only {
-        let message = format!("{name} only reads: it is a standby, or set so");
-        return Err(Error::new(ErrorKind::Server, message).hint("name the primary in the URL"));
+        let message = format!(
+            "{name} is read-only: it is a standby, or `default_transaction_read_only` is on"
+        );
+        return Err(Error::new(ErrorKind::Server, message).hint("connect to the primary"));
     }
     if !["UTF8", "SQL_ASCII"].contains(&&*encoding) {
         let message = format!("the database at {place} has the encoding {encoding}, not UTF8");
-        let hint = "make another one with `createdb --encoding=UTF8 --template=template0`";
+        let hint = "create a database with `createdb --encoding=UTF8 --template=template0`";
         return Err(Error::new(ErrorKind::Unsupported, message).hint(hint));
     }
     if isolation != "read committed" {
-        let message = format!("behind a pooler, {name} has transactions that are {isolation}");
+        let message = format!(
+            "{name} is behind a connection pooler and uses the unsupported isolation level \
+             {isolation}"
+        );
         let hint = "ALTER ROLE ... SET default_transaction_isolation TO 'read committed'";
         return Err(Error::new(ErrorKind::Unsupported, message).hint(hint));
     }
@@ -90,8 +98,8 @@ pub(super) async fn examine(
 fn weaknesses(is_unsynced: bool, tears_pages: bool, standbys: i64) -> Vec<Weakness> {
     let unsynced = is_unsynced.then(|| Weakness {
         word: "fsync",
-        found: "it does not wait for its disk, so that a crash of its machine forgets who holds \
-                what, and takes tokens back"
+        found: "`fsync` is off, so a machine crash can lose locks and make fencing tokens go \
+             backwards"
             .to_owned(),
         remedy: "set `fsync` to `on`".to_owned(),
         is_grave: true,
@@ -107,10 +115,10 @@ fn weaknesses(is_unsynced: bool, tears_pages: bool, standbys: i64) -> Vec<Weakne
     let asynchronous = (standbys > 0).then(|| Weakness {
         word: "async-standby",
         found: format!(
-            "{standbys} of its standbys follow later than it answers: if one takes over, two can \
-             hold one lock, and tokens can go back"
+            "{standbys} of its standbys replicate asynchronously: after a failover, two clients \
+             can hold the same lock and fencing tokens can go backwards"
         ),
-        remedy: "name them in `synchronous_standby_names`".to_owned(),
+        remedy: "list them in `synchronous_standby_names`".to_owned(),
         is_grave: false,
     });
     unsynced.into_iter().chain(torn).chain(asynchronous).collect()

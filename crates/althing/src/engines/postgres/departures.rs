@@ -63,7 +63,7 @@ async fn settle_all(schema: Arc<Schema>, recent: Arc<Mutex<Recent>>) {
         };
         let settled = schema.call("settle", &[claims.join(",").into()]).await;
         if let Err(error) = settled {
-            tracing::debug!(%error, "releases may not be on the disk yet");
+            tracing::debug!(%error, "cannot flush lock releases to disk");
             // Any other error stays as it is, and what has left ends with its lease.
             if error.is_transient() {
                 continue;

@@ -110,7 +110,7 @@ impl Driver for Postgres {
         let (client, connection) = self.dial().await?;
         let task = tokio::spawn(async move {
             if let Err(error) = connection.await {
-                tracing::debug!(%error, "a connection to PostgreSQL has ended");
+                tracing::debug!(%error, "connection to PostgreSQL closed");
             }
         });
         Ok(Connected { client, task: task.abort_handle() })

@@ -13,20 +13,20 @@ pub(super) fn of_connecting(error: tokio_postgres::Error, server: &str) -> Error
     let code = error.code().map_or("", SqlState::code);
     let found = match code {
         "28P01" | "28000" => {
-            let message = format!("{server} does not let us in: {said}");
+            let message = format!("authentication failed for {server}: {said}");
             let hint = "check the user and the password of the URL, and the server's pg_hba.conf";
             Error::new(ErrorKind::Denied, message).hint(hint)
         }
         "3D000" => Error::new(ErrorKind::Input, format!("{server}: {said}"))
-            .hint("make it with `createdb`, or name another one in the URL"),
+            .hint("create the database with `createdb`, or change the database name in the URL"),
         "42501" => Error::new(ErrorKind::Denied, format!("{server}: {said}")),
         "53300" => Error::new(ErrorKind::Unreachable, format!("{server}: {said}")).hint(
             "raise `max_connections` or the role's CONNECTION LIMIT; with `mode=advisory` each \
              lock takes a connection",
         ),
         "" if is_missing_password(&error) => {
-            let message = format!("{server} wants a password");
-            let hint = "put it into the URL, or into the environment as PGPASSWORD";
+            let message = format!("{server} requires a password");
+            let hint = "put the password in the URL, or set PGPASSWORD";
             Error::new(ErrorKind::Denied, message).hint(hint)
         }
         "" if certificate_error(&error).is_some() => {
@@ -58,10 +58,10 @@ fn is_missing_password(error: &tokio_postgres::Error) -> bool {
 /// An error in place of an answer.
 pub(super) fn of_asking(error: tokio_postgres::Error) -> Error {
     let Some(said) = error.as_db_error() else {
-        let message = "the connection to PostgreSQL broke before there was an answer";
+        let message = "the connection to PostgreSQL was lost before the response arrived";
         return Error::new(ErrorKind::Unknown, message).caused_by(error);
     };
-    let message = format!("PostgreSQL said: {}", said.message());
+    let message = format!("PostgreSQL error: {}", said.message());
     let found = match said.code().code() {
         // Conflicts, locks that others hold, a time limit of the role, and a server that has
         // become a standby: nothing was done.
@@ -73,10 +73,13 @@ pub(super) fn of_asking(error: tokio_postgres::Error) -> Error {
         // The server has ended the session.
         "25P04" | "57P01" | "57P02" | "57P05" => Error::new(ErrorKind::Unknown, message),
         "42501" => Error::new(ErrorKind::Denied, message)
-            .hint("grant the role all rights on Althing's tables, its sequence and its functions"),
-        "42P01" | "42883" | "3F000" => Error::new(ErrorKind::Server, message)
-            .hint("Althing's tables or functions are gone; they are made again at the next start"),
-        "53100" => Error::new(ErrorKind::Server, message).hint("make room on its disk"),
+            .hint("grant the role all privileges on Althing's tables, sequence and functions"),
+        "42P01" | "42883" | "3F000" => Error::new(ErrorKind::Server, message).hint(
+            "Althing's tables or functions are missing; they are recreated at the next start",
+        ),
+        "53100" => {
+            Error::new(ErrorKind::Server, message).hint("free disk space on the PostgreSQL server")
+        }
         _ => Error::new(ErrorKind::Server, message),
     };
     found.caused_by(error)
@@ -84,7 +87,7 @@ pub(super) fn of_asking(error: tokio_postgres::Error) -> Error {
 
 /// An answer that cannot be read.
 pub(super) fn of_answer(error: tokio_postgres::Error) -> Error {
-    Error::new(ErrorKind::Server, "an answer of PostgreSQL cannot be read").caused_by(error)
+    Error::new(ErrorKind::Server, "cannot decode a response from PostgreSQL").caused_by(error)
 }
 
 /// The server's own code for what went wrong.

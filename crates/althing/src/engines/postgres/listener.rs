@@ -61,7 +61,7 @@ async fn listen(pool: Arc<Pool<Postgres>>, channel: Arc<str>, subscriptions: Arc
         let heard = hear(&pool, &channel, &subscriptions).await;
         subscriptions.turn(false);
         let Err(error) = heard else { return };
-        tracing::debug!(%error, "nothing can be heard from PostgreSQL");
+        tracing::debug!(%error, "cannot receive notifications from PostgreSQL; reconnecting");
         tokio::time::sleep(Duration::from_millis(rand::random_range(200..1000))).await;
     }
 }

@@ -83,8 +83,9 @@ fn is_advisory(url: &mut EngineUrl) -> Result<bool, Error> {
         None => Ok(false),
         Some("advisory") => Ok(true),
         Some(other) => {
-            let message = format!("the option `mode` of the URL cannot be `{other}`");
-            Err(Error::new(ErrorKind::Input, message).hint("it is `advisory`, or left out"))
+            let message = format!("invalid value `{other}` for the URL option `mode`");
+            Err(Error::new(ErrorKind::Input, message)
+                .hint("use `mode=advisory`, or omit the option"))
         }
     }
 }

@@ -104,7 +104,9 @@ async fn locate(pool: &Arc<Pool<Postgres>>, prefix: &str) -> Result<Option<Locat
         [] => Ok(None),
         [row] if row.flag(1)? => Ok(Some(Location { name: names, is_complete: row.flag(2)? })),
         [_] => {
-            let message = format!("the role may not use the schema {names}, which holds the locks");
+            let message = format!(
+                "permission denied: the role may not use the schema {names}, which holds the locks"
+            );
             let hint = "grant it USAGE on the schema, or separate the applications with `prefix`";
             Err(Error::new(ErrorKind::Denied, message).hint(hint))
         }
@@ -134,10 +136,11 @@ async fn install(pool: &Arc<Pool<Postgres>>, prefix: &str) -> Result<(), Error> 
         if !matches!(failure::code(&error), Some("42501" | "3F000")) {
             return error;
         }
-        let message = "the role may not make Althing's tables in this database";
+        let message =
+            "permission denied: the role may not create Althing's tables in this database";
         let hint = format!(
-            "run this as the schema's owner, and grant the role all rights on what it creates:\n\
-             {definitions}"
+            "run this as the schema's owner, and grant the role all privileges on what it \
+             creates:\n{definitions}"
         );
         Error::new(ErrorKind::Denied, message).hint(hint).caused_by(error)
     })

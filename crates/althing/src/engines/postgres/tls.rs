@@ -132,8 +132,8 @@ impl Mode {
             "verify-ca" => Self::VerifyCa,
             "verify-full" => Self::VerifyFull,
             _ => {
-                let message = format!("the option `sslmode` of the URL cannot be `{text}`");
-                let hint = "it is disable, allow, prefer, require, verify-ca or verify-full";
+                let message = format!("invalid value `{text}` for the URL option `sslmode`");
+                let hint = "use disable, allow, prefer, require, verify-ca or verify-full";
                 return Err(Error::new(ErrorKind::Input, message).hint(hint));
             }
         })
@@ -154,7 +154,7 @@ fn root_file(mode: Mode, named: Option<String>) -> Result<Option<String>, Error>
     };
     required.map(Some).ok_or_else(|| {
         let message = "there is no root certificate to verify the server against";
-        Error::new(ErrorKind::Input, message).hint("name its file as `sslrootcert`")
+        Error::new(ErrorKind::Input, message).hint("set `sslrootcert` to the CA certificate file")
     })
 }
 

@@ -81,7 +81,8 @@ impl FileLog {
                 abort_remaining(&orders);
             })
             .map_err(|error| {
-                Error::new(ErrorKind::Server, "the system starts no thread").caused_by(error)
+                Error::new(ErrorKind::Server, "cannot start the writer thread of the decision log")
+                    .caused_by(error)
             })?;
         let (owner, orders, thread) = (cluster.0, Some(sender), Some(thread));
         Ok(Self { owner, unfinished, orders, thread })
@@ -111,26 +112,30 @@ fn of_opening(error: OpenError, folder: &Path) -> Error {
     match &error {
         OpenError::InUse { .. } => {
             let message = format!("the decision log in {place} is in use by another process");
-            let hint = "each process has its own; several can share the keys of a cluster";
+            let hint = "give each process a separate folder, or use an `etcd://` decision log";
             Error::new(ErrorKind::Busy, message).hint(hint)
         }
         OpenError::Damaged { file, offset, why } => {
             let message = format!(
-                "the decision log in {place} is damaged: {file} at byte {offset}: {why}; a \
-                 transaction that was committed may look aborted, so nothing is resolved by it"
+                "the decision log in {place} is damaged: {file} at byte {offset}: {why}; it is \
+                 not used for recovery, because a committed transaction could appear aborted"
             );
-            let hint = "open a new one, and decide yourself what is still prepared in the \
-                        databases; an older copy would undo what was committed since";
+            let hint = "open a new log and resolve the prepared transactions manually; do not restore \
+                 an older copy, which would roll back later commits";
             Error::new(ErrorKind::Server, message).hint(hint)
         }
         OpenError::OtherProtocol { .. } | OpenError::NoIdentity { .. } => {
-            let message = format!("the folder {place} holds something else than a decision log");
+            let message = format!("the folder {place} is not a decision log");
             Error::new(ErrorKind::Input, message)
         }
-        OpenError::Disk(_) => {
-            Error::new(ErrorKind::Server, format!("the decision log in {place}: {error}"))
-        }
-        _ => Error::new(ErrorKind::Input, format!("the decision log in {place}: {error}")),
+        OpenError::Disk(_) => Error::new(
+            ErrorKind::Server,
+            format!("cannot open the decision log in {place}: {error}"),
+        ),
+        _ => Error::new(
+            ErrorKind::Input,
+            format!("cannot open the decision log in {place}: {error}"),
+        ),
     }
 }
 
@@ -283,9 +288,8 @@ const fn log_id(index: Index) -> LogId {
 }
 
 fn failed(error: impl std::error::Error + Send + Sync + 'static) -> Error {
-    let message =
-        "the decision log cannot be written, so it is not known whether this was committed";
-    let hint = "mend the disk and start the program again; then it is known, and carried through";
+    let message = "cannot write the decision log; the outcome of the transaction is unknown";
+    let hint = "repair the disk and restart the program; recovery then resolves the transaction";
     Error::new(ErrorKind::Unknown, message).hint(hint).caused_by(error)
 }
 
@@ -294,8 +298,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 fn closed() -> Error {
-    let message = "the decision log has failed, and nothing can be committed any more";
-    Error::new(ErrorKind::Server, message).hint("mend the disk and start the program again")
+    let message = "the decision log has failed and accepts no more commits";
+    Error::new(ErrorKind::Server, message).hint("repair the disk and restart the program")
 }
 
 #[async_trait]

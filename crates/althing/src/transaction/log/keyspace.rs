@@ -39,7 +39,7 @@ impl KeyspaceLog {
     pub(super) async fn open(url: EngineUrl) -> Result<Self, Error> {
         let ledger = Ledger::seize(url, &format!("{:016x}", rand::random::<u64>())).await?;
         let owner = u64::from_str_radix(ledger.title(), 16).map_err(|error| {
-            let message = "the decision log of the cluster was changed by somebody else";
+            let message = "the decision log in the cluster has an invalid ID";
             Error::new(ErrorKind::Server, message).caused_by(error)
         })?;
         let ledger = Arc::new(ledger);
@@ -50,12 +50,12 @@ impl KeyspaceLog {
 }
 
 fn ending() -> Error {
-    Error::new(ErrorKind::Unknown, "the program is ending")
+    Error::new(ErrorKind::Unknown, "the program is shutting down")
 }
 
 fn taken_over() -> Error {
     let message = "another coordinator has taken over the decision log";
-    Error::new(ErrorKind::Aborted, message).hint("begin the transaction again there")
+    Error::new(ErrorKind::Aborted, message).hint("retry the transaction on the new coordinator")
 }
 
 /// Writes what has come in, one request after the other.
@@ -108,7 +108,7 @@ async fn write(ledger: &Ledger, entries: &[(String, String)]) -> Result<(), Erro
             Ok(false) => return Err(taken_over()),
             Err(error) => {
                 is_in_doubt |= error.kind() != ErrorKind::Unreachable;
-                tracing::warn!(%error, "the decision log does not answer");
+                tracing::warn!(%error, "cannot write the decision log; retrying");
                 tokio::time::sleep(PAUSE).await;
             }
         }
@@ -151,7 +151,7 @@ impl DecisionLog for KeyspaceLog {
         // It has carried through what was decided here, and so nothing is said of that.
         let elsewhere = || {
             let error = Error::new(ErrorKind::Unreachable, taken_over().message());
-            error.hint("ask there what became of a transaction")
+            error.hint("query the outcome on the new coordinator")
         };
         let (answer, written) = oneshot::channel();
         let looked = async {
@@ -163,7 +163,7 @@ impl DecisionLog for KeyspaceLog {
         let entry = |(key, value): (String, String)| {
             let places = read(&value);
             places.and_then(|places| Some((key.parse().ok()?, places))).ok_or_else(|| {
-                let message = format!("the decision log has an entry that nobody can read: {key}");
+                let message = format!("the decision log has an invalid entry: {key}");
                 Error::new(ErrorKind::Server, message)
             })
         };

@@ -57,8 +57,8 @@ pub(super) async fn open(url: &str) -> Result<Box<dyn DecisionLog>, Error> {
         #[cfg(feature = "etcd")]
         "etcd" | "etcds" => Ok(Box::new(keyspace::KeyspaceLog::open(url).await?)),
         other => {
-            let message = format!("there is no decision log on `{other}:`");
-            let hint = "as in `file:/var/lib/app/decisions` or `etcd://host/name`";
+            let message = format!("unsupported decision log scheme `{other}:`");
+            let hint = "use a URL such as `file:/var/lib/app/decisions` or `etcd://host/name`";
             Err(Error::new(ErrorKind::Input, message).hint(hint))
         }
     }
@@ -66,7 +66,7 @@ pub(super) async fn open(url: &str) -> Result<Box<dyn DecisionLog>, Error> {
 
 /// Waits until everything is written that was ordered before, but not for ever.
 async fn in_time(written: impl Future<Output = Result<(), Error>>) -> Result<(), Error> {
-    let silent = |_| Error::new(ErrorKind::Unreachable, "the decision log does not answer");
+    let silent = |_| Error::new(ErrorKind::Unreachable, "timed out waiting for the decision log");
     timeout(PATIENCE, written).await.map_err(silent)?
 }
 

@@ -77,8 +77,8 @@ impl Advisory {
     pub(super) fn new(rows: Functions) -> Result<Self, Error> {
         let guarantees = rows.guarantees.clone();
         if guarantees.wakes != Wakes::Told {
-            let message = "behind a pooler that hands sessions around, nobody has an advisory lock";
-            let hint = "name the server itself in the URL, or leave `mode=advisory` out";
+            let message = "`mode=advisory` does not work behind a connection pooler";
+            let hint = "connect directly to PostgreSQL, or remove `mode=advisory` from the URL";
             return Err(Error::new(ErrorKind::Unsupported, message).hint(hint));
         }
         let lease = (guarantees.lease.0, LEASE_MAX);
@@ -399,8 +399,8 @@ impl WaitQueues for Advisory {
     }
 
     async fn lines(&self) -> Result<Vec<Resource>, Error> {
-        let message = "PostgreSQL knows no names of advisory locks, only a hash of each";
-        let hint = "ask who stands in a line by its name, or leave `mode=advisory` out";
+        let message = "cannot list advisory locks: PostgreSQL stores only a hash of each name";
+        let hint = "query a lock by its name, or remove `mode=advisory` from the URL";
         Err(Error::new(ErrorKind::Unsupported, message).hint(hint))
     }
 }

@@ -63,7 +63,7 @@ struct Asking<'a> {
 
 impl Drop for Asking<'_> {
     fn drop(&mut self) {
-        let stopped = || Err(Error::new(ErrorKind::Unknown, "the runtime of this program ends"));
+        let stopped = || Err(Error::new(ErrorKind::Unknown, "the async runtime is shutting down"));
         self.hold.hears(self.answer.take().unwrap_or_else(stopped));
     }
 }

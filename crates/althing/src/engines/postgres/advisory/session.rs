@@ -151,7 +151,7 @@ impl Session {
     /// Takes the lock as soon as it is its turn; its token.
     pub(super) async fn lock(&self, claim: &Claim) -> Result<Token, Error> {
         let taken = self.ask(claim, true).await?;
-        taken.ok_or_else(|| Error::new(ErrorKind::Server, "PostgreSQL gave no token"))
+        taken.ok_or_else(|| Error::new(ErrorKind::Server, "PostgreSQL returned no fencing token"))
     }
 
     async fn ask(&self, claim: &Claim, waits: bool) -> Result<Option<Token>, Error> {
@@ -184,7 +184,7 @@ impl Session {
         // What follows the row says nothing more about it.
         let answer = pin!(rows.map_err(failure::of_asking)?).try_next().await;
         let answer = answer.map_err(failure::of_asking)?;
-        answer.ok_or_else(|| Error::new(ErrorKind::Server, "PostgreSQL gave no answer"))
+        answer.ok_or_else(|| Error::new(ErrorKind::Server, "PostgreSQL returned no row"))
     }
 
     /// Whether it is on this runtime.
@@ -255,7 +255,12 @@ fn lock(prefix: &str, is_shared: bool, waits: bool) -> String {
 }
 
 fn token(number: i64) -> Result<Token, Error> {
-    let wrong = || Error::new(ErrorKind::Server, format!("PostgreSQL gave the token {number}"));
+    let wrong = || {
+        Error::new(
+            ErrorKind::Server,
+            format!("PostgreSQL returned the invalid fencing token {number}"),
+        )
+    };
     u64::try_from(number).ok().and_then(Token::new).ok_or_else(wrong)
 }
 

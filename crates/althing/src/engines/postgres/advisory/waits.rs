@@ -38,7 +38,7 @@ pub(super) async fn tell(pool: Arc<Pool<Postgres>>, schema: Arc<Schema>, holds: 
         let asked = clock::now();
         match ask(&schema, &unsettled).await {
             Ok(()) => unsettled.iter().for_each(|hold| hold.is_ignored()),
-            Err(error) => tracing::debug!(%error, "who waits is not known yet"),
+            Err(error) => tracing::debug!(%error, "cannot query the waiters of advisory locks"),
         }
         let asking = clock::since(asked);
         pause = (asking * PART).clamp(LONG, PAUSE_MAX);
