@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use althing_consensus::replication::{AppendOutcome, Body, Message, Protocol};
-use althing_consensus::{Chunk, Message as _, Proposal, ProposalId, ReadId, Refusal};
+use althing_consensus::{Chunk, Message as _, Proposal, ProposalId, ProposeError, ReadId};
 use althing_consensus::{paxos, raft};
 use althing_core::codec::Writer;
 use althing_core::{
@@ -22,11 +22,11 @@ use crate::bytes::of_snapshot;
 pub fn of(target: &str) -> Vec<Vec<u8>> {
     match target {
         "raft_message" => {
-            let vote = raft::Ask::Vote { last: id(4), handed_over: true };
-            let asks = [raft::Ask::PreVote { last: id(4) }, vote];
-            messages::<raft::Terms>(Ballot::unvoted(7), asks)
+            let vote = raft::ElectionMessage::Vote { last: id(4), is_transfer: true };
+            let asks = [raft::ElectionMessage::PreVote { last: id(4) }, vote];
+            messages::<raft::RaftRules>(Ballot::unvoted(7), asks)
         }
-        "paxos_message" => messages::<paxos::Ballots>(ballot(), paxos_asks()),
+        "paxos_message" => messages::<paxos::PaxosRules>(ballot(), paxos_asks()),
         "record" => {
             let records = [
                 Record::Promise(ballot()),
@@ -84,15 +84,15 @@ fn configurations() -> [Configuration; 3] {
     let founding = Configuration::of([1, 2, 3].map(node));
     let exchange = [
         Change::Remove { node: node(1) },
-        Change::AddVoter { node: node(4), card: Arc::from(&b"here"[..]) },
-        Change::AddLearner { node: node(5), card: Arc::default() },
+        Change::AddVoter { node: node(4), metadata: Arc::from(&b"here"[..]) },
+        Change::AddLearner { node: node(5), metadata: Arc::default() },
     ];
     let joint = founding.changed(&exchange).expect("it fits");
-    [founding, joint.clone(), joint.settled()]
+    [founding, joint.clone(), joint.leave_joint()]
 }
 
-fn paxos_asks() -> [paxos::Ask; 5] {
-    let outline = || paxos::Outline { begin: id(1), runs: vec![id(3), id(5)] };
+fn paxos_asks() -> [paxos::ElectionMessage; 5] {
+    let summary = || paxos::LogSummary { begin: id(1), runs: vec![id(3), id(5)] };
     let promise = paxos::Promise {
         previous: Index(1),
         entries: entries(),
@@ -101,11 +101,11 @@ fn paxos_asks() -> [paxos::Ask; 5] {
         acceptances: vec![acceptance()],
     };
     [
-        paxos::Ask::Canvass { outline: outline() },
-        paxos::Ask::Prepare { outline: outline(), handed_over: false },
-        paxos::Ask::More { after: Index(9) },
-        paxos::Ask::Promise(promise),
-        paxos::Ask::Outbid,
+        paxos::ElectionMessage::PreVote { summary: summary() },
+        paxos::ElectionMessage::Prepare { summary: summary(), is_transfer: false },
+        paxos::ElectionMessage::More { after: Index(9) },
+        paxos::ElectionMessage::Promise(promise),
+        paxos::ElectionMessage::Outbid,
     ]
 }
 
@@ -116,7 +116,7 @@ fn acceptance() -> Acceptance {
 fn entries() -> Vec<Entry> {
     let members = Configuration::of([node(3)]);
     vec![
-        Entry { id: id(5), payload: Payload::Opening },
+        Entry { id: id(5), payload: Payload::Noop },
         Entry { id: id(6), payload: Payload::Command(encoded(&commands()[0]).into()) },
         Entry { id: id(7), payload: Payload::Configuration(members.into()) },
     ]
@@ -128,7 +128,10 @@ fn written(encode: impl Fn(&mut Writer<'_>)) -> Vec<u8> {
     bytes
 }
 
-fn messages<P: Protocol>(epoch: Ballot, asks: impl IntoIterator<Item = P::Ask>) -> Vec<Vec<u8>> {
+fn messages<P: Protocol>(
+    epoch: Ballot,
+    asks: impl IntoIterator<Item = P::ElectionMessage>,
+) -> Vec<Vec<u8>> {
     let accepted = AppendOutcome::Accepted { matched: Index(6) };
     let rejected = AppendOutcome::Rejected { previous: Index(9), hint: id(6) };
     let chunk = Chunk { snapshot: id(9), offset: 4, data: b"bytes"[..].into(), last: true };
@@ -136,19 +139,19 @@ fn messages<P: Protocol>(epoch: Ballot, asks: impl IntoIterator<Item = P::Ask>) 
     let bodies = [
         Body::PreVoteReply { granted: true },
         Body::Append { previous: id(4), entries: entries(), commit: Index(3), round: 8 },
-        Body::AppendReply { round: 1, loyal_for: 1000, outcome: accepted },
-        Body::AppendReply { round: 1, loyal_for: 0, outcome: rejected },
+        Body::AppendReply { round: 1, no_vote_for: 1000, outcome: accepted },
+        Body::AppendReply { round: 1, no_vote_for: 0, outcome: rejected },
         Body::Commit { commit: id(2) },
         Body::Snapshot(chunk),
         Body::SnapshotReply { snapshot: id(9), offset: 77 },
         Body::TimeoutNow,
         Body::Removed,
         Body::Propose { proposals: vec![proposal] },
-        Body::Refuse { ids: vec![ProposalId(1)], reason: Refusal::Overloaded },
+        Body::Refuse { ids: vec![ProposalId(1)], reason: ProposeError::Overloaded },
         Body::Read { id: ReadId(5) },
         Body::ReadReply { id: ReadId(5), index: Index(12) },
     ];
-    let bodies = bodies.into_iter().chain(asks.into_iter().map(Body::<P>::Ask));
+    let bodies = bodies.into_iter().chain(asks.into_iter().map(Body::<P>::ElectionMessage));
     let message = |body| Message { epoch, body };
     bodies.map(|body| written(|writer| message(body.clone()).encode(writer))).collect()
 }

@@ -5,7 +5,7 @@
 //! either all steps were done, or each that was done was undone, the later ones first.
 //!
 //! The machine says which calls are [`due`](Saga::due). Whoever drives it makes each until there is
-//! an [`Answer`], writes that down, and tells the machine. Its whole memory is the plan and those
+//! an [`Response`], writes that down, and tells the machine. Its whole memory is the plan and those
 //! answers, in their order; that a call was begun need not be written, for after a crash every call
 //! that may have been begun counts as begun.
 //!
@@ -51,7 +51,7 @@ impl Plan {
     }
 
     /// So many steps at once.
-    pub fn at_once(count: usize) -> Self {
+    pub fn parallel(count: usize) -> Self {
         Self(vec![BTreeSet::new(); count])
     }
 
@@ -81,7 +81,7 @@ pub enum Call {
 
 /// What a service says. That it says nothing is no answer: it is called again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Answer {
+pub enum Response {
     /// It is done.
     Done,
     /// It will not be done, and nothing of it was by this call. An undoing cannot be refused;
@@ -91,7 +91,7 @@ pub enum Answer {
 
 /// How a saga ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Ending {
+pub enum Outcome {
     /// Every step was done.
     Completed,
     /// Whatever was done was undone.
@@ -132,15 +132,17 @@ impl Saga {
     }
 
     /// A service answered; whether that changed anything, and so has to be remembered.
-    pub fn answered(&mut self, call: Call, answer: Answer) -> bool {
+    pub fn answered(&mut self, call: Call, answer: Response) -> bool {
         let before = self.clone();
         match (call, answer) {
             (Call::Do(step), _) if self.steps[step] != Progress::Open => {}
             // On the way back it will be undone all the same.
-            (Call::Do(step), Answer::Done) if self.is_forward => self.steps[step] = Progress::Done,
-            (Call::Do(_), Answer::Done) => {}
-            (Call::Do(_), Answer::Refused) => self.is_forward = false,
-            (Call::Undo(step), Answer::Done) if self.is_to_undo(step) => {
+            (Call::Do(step), Response::Done) if self.is_forward => {
+                self.steps[step] = Progress::Done
+            }
+            (Call::Do(_), Response::Done) => {}
+            (Call::Do(_), Response::Refused) => self.is_forward = false,
+            (Call::Undo(step), Response::Done) if self.is_to_undo(step) => {
                 self.steps[step] = Progress::Undone;
             }
             (Call::Undo(_), _) => {}
@@ -155,13 +157,13 @@ impl Saga {
     }
 
     /// How it ended, once it has.
-    pub fn ending(&self) -> Option<Ending> {
+    pub fn ending(&self) -> Option<Outcome> {
         if self.is_forward {
             let is_done = self.steps.iter().all(|progress| *progress == Progress::Done);
-            return is_done.then_some(Ending::Completed);
+            return is_done.then_some(Outcome::Completed);
         }
         let is_left = (0..self.steps.len()).any(|step| self.has_effect(step));
-        (!is_left || has(Bug::LeavesHalf)).then_some(Ending::Undone)
+        (!is_left || has(Bug::LeavesHalf)).then_some(Outcome::Undone)
     }
 
     /// Whether all that it waits for was done.

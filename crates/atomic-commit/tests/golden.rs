@@ -60,17 +60,17 @@ where
     P::Message: Display,
 {
     fn begin(parties: Vec<(NodeId, P)>, told: &mut String) -> Self {
-        let mut cast = Self {
+        let mut all_parties = Self {
             parties: parties.into_iter().collect(),
             disks: BTreeMap::new(),
             away: BTreeSet::new(),
             decided: BTreeSet::new(),
             flying: Vec::new(),
         };
-        for node in cast.parties.keys().copied().collect::<Vec<_>>() {
-            cast.act(node, P::begin, told);
+        for node in all_parties.parties.keys().copied().collect::<Vec<_>>() {
+            all_parties.act(node, P::begin, told);
         }
-        cast
+        all_parties
     }
 
     fn act(&mut self, node: NodeId, act: impl FnOnce(&mut P) -> Step<P>, told: &mut String) {
@@ -164,14 +164,17 @@ impl Stage {
         let play: Box<dyn Play> = match protocol {
             "two-phase" | "last-agent" => {
                 let is_last = protocol == "last-agent";
-                Box::new(Cast::begin(two_phase::Role::cast(node(10), &votes, is_last), told))
+                Box::new(Cast::begin(two_phase::Role::all_parties(node(10), &votes, is_last), told))
             }
             "three-phase" => Box::new(Cast::begin(sites(Termination::Reachable), told)),
             "quorum" => Box::new(Cast::begin(sites(Termination::Quorum), told)),
             "paxos" => {
                 let (leaders, acceptors) = ([10, 11].map(node), [21, 22, 23].map(node));
                 let votes: Vec<(NodeId, bool)> = able().collect();
-                Box::new(Cast::begin(paxos_commit::Role::cast(&leaders, &acceptors, &votes), told))
+                Box::new(Cast::begin(
+                    paxos_commit::Role::all_parties(&leaders, &acceptors, &votes),
+                    told,
+                ))
             }
             _ => return Err(format!("`{protocol}` is no protocol")),
         };

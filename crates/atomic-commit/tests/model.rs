@@ -214,7 +214,7 @@ fn two_phase_commit_is_atomic_whatever_happens() {
     for second in [Vote::Yes, Vote::No, Vote::ReadOnly] {
         for has_last_agent in [false, true] {
             let votes = [(node(2), Vote::Yes), (node(3), second)];
-            let parties = two_phase::Role::cast(node(1), &votes, has_last_agent);
+            let parties = two_phase::Role::all_parties(node(1), &votes, has_last_agent);
             let name = format!("two phases, yes and {second}, last agent: {has_last_agent}");
             let found = explore(&name, Transaction::new(parties, second != Vote::No), Way::Near);
             assert_eq!(found, [""; 0], "{name}");
@@ -258,7 +258,7 @@ fn paxos_commit_is_atomic_whatever_happens() {
         let votes = [(node(1), true), (node(2), second)];
         for (acceptors, way) in [(&[11][..], Way::Near), (&[11, 12, 13], Way::Far)] {
             let acceptors: Vec<NodeId> = acceptors.iter().copied().map(node).collect();
-            let parties = paxos_commit::Role::cast(&[21, 22].map(node), &acceptors, &votes);
+            let parties = paxos_commit::Role::all_parties(&[21, 22].map(node), &acceptors, &votes);
             let name = format!("Paxos Commit, acceptors: {}", acceptors.len());
             assert_eq!(explore(&name, Transaction::new(parties, second), way), [""; 0], "{name}");
         }

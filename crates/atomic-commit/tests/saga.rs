@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 
 use althing_atomic_commit::Decision;
-use althing_atomic_commit::saga::{Answer, Call, Ending, Plan, Saga};
+use althing_atomic_commit::saga::{Call, Outcome, Plan, Response, Saga};
 use althing_atomic_commit::tcc::{self, Tcc};
 use althing_core::Random;
 use proptest::prelude::*;
@@ -18,14 +18,14 @@ struct Service {
 }
 
 impl Service {
-    fn ask(&mut self, call: Call) -> Answer {
+    fn ask(&mut self, call: Call) -> Response {
         match call {
-            Call::Do(_) if self.refuses => return Answer::Refused,
+            Call::Do(_) if self.refuses => return Response::Refused,
             // What was undone before it was done must not be done any more.
             Call::Do(_) => self.is_done |= !self.is_undone,
             Call::Undo(_) => (self.is_done, self.is_undone) = (false, true),
         }
-        Answer::Done
+        Response::Done
     }
 }
 
@@ -49,11 +49,11 @@ fn cases() -> impl Strategy<Value = Case> {
 }
 
 /// Lives one saga. Gives what is wrong with it.
-fn live(case: &Case) -> Result<Ending, String> {
+fn live(case: &Case) -> Result<Outcome, String> {
     let mut random = Random::new(case.seed ^ 1);
     let service = |refuses: &bool| Service { refuses: *refuses, ..Service::default() };
     let mut services: Vec<Service> = case.refuses.iter().map(service).collect();
-    let mut written: Vec<(Call, Answer)> = Vec::new();
+    let mut written: Vec<(Call, Response)> = Vec::new();
     let mut saga = Saga::new(case.plan.clone());
     for _ in 0..10_000 {
         if let Some(ending) = saga.ending() {
@@ -83,10 +83,10 @@ fn live(case: &Case) -> Result<Ending, String> {
     Err(format!("it never ends: {saga:?}"))
 }
 
-fn check(ending: Ending, services: &[Service]) -> Result<(), String> {
+fn check(ending: Outcome, services: &[Service]) -> Result<(), String> {
     let is_right = match ending {
-        Ending::Completed => services.iter().all(|service| service.is_done),
-        Ending::Undone => services.iter().all(|service| !service.is_done),
+        Outcome::Completed => services.iter().all(|service| service.is_done),
+        Outcome::Undone => services.iter().all(|service| !service.is_done),
     };
     if is_right { Ok(()) } else { Err(format!("{ending:?}, and {services:?}")) }
 }
@@ -101,7 +101,7 @@ proptest! {
     #[test]
     fn all_of_it_is_done_or_none(case in cases()) {
         let ending = live(&case).map_err(TestCaseError::fail)?;
-        prop_assert_eq!(ending == Ending::Undone, case.refuses.contains(&true));
+        prop_assert_eq!(ending == Outcome::Undone, case.refuses.contains(&true));
     }
 }
 
@@ -109,23 +109,23 @@ proptest! {
 fn steps_are_done_at_once_where_they_can_be() {
     let mut saga = Saga::new(Plan::new(vec![[].into(), [].into(), [0, 1].into()]).expect("sound"));
     assert_eq!(saga.due(), [Call::Do(0), Call::Do(1)]);
-    assert!(saga.answered(Call::Do(0), Answer::Done));
-    assert!(!saga.answered(Call::Do(0), Answer::Done), "it is no news");
-    assert!(saga.answered(Call::Do(1), Answer::Done));
+    assert!(saga.answered(Call::Do(0), Response::Done));
+    assert!(!saga.answered(Call::Do(0), Response::Done), "it is no news");
+    assert!(saga.answered(Call::Do(1), Response::Done));
     assert_eq!(saga.due(), [Call::Do(2)]);
     // The last one may have been done. It is undone first, and the two others then at once.
     assert!(saga.cancel());
     assert_eq!(saga.due(), [Call::Undo(2)]);
-    saga.answered(Call::Undo(2), Answer::Done);
+    saga.answered(Call::Undo(2), Response::Done);
     assert_eq!(saga.due(), [Call::Undo(0), Call::Undo(1)]);
 }
 
 #[test]
 fn what_is_complete_is_not_cancelled() {
-    let mut saga = Saga::new(Plan::at_once(1));
-    saga.answered(Call::Do(0), Answer::Done);
+    let mut saga = Saga::new(Plan::parallel(1));
+    saga.answered(Call::Do(0), Response::Done);
     assert!(!saga.cancel());
-    assert_eq!(saga.ending(), Some(Ending::Completed));
+    assert_eq!(saga.ending(), Some(Outcome::Completed));
     assert!(Plan::new(vec![[0].into()]).is_err(), "a step cannot wait for itself");
     assert_eq!(Plan::in_order(2), Plan::new(vec![[].into(), [0].into()]).expect("sound"));
 }

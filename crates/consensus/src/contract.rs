@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_core::{
-    Acceptances, Ballot, Change, Configuration, Entry, Gated, Index, LogId, Misfit, NodeId, Op,
-    Record, Time,
+    Acceptances, Ballot, Change, Configuration, Entry, Gated, Index, InvalidChange, LogId, NodeId,
+    Op, Record, Time,
 };
 
 /// One member of a group that agrees on a log.
@@ -37,13 +37,17 @@ pub trait Replica {
 
     /// A client wants `command` in the log. `Ok` says under whose leadership it was submitted, here
     /// or at the leader; from then on it may be committed. It can be committed no more once the
-    /// [`Opening`](althing_core::Payload::Opening) entry of a later ballot is, or once
+    /// [`Noop`](althing_core::Payload::Noop) entry of a later ballot is, or once
     /// [`Output::Refused`] names it.
     ///
     /// # Errors
     /// The command was not submitted and never will be.
-    fn propose(&mut self, now: Time, id: ProposalId, command: Arc<[u8]>)
-    -> Result<Ballot, Refusal>;
+    fn propose(
+        &mut self,
+        now: Time,
+        id: ProposalId,
+        command: Arc<[u8]>,
+    ) -> Result<Ballot, ProposeError>;
 
     /// A client wants to read what was committed before now. Answered by [`Output::ReadReady`] or
     /// [`Output::ReadRefused`], or not at all when a message is lost: ask again with a new id,
@@ -57,7 +61,7 @@ pub trait Replica {
     ///
     /// # Errors
     /// Nothing was begun.
-    fn reconfigure(&mut self, now: Time, changes: &[Change]) -> Result<LogId, ChangeRefusal>;
+    fn reconfigure(&mut self, now: Time, changes: &[Change]) -> Result<LogId, ReconfigureError>;
 
     /// The leadership should go to `to`. The leader takes no proposals while it brings `to` up to
     /// date and lets it stand for election at once; what came of it is told by
@@ -65,7 +69,7 @@ pub trait Replica {
     ///
     /// # Errors
     /// Nothing was begun.
-    fn transfer(&mut self, now: Time, to: NodeId) -> Result<(), TransferRefusal>;
+    fn transfer(&mut self, now: Time, to: NodeId) -> Result<(), TransferError>;
 
     /// Every write up to `op` is durable.
     fn persisted(&mut self, now: Time, op: Op);
@@ -78,7 +82,7 @@ pub trait Replica {
     fn chunk_loaded(&mut self, now: Time, to: NodeId, chunk: Option<Chunk>);
 
     /// Answers [`Output::StoreChunk`].
-    fn chunk_stored(&mut self, now: Time, snapshot: LogId, stored: Stored);
+    fn chunk_stored(&mut self, now: Time, snapshot: LogId, stored: ChunkOutcome);
 
     /// Appends to `outputs` everything that must happen now.
     fn drain(&mut self, now: Time, outputs: &mut Vec<Output<Self::Message>>);
@@ -140,7 +144,7 @@ pub enum Output<M> {
         /// The proposal.
         id: ProposalId,
         /// Why.
-        reason: Refusal,
+        reason: ProposeError,
     },
     /// Once the state machine has applied `index`, it shows every write that was acknowledged
     /// before the read was asked for.
@@ -155,7 +159,7 @@ pub enum Output<M> {
         /// The read.
         id: ReadId,
         /// Why.
-        reason: ReadRefusal,
+        reason: ReadIndexError,
     },
     /// Read a piece of a snapshot and answer with [`Replica::chunk_loaded`].
     LoadChunk {
@@ -167,7 +171,7 @@ pub enum Output<M> {
         offset: u64,
         /// The member is the witness: it gets a snapshot of this name and with these members that
         /// holds no state.
-        head_only: bool,
+        header_only: bool,
     },
     /// Store a piece of a snapshot and answer with [`Replica::chunk_stored`].
     StoreChunk(Chunk),
@@ -216,13 +220,13 @@ pub struct Chunk {
 
 /// What became of a piece of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Stored {
+pub enum ChunkOutcome {
     /// It was not usable: start over.
     Rejected,
     /// It is stored, and others follow.
-    Piece,
+    Partial,
     /// It was the last one: the snapshot is complete, verified and durable.
-    Whole {
+    Complete {
         /// The group's members, as the snapshot says.
         configuration: Arc<Configuration>,
     },
@@ -249,7 +253,7 @@ pub struct ReadId(pub u64);
 
 /// Why a proposal is not taken. It was not submitted, so it is safe to try again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
+pub enum ProposeError {
     /// Nobody is known to lead.
     NoLeader,
     /// The leader holds as many uncommitted bytes as it may.
@@ -260,7 +264,7 @@ pub enum Refusal {
 
 /// Why the members are not changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ChangeRefusal {
+pub enum ReconfigureError {
     /// Only the leader changes the members; it is this one, as far as is known here.
     NotLeader(Option<NodeId>),
     /// The leader was elected just now, and does not know yet which change was the last. Ask again.
@@ -279,12 +283,12 @@ pub enum ChangeRefusal {
         last: Index,
     },
     /// The change makes no sense for these members.
-    Misfit(Misfit),
+    InvalidChange(InvalidChange),
 }
 
 /// Why a transfer of the leadership is not begun.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TransferRefusal {
+pub enum TransferError {
     /// Only the leader gives its leadership away; it is this one, as far as is known here.
     NotLeader(Option<NodeId>),
     /// It leads already.
@@ -311,7 +315,7 @@ pub enum TransferOutcome {
 
 /// Why a read is not answered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReadRefusal {
+pub enum ReadIndexError {
     /// Nobody is known to lead.
     NoLeader,
     /// The leader was deposed before it knew that it still led.
@@ -320,7 +324,7 @@ pub enum ReadRefusal {
 
 /// What a replica remembers across a restart: the sum of its records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Restart {
+pub struct RecoveredState {
     /// The last promise.
     pub promise: Ballot,
     /// The group's members as of `begin`: what the snapshot says, or, without one, those that the
@@ -334,7 +338,7 @@ pub struct Restart {
     pub acceptances: Acceptances,
     /// For how long it may have promised a leader, in an earlier run, to help nobody else to lead:
     /// the longest election timeout with which it kept leases. Zero if it never did.
-    pub loyal_for: Duration,
+    pub no_vote_for: Duration,
 }
 
 /// What a replica is doing.
@@ -360,7 +364,7 @@ impl fmt::Display for Role {
 
 /// What a replica is to its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum MembershipStatus {
     /// It votes and counts, or did as far as is known to be committed.
     Voter,
     /// It receives the log only.
@@ -391,7 +395,7 @@ pub struct Status {
     /// On a leader: how far each other member's log is known to match.
     pub matched: Vec<(NodeId, Index)>,
     /// What it is to its group.
-    pub standing: Standing,
+    pub membership: MembershipStatus,
     /// The group's members according to its log.
     pub configuration: Arc<Configuration>,
     /// The place of the entry that says so; that of a snapshot, or zero, if there is none.

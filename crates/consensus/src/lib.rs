@@ -8,12 +8,12 @@
 //!
 //! ```
 //! use std::time::Duration;
-//! use althing_consensus::{Output, ProposalId, Replica, Restart};
+//! use althing_consensus::{Output, ProposalId, Replica, RecoveredState};
 //! use althing_consensus::raft::{Options, Raft};
 //! use althing_core::{Configuration, NodeId, Outbox, Time};
 //!
 //! let me = NodeId::new(1).expect("not zero");
-//! let founded = Restart { configuration: Configuration::of([me]), ..Restart::default() };
+//! let founded = RecoveredState { configuration: Configuration::of([me]), ..RecoveredState::default() };
 //! let mut replica = Raft::new(me, Options::default(), founded, 42, Time::ZERO);
 //! let mut outbox = Outbox::default();
 //! let mut outputs = Vec::new();
@@ -56,7 +56,8 @@ pub mod raft;
 pub mod replication;
 
 pub use contract::{
-    ChangeRefusal, Chunk, Message, Output, Proposal, ProposalId, ReadId, ReadRefusal, Refusal,
-    Replica, Restart, Role, Standing, Status, Stored, TransferOutcome, TransferRefusal,
+    Chunk, ChunkOutcome, MembershipStatus, Message, Output, Proposal, ProposalId, ProposeError,
+    ReadId, ReadIndexError, ReconfigureError, RecoveredState, Replica, Role, Status, TransferError,
+    TransferOutcome,
 };
 pub use log::Log;

@@ -157,7 +157,7 @@ mod tests {
             .enumerate()
             .map(|(position, round)| Entry {
                 id: id(*round, begin.index.0 + 1 + position as u64),
-                payload: Payload::Opening,
+                payload: Payload::Noop,
             })
             .collect();
         Log::new(begin, entries)
@@ -191,7 +191,7 @@ mod tests {
         // Also where the ring of entries has gone around its end.
         for index in 8..20 {
             log.compact_to(Index(index - 3));
-            log.append(Entry { id: id(index, index), payload: Payload::Opening });
+            log.append(Entry { id: id(index, index), payload: Payload::Noop });
             let below = log.last_below(Ballot::unvoted(index), Index(index));
             assert_eq!(below, Index(index - 1));
         }

@@ -11,8 +11,8 @@ use std::fs;
 use std::panic::catch_unwind;
 use std::path::{Path, PathBuf};
 
-use althing_consensus::paxos::Ballots;
-use althing_consensus::raft::Terms;
+use althing_consensus::paxos::PaxosRules;
+use althing_consensus::raft::RaftRules;
 use althing_consensus::replication::Protocol;
 use cluster::Cluster;
 
@@ -34,12 +34,12 @@ fn output<P: Protocol>(script: &str, mut cluster: Cluster<P>) -> Option<String> 
 
 #[test]
 fn every_script_of_raft_still_says_what_it_said() {
-    run_all::<Terms>("scripts");
+    run_all::<RaftRules>("scripts");
 }
 
 #[test]
 fn every_script_of_multi_paxos_still_says_what_it_said() {
-    run_all::<Ballots>("paxos_scripts");
+    run_all::<PaxosRules>("paxos_scripts");
 }
 
 fn run_all<P: Protocol>(folder: &str) {
@@ -63,7 +63,7 @@ fn run_all<P: Protocol>(folder: &str) {
 #[test]
 fn a_script_that_expects_something_else_fails() {
     let script = "cluster nodes=1\ntimeout n1\nstatus\n---\nn1@1 leader\n";
-    assert_ne!(output(script, Cluster::<Terms>::default()).as_deref(), Some(script));
+    assert_ne!(output(script, Cluster::<RaftRules>::default()).as_deref(), Some(script));
 }
 
 /// A wrong machine must not get through the scripts: each bug that can be planted changes what at
@@ -112,7 +112,7 @@ mod planted {
             Bug::TellsWitnessAll,
             Bug::CountsWitnessBlindly,
         ];
-        every_bug_is_told::<Terms>("scripts", &bugs);
+        every_bug_is_told::<RaftRules>("scripts", &bugs);
     }
 
     #[test]
@@ -132,6 +132,6 @@ mod planted {
             Bug::FillsWithheld,
             Bug::LeadsWithholding,
         ];
-        every_bug_is_told::<Ballots>("paxos_scripts", &bugs);
+        every_bug_is_told::<PaxosRules>("paxos_scripts", &bugs);
     }
 }

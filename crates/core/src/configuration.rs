@@ -44,7 +44,7 @@ pub enum Change {
         /// The node; it never was a member.
         node: NodeId,
         /// Where it lives.
-        card: Arc<[u8]>,
+        metadata: Arc<[u8]>,
     },
     /// A node joins as the witness. It does not count before it is promoted, and it is promoted in
     /// a later change: what makes it the witness must be committed before it is sent anything.
@@ -52,14 +52,14 @@ pub enum Change {
         /// The node; it never was a member.
         node: NodeId,
         /// Where it lives.
-        card: Arc<[u8]>,
+        metadata: Arc<[u8]>,
     },
     /// A node joins and counts at once, although it holds nothing yet.
     AddVoter {
         /// The node; it never was a member.
         node: NodeId,
         /// Where it lives.
-        card: Arc<[u8]>,
+        metadata: Arc<[u8]>,
     },
     /// A learner becomes a voter.
     Promote {
@@ -72,17 +72,17 @@ pub enum Change {
         node: NodeId,
     },
     /// A member lives elsewhere.
-    SetCard {
+    SetMetadata {
         /// The member.
         node: NodeId,
         /// Where.
-        card: Arc<[u8]>,
+        metadata: Arc<[u8]>,
     },
 }
 
 /// Why a change does not fit a configuration. The request is to blame; nothing changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Misfit {
+pub enum InvalidChange {
     /// It says nothing.
     Nothing,
     /// This node is a member already.
@@ -101,15 +101,15 @@ pub enum Misfit {
     TooManyMembers,
     /// More nodes would have been removed than [`Configuration::REMOVED_MAX`].
     TooManyRemoved,
-    /// A card is longer than [`Configuration::CARD_SIZE_MAX`].
-    CardTooLong(NodeId),
+    /// A card is longer than [`Configuration::METADATA_SIZE_MAX`].
+    MetadataTooLong(NodeId),
 }
 
 impl Configuration {
     /// The most members, learners included.
     pub const MEMBERS_MAX: usize = 64;
     /// The longest card, in bytes.
-    pub const CARD_SIZE_MAX: usize = 4096;
+    pub const METADATA_SIZE_MAX: usize = 4096;
     /// The most nodes that can be removed in the life of a group; their names are kept.
     pub const REMOVED_MAX: usize = 10_000;
 
@@ -120,8 +120,8 @@ impl Configuration {
     pub fn founding(members: impl IntoIterator<Item = (NodeId, Arc<[u8]>)>) -> Self {
         let members: BTreeMap<NodeId, Arc<[u8]>> = members.into_iter().collect();
         assert!(members.len() <= Self::MEMBERS_MAX, "{} members are too many", members.len());
-        let longest = members.values().map(|card| card.len()).max();
-        assert!(longest <= Some(Self::CARD_SIZE_MAX), "a card of {longest:?} bytes");
+        let longest = members.values().map(|metadata| metadata.len()).max();
+        assert!(longest <= Some(Self::METADATA_SIZE_MAX), "a card of {longest:?} bytes");
         let voters = Voters::new(members.keys().copied(), None);
         Self { members, voters, ..Self::default() }
     }
@@ -204,7 +204,7 @@ impl Configuration {
 
     /// All members with their cards, in ascending order.
     pub fn members(&self) -> impl Iterator<Item = (NodeId, &Arc<[u8]>)> {
-        self.members.iter().map(|(node, card)| (*node, card))
+        self.members.iter().map(|(node, metadata)| (*node, metadata))
     }
 
     /// The voters; while the configuration is joint, those to come.
@@ -230,10 +230,10 @@ impl Configuration {
     ///
     /// # Panics
     /// The configuration is joint.
-    pub fn changed(&self, changes: &[Change]) -> Result<Self, Misfit> {
+    pub fn changed(&self, changes: &[Change]) -> Result<Self, InvalidChange> {
         assert!(!self.is_joint(), "one change at a time");
         if changes.is_empty() {
-            return Err(Misfit::Nothing);
+            return Err(InvalidChange::Nothing);
         }
         let mut next = self.clone();
         let mut voters: BTreeSet<NodeId> = self.voters.nodes().into_iter().collect();
@@ -241,19 +241,19 @@ impl Configuration {
             next.take(change, &mut voters)?;
         }
         if voters.iter().all(|node| next.is_witness(*node)) {
-            return Err(Misfit::NoVoters);
+            return Err(InvalidChange::NoVoters);
         }
         if let Some(witness) = next.witness.filter(|node| !self.contains(*node))
             && voters.contains(&witness)
         {
-            return Err(Misfit::NotALearner(witness));
+            return Err(InvalidChange::NotALearner(witness));
         }
         let going = self.voters.nodes().into_iter().filter(|node| !voters.contains(node)).count();
         if next.members.len() > Self::MEMBERS_MAX {
-            return Err(Misfit::TooManyMembers);
+            return Err(InvalidChange::TooManyMembers);
         }
         if next.removed.len() + going > Self::REMOVED_MAX {
-            return Err(Misfit::TooManyRemoved);
+            return Err(InvalidChange::TooManyRemoved);
         }
         let voters = Voters::new(voters, self.voters.wanted_write_quorum());
         if voters != self.voters {
@@ -262,24 +262,28 @@ impl Configuration {
         Ok(next)
     }
 
-    fn take(&mut self, change: &Change, voters: &mut BTreeSet<NodeId>) -> Result<(), Misfit> {
+    fn take(
+        &mut self,
+        change: &Change,
+        voters: &mut BTreeSet<NodeId>,
+    ) -> Result<(), InvalidChange> {
         match change {
-            Change::AddLearner { node, card } => self.join(*node, card),
-            Change::AddWitness { node, card } => {
-                self.join(*node, card)?;
+            Change::AddLearner { node, metadata } => self.join(*node, metadata),
+            Change::AddWitness { node, metadata } => {
+                self.join(*node, metadata)?;
                 match self.witness.replace(*node) {
-                    Some(witness) => Err(Misfit::SecondWitness(witness)),
+                    Some(witness) => Err(InvalidChange::SecondWitness(witness)),
                     None => Ok(()),
                 }
             }
-            Change::AddVoter { node, card } => {
-                self.join(*node, card)?;
+            Change::AddVoter { node, metadata } => {
+                self.join(*node, metadata)?;
                 voters.insert(*node);
                 Ok(())
             }
             Change::Promote { node } => {
                 self.require_member(*node)?;
-                if voters.insert(*node) { Ok(()) } else { Err(Misfit::NotALearner(*node)) }
+                if voters.insert(*node) { Ok(()) } else { Err(InvalidChange::NotALearner(*node)) }
             }
             Change::Remove { node } => {
                 self.require_member(*node)?;
@@ -288,25 +292,25 @@ impl Configuration {
                     // It counts for nothing, or never did, so it can go at once.
                     self.leave(*node);
                 } else if !counts {
-                    return Err(Misfit::NotAMember(*node));
+                    return Err(InvalidChange::NotAMember(*node));
                 }
                 Ok(())
             }
-            Change::SetCard { node, card } => {
+            Change::SetMetadata { node, metadata } => {
                 self.require_member(*node)?;
-                self.set_card(*node, card)
+                self.set_metadata(*node, metadata)
             }
         }
     }
 
-    fn join(&mut self, node: NodeId, card: &Arc<[u8]>) -> Result<(), Misfit> {
+    fn join(&mut self, node: NodeId, metadata: &Arc<[u8]>) -> Result<(), InvalidChange> {
         if self.removed.contains(&node) {
-            return Err(Misfit::WasRemoved(node));
+            return Err(InvalidChange::WasRemoved(node));
         }
         if self.contains(node) {
-            return Err(Misfit::AlreadyMember(node));
+            return Err(InvalidChange::AlreadyMember(node));
         }
-        self.set_card(node, card)
+        self.set_metadata(node, metadata)
     }
 
     fn leave(&mut self, node: NodeId) {
@@ -315,22 +319,22 @@ impl Configuration {
         self.witness.take_if(|witness| *witness == node);
     }
 
-    fn require_member(&self, node: NodeId) -> Result<(), Misfit> {
-        if self.contains(node) { Ok(()) } else { Err(Misfit::NotAMember(node)) }
+    fn require_member(&self, node: NodeId) -> Result<(), InvalidChange> {
+        if self.contains(node) { Ok(()) } else { Err(InvalidChange::NotAMember(node)) }
     }
 
-    fn set_card(&mut self, node: NodeId, card: &Arc<[u8]>) -> Result<(), Misfit> {
-        if card.len() > Self::CARD_SIZE_MAX {
-            return Err(Misfit::CardTooLong(node));
+    fn set_metadata(&mut self, node: NodeId, metadata: &Arc<[u8]>) -> Result<(), InvalidChange> {
+        if metadata.len() > Self::METADATA_SIZE_MAX {
+            return Err(InvalidChange::MetadataTooLong(node));
         }
-        self.members.insert(node, Arc::clone(card));
+        self.members.insert(node, Arc::clone(metadata));
         Ok(())
     }
 
     /// What follows a joint configuration: its new voters alone. Those who voted only before are
     /// removed.
     #[must_use]
-    pub fn settled(&self) -> Self {
+    pub fn leave_joint(&self) -> Self {
         let mut next = self.clone();
         let outgoing = next.outgoing.take().map(|outgoing| outgoing.nodes()).unwrap_or_default();
         for node in outgoing.into_iter().filter(|node| !self.voters.contains(*node)) {
@@ -341,8 +345,8 @@ impl Configuration {
 
     /// About how many bytes it takes, in the log and in memory.
     pub fn size(&self) -> usize {
-        let cards: usize = self.members.values().map(|card| 16 + card.len()).sum();
-        cards + 8 * self.removed.len()
+        let all_metadata: usize = self.members.values().map(|metadata| 16 + metadata.len()).sum();
+        all_metadata + 8 * self.removed.len()
     }
 
     /// Appends the configuration to `writer`. A wish for a write quorum is written only where there
@@ -356,11 +360,11 @@ impl Configuration {
             writer.u8(count.get());
         }
         writer.u32(u32::try_from(self.members.len()).expect("bounded"));
-        for (node, card) in &self.members {
+        for (node, metadata) in &self.members {
             writer.u64(node.number());
             let counts = u8::from(self.voters.contains(*node)) | u8::from(outgoing(node)) << 1;
             writer.u8(counts | u8::from(self.is_witness(*node)) << 2);
-            writer.bytes(card);
+            writer.bytes(metadata);
         }
         writer.u32(u32::try_from(self.removed.len()).expect("bounded"));
         for node in &self.removed {
@@ -403,7 +407,7 @@ impl Configuration {
             if flags & 2 != 0 {
                 outgoing.insert(node);
             }
-            members.insert(node, reader.bytes(Self::CARD_SIZE_MAX)?.into());
+            members.insert(node, reader.bytes(Self::METADATA_SIZE_MAX)?.into());
         }
         let count = bounded(reader, Self::REMOVED_MAX)?;
         let mut removed = BTreeSet::new();
@@ -511,15 +515,15 @@ mod tests {
     }
 
     fn add_voter(number: u64) -> Change {
-        Change::AddVoter { node: node(number), card: Arc::default() }
+        Change::AddVoter { node: node(number), metadata: Arc::default() }
     }
 
     fn add_learner(number: u64) -> Change {
-        Change::AddLearner { node: node(number), card: Arc::default() }
+        Change::AddLearner { node: node(number), metadata: Arc::default() }
     }
 
     fn add_witness(number: u64) -> Change {
-        Change::AddWitness { node: node(number), card: Arc::default() }
+        Change::AddWitness { node: node(number), metadata: Arc::default() }
     }
 
     fn remove(number: u64) -> Change {
@@ -530,8 +534,8 @@ mod tests {
         Change::Promote { node: node(number) }
     }
 
-    fn set_card(number: u64, bytes: usize) -> Change {
-        Change::SetCard { node: node(number), card: alloc::vec![7; bytes].into() }
+    fn set_metadata(number: u64, bytes: usize) -> Change {
+        Change::SetMetadata { node: node(number), metadata: alloc::vec![7; bytes].into() }
     }
 
     #[test]
@@ -544,11 +548,11 @@ mod tests {
             (&[add_learner(4), promote(4)], "n1 n2 n3 => n1 n2 n3 n4", "n1 n2 n3 n4"),
             (&[add_learner(4), remove(4)], "n1 n2 n3 -n4", "n1 n2 n3 -n4"),
             (&[add_voter(4), remove(4)], "n1 n2 n3 -n4", "n1 n2 n3 -n4"),
-            (&[set_card(2, 9)], "n1 n2 n3", "n1 n2 n3"),
+            (&[set_metadata(2, 9)], "n1 n2 n3", "n1 n2 n3"),
         ] {
             let changed = of([1, 2, 3]).changed(changes).expect("it fits");
             assert_eq!(changed.to_string(), first);
-            assert_eq!(changed.settled().to_string(), then);
+            assert_eq!(changed.leave_joint().to_string(), then);
         }
     }
 
@@ -557,23 +561,23 @@ mod tests {
         let before = of([1, 2, 3]).changed(&[add_learner(4), add_learner(5), remove(5)]);
         let before = before.expect("it fits");
         for (changes, why) in [
-            (&[][..], Misfit::Nothing),
-            (&[add_voter(1)], Misfit::AlreadyMember(node(1))),
-            (&[add_learner(4)], Misfit::AlreadyMember(node(4))),
-            (&[add_learner(5)], Misfit::WasRemoved(node(5))),
-            (&[remove(4), add_voter(4)], Misfit::WasRemoved(node(4))),
-            (&[remove(5)], Misfit::NotAMember(node(5))),
-            (&[remove(1), remove(1)], Misfit::NotAMember(node(1))),
-            (&[promote(1)], Misfit::NotALearner(node(1))),
-            (&[promote(9)], Misfit::NotAMember(node(9))),
-            (&[set_card(9, 1)], Misfit::NotAMember(node(9))),
-            (&[set_card(1, 4097)], Misfit::CardTooLong(node(1))),
-            (&[remove(1), remove(2), remove(3)], Misfit::NoVoters),
+            (&[][..], InvalidChange::Nothing),
+            (&[add_voter(1)], InvalidChange::AlreadyMember(node(1))),
+            (&[add_learner(4)], InvalidChange::AlreadyMember(node(4))),
+            (&[add_learner(5)], InvalidChange::WasRemoved(node(5))),
+            (&[remove(4), add_voter(4)], InvalidChange::WasRemoved(node(4))),
+            (&[remove(5)], InvalidChange::NotAMember(node(5))),
+            (&[remove(1), remove(1)], InvalidChange::NotAMember(node(1))),
+            (&[promote(1)], InvalidChange::NotALearner(node(1))),
+            (&[promote(9)], InvalidChange::NotAMember(node(9))),
+            (&[set_metadata(9, 1)], InvalidChange::NotAMember(node(9))),
+            (&[set_metadata(1, 4097)], InvalidChange::MetadataTooLong(node(1))),
+            (&[remove(1), remove(2), remove(3)], InvalidChange::NoVoters),
         ] {
             assert_eq!(before.changed(changes), Err(why), "{changes:?}");
         }
         let many: Vec<Change> = (10..80).map(add_learner).collect();
-        assert_eq!(before.changed(&many), Err(Misfit::TooManyMembers));
+        assert_eq!(before.changed(&many), Err(InvalidChange::TooManyMembers));
     }
 
     #[test]
@@ -581,19 +585,19 @@ mod tests {
         let pair = of([1, 2]);
         let with = pair.changed(&[add_witness(3)]).expect("it fits");
         assert_eq!(with.to_string(), "n1 n2 +n3 witness=n3");
-        let votes = with.changed(&[promote(3)]).expect("it fits").settled();
+        let votes = with.changed(&[promote(3)]).expect("it fits").leave_joint();
         assert_eq!(votes.to_string(), "n1 n2 n3 witness=n3");
         for (before, changes, why) in [
-            (&pair, &[add_witness(3), promote(3)][..], Misfit::NotALearner(node(3))),
-            (&votes, &[add_witness(4)], Misfit::SecondWitness(node(3))),
-            (&votes, &[remove(3), add_witness(4)], Misfit::SecondWitness(node(3))),
-            (&votes, &[remove(1), remove(2)], Misfit::NoVoters),
+            (&pair, &[add_witness(3), promote(3)][..], InvalidChange::NotALearner(node(3))),
+            (&votes, &[add_witness(4)], InvalidChange::SecondWitness(node(3))),
+            (&votes, &[remove(3), add_witness(4)], InvalidChange::SecondWitness(node(3))),
+            (&votes, &[remove(1), remove(2)], InvalidChange::NoVoters),
         ] {
             assert_eq!(before.changed(changes), Err(why), "{before}: {changes:?}");
         }
         let without = votes.changed(&[remove(3)]).expect("it fits");
         assert!(without.is_witness(node(3)), "it counts among the outgoing voters");
-        assert_eq!(without.settled().to_string(), "n1 n2 -n3");
+        assert_eq!(without.leave_joint().to_string(), "n1 n2 -n3");
         assert_eq!(with.changed(&[remove(3)]).map(|next| next.witness()), Ok(None));
     }
 
@@ -611,7 +615,7 @@ mod tests {
             let changes: Vec<Change> = going.map(remove).chain(coming.map(add_voter)).collect();
             let before = of(before).with_write_quorum(write);
             let Ok(joint) = before.changed(&changes) else { continue };
-            for (one, other) in [(before, &joint), (joint.settled(), &joint)] {
+            for (one, other) in [(before, &joint), (joint.leave_joint(), &joint)] {
                 for mask in 0..32_u64 {
                     let holds = |n: NodeId| mask >> (n.number() - 1) & 1 == 1;
                     let others = |n: NodeId| !holds(n);
@@ -646,7 +650,7 @@ mod tests {
 
     #[test]
     fn a_configuration_comes_back_as_it_went_and_no_prefix_or_damage_passes_for_another() {
-        let plain = of([1, 2, 3]).changed(&[add_learner(9), set_card(2, 40), add_learner(7)]);
+        let plain = of([1, 2, 3]).changed(&[add_learner(9), set_metadata(2, 40), add_learner(7)]);
         let plain = plain.and_then(|c| c.changed(&[remove(7)])).expect("it fits");
         let joint = plain.changed(&[remove(1), add_voter(4)]).expect("it fits");
         let wishful = of([1, 2, 3, 4, 5]).with_write_quorum(NonZero::new(2));

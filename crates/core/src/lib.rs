@@ -29,7 +29,7 @@ mod unwritten;
 
 pub use acceptance::{Acceptance, Acceptances};
 pub use ballot::{Ballot, Index, LogId};
-pub use configuration::{Change, Configuration, Misfit};
+pub use configuration::{Change, Configuration, InvalidChange};
 pub use disk::{Disk, DiskError, DiskErrorKind, DiskFile};
 pub use identity::{ClusterId, NodeId};
 pub use outbox::{Gated, Op, Outbox};

@@ -116,7 +116,7 @@ impl Voters {
 
     /// Whether a group of so many voters can be founded with this write quorum. What only one holds
     /// would be lost with it, also when the group has grown; of all but one, one may fail.
-    pub const fn can_found(voters: usize, write_quorum: NonZero<u8>) -> bool {
+    pub const fn is_valid_write_quorum(voters: usize, write_quorum: NonZero<u8>) -> bool {
         let count = write_quorum.get() as usize;
         count >= 2 && (count < voters || count == 2 && voters == 2)
     }

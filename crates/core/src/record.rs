@@ -9,7 +9,7 @@ use crate::{Acceptance, Ballot, Configuration, Index, LogId};
 pub enum Payload {
     /// The first entry of a leadership. It changes nothing in the state machine; once it is
     /// committed, everything that survived from earlier leaderships is known to stand before it.
-    Opening,
+    Noop,
     /// A command for the state machine, opaque to consensus. Shared, never copied on the way from
     /// the proposal to the log and the peers.
     Command(Arc<[u8]>),
@@ -24,7 +24,7 @@ impl Payload {
     /// The bytes it weighs in windows and limits.
     pub fn size(&self) -> usize {
         match self {
-            Self::Opening => 0,
+            Self::Noop => 0,
             Self::Command(bytes) => bytes.len(),
             Self::Configuration(configuration) => configuration.size(),
             // What is left of it in memory, or a log of such entries would seem to weigh nothing.
@@ -51,7 +51,7 @@ impl Entry {
     pub fn encode(&self, writer: &mut Writer<'_>) {
         writer.log_id(self.id);
         match &self.payload {
-            Payload::Opening => writer.u8(0),
+            Payload::Noop => writer.u8(0),
             Payload::Command(bytes) => {
                 writer.u8(1);
                 writer.bytes(bytes);
@@ -78,7 +78,7 @@ impl Entry {
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let id = reader.log_id()?;
         let payload = match reader.u8()? {
-            0 => Payload::Opening,
+            0 => Payload::Noop,
             1 => Payload::Command(reader.bytes(Self::PAYLOAD_SIZE_MAX)?.into()),
             2 => Payload::Configuration(Configuration::decode(reader)?.into()),
             3 => Payload::Withheld,

@@ -76,10 +76,10 @@ pub enum BackupError {
     Read(#[from] io::Error),
     /// It does not begin as a backup does.
     #[error("it is not a backup that this build can read")]
-    Foreign,
+    UnknownFormat,
     /// Something was lost or changed on the way.
     #[error("it is cut or damaged: the checksum at its end is not that of what comes before")]
-    Seal,
+    Checksum,
     /// What it holds is no state of this program.
     #[error("{0}")]
     State(#[from] RestoreError),
@@ -88,7 +88,7 @@ pub enum BackupError {
     Settings(#[from] SettingsError),
     /// The settings are those of a node that joins a cluster.
     #[error("the settings say that the node joins a cluster")]
-    Joins,
+    JoinNotAllowed,
     /// The data folder cannot be used.
     #[error("{0}")]
     Open(OpenError),
@@ -97,7 +97,7 @@ pub enum BackupError {
     InUse,
     /// The revision cannot go so far ahead.
     #[error("the revision cannot go so far ahead")]
-    Ahead,
+    RevisionOverflow,
     /// The state cannot be written into the data folder.
     #[error("{0}")]
     Write(String),
@@ -152,7 +152,7 @@ enum Stage {
     Head,
     State { left: u64, padding: u64 },
     Padding { left: u64 },
-    Seal,
+    Checksum,
 }
 
 impl Default for BackupReader {
@@ -177,7 +177,7 @@ impl BackupReader {
         loop {
             match self.stage {
                 Stage::State { left: 0, padding } => self.stage = Stage::Padding { left: padding },
-                Stage::Padding { left: 0 } => self.stage = Stage::Seal,
+                Stage::Padding { left: 0 } => self.stage = Stage::Checksum,
                 _ if piece.is_empty() => return Ok(()),
                 Stage::Head => {
                     let missing = BLOCK_SIZE as usize - self.held.len();
@@ -197,10 +197,10 @@ impl BackupReader {
                     self.digest.update(zeros);
                     self.stage = Stage::Padding { left: left - zeros.len() as u64 };
                 }
-                Stage::Seal => {
+                Stage::Checksum => {
                     self.held.extend_from_slice(take(&mut piece, SEAL_SIZE));
                     if self.held.len() > SEAL_SIZE || !piece.is_empty() {
-                        return Err(BackupError::Seal);
+                        return Err(BackupError::Checksum);
                     }
                 }
             }
@@ -232,7 +232,7 @@ impl BackupReader {
             return Err(diagnose_head(&self.held));
         }
         if self.digest.finish().as_ref() != self.held {
-            return Err(BackupError::Seal);
+            return Err(BackupError::Checksum);
         }
         let keyspace = self.restore.finish()?;
         let summary = BackupSummary::of(&keyspace, self.bytes);
@@ -260,8 +260,8 @@ fn diagnose_head(start: &[u8]) -> BackupError {
         [0x1f, 0x8b, ..] => "the file is compressed with gzip; decompress it first",
         [0x28, 0xb5, 0x2f, 0xfd, ..] => "the file is compressed with zstd; decompress it first",
         [0xfd, b'7', b'z', b'X', b'Z', ..] => "the file is compressed with xz; decompress it first",
-        _ if is_truncated => return BackupError::Seal,
-        _ => return BackupError::Foreign,
+        _ if is_truncated => return BackupError::Checksum,
+        _ => return BackupError::UnknownFormat,
     };
     io::Error::new(io::ErrorKind::InvalidData, reason).into()
 }
@@ -277,7 +277,7 @@ fn take<'a>(piece: &mut &'a [u8], count: usize) -> &'a [u8] {
 ///
 /// # Errors
 /// It cannot be read, or is not a backup.
-pub fn examine(source: impl Read) -> Result<BackupSummary, BackupError> {
+pub fn inspect(source: impl Read) -> Result<BackupSummary, BackupError> {
     BackupReader::read(source).map(|(_, summary)| summary)
 }
 
@@ -293,11 +293,11 @@ pub fn restore(
     ahead: u32,
 ) -> Result<BackupSummary, BackupError> {
     if !settings.join.is_empty() {
-        return Err(BackupError::Joins);
+        return Err(BackupError::JoinNotAllowed);
     }
     settings.check()?;
     let (mut keyspace, summary) = BackupReader::read(source)?;
-    keyspace.refound(ahead).map_err(|_| BackupError::Ahead)?;
+    keyspace.refound(ahead).map_err(|_| BackupError::RevisionOverflow)?;
     // The folder stays what it is, since a disk may be mounted there, and no node can start on it
     // meanwhile.
     let data = RealDisk::open(&settings.data).map_err(BackupError::Open)?;
@@ -307,7 +307,7 @@ pub fn restore(
     let was_interrupted =
         apart.exists() && Store::identity(&data).map_err(BackupError::Open)?.is_none();
     for name in data.list().map_err(told)? {
-        if !was_interrupted || !Store::makes(&name) {
+        if !was_interrupted || !Store::is_store_file(&name) {
             return Err(BackupError::InUse);
         }
         data.remove(&name).map_err(told)?;
@@ -331,7 +331,8 @@ fn write(disk: RealDisk, settings: &Settings, keyspace: &Keyspace) -> Result<(),
     let told = |error: SnapshotError| BackupError::Write(error.to_string());
     let logged = |error: WalError| BackupError::Write(error.to_string());
     let backup = keyspace.hash();
-    Store::keep_origin(&disk, backup).map_err(|error| BackupError::Write(error.to_string()))?;
+    Store::save_restored_from(&disk, backup)
+        .map_err(|error| BackupError::Write(error.to_string()))?;
     let identity = identity(settings, settings.membership(Some(backup)));
     let opened = Store::open(disk, identity, Options::default(), random());
     let mut opened = opened.map_err(BackupError::Open)?;
@@ -368,7 +369,7 @@ mod tests {
     #[test]
     fn a_backup_is_read_in_pieces_of_any_size() {
         let file = backup();
-        let summary = examine(&file[..]).expect("it is whole");
+        let summary = inspect(&file[..]).expect("it is whole");
         assert_eq!((summary.revision, summary.keys), (5, 1));
         for size in [1, 7, 511, 512, 513] {
             let mut reader = BackupReader::default();
@@ -385,12 +386,12 @@ mod tests {
         for position in 0..file.len() {
             let mut wrong = file.clone();
             wrong[position] ^= 1;
-            assert!(examine(&wrong[..]).is_err(), "byte {position} was changed");
-            assert!(examine(&file[..position]).is_err(), "only {position} bytes are left");
+            assert!(inspect(&wrong[..]).is_err(), "byte {position} was changed");
+            assert!(inspect(&file[..position]).is_err(), "only {position} bytes are left");
         }
         let longer = [&file[..], &[0]].concat();
-        assert!(examine(&longer[..]).is_err());
-        assert!(matches!(examine(&b"something else"[..]), Err(BackupError::Foreign)));
+        assert!(inspect(&longer[..]).is_err());
+        assert!(matches!(inspect(&b"something else"[..]), Err(BackupError::UnknownFormat)));
     }
 
     #[test]
@@ -404,7 +405,7 @@ mod tests {
             (&gzip[..20], "gzip"),
             (&gzip[..], "gzip"),
         ] {
-            let error = examine(content).expect_err("not a complete backup").to_string();
+            let error = inspect(content).expect_err("not a complete backup").to_string();
             assert!(error.contains(reason), "{} bytes: {error}", content.len());
         }
     }

@@ -26,8 +26,8 @@ pub(crate) fn chores(
     let mut chores = JoinSet::new();
     chores.spawn(recollection.keep(handle.clone()));
     chores.spawn(async {
-        if let Some(loyalty) = outgrown {
-            loyalty.forget().await;
+        if let Some(lease_promise) = outgrown {
+            lease_promise.forget().await;
         }
     });
     chores.spawn(forget(settings.retention, clock, handle.clone()));

@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::sync::mpsc::Sender;
 use std::time::Duration;
 
-use althing_consensus::{Output, Replica, Standing};
+use althing_consensus::{MembershipStatus, Output, Replica};
 use althing_core::{Index, LogId, NodeId, Outbox, Time};
 use tokio::time::sleep_until;
 
@@ -354,7 +354,7 @@ impl<R: Replica> Driver<R> {
         let status = self.replica.status();
         self.shared.gauge.show(&status, self.applied.index);
         self.peers.recollect(&status);
-        if status.standing == Standing::Removed {
+        if status.membership == MembershipStatus::Removed {
             self.is_removed(now, None);
         }
         Ok(())
@@ -394,9 +394,9 @@ impl<R: Replica> Driver<R> {
                 self.reads.applied(self.applied.index);
             }
             Output::ReadRefused { id, .. } => self.reads.refused(id),
-            Output::LoadChunk { to, snapshot, offset, head_only } => {
+            Output::LoadChunk { to, snapshot, offset, header_only } => {
                 self.lending_until = self.clock.now() + LENDING_PATIENCE;
-                self.snapshot_job(Job::Load { to, id: snapshot, offset, head_only })?;
+                self.snapshot_job(Job::Load { to, id: snapshot, offset, header_only })?;
             }
             Output::StoreChunk(chunk) => self.snapshot_job(Job::Store(chunk))?,
             Output::Install { snapshot } => {

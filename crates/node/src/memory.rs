@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use althing_consensus::Restart;
+use althing_consensus::RecoveredState;
 use althing_core::{Configuration, LogId};
 use althing_keyspace::Keyspace;
 use althing_storage::{Identity, OpenError, Opened, Options, RealDisk, SnapshotError, Store};
@@ -14,7 +14,7 @@ use crate::snapshots;
 /// What the data folder gives back.
 pub(crate) struct Memory {
     pub(crate) opened: Opened<RealDisk>,
-    pub(crate) restart: Restart,
+    pub(crate) restart: RecoveredState,
     pub(crate) keyspace: Keyspace,
     /// The folder remembers a longer loyalty than the settings ask for.
     pub(crate) outgrown: Option<OutgrownLoyalty>,
@@ -35,7 +35,7 @@ impl OutgrownLoyalty {
     pub(crate) async fn forget(self) {
         tokio::time::sleep(self.earlier).await;
         let Self { disk, present, .. } = self;
-        let forget = move || Store::keep_loyalty(&disk, present);
+        let forget = move || Store::save_lease_promise(&disk, present);
         if let Ok(Err(error)) = tokio::task::spawn_blocking(forget).await {
             // Then the next start waits as this one did.
             tracing::debug!("cannot forget an earlier loyalty: {error}");
@@ -52,7 +52,7 @@ impl Memory {
         let mut opened =
             Store::open(disk.clone(), identity(settings, whose), Options::default(), random())
                 .map_err(NodeError::Open)?;
-        let (loyal_for, outgrown) = loyalty(settings, &disk)?;
+        let (no_vote_for, outgrown) = lease_promise(settings, &disk)?;
         if let Some(torn) = &opened.recovered.torn {
             tracing::warn!(
                 "cut a torn write, never acknowledged, at {}:{}",
@@ -76,7 +76,8 @@ impl Memory {
         let promise = opened.recovered.promise;
         let mut acceptances = std::mem::take(&mut opened.recovered.acceptances);
         acceptances.begin_after(begin.index);
-        let restart = Restart { promise, configuration, begin, entries, acceptances, loyal_for };
+        let restart =
+            RecoveredState { promise, configuration, begin, entries, acceptances, no_vote_for };
         let recollection = Recollection::of(disk);
         Ok(Self { opened, restart, keyspace, outgrown, recollection })
     }
@@ -84,14 +85,14 @@ impl Memory {
 
 /// For how long an earlier run may have promised a leader to help nobody else to lead. What this
 /// run will promise is remembered before it can: the next one may have other settings.
-fn loyalty(
+fn lease_promise(
     settings: &Settings,
     disk: &RealDisk,
 ) -> Result<(Duration, Option<OutgrownLoyalty>), NodeError> {
-    let earlier = Store::loyalty(disk).map_err(NodeError::Open)?;
+    let earlier = Store::lease_promise(disk).map_err(NodeError::Open)?;
     let present = settings.lease_drift.map_or(Duration::ZERO, |_| settings.election_timeout);
     if present > earlier {
-        let kept = Store::keep_loyalty(disk, present);
+        let kept = Store::save_lease_promise(disk, present);
         kept.map_err(|error| NodeError::Open(OpenError::Disk(error)))?;
     }
     let outgrown = present < earlier;
@@ -114,7 +115,7 @@ pub(crate) fn known_membership(
     let Some(Identity { cluster, node, .. }) = found else { return Ok(None) };
     if settings.join.is_empty() {
         // Whether the folder is of that one is found out when it is opened.
-        let backup = Store::origin(disk).map_err(NodeError::Open)?;
+        let backup = Store::restored_from(disk).map_err(NodeError::Open)?;
         return Ok(Some(settings.membership(backup)));
     }
     // With whom it founded the cluster stands in its settings, and perhaps nowhere else.

@@ -6,10 +6,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
-use althing_consensus::paxos::Ballots;
-use althing_consensus::raft::Terms;
+use althing_consensus::paxos::PaxosRules;
+use althing_consensus::raft::RaftRules;
 use althing_consensus::replication::{Machine, Message, Protocol};
-use althing_consensus::{Replica as _, Restart};
+use althing_consensus::{RecoveredState, Replica as _};
 use althing_core::{Index, NodeId};
 use althing_storage::{OpenError, Opened, RealDisk};
 use socket2::SockRef;
@@ -274,7 +274,7 @@ struct Run {
     shared: Arc<Shared>,
     handle: Handle,
     opened: Opened<RealDisk>,
-    restart: Restart,
+    restart: RecoveredState,
     outgrown: Option<OutgrownLoyalty>,
     recollection: Arc<Recollection>,
     requested: mpsc::Receiver<Request>,
@@ -285,8 +285,8 @@ impl Run {
     /// Runs by the protocol of the settings: which one that is, nothing below knows.
     async fn run(self) -> Result<(), NodeError> {
         match self.settings.consensus {
-            Consensus::Raft => self.run_by::<Terms>().await,
-            Consensus::Paxos => self.run_by::<Ballots>().await,
+            Consensus::Raft => self.run_by::<RaftRules>().await,
+            Consensus::Paxos => self.run_by::<PaxosRules>().await,
         }
     }
 
@@ -415,7 +415,7 @@ fn show_memory<P: Protocol>(shared: &Shared, replica: &Machine<P>, applied: Inde
 fn replica<P: Protocol>(
     me: NodeId,
     settings: &Settings,
-    restart: Restart,
+    restart: RecoveredState,
     clock: Clock,
 ) -> Machine<P> {
     Machine::new(me, settings.replica_options(), restart, random(), clock.now())

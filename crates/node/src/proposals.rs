@@ -2,7 +2,7 @@ use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use althing_consensus::{ProposalId, Refusal};
+use althing_consensus::{ProposalId, ProposeError};
 use althing_core::{Ballot, Time};
 use tokio::sync::oneshot;
 
@@ -85,29 +85,29 @@ impl Proposals {
     /// Submits what is parked with `propose`, until it is refused.
     pub(crate) fn submit_parked(
         &mut self,
-        mut propose: impl FnMut(ProposalId, Arc<[u8]>) -> Result<Ballot, Refusal>,
+        mut propose: impl FnMut(ProposalId, Arc<[u8]>) -> Result<Ballot, ProposeError>,
     ) {
         while let Some(id) = self.parked.pop_front() {
             let Some(waiting) = self.waiting.get_mut(&id) else { continue };
             assert!(waiting.submitted.is_none(), "{id:?} is parked and submitted");
             match propose(id, Arc::clone(&waiting.envelope)) {
                 Ok(ballot) => waiting.submitted = Some(ballot),
-                Err(Refusal::NoLeader | Refusal::Transferring) => {
+                Err(ProposeError::NoLeader | ProposeError::Transferring) => {
                     self.parked.push_front(id);
                     return;
                 }
-                Err(Refusal::Overloaded) => self.answer(id, Err(RequestError::Overloaded)),
+                Err(ProposeError::Overloaded) => self.answer(id, Err(RequestError::Overloaded)),
             }
         }
     }
 
     /// The leader did not take it; it is in no log.
-    pub(crate) fn refused(&mut self, id: ProposalId, reason: Refusal) {
+    pub(crate) fn refused(&mut self, id: ProposalId, reason: ProposeError) {
         match reason {
-            Refusal::Overloaded => self.answer(id, Err(RequestError::Overloaded)),
+            ProposeError::Overloaded => self.answer(id, Err(RequestError::Overloaded)),
             // The leader remembers the name, and does not take it any more if it leads on.
-            Refusal::Transferring => self.answer(id, Err(RequestError::NoLeader)),
-            Refusal::NoLeader => {
+            ProposeError::Transferring => self.answer(id, Err(RequestError::NoLeader)),
+            ProposeError::NoLeader => {
                 if let Some(waiting) = self.waiting.get_mut(&id) {
                     waiting.submitted = None;
                     self.parked.push_back(id);
@@ -200,7 +200,7 @@ mod tests {
     fn a_proposal_is_submitted_again_only_once_it_is_known_to_be_lost() {
         let mut proposals = Proposals::new(TIMEOUT);
         let _outcomes: Vec<Outcome> = (1..=2).map(|id| park(&mut proposals, id)).collect();
-        proposals.submit_parked(|_, _| Err(Refusal::NoLeader));
+        proposals.submit_parked(|_, _| Err(ProposeError::NoLeader));
         assert_eq!(submit(&mut proposals, 3), [1, 2]);
         assert_eq!(submit(&mut proposals, 3), [0; 0], "both are on their way");
         proposals.opened(ballot(3));

@@ -2,7 +2,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use althing_core::{Index, NodeId};
-use althing_storage::{Holdings, RealDisk, Store};
+use althing_storage::{PeerPositions, RealDisk, Store};
 use tokio::time::sleep;
 
 use crate::handle::Handle;
@@ -17,7 +17,7 @@ pub(crate) struct Recollection {
 
 #[derive(Debug)]
 struct Known {
-    holdings: Holdings,
+    peer_positions: PeerPositions,
     /// There are news that the disk does not have.
     is_news: bool,
 }
@@ -30,31 +30,31 @@ impl Recollection {
     /// Remembers what the disk has. A damaged file is no reason not to start: without it nobody is
     /// refused who should not be.
     pub(crate) fn of(disk: RealDisk) -> Self {
-        let holdings = Store::holdings(&disk).unwrap_or_else(|error| {
+        let peer_positions = Store::peer_positions(&disk).unwrap_or_else(|error| {
             tracing::warn!("forgets what the other members hold, and asks again: {error}");
-            Holdings::default()
+            PeerPositions::default()
         });
-        Self { disk, known: Mutex::new(Known { holdings, is_news: false }) }
+        Self { disk, known: Mutex::new(Known { peer_positions, is_news: false }) }
     }
 
     /// `member` says that it holds the log up to `held`.
-    pub(crate) fn hear(&self, member: NodeId, held: Index) {
+    pub(crate) fn record(&self, member: NodeId, held: Index) {
         let mut known = self.lock();
-        known.is_news |= known.holdings.hear(member, held);
+        known.is_news |= known.peer_positions.record(member, held);
     }
 
     /// Up to where `member` once held the log, if a log that ends at `last` is not all of it.
-    pub(crate) fn forgotten(&self, member: NodeId, last: Index) -> Option<Index> {
-        self.lock().holdings.forgotten(member, last)
+    pub(crate) fn rolled_back_from(&self, member: NodeId, last: Index) -> Option<Index> {
+        self.lock().peer_positions.rolled_back_from(member, last)
     }
 
     /// Writes news to the disk, now and then, for ever.
     pub(crate) async fn keep(self: Arc<Self>, handle: Handle) {
         loop {
             sleep(Self::KEEP_INTERVAL).await;
-            let Some(holdings) = self.news(&handle) else { continue };
+            let Some(peer_positions) = self.news(&handle) else { continue };
             let disk = self.disk.clone();
-            let keep = move || Store::keep_holdings(&disk, &holdings);
+            let keep = move || Store::save_peer_positions(&disk, &peer_positions);
             if let Ok(Err(error)) = tokio::task::spawn_blocking(keep).await {
                 self.lock().is_news = true;
                 tracing::debug!("cannot write down what the other members hold: {error}");
@@ -62,14 +62,14 @@ impl Recollection {
         }
     }
 
-    fn news(&self, handle: &Handle) -> Option<Holdings> {
+    fn news(&self, handle: &Handle) -> Option<PeerPositions> {
         let mut known = self.lock();
         if !std::mem::take(&mut known.is_news) {
             return None;
         }
         let roster = handle.roster();
-        known.holdings.retain(|member| roster.knows(member));
-        Some(known.holdings.clone())
+        known.peer_positions.retain(|member| roster.knows(member));
+        Some(known.peer_positions.clone())
     }
 
     fn lock(&self) -> MutexGuard<'_, Known> {

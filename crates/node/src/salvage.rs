@@ -71,7 +71,7 @@ fn replay(opened: Opened<RealDisk>) -> Result<Keyspace, SalvageError> {
         }
         match &entry.payload {
             Payload::Withheld => return Err(SalvageError::Witness),
-            Payload::Opening | Payload::Configuration(_) => keyspace.pass(index),
+            Payload::Noop | Payload::Configuration(_) => keyspace.pass(index),
             Payload::Command(bytes) => match Envelope::open(bytes) {
                 // What was refused is so again.
                 Ok(envelope) => drop(keyspace.apply_unheard(index, envelope.command)),

@@ -222,13 +222,13 @@ impl Settings {
     }
 
     /// Whether a cluster of so many members can be founded with this write quorum.
-    pub const fn can_found(members: usize, write_quorum: NonZero<u8>) -> bool {
-        Voters::can_found(members, write_quorum)
+    pub const fn is_valid_write_quorum(members: usize, write_quorum: NonZero<u8>) -> bool {
+        Voters::is_valid_write_quorum(members, write_quorum)
     }
 
     fn check_write_quorum(&self) -> Result<(), SettingsError> {
         let members = self.members.len();
-        match self.write_quorum.filter(|count| !Voters::can_found(members, *count)) {
+        match self.write_quorum.filter(|count| !Voters::is_valid_write_quorum(members, *count)) {
             Some(wanted) => Err(SettingsError::QuorumTooFar { wanted: wanted.get(), members }),
             None => Ok(()),
         }

@@ -4,7 +4,7 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use althing_consensus::{Chunk, Stored};
+use althing_consensus::{Chunk, ChunkOutcome};
 use althing_core::{Configuration, Index, LogId, NodeId};
 use althing_keyspace::{Keyspace, Restore, Snapshot};
 use althing_storage::{
@@ -27,7 +27,7 @@ pub(crate) enum Job {
     /// Write the state after `id`, when these were the members.
     Save { id: LogId, configuration: Arc<Configuration>, snapshot: Snapshot },
     /// Read a piece for a peer; for the witness a head without a state.
-    Load { to: NodeId, id: LogId, offset: u64, head_only: bool },
+    Load { to: NodeId, id: LogId, offset: u64, header_only: bool },
     /// Store a piece from a peer.
     Store(Chunk),
     /// Build the keyspace from a stored snapshot.
@@ -122,10 +122,10 @@ impl Snapshots {
                 });
                 Event::SnapshotSaved { id, outcome }
             }
-            Job::Load { to, id, offset, head_only } => {
+            Job::Load { to, id, offset, header_only } => {
                 self.lent = Some((id, Instant::now()));
-                let read = match head_only {
-                    true => self.store.read_head(id),
+                let read = match header_only {
+                    true => self.store.read_header_only(id),
                     false => self.store.read_chunk(id, offset, CHUNK_BYTES),
                 };
                 let chunk = match read {
@@ -143,7 +143,7 @@ impl Snapshots {
             Job::Store(Chunk { snapshot: id, offset, data, last }) => {
                 let stored = self.store_chunk(id, offset, &data, last).unwrap_or_else(|error| {
                     tracing::warn!("cannot store a snapshot from a peer: {error}");
-                    Stored::Rejected
+                    ChunkOutcome::Rejected
                 });
                 Event::ChunkStored { id, stored }
             }
@@ -188,17 +188,19 @@ impl Snapshots {
         offset: u64,
         data: &[u8],
         last: bool,
-    ) -> Result<Stored, SnapshotError> {
+    ) -> Result<ChunkOutcome, SnapshotError> {
         if offset == 0 {
             self.make_room();
         }
         Ok(match self.store.receive_chunk(id, offset, data, last)? {
-            ReceiveOutcome::Accepted { .. } => Stored::Piece,
-            ReceiveOutcome::OutOfOrder { .. } => Stored::Rejected,
+            ReceiveOutcome::Accepted { .. } => ChunkOutcome::Partial,
+            ReceiveOutcome::OutOfOrder { .. } => ChunkOutcome::Rejected,
             ReceiveOutcome::Complete => {
                 let configuration = self.store.configuration(id)?;
                 let founding = || Configuration::clone(&self.founding);
-                Stored::Whole { configuration: configuration.unwrap_or_else(founding).into() }
+                ChunkOutcome::Complete {
+                    configuration: configuration.unwrap_or_else(founding).into(),
+                }
             }
         })
     }

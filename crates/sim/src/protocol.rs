@@ -3,7 +3,7 @@ use std::time::Duration;
 use althing_consensus::paxos::MultiPaxos;
 use althing_consensus::raft::Raft;
 use althing_consensus::replication;
-use althing_consensus::{Message, Replica, Restart};
+use althing_consensus::{Message, RecoveredState, Replica};
 use althing_core::{Ballot, NodeId, Time};
 
 use crate::profile::Profile;
@@ -19,7 +19,7 @@ pub trait Protocol {
     fn start(
         &self,
         node: NodeId,
-        restart: Restart,
+        restart: RecoveredState,
         keeps_leases: bool,
         seed: u64,
         now: Time,
@@ -134,7 +134,7 @@ impl Protocol for RaftProtocol {
     fn start(
         &self,
         node: NodeId,
-        restart: Restart,
+        restart: RecoveredState,
         keeps_leases: bool,
         seed: u64,
         now: Time,
@@ -164,7 +164,7 @@ impl Protocol for PaxosProtocol {
     fn start(
         &self,
         node: NodeId,
-        restart: Restart,
+        restart: RecoveredState,
         keeps_leases: bool,
         seed: u64,
         now: Time,

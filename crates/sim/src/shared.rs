@@ -1,9 +1,9 @@
 use std::rc::Rc;
 use std::time::Duration;
 
-use althing_consensus::{ChangeRefusal, Message};
+use althing_consensus::{Message, ReconfigureError};
 use althing_core::codec::Writer;
-use althing_core::{Change, Configuration, LogId, Misfit, NodeId, Random, Time};
+use althing_core::{Change, Configuration, InvalidChange, LogId, NodeId, Random, Time};
 
 use crate::client::Ask;
 use crate::coverage::{Coverage, Mark};
@@ -231,20 +231,20 @@ impl Shared {
         &mut self,
         before: &Configuration,
         changes: &[Change],
-        outcome: Result<LogId, ChangeRefusal>,
+        outcome: Result<LogId, ReconfigureError>,
     ) {
         match outcome {
             Ok(_) => changes.iter().for_each(|change| self.mark_step(before, change, changes)),
-            Err(ChangeRefusal::NotLeader(_)) => self.mark(Mark::ChangeNotHere),
-            Err(ChangeRefusal::NotYet) => self.mark(Mark::ChangeTooEarly),
-            Err(ChangeRefusal::UnderWay(_) | ChangeRefusal::Transferring) => {
+            Err(ReconfigureError::NotLeader(_)) => self.mark(Mark::ChangeNotHere),
+            Err(ReconfigureError::NotYet) => self.mark(Mark::ChangeTooEarly),
+            Err(ReconfigureError::UnderWay(_) | ReconfigureError::Transferring) => {
                 self.mark(Mark::ChangeUnderWay);
             }
-            Err(ChangeRefusal::Behind { .. }) => self.mark(Mark::LearnerBehind),
-            Err(ChangeRefusal::Misfit(Misfit::WasRemoved(_))) => {
+            Err(ReconfigureError::Behind { .. }) => self.mark(Mark::LearnerBehind),
+            Err(ReconfigureError::InvalidChange(InvalidChange::WasRemoved(_))) => {
                 self.mark(Mark::RemovedNameRefused);
             }
-            Err(ChangeRefusal::Misfit(_)) => {}
+            Err(ReconfigureError::InvalidChange(_)) => {}
         }
     }
 
@@ -257,7 +257,7 @@ impl Shared {
             Change::Remove { node } if before.is_learner(*node) => Mark::LearnerRemoved,
             Change::Remove { .. } if changes.iter().any(adds) => Mark::MemberReplaced,
             Change::AddVoter { .. } | Change::Remove { .. } => Mark::JointBegun,
-            Change::SetCard { .. } => Mark::CardChanged,
+            Change::SetMetadata { .. } => Mark::CardChanged,
         });
     }
 

@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use althing_consensus::Restart;
+use althing_consensus::RecoveredState;
 use althing_core::{ClusterId, Configuration, Entry, Index, LogId};
 use althing_keyspace::{Keyspace, Restore};
 use althing_storage::{
@@ -18,7 +18,7 @@ use crate::{Protocol, ServerBug};
 pub(crate) struct Starting {
     pub(crate) opened: Opened<SimDisk>,
     pub(crate) keyspace: Keyspace,
-    pub(crate) restart: Restart,
+    pub(crate) restart: RecoveredState,
     /// Whether this run keeps leases.
     pub(crate) keeps_leases: bool,
     /// The disk is not as it was left.
@@ -78,12 +78,13 @@ impl Starting {
         let mut acceptances = opened.recovered.acceptances.clone();
         acceptances.begin_after(begin.index);
         let keeps_leases = shared.keeps_leases(node);
-        let loyal_for = match loyalty(shared, disk, keeps_leases) {
-            Ok(loyal_for) => loyal_for,
+        let no_vote_for = match lease_promise(shared, disk, keeps_leases) {
+            Ok(no_vote_for) => no_vote_for,
             Err(OpenError::Disk(error)) if !is_damaged => return Err(error.into()),
             Err(error) => return Err(wrong(shared, error.to_string())),
         };
-        let restart = Restart { promise, configuration, begin, entries, acceptances, loyal_for };
+        let restart =
+            RecoveredState { promise, configuration, begin, entries, acceptances, no_vote_for };
         mark_start(shared, &opened);
         if is_damaged {
             shared.mark(Mark::DamageHarmless);
@@ -94,14 +95,18 @@ impl Starting {
 
 /// For how long an earlier run may have promised a leader to help nobody else to lead. What this
 /// run will promise is remembered before it can, as a real node does it.
-fn loyalty(shared: &mut Shared, disk: &SimDisk, keeps_leases: bool) -> Result<Duration, OpenError> {
+fn lease_promise(
+    shared: &mut Shared,
+    disk: &SimDisk,
+    keeps_leases: bool,
+) -> Result<Duration, OpenError> {
     if !shared.profile.has_leases {
         return Ok(Duration::ZERO);
     }
-    let earlier = Store::loyalty(disk)?;
+    let earlier = Store::lease_promise(disk)?;
     let patience = shared.profile.timing.election_timeout;
     if keeps_leases && earlier < patience {
-        Store::keep_loyalty(disk, patience)?;
+        Store::save_lease_promise(disk, patience)?;
     }
     if !keeps_leases && earlier > Duration::ZERO {
         shared.mark(Mark::LoyaltyOutgrown);

@@ -7,7 +7,7 @@ use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-use althing_consensus::Restart;
+use althing_consensus::RecoveredState;
 use althing_consensus::raft::Raft;
 use althing_core::{NodeId, Random, Time};
 use althing_sim::{
@@ -286,7 +286,7 @@ impl Protocol for Broken {
     fn start(
         &self,
         node: NodeId,
-        restart: Restart,
+        restart: RecoveredState,
         keeps_leases: bool,
         seed: u64,
         now: Time,

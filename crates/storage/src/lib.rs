@@ -43,7 +43,7 @@ mod wal;
 
 pub use error::{OpenError, SnapshotError, WalError};
 pub use frame::FRAME_SIZE_MAX;
-pub use holdings::Holdings;
+pub use holdings::PeerPositions;
 pub use identity::Identity;
 #[cfg(feature = "real-disk")]
 pub use real_disk::{RealDisk, RealFile};

@@ -5,12 +5,12 @@ use crate::{OpenError, Store, note};
 pub(crate) const FILE: &str = "origin";
 
 impl Store {
-    /// The backup that the folder was made from, as [`Self::keep_origin`] was told; `None` where
-    /// its cluster began with nothing.
+    /// The backup that the folder was made from, as [`Self::save_restored_from`] was told; `None`
+    /// where its cluster began with nothing.
     ///
     /// # Errors
     /// The file that says so is damaged, or the disk failed.
-    pub fn origin<D: Disk>(disk: &D) -> Result<Option<u64>, OpenError> {
+    pub fn restored_from<D: Disk>(disk: &D) -> Result<Option<u64>, OpenError> {
         note::read_number(disk, FILE)
     }
 
@@ -19,7 +19,7 @@ impl Store {
     ///
     /// # Errors
     /// No space is left, or the disk failed.
-    pub fn keep_origin<D: Disk>(disk: &D, backup: u64) -> Result<(), DiskError> {
+    pub fn save_restored_from<D: Disk>(disk: &D, backup: u64) -> Result<(), DiskError> {
         note::write_number(disk, FILE, backup)
     }
 }

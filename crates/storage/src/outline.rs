@@ -132,7 +132,7 @@ mod tests {
     fn entries(first: u64, rounds: &[u64]) -> Vec<Entry> {
         let name = |(offset, round): (usize, &u64)| id(first + offset as u64, *round);
         let ids = rounds.iter().enumerate().map(name);
-        ids.map(|id| Entry { id, payload: Payload::Opening }).collect()
+        ids.map(|id| Entry { id, payload: Payload::Noop }).collect()
     }
 
     #[test]

@@ -197,7 +197,7 @@ mod tests {
     }
 
     fn append(index: u64) -> Vec<u8> {
-        let record = Record::Append(vec![Entry { id: id(index), payload: Payload::Opening }]);
+        let record = Record::Append(vec![Entry { id: id(index), payload: Payload::Noop }]);
         let mut bytes = Vec::new();
         record.encode(&mut Writer(&mut bytes));
         bytes

@@ -129,7 +129,7 @@ impl Store {
 #[cfg(feature = "real-disk")]
 impl Store {
     /// Whether a store makes files of this name.
-    pub fn makes(name: &str) -> bool {
+    pub fn is_store_file(name: &str) -> bool {
         holds_memory(name) || [identity::FILE, origin::FILE].contains(&name)
     }
 

@@ -64,7 +64,7 @@ impl<D: Disk + Clone> SnapshotStore<D> {
     ///
     /// # Errors
     /// As [`Self::read`].
-    pub fn read_head(&self, id: LogId) -> Result<Chunk, SnapshotError> {
+    pub fn read_header_only(&self, id: LogId) -> Result<Chunk, SnapshotError> {
         self.read(id)?;
         let mut bytes = read_header(&self.find(id)?)?;
         let seed = crc32c::crc32c(&bytes);

@@ -10,7 +10,7 @@ use althing_core::{
     Ballot, ClusterId, Configuration, Disk, DiskErrorKind, DiskFile, Entry, Index, LogId, NodeId,
     Payload, Record,
 };
-use althing_storage::{Holdings, Identity, OpenError, Opened, Options, RealDisk, Store};
+use althing_storage::{Identity, OpenError, Opened, Options, PeerPositions, RealDisk, Store};
 
 fn id(index: u64) -> LogId {
     LogId::new(Ballot::new(1, NodeId::new(1).expect("not zero")), Index(index))
@@ -69,10 +69,10 @@ fn a_log_is_found_again_after_rotations_and_a_snapshot() {
 fn what_was_promised_to_a_leader_is_remembered_and_damage_is_told() {
     let folder = tempfile::tempdir().expect("there is a temporary folder");
     let disk = RealDisk::open(folder.path()).expect("nobody holds it");
-    assert_eq!(Store::loyalty(&disk), Ok(Duration::ZERO));
+    assert_eq!(Store::lease_promise(&disk), Ok(Duration::ZERO));
     for (promised, kept) in [(1_500_000, 2), (10_000_000_000, 10_000), (0, 0)] {
-        Store::keep_loyalty(&disk, Duration::from_nanos(promised)).expect("there is room");
-        assert_eq!(Store::loyalty(&disk), Ok(Duration::from_millis(kept)));
+        Store::save_lease_promise(&disk, Duration::from_nanos(promised)).expect("there is room");
+        assert_eq!(Store::lease_promise(&disk), Ok(Duration::from_millis(kept)));
     }
     let path = folder.path().join("loyalty");
     let bytes = std::fs::read(&path).expect("it is there");
@@ -80,9 +80,12 @@ fn what_was_promised_to_a_leader_is_remembered_and_damage_is_told() {
         let mut damaged = bytes.clone();
         damaged[at] ^= 4;
         std::fs::write(&path, damaged).expect("writable");
-        assert!(matches!(Store::loyalty(&disk), Err(OpenError::Damaged { .. })), "{at}");
+        assert!(matches!(Store::lease_promise(&disk), Err(OpenError::Damaged { .. })), "{at}");
         std::fs::write(&path, &bytes[..at]).expect("writable");
-        assert!(matches!(Store::loyalty(&disk), Err(OpenError::Damaged { .. })), "cut at {at}");
+        assert!(
+            matches!(Store::lease_promise(&disk), Err(OpenError::Damaged { .. })),
+            "cut at {at}"
+        );
     }
 }
 
@@ -90,17 +93,17 @@ fn what_was_promised_to_a_leader_is_remembered_and_damage_is_told() {
 fn what_others_hold_is_remembered_and_damage_is_told() {
     let folder = tempfile::tempdir().expect("there is a temporary folder");
     let disk = RealDisk::open(folder.path()).expect("nobody holds it");
-    let mut holdings = Holdings::default();
-    assert_eq!(Store::holdings(&disk), Ok(holdings.clone()));
+    let mut peer_positions = PeerPositions::default();
+    assert_eq!(Store::peer_positions(&disk), Ok(peer_positions.clone()));
     for member in 1..=300 {
-        holdings.hear(NodeId::new(member).expect("not zero"), Index(member * 10));
-        Store::keep_holdings(&disk, &holdings).expect("there is room");
-        assert_eq!(Store::holdings(&disk), Ok(holdings.clone()));
+        peer_positions.record(NodeId::new(member).expect("not zero"), Index(member * 10));
+        Store::save_peer_positions(&disk, &peer_positions).expect("there is room");
+        assert_eq!(Store::peer_positions(&disk), Ok(peer_positions.clone()));
     }
     let path = folder.path().join("holdings");
     let bytes = std::fs::read(&path).expect("it is there");
     std::fs::write(&path, &bytes[1..]).expect("writable");
-    assert!(matches!(Store::holdings(&disk), Err(OpenError::Damaged { .. })));
+    assert!(matches!(Store::peer_positions(&disk), Err(OpenError::Damaged { .. })));
 }
 
 #[test]

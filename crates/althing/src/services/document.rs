@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 
 use althing_atomic_commit::Decision;
-use althing_atomic_commit::saga::{self, Answer, Ending, Plan};
+use althing_atomic_commit::saga::{self, Outcome, Plan, Response};
 use althing_atomic_commit::tcc::{self, Tcc};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -334,7 +334,7 @@ impl Work {
     /// Whether all was done or, if not, all undone; `None` while there is something to do.
     pub fn ending(&self) -> Option<bool> {
         match self {
-            Self::Saga { .. } => self.machine().ending().map(|ending| ending == Ending::Completed),
+            Self::Saga { .. } => self.machine().ending().map(|ending| ending == Outcome::Completed),
             Self::Tcc { is_confirmed, .. } => is_confirmed.filter(|_| self.tcc_machine().is_over()),
         }
     }
@@ -375,13 +375,13 @@ impl Work {
 
     fn machine(&self) -> saga::Saga {
         let Self::Saga { saga, answers, is_cancelled } = self else {
-            return saga::Saga::new(Plan::at_once(0));
+            return saga::Saga::new(Plan::parallel(0));
         };
         let mut machine = saga::Saga::new(saga.plan().expect("it was checked when it came in"));
         // Nothing is done any more once something is undone, so this is the order they came in.
         let (doing, undoing): (Vec<_>, Vec<_>) =
             answers.iter().copied().partition(|(operation, ..)| *operation == Operation::Do);
-        let answer = |is_refused| if is_refused { Answer::Refused } else { Answer::Done };
+        let answer = |is_refused| if is_refused { Response::Refused } else { Response::Done };
         for (_, step, is_refused) in doing {
             machine.answered(saga::Call::Do(step), answer(is_refused));
         }
@@ -389,7 +389,7 @@ impl Work {
             machine.cancel();
         }
         for (_, step, _) in undoing {
-            machine.answered(saga::Call::Undo(step), Answer::Done);
+            machine.answered(saga::Call::Undo(step), Response::Done);
         }
         machine
     }

@@ -110,7 +110,7 @@ pub enum Role {
 impl Role {
     /// Everybody of a transaction in which these will vote so. The first leader begins; the others
     /// take over from it.
-    pub fn cast(
+    pub fn all_parties(
         leaders: &[NodeId],
         acceptors: &[NodeId],
         votes: &[(NodeId, bool)],

@@ -91,7 +91,7 @@ pub enum Role {
 impl Role {
     /// Everybody of a transaction in which these will vote so. With `has_last_agent` the last of
     /// them decides.
-    pub fn cast(
+    pub fn all_parties(
         coordinator: NodeId,
         votes: &[(NodeId, Vote)],
         has_last_agent: bool,

@@ -234,8 +234,9 @@ impl Settings {
             can_be_found(address, hint)?;
         }
         let nodes = self.initial_cluster.len();
-        if let Some(count) =
-            self.write_quorum.filter(|count| !althing_node::Settings::can_found(nodes, *count))
+        if let Some(count) = self
+            .write_quorum
+            .filter(|count| !althing_node::Settings::is_valid_write_quorum(nodes, *count))
         {
             let message = format!("{count} of {nodes} nodes are no write quorum");
             return Err(Failure::usage(message)

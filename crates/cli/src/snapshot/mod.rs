@@ -89,15 +89,15 @@ fn no_backup(file: &Path, error: &BackupError) -> Failure {
         BackupError::Read(cause) => {
             failure(format!("cannot read {name}")).cause(cause).hint("check the path")
         }
-        BackupError::Foreign | BackupError::Seal | BackupError::State(_) => {
+        BackupError::UnknownFormat | BackupError::Checksum | BackupError::State(_) => {
             failure(format!("cannot use {name}")).hint("make one with `althing snapshot save FILE`")
         }
         BackupError::InUse => failure("a new cluster needs a new folder".to_owned())
             .hint("name one that is not there or is empty with --data"),
         BackupError::Settings(_) => failure("the settings contradict themselves".to_owned()),
-        BackupError::Joins => failure("a backup founds a cluster".to_owned())
+        BackupError::JoinNotAllowed => failure("a backup founds a cluster".to_owned())
             .hint("instead of --join, give all members the same --initial-cluster, in `serve` too"),
-        BackupError::Ahead => failure("the revision cannot go so far ahead".to_owned())
+        BackupError::RevisionOverflow => failure("the revision cannot go so far ahead".to_owned())
             .hint("choose a smaller --bump-revision"),
         BackupError::Open(_) | BackupError::Write(_) => {
             failure("the data folder cannot be written".to_owned())

@@ -26,7 +26,7 @@ pub(super) fn run(
     arguments: &StatusArguments,
 ) -> Result<Outcome, Failure> {
     let file = &arguments.file;
-    let summary = File::open(file).map_err(BackupError::Read).and_then(backup::examine);
+    let summary = File::open(file).map_err(BackupError::Read).and_then(backup::inspect);
     let summary = summary.map_err(|error| no_backup(file, &error))?;
     show(file, &summary, global.format()).map(|()| Outcome::Done)
 }

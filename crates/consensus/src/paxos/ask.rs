@@ -7,18 +7,18 @@ use crate::replication::{self, Body, Protocol, require_following};
 
 /// What candidates and acceptors say to each other in phase one.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ask {
+pub enum ElectionMessage {
     /// Would-be candidate → everyone: would you help me to lead? Costs nobody a ballot.
-    Canvass {
+    PreVote {
         /// The sender's log, without what it holds.
-        outline: Outline,
+        summary: LogSummary,
     },
     /// Candidate → everyone: promise me this ballot, and tell me what you accepted (phase 1a).
     Prepare {
         /// The sender's log, without what it holds.
-        outline: Outline,
+        summary: LogSummary,
         /// The leader asked the sender to stand: that it lives is no reason not to listen.
-        handed_over: bool,
+        is_transfer: bool,
     },
     /// Candidate → acceptor: your promise did not fit into one message; go on after this entry.
     More {
@@ -49,14 +49,14 @@ pub struct Promise {
 
 /// A log without what its entries carry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Outline {
+pub struct LogSummary {
     /// The entry after which the log begins.
     pub begin: LogId,
     /// The last of every run of entries that one ballot names, in order.
     pub runs: Vec<LogId>,
 }
 
-impl Outline {
+impl LogSummary {
     /// The last entry.
     pub(super) fn last(&self) -> LogId {
         self.runs.last().copied().unwrap_or(self.begin)
@@ -73,33 +73,33 @@ impl Outline {
     }
 }
 
-impl replication::Ask for Ask {
+impl replication::ElectionMessage for ElectionMessage {
     fn disturbs(&self) -> bool {
-        matches!(self, Self::Canvass { .. } | Self::Prepare { handed_over: false, .. })
+        matches!(self, Self::PreVote { .. } | Self::Prepare { is_transfer: false, .. })
     }
 
     fn is_question(&self) -> bool {
-        matches!(self, Self::Canvass { .. } | Self::Prepare { .. })
+        matches!(self, Self::PreVote { .. } | Self::Prepare { .. })
     }
 
-    fn refusal<P: Protocol<Ask = Self>>(&self) -> Option<Body<P>> {
+    fn refusal<P: Protocol<ElectionMessage = Self>>(&self) -> Option<Body<P>> {
         match self {
-            Self::Canvass { .. } => Some(Body::PreVoteReply { granted: false }),
-            Self::Prepare { .. } => Some(Body::Ask(Self::Outbid)),
+            Self::PreVote { .. } => Some(Body::PreVoteReply { granted: false }),
+            Self::Prepare { .. } => Some(Body::ElectionMessage(Self::Outbid)),
             Self::More { .. } | Self::Promise(_) | Self::Outbid => None,
         }
     }
 
     fn encode(&self, writer: &mut Writer<'_>) {
         match self {
-            Self::Canvass { outline } => {
+            Self::PreVote { summary } => {
                 writer.u8(31);
-                encode_outline(outline, writer);
+                encode_outline(summary, writer);
             }
-            Self::Prepare { outline, handed_over } => {
+            Self::Prepare { summary, is_transfer } => {
                 writer.u8(32);
-                writer.bool(*handed_over);
-                encode_outline(outline, writer);
+                writer.bool(*is_transfer);
+                encode_outline(summary, writer);
             }
             Self::More { after } => {
                 writer.u8(33);
@@ -124,10 +124,10 @@ impl replication::Ask for Ask {
 
     fn decode(tag: u8, reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(match tag {
-            31 => Self::Canvass { outline: decode_outline(reader)? },
+            31 => Self::PreVote { summary: decode_outline(reader)? },
             32 => {
-                let handed_over = reader.bool()?;
-                Self::Prepare { outline: decode_outline(reader)?, handed_over }
+                let is_transfer = reader.bool()?;
+                Self::Prepare { summary: decode_outline(reader)?, is_transfer }
             }
             33 => Self::More { after: reader.index()? },
             34 => Self::Promise(decode_promise(reader)?),
@@ -137,13 +137,13 @@ impl replication::Ask for Ask {
     }
 }
 
-fn encode_outline(Outline { begin, runs }: &Outline, writer: &mut Writer<'_>) {
+fn encode_outline(LogSummary { begin, runs }: &LogSummary, writer: &mut Writer<'_>) {
     writer.log_id(*begin);
     writer.u32(u32::try_from(runs.len()).expect("as many as leaderships at most"));
     runs.iter().for_each(|run| writer.log_id(*run));
 }
 
-fn decode_outline(reader: &mut Reader<'_>) -> Result<Outline, DecodeError> {
+fn decode_outline(reader: &mut Reader<'_>) -> Result<LogSummary, DecodeError> {
     let begin = reader.log_id()?;
     let count = reader.u32()? as usize;
     // A run takes 24 bytes, so a hostile count cannot reserve more than the input.
@@ -156,7 +156,7 @@ fn decode_outline(reader: &mut Reader<'_>) -> Result<Outline, DecodeError> {
         }
         runs.push(run);
     }
-    Ok(Outline { begin, runs })
+    Ok(LogSummary { begin, runs })
 }
 
 fn decode_promise(reader: &mut Reader<'_>) -> Result<Promise, DecodeError> {
@@ -177,7 +177,7 @@ fn decode_promise(reader: &mut Reader<'_>) -> Result<Promise, DecodeError> {
     Ok(Promise { previous, entries, more, commit, acceptances })
 }
 
-impl fmt::Display for Outline {
+impl fmt::Display for LogSummary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "[{}", self.begin)?;
         self.runs.iter().try_for_each(|run| write!(f, " {run}"))?;
@@ -185,13 +185,13 @@ impl fmt::Display for Outline {
     }
 }
 
-impl fmt::Display for Ask {
+impl fmt::Display for ElectionMessage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Canvass { outline } => write!(f, "Canvass log={outline}"),
-            Self::Prepare { outline, handed_over } => {
-                let handed_over = if *handed_over { " handed-over" } else { "" };
-                write!(f, "Prepare log={outline}{handed_over}")
+            Self::PreVote { summary } => write!(f, "Canvass log={summary}"),
+            Self::Prepare { summary, is_transfer } => {
+                let is_transfer = if *is_transfer { " handed-over" } else { "" };
+                write!(f, "Prepare log={summary}{is_transfer}")
             }
             Self::More { after } => write!(f, "More after={after}"),
             Self::Promise(Promise { previous, entries, more, commit, acceptances }) => {
@@ -230,15 +230,17 @@ mod tests {
             commit: Index(3),
             acceptances: vec![Acceptance { ballot: ballot(8), through: Index(5) }],
         };
-        let outline = Outline { begin: id(1, 2), runs: vec![id(2, 5), id(7, 6)] };
+        let summary = LogSummary { begin: id(1, 2), runs: vec![id(2, 5), id(7, 6)] };
         let asks = [
-            Ask::Canvass { outline: outline.clone() },
-            Ask::Prepare { outline, handed_over: true },
-            Ask::More { after: Index(9) },
-            Ask::Promise(promise),
-            Ask::Outbid,
+            ElectionMessage::PreVote { summary: summary.clone() },
+            ElectionMessage::Prepare { summary, is_transfer: true },
+            ElectionMessage::More { after: Index(9) },
+            ElectionMessage::Promise(promise),
+            ElectionMessage::Outbid,
         ];
-        asks.into_iter().map(|ask| Message { epoch: ballot(9), body: Body::Ask(ask) }).collect()
+        asks.into_iter()
+            .map(|ask| Message { epoch: ballot(9), body: Body::ElectionMessage(ask) })
+            .collect()
     }
 
     #[test]
@@ -275,8 +277,8 @@ mod tests {
     fn an_outline_knows_every_name() {
         let ballot = |round| Ballot::new(round, NodeId::new(3).expect("not zero"));
         let id = |round, index| LogId::new(ballot(round), Index(index));
-        let outline = Outline { begin: id(1, 2), runs: vec![id(2, 5), id(7, 6)] };
-        let names = (1..=7).map(|index| outline.ballot_at(Index(index)).map(|known| known.round));
+        let summary = LogSummary { begin: id(1, 2), runs: vec![id(2, 5), id(7, 6)] };
+        let names = (1..=7).map(|index| summary.ballot_at(Index(index)).map(|known| known.round));
         let names: Vec<Option<u64>> = names.collect();
         assert_eq!(names, [None, Some(1), Some(2), Some(2), Some(2), Some(7), None]);
     }

@@ -66,11 +66,11 @@ pub mod synod;
 use crate::replication::{self, Machine};
 
 pub use crate::replication::{Bug, Options};
-pub use ask::{Ask, Outline, Promise};
+pub use ask::{ElectionMessage, LogSummary, Promise};
 pub use phase_one::{Phase, Promised};
-pub use rules::Ballots;
+pub use rules::PaxosRules;
 
 /// A Multi-Paxos server: proposer, acceptor and learner in one.
-pub type MultiPaxos = Machine<Ballots>;
+pub type MultiPaxos = Machine<PaxosRules>;
 /// What one Multi-Paxos server says to another.
-pub type Message = replication::Message<Ballots>;
+pub type Message = replication::Message<PaxosRules>;

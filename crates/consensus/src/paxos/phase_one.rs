@@ -5,8 +5,8 @@ use althing_core::{
     Acceptances, Ballot, Configuration, Entry, Index, LogId, NodeId, Op, Payload, Quorum, Time,
 };
 
-use super::Ballots;
-use super::ask::{Ask, Outline, Promise};
+use super::PaxosRules;
+use super::ask::{ElectionMessage, LogSummary, Promise};
 use crate::replication::{Body, Bug, Candidate, Machine, Role, Stage, batch};
 
 /// What a candidate does after it asked for promises.
@@ -67,9 +67,9 @@ impl Held<'_> {
     }
 }
 
-impl Machine<Ballots> {
+impl Machine<PaxosRules> {
     /// Opens a ballot of our own and asks everyone to promise it (phase 1a).
-    pub(super) fn prepare(&mut self, now: Time, handed_over: bool) {
+    pub(super) fn prepare(&mut self, now: Time, is_transfer: bool) {
         let before = self.promise;
         self.promise = Ballot::new(before.round + 1, self.id);
         let written = if self.has(Bug::ReusesBallot) { before } else { self.promise };
@@ -77,16 +77,19 @@ impl Machine<Ballots> {
         let asked: BTreeSet<NodeId> = self.fellow_voters().into_iter().collect();
         let phase = Phase::Asking { asked: asked.clone(), promises: BTreeMap::new() };
         self.candidate_of_own(now, phase);
-        asked.into_iter().for_each(|acceptor| self.ask(acceptor, handed_over));
+        asked.into_iter().for_each(|acceptor| self.ask(acceptor, is_transfer));
     }
 
     /// The ballot is durable before anyone hears of it: it is never used a second time.
-    fn ask(&mut self, acceptor: NodeId, handed_over: bool) {
-        let outline = self.outline();
-        self.send_durably(acceptor, Body::Ask(Ask::Prepare { outline, handed_over }));
+    fn ask(&mut self, acceptor: NodeId, is_transfer: bool) {
+        let summary = self.summary();
+        self.send_durably(
+            acceptor,
+            Body::ElectionMessage(ElectionMessage::Prepare { summary, is_transfer }),
+        );
     }
 
-    pub(super) fn outline(&self) -> Outline {
+    pub(super) fn summary(&self) -> LogSummary {
         let begin = self.log.begin();
         let mut runs: Vec<LogId> = Vec::new();
         for entry in self.log.entries_from(begin.index.next()) {
@@ -95,7 +98,7 @@ impl Machine<Ballots> {
                 None => runs.push(entry.id),
             }
         }
-        Outline { begin, runs }
+        LogSummary { begin, runs }
     }
 
     /// Whether somebody with such a log should lead, if nobody does. It may lack what we hold, and
@@ -104,20 +107,20 @@ impl Machine<Ballots> {
     /// From the witness nobody can learn what an entry says.
     ///
     /// Somebody is never refused: of those whose logs begin last, who has the greatest last entry.
-    pub(super) fn would_help(&self, outline: &Outline) -> bool {
-        let Some(agreed) = self.agreed_with(outline) else { return false };
+    pub(super) fn would_help(&self, summary: &LogSummary) -> bool {
+        let Some(agreed) = self.agreed_with(summary) else { return false };
         let last = self.log.last();
         let bytes_max = if self.is_witness() { 0 } else { self.options.append_bytes_max };
         let told_at_once = self.tail_within(last.index, bytes_max);
-        agreed < outline.begin.index || outline.last() >= last || told_at_once <= agreed
+        agreed < summary.begin.index || summary.last() >= last || told_at_once <= agreed
     }
 
     /// Someone asked for a promise, which was given by entering its ballot; it is told what we
     /// accepted (phase 1b).
-    pub(super) fn promise_to(&mut self, now: Time, candidate: NodeId, outline: &Outline) {
+    pub(super) fn promise_to(&mut self, now: Time, candidate: NodeId, summary: &LogSummary) {
         self.be_patient(now);
-        let Some(agreed) = self.agreed_with(outline) else { return };
-        if agreed >= outline.begin.index {
+        let Some(agreed) = self.agreed_with(summary) else { return };
+        if agreed >= summary.begin.index {
             self.tell_accepted(candidate, agreed);
         } else {
             self.promise_without_a_say(candidate);
@@ -136,18 +139,18 @@ impl Machine<Ballots> {
             commit: self.commit,
             acceptances: Vec::new(),
         };
-        self.send_durably(candidate, Body::Ask(Ask::Promise(promise)));
+        self.send_durably(candidate, Body::ElectionMessage(ElectionMessage::Promise(promise)));
     }
 
     /// The last place up to which our log and this one are the same; zero if ours ends before that
     /// one begins. `None` if ours begins where that one has not come yet: then no promise would
     /// help it, for it could not be told what was chosen in between.
-    fn agreed_with(&self, outline: &Outline) -> Option<Index> {
+    fn agreed_with(&self, summary: &LogSummary) -> Option<Index> {
         let begin = self.log.begin().index;
-        let from = begin.max(outline.begin.index);
-        let mut index = self.log.last().index.min(outline.last().index);
+        let from = begin.max(summary.begin.index);
+        let mut index = self.log.last().index.min(summary.last().index);
         while index >= from {
-            if outline.ballot_at(index) == self.log.ballot_at(index) {
+            if summary.ballot_at(index) == self.log.ballot_at(index) {
                 return Some(index);
             }
             if index == Index::ZERO {
@@ -155,7 +158,7 @@ impl Machine<Ballots> {
             }
             index = index.previous();
         }
-        (outline.begin.index >= begin).then_some(Index::ZERO)
+        (summary.begin.index >= begin).then_some(Index::ZERO)
     }
 
     /// Tells the candidate what we hold after `previous`.
@@ -177,7 +180,7 @@ impl Machine<Ballots> {
             commit: self.commit,
             acceptances: self.acceptances.iter().collect(),
         };
-        self.send_durably(candidate, Body::Ask(Ask::Promise(promise)));
+        self.send_durably(candidate, Body::ElectionMessage(ElectionMessage::Promise(promise)));
     }
 
     /// An acceptor promised; this is, or begins, what it accepted.
@@ -208,7 +211,7 @@ impl Machine<Ballots> {
             candidate.deadline = deadline;
         }
         if more {
-            self.send(from, Body::Ask(Ask::More { after }));
+            self.send(from, Body::ElectionMessage(ElectionMessage::More { after }));
         } else {
             self.count_grant(now, from);
         }
@@ -300,7 +303,7 @@ impl Machine<Ballots> {
     fn members_by(&self, found: &[Entry]) -> Arc<Configuration> {
         let named = found.iter().rev().find_map(|entry| match &entry.payload {
             Payload::Configuration(configuration) => Some(Arc::clone(configuration)),
-            Payload::Opening | Payload::Command(_) | Payload::Withheld => None,
+            Payload::Noop | Payload::Command(_) | Payload::Withheld => None,
         });
         let committed = || self.configurations.at(self.commit);
         named.or_else(|| committed().cloned()).unwrap_or_else(|| Arc::clone(&self.deciding))
@@ -349,7 +352,7 @@ impl Machine<Ballots> {
         let whole = held.find(|held| held.id == entry.id && held.payload != Payload::Withheld);
         let mut entry = whole.unwrap_or(entry).clone();
         if self.has(Bug::FillsWithheld) && entry.payload == Payload::Withheld {
-            entry.payload = Payload::Opening;
+            entry.payload = Payload::Noop;
         }
         entry
     }

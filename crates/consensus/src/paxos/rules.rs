@@ -1,20 +1,20 @@
 use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_core::{Acceptance, Ballot, Index, NodeId, Op, Time};
 
-use super::ask::Ask;
+use super::ask::ElectionMessage;
 use super::phase_one::Phase;
 use crate::replication::{Body, Bug, Machine, Protocol};
 
 /// What makes Multi-Paxos of the replication: its epochs are ballots, any member may lead that
 /// learns what a quorum accepted, and what it learns it proposes again under its own ballot.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ballots {}
+pub enum PaxosRules {}
 
-impl Protocol for Ballots {
+impl Protocol for PaxosRules {
     const NAME: &'static str = "paxos/2";
     const EPOCH: char = 'b';
 
-    type Ask = Ask;
+    type ElectionMessage = ElectionMessage;
     type Asking = Phase;
 
     fn epoch(promise: Ballot) -> Ballot {
@@ -29,28 +29,28 @@ impl Protocol for Ballots {
         reader.ballot()
     }
 
-    fn pre_vote(machine: &Machine<Self>) -> Ask {
-        Ask::Canvass { outline: machine.outline() }
+    fn pre_vote(machine: &Machine<Self>) -> ElectionMessage {
+        ElectionMessage::PreVote { summary: machine.summary() }
     }
 
-    fn stand(machine: &mut Machine<Self>, now: Time, handed_over: bool) {
-        machine.prepare(now, handed_over);
+    fn stand(machine: &mut Machine<Self>, now: Time, is_transfer: bool) {
+        machine.prepare(now, is_transfer);
     }
 
-    fn hear(machine: &mut Machine<Self>, now: Time, from: NodeId, ask: Ask) {
+    fn hear(machine: &mut Machine<Self>, now: Time, from: NodeId, ask: ElectionMessage) {
         match ask {
-            Ask::Canvass { outline } => {
-                let granted = machine.would_help(&outline);
+            ElectionMessage::PreVote { summary } => {
+                let granted = machine.would_help(&summary);
                 machine.send(from, Body::PreVoteReply { granted });
             }
-            Ask::Prepare { outline, .. } => machine.promise_to(now, from, &outline),
-            Ask::More { after } => {
+            ElectionMessage::Prepare { summary, .. } => machine.promise_to(now, from, &summary),
+            ElectionMessage::More { after } => {
                 machine.be_patient(now);
                 machine.tell_accepted(from, after);
             }
-            Ask::Promise(promise) => machine.promised(now, from, promise),
+            ElectionMessage::Promise(promise) => machine.promised(now, from, promise),
             // The message bore a greater ballot, or it is old.
-            Ask::Outbid => {}
+            ElectionMessage::Outbid => {}
         }
     }
 
@@ -74,7 +74,7 @@ impl Protocol for Ballots {
     }
 }
 
-impl Machine<Ballots> {
+impl Machine<PaxosRules> {
     /// Accepts every entry up to `matched` under the current ballot (phase 2b). Those that the
     /// ballot names, and those that are known to be chosen, need no word.
     pub(super) fn accept_through(&mut self, matched: Index) {

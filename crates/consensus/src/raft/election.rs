@@ -8,11 +8,11 @@ use crate::replication::{self, Body, Bug, Machine, Protocol, Role};
 /// What makes Raft of the replication: its epochs are terms, each server votes once in each, for a
 /// candidate whose log is at least as up to date as its own.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Terms {}
+pub enum RaftRules {}
 
 /// What candidates and voters say to each other.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Ask {
+pub enum ElectionMessage {
     /// Would-be candidate → everyone: would you vote for me in the next term? Costs nobody a term
     /// (section 9.6 of the thesis).
     PreVote {
@@ -25,7 +25,7 @@ pub enum Ask {
         last: LogId,
         /// The leader asked the sender to stand (thesis, section 3.10): that it lives is no reason
         /// not to vote.
-        handed_over: bool,
+        is_transfer: bool,
     },
     /// Everyone → candidate. A granted vote is durable before it is sent.
     VoteReply {
@@ -34,11 +34,11 @@ pub enum Ask {
     },
 }
 
-impl Protocol for Terms {
+impl Protocol for RaftRules {
     const NAME: &'static str = "raft/3";
     const EPOCH: char = 't';
 
-    type Ask = Ask;
+    type ElectionMessage = ElectionMessage;
     type Asking = ();
 
     fn epoch(promise: Ballot) -> Ballot {
@@ -53,32 +53,37 @@ impl Protocol for Terms {
         reader.count().map(Ballot::unvoted)
     }
 
-    fn pre_vote(machine: &Machine<Self>) -> Ask {
-        Ask::PreVote { last: machine.log.last() }
+    fn pre_vote(machine: &Machine<Self>) -> ElectionMessage {
+        ElectionMessage::PreVote { last: machine.log.last() }
     }
 
     /// Opens the next term, votes for itself and asks for the others' votes.
-    fn stand(machine: &mut Machine<Self>, now: Time, handed_over: bool) {
+    fn stand(machine: &mut Machine<Self>, now: Time, is_transfer: bool) {
         machine.promise = Ballot::new(machine.promise.round + 1, machine.id);
         machine.journal.promise(machine.promise);
         machine.candidate_of_own(now, ());
         let last = machine.log.last();
         for peer in machine.fellow_voters() {
-            machine.send_durably(peer, Body::Ask(Ask::Vote { last, handed_over }));
+            machine.send_durably(
+                peer,
+                Body::ElectionMessage(ElectionMessage::Vote { last, is_transfer }),
+            );
         }
     }
 
-    fn hear(machine: &mut Machine<Self>, now: Time, from: NodeId, ask: Ask) {
+    fn hear(machine: &mut Machine<Self>, now: Time, from: NodeId, ask: ElectionMessage) {
         match ask {
-            Ask::PreVote { last } => {
+            ElectionMessage::PreVote { last } => {
                 let granted = is_up_to_date(machine, last);
                 machine.send(from, Body::PreVoteReply { granted });
             }
-            Ask::Vote { last, handed_over } => vote(machine, now, from, last, handed_over),
-            Ask::VoteReply { granted: true } if machine.has_asked() => {
+            ElectionMessage::Vote { last, is_transfer } => {
+                vote(machine, now, from, last, is_transfer)
+            }
+            ElectionMessage::VoteReply { granted: true } if machine.has_asked() => {
                 machine.count_grant(now, from);
             }
-            Ask::VoteReply { .. } => {}
+            ElectionMessage::VoteReply { .. } => {}
         }
     }
 
@@ -104,16 +109,16 @@ impl Protocol for Terms {
 
 /// Whether a candidate with this last entry may have a vote: its log is at least as up to date as
 /// ours (5.4.1).
-fn is_up_to_date(machine: &Machine<Terms>, last: LogId) -> bool {
+fn is_up_to_date(machine: &Machine<RaftRules>, last: LogId) -> bool {
     let blindly = machine.has(Bug::VotesBlindly)
         || machine.has(Bug::WitnessVotesBlindly) && machine.is_witness();
     last >= machine.log.last() || blindly
 }
 
 /// A candidate asks for the vote of this term (5.2, 5.4.1).
-fn vote(machine: &mut Machine<Terms>, now: Time, from: NodeId, last: LogId, handed_over: bool) {
+fn vote(machine: &mut Machine<RaftRules>, now: Time, from: NodeId, last: LogId, is_transfer: bool) {
     let free = machine.promise.node.is_none() || machine.promise.node == Some(from);
-    let blindly = handed_over && machine.has(Bug::HandsOverBlindly);
+    let blindly = is_transfer && machine.has(Bug::HandsOverBlindly);
     let free = free || machine.has(Bug::VotesTwice);
     let granted = free && (is_up_to_date(machine, last) || blindly);
     if granted {
@@ -129,22 +134,22 @@ fn vote(machine: &mut Machine<Terms>, now: Time, from: NodeId, last: LogId, hand
         }
         machine.be_patient(now);
     }
-    machine.send_durably(from, Body::Ask(Ask::VoteReply { granted }));
+    machine.send_durably(from, Body::ElectionMessage(ElectionMessage::VoteReply { granted }));
 }
 
-impl replication::Ask for Ask {
+impl replication::ElectionMessage for ElectionMessage {
     fn disturbs(&self) -> bool {
-        matches!(self, Self::PreVote { .. } | Self::Vote { handed_over: false, .. })
+        matches!(self, Self::PreVote { .. } | Self::Vote { is_transfer: false, .. })
     }
 
     fn is_question(&self) -> bool {
         matches!(self, Self::PreVote { .. } | Self::Vote { .. })
     }
 
-    fn refusal<P: Protocol<Ask = Self>>(&self) -> Option<Body<P>> {
+    fn refusal<P: Protocol<ElectionMessage = Self>>(&self) -> Option<Body<P>> {
         match self {
             Self::PreVote { .. } => Some(Body::PreVoteReply { granted: false }),
-            Self::Vote { .. } => Some(Body::Ask(Self::VoteReply { granted: false })),
+            Self::Vote { .. } => Some(Body::ElectionMessage(Self::VoteReply { granted: false })),
             Self::VoteReply { .. } => None,
         }
     }
@@ -155,10 +160,10 @@ impl replication::Ask for Ask {
                 writer.u8(1);
                 writer.log_id(*last);
             }
-            Self::Vote { last, handed_over } => {
+            Self::Vote { last, is_transfer } => {
                 writer.u8(3);
                 writer.log_id(*last);
-                writer.bool(*handed_over);
+                writer.bool(*is_transfer);
             }
             Self::VoteReply { granted } => {
                 writer.u8(4);
@@ -170,19 +175,19 @@ impl replication::Ask for Ask {
     fn decode(tag: u8, reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(match tag {
             1 => Self::PreVote { last: reader.log_id()? },
-            3 => Self::Vote { last: reader.log_id()?, handed_over: reader.bool()? },
+            3 => Self::Vote { last: reader.log_id()?, is_transfer: reader.bool()? },
             4 => Self::VoteReply { granted: reader.bool()? },
             tag => return Err(DecodeError::UnknownTag { what: "message", tag }),
         })
     }
 }
 
-impl fmt::Display for Ask {
+impl fmt::Display for ElectionMessage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::PreVote { last } => write!(f, "PreVote last={last}"),
-            Self::Vote { last, handed_over: false } => write!(f, "Vote last={last}"),
-            Self::Vote { last, handed_over: true } => write!(f, "Vote last={last} handed-over"),
+            Self::Vote { last, is_transfer: false } => write!(f, "Vote last={last}"),
+            Self::Vote { last, is_transfer: true } => write!(f, "Vote last={last} handed-over"),
             Self::VoteReply { granted } => write!(f, "VoteReply granted={granted}"),
         }
     }

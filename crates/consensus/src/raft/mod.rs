@@ -41,9 +41,9 @@ mod election;
 use crate::replication::{self, Machine};
 
 pub use crate::replication::{AppendOutcome, Bug, Options};
-pub use election::{Ask, Terms};
+pub use election::{ElectionMessage, RaftRules};
 
 /// A Raft server.
-pub type Raft = Machine<Terms>;
+pub type Raft = Machine<RaftRules>;
 /// What one Raft server says to another.
-pub type Message = replication::Message<Terms>;
+pub type Message = replication::Message<RaftRules>;

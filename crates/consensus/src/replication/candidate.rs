@@ -45,7 +45,7 @@ impl<P: Protocol> Machine<P> {
         self.candidate(now, Stage::PreVote);
         let question = P::pre_vote(self);
         for peer in self.fellow_voters() {
-            self.send(peer, Body::Ask(question.clone()));
+            self.send(peer, Body::ElectionMessage(question.clone()));
         }
         self.count_grant(now, self.id);
     }

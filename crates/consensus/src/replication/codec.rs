@@ -2,8 +2,8 @@ use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_core::{Entry, Index, decode_entries, encode_entries};
 
 use super::message::{AppendOutcome, Body, Message};
-use super::protocol::{Ask, Protocol};
-use crate::{Chunk, Proposal, ProposalId, ReadId, Refusal};
+use super::protocol::{ElectionMessage, Protocol};
+use crate::{Chunk, Proposal, ProposalId, ProposeError, ReadId};
 
 /// The largest piece of a snapshot that is read from a peer, in bytes.
 const CHUNK_SIZE_MAX: usize = 4 << 20;
@@ -18,7 +18,7 @@ impl<P: Protocol> crate::Message for Message<P> {
                 writer.u8(2);
                 writer.bool(*granted);
             }
-            Body::Ask(ask) => ask.encode(writer),
+            Body::ElectionMessage(ask) => ask.encode(writer),
             Body::Append { previous, entries, commit, round } => {
                 writer.u8(5);
                 writer.log_id(*previous);
@@ -26,10 +26,10 @@ impl<P: Protocol> crate::Message for Message<P> {
                 writer.u64(*round);
                 encode_entries(entries, writer);
             }
-            Body::AppendReply { round, loyal_for, outcome } => {
+            Body::AppendReply { round, no_vote_for, outcome } => {
                 writer.u8(6);
                 writer.u64(*round);
-                writer.u32(*loyal_for);
+                writer.u32(*no_vote_for);
                 encode_outcome(*outcome, writer);
             }
             Body::Commit { commit } => {
@@ -74,7 +74,7 @@ impl<P: Protocol> crate::Message for Message<P> {
             5 => decode_append(reader)?,
             6 => Body::AppendReply {
                 round: reader.u64()?,
-                loyal_for: reader.u32()?,
+                no_vote_for: reader.u32()?,
                 outcome: decode_outcome(reader)?,
             },
             7 => Body::Commit { commit: reader.log_id()? },
@@ -86,7 +86,7 @@ impl<P: Protocol> crate::Message for Message<P> {
             13 => Body::ReadReply { id: ReadId(reader.u64()?), index: reader.index()? },
             14 => Body::TimeoutNow,
             15 => Body::Removed,
-            tag => Body::Ask(P::Ask::decode(tag, reader)?),
+            tag => Body::ElectionMessage(P::ElectionMessage::decode(tag, reader)?),
         };
         Ok(Self { epoch, body })
     }
@@ -129,11 +129,11 @@ fn encode_proposals(proposals: &[Proposal], writer: &mut Writer<'_>) {
     }
 }
 
-fn encode_refuse(ids: &[ProposalId], reason: Refusal, writer: &mut Writer<'_>) {
+fn encode_refuse(ids: &[ProposalId], reason: ProposeError, writer: &mut Writer<'_>) {
     writer.u8(match reason {
-        Refusal::NoLeader => 0,
-        Refusal::Overloaded => 1,
-        Refusal::Transferring => 2,
+        ProposeError::NoLeader => 0,
+        ProposeError::Overloaded => 1,
+        ProposeError::Transferring => 2,
     });
     writer.u32(u32::try_from(ids.len()).expect("as many as were proposed at most"));
     for id in ids {
@@ -184,9 +184,9 @@ fn decode_proposals(reader: &mut Reader<'_>) -> Result<Vec<Proposal>, DecodeErro
 
 fn decode_refuse<P: Protocol>(reader: &mut Reader<'_>) -> Result<Body<P>, DecodeError> {
     let reason = match reader.u8()? {
-        0 => Refusal::NoLeader,
-        1 => Refusal::Overloaded,
-        2 => Refusal::Transferring,
+        0 => ProposeError::NoLeader,
+        1 => ProposeError::Overloaded,
+        2 => ProposeError::Transferring,
         tag => return Err(DecodeError::UnknownTag { what: "refusal", tag }),
     };
     let count = reader.u32()? as usize;
@@ -203,32 +203,32 @@ mod tests {
 
     use super::*;
     use crate::Message as _;
-    use crate::raft::{Ask, Terms};
+    use crate::raft::{ElectionMessage, RaftRules};
 
-    fn one_of_each() -> Vec<Body<Terms>> {
+    fn one_of_each() -> Vec<Body<RaftRules>> {
         let node = NodeId::new(3).expect("not zero");
         let id = |index| LogId::new(Ballot::new(7, node), Index(index));
         let entries = vec![
-            Entry { id: id(5), payload: Payload::Opening },
+            Entry { id: id(5), payload: Payload::Noop },
             Entry { id: id(6), payload: Payload::Command(b"x"[..].into()) },
             Entry { id: id(7), payload: Payload::Configuration(Configuration::of([node]).into()) },
         ];
         let chunk = Chunk { snapshot: id(9), offset: 4, data: b"bytes"[..].into(), last: true };
         vec![
-            Body::Ask(Ask::PreVote { last: id(4) }),
+            Body::ElectionMessage(ElectionMessage::PreVote { last: id(4) }),
             Body::PreVoteReply { granted: true },
-            Body::Ask(Ask::Vote { last: LogId::ZERO, handed_over: true }),
+            Body::ElectionMessage(ElectionMessage::Vote { last: LogId::ZERO, is_transfer: true }),
             Body::TimeoutNow,
             Body::Removed,
-            Body::Ask(Ask::VoteReply { granted: false }),
+            Body::ElectionMessage(ElectionMessage::VoteReply { granted: false }),
             Body::Append { previous: id(4), entries, commit: Index(3), round: 8 },
             Body::AppendReply {
                 round: 1,
-                loyal_for: 1000,
+                no_vote_for: 1000,
                 outcome: AppendOutcome::Accepted { matched: Index(6) },
             },
             Body::AppendReply {
-                loyal_for: 0,
+                no_vote_for: 0,
                 round: 1,
                 outcome: AppendOutcome::Rejected { previous: Index(9), hint: id(6) },
             },
@@ -238,7 +238,7 @@ mod tests {
             Body::Propose {
                 proposals: vec![Proposal { id: ProposalId(1), command: b"put"[..].into() }],
             },
-            Body::Refuse { ids: vec![ProposalId(1)], reason: Refusal::Overloaded },
+            Body::Refuse { ids: vec![ProposalId(1)], reason: ProposeError::Overloaded },
             Body::Read { id: ReadId(5) },
             Body::ReadReply { id: ReadId(5), index: Index(12) },
         ]
@@ -251,10 +251,10 @@ mod tests {
             let mut bytes = Vec::new();
             message.encode(&mut Writer(&mut bytes));
             let mut reader = Reader::new(&bytes);
-            assert_eq!(Message::<Terms>::decode(&mut reader).as_ref(), Ok(&message));
+            assert_eq!(Message::<RaftRules>::decode(&mut reader).as_ref(), Ok(&message));
             assert_eq!(reader.finish(), Ok(()));
             for cut in 0..bytes.len() {
-                let decoded = Message::<Terms>::decode(&mut Reader::new(&bytes[..cut]));
+                let decoded = Message::<RaftRules>::decode(&mut Reader::new(&bytes[..cut]));
                 assert!(decoded.is_err(), "{message} cut at {cut}");
             }
         }
@@ -270,7 +270,7 @@ mod tests {
                 let mut damaged = bytes.clone();
                 let at = random.below(damaged.len() as u64) as usize;
                 damaged[at] = random.next_u64() as u8;
-                let _decoded = Message::<Terms>::decode(&mut Reader::new(&damaged));
+                let _decoded = Message::<RaftRules>::decode(&mut Reader::new(&damaged));
             }
         }
     }

@@ -2,7 +2,7 @@ use althing_core::{Entry, Index, LogId, NodeId, Payload, Time};
 
 use super::message::{AppendOutcome, Body};
 use super::{Bug, Machine, Protocol, Role};
-use crate::{Output, Proposal, Refusal};
+use crate::{Output, Proposal, ProposeError};
 
 /// A server that takes its log from a leader, or waits for one.
 #[derive(Clone, Debug)]
@@ -83,8 +83,8 @@ impl<P: Protocol> Machine<P> {
         if previous.index >= begin.index && !self.log.contains(previous) {
             let hint = self.log.last_at_or_below(previous);
             let outcome = AppendOutcome::Rejected { previous: previous.index, hint };
-            let loyal_for = self.loyal_for();
-            let reply = Body::AppendReply { round, loyal_for, outcome };
+            let no_vote_for = self.no_vote_for();
+            let reply = Body::AppendReply { round, no_vote_for, outcome };
             self.send_after(from, self.journal.promised(), reply);
             return;
         }
@@ -149,10 +149,10 @@ impl<P: Protocol> Machine<P> {
         let Some(Owed { matched, round, heartbeat }) = follower.owed.take() else { return };
         let read_waits = round > follower.round_answered;
         follower.round_answered = follower.round_answered.max(round);
-        let loyal_for = self.loyal_for();
+        let no_vote_for = self.no_vote_for();
         let reply = |matched| Body::<P>::AppendReply {
             round,
-            loyal_for,
+            no_vote_for,
             outcome: AppendOutcome::Accepted { matched },
         };
         let durable = self.journal.durable();
@@ -188,7 +188,7 @@ impl<P: Protocol> Machine<P> {
 
     /// The leader that these were meant for is gone, and they were never sent.
     pub(super) fn refuse_forwarded(&mut self, proposals: Vec<Proposal>) {
-        let reason = Refusal::NoLeader;
+        let reason = ProposeError::NoLeader;
         let refused =
             proposals.into_iter().map(|Proposal { id, .. }| Output::Refused { id, reason });
         self.outgoing.extend(refused);

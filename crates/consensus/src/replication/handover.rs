@@ -2,7 +2,7 @@ use althing_core::{Ballot, NodeId, Quorum as _, Time};
 
 use super::message::Body;
 use super::{Bug, Machine, Protocol, Role};
-use crate::{Output, TransferOutcome, TransferRefusal};
+use crate::{Output, TransferError, TransferOutcome};
 
 /// A leadership on its way to another server (thesis, section 3.10).
 ///
@@ -32,24 +32,24 @@ impl Handover {
 }
 
 impl<P: Protocol> Machine<P> {
-    pub(super) fn begin_handover(&mut self, now: Time, to: NodeId) -> Result<(), TransferRefusal> {
+    pub(super) fn begin_handover(&mut self, now: Time, to: NodeId) -> Result<(), TransferError> {
         if !matches!(self.role, Role::Leader(_)) {
-            return Err(TransferRefusal::NotLeader(self.leader()));
+            return Err(TransferError::NotLeader(self.leader()));
         }
         if to == self.id {
-            return Err(TransferRefusal::AlreadyLeads);
+            return Err(TransferError::AlreadyLeads);
         }
         if !self.configurations.current().voters().contains(to) {
-            return Err(TransferRefusal::NotAVoter);
+            return Err(TransferError::NotAVoter);
         }
         if self.configurations.current().is_witness(to) {
-            return Err(TransferRefusal::Witness);
+            return Err(TransferError::Witness);
         }
         if let Some(handover) = &self.handover {
-            return Err(TransferRefusal::UnderWay(handover.to));
+            return Err(TransferError::UnderWay(handover.to));
         }
         if !self.could_elect(now) {
-            return Err(TransferRefusal::TooFewToElect);
+            return Err(TransferError::TooFewToElect);
         }
         let deadline = now + self.options.election_timeout;
         self.handover = Some(Handover { to, epoch: self.epoch(), deadline, asked: false });

@@ -10,7 +10,7 @@ use super::reads::{Read, Reads};
 use super::snapshot::Transfer;
 use super::witness::Unaided;
 use super::{Bug, Machine, Protocol, Role};
-use crate::{Output, Proposal, ProposalId, ReadId, Refusal};
+use crate::{Output, Proposal, ProposalId, ProposeError, ReadId};
 
 /// A server that leads.
 #[derive(Clone, Debug)]
@@ -69,7 +69,7 @@ impl<P: Protocol> Machine<P> {
             farewells: Vec::new(),
             unaided: Unaided::default(),
         });
-        self.append_payload(Payload::Opening);
+        self.append_payload(Payload::Noop);
     }
 
     /// Time passed while leading.
@@ -103,16 +103,16 @@ impl<P: Protocol> Machine<P> {
     }
 
     /// Appends a client's command, if there is room.
-    pub(super) fn append_command(&mut self, command: Arc<[u8]>) -> Result<Ballot, Refusal> {
+    pub(super) fn append_command(&mut self, command: Arc<[u8]>) -> Result<Ballot, ProposeError> {
         if self.is_handing_over() {
-            return Err(Refusal::Transferring);
+            return Err(ProposeError::Transferring);
         }
-        let Role::Leader(leader) = &mut self.role else { return Err(Refusal::NoLeader) };
+        let Role::Leader(leader) = &mut self.role else { return Err(ProposeError::NoLeader) };
         if leader.is_leaving {
-            return Err(Refusal::Transferring);
+            return Err(ProposeError::Transferring);
         }
         if leader.uncommitted_bytes >= self.options.uncommitted_bytes_max {
-            return Err(Refusal::Overloaded);
+            return Err(ProposeError::Overloaded);
         }
         self.append_payload(Payload::Command(command));
         Ok(self.promise)
@@ -137,7 +137,7 @@ impl<P: Protocol> Machine<P> {
             return;
         }
         let mut refused = Vec::new();
-        let mut why = Refusal::Overloaded;
+        let mut why = ProposeError::Overloaded;
         for Proposal { id, command } in proposals {
             if self.takes(from, id)
                 && let Err(reason) = self.append_command(command)
@@ -198,12 +198,12 @@ impl<P: Protocol> Machine<P> {
         &mut self,
         now: Time,
         from: NodeId,
-        (round, loyal_for): (u64, Duration),
+        (round, no_vote_for): (u64, Duration),
         outcome: AppendOutcome,
     ) {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&from) else { return };
-        progress.answer(now, round, loyal_for);
+        progress.answer(now, round, no_vote_for);
         match outcome {
             AppendOutcome::Accepted { matched } => {
                 let last = self.log.last().index;

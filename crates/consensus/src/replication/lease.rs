@@ -25,7 +25,7 @@ impl<P: Protocol> Machine<P> {
     }
 
     /// What a follower says of its loyalty since it last heard its leader, in milliseconds.
-    pub(super) fn loyal_for(&self) -> u32 {
+    pub(super) fn no_vote_for(&self) -> u32 {
         let patience = self.options.election_timeout.as_millis();
         let keeps = self.options.lease_drift.is_some();
         if keeps { u32::try_from(patience).unwrap_or(u32::MAX) } else { 0 }
@@ -47,7 +47,7 @@ impl<P: Protocol> Machine<P> {
             let Some(progress) = leader.progress.get(&node) else { return Time::ZERO };
             let begun = leader.reads.begun_at(progress.round);
             let begun = if from_answer { begun.map(|_| progress.heard_at) } else { begun };
-            begun.map_or(Time::ZERO, |begun| begun + shortened(progress.loyal_for, drift))
+            begun.map_or(Time::ZERO, |begun| begun + shortened(progress.no_vote_for, drift))
         };
         self.deciding.reached(ends).unwrap_or(Time::ZERO)
     }
@@ -69,41 +69,44 @@ mod tests {
 
     use super::super::{Body, Message, Options};
     use super::*;
-    use crate::raft::{Ask, Raft};
-    use crate::{Output, Replica as _, Restart};
+    use crate::raft::{ElectionMessage, Raft};
+    use crate::{Output, RecoveredState, Replica as _};
 
     #[test]
     fn who_promised_in_an_earlier_run_helps_nobody_before_that_time_is_over() {
         let node = |number| NodeId::new(number).expect("not zero");
-        let loyal_for = Duration::from_secs(5);
+        let no_vote_for = Duration::from_secs(5);
         let configuration = Configuration::of([node(1), node(2), node(3)]);
-        let restart = Restart { configuration, loyal_for, ..Restart::default() };
+        let restart = RecoveredState { configuration, no_vote_for, ..RecoveredState::default() };
         // It keeps no leases any more.
         let mut member = Raft::new(node(1), Options::default(), restart, 1, Time::ZERO);
-        assert!(member.wake_at() > Time::ZERO + loyal_for, "nor does it stand for election");
+        assert!(member.wake_at() > Time::ZERO + no_vote_for, "nor does it stand for election");
         let mut answers = |at| {
             let epoch = Ballot::unvoted(1);
-            let body = Body::Ask(Ask::Vote { last: LogId::ZERO, handed_over: false });
+            let body = Body::ElectionMessage(ElectionMessage::Vote {
+                last: LogId::ZERO,
+                is_transfer: false,
+            });
             member.receive(Time::ZERO + at, node(2), Message { epoch, body });
             let mut outputs = Vec::new();
             member.drain(Time::ZERO + at, &mut outputs);
             outputs.iter().filter(|output| matches!(output, Output::Send(_))).count()
         };
-        assert_eq!(answers(loyal_for - Duration::from_millis(1)), 0);
-        assert_eq!(answers(loyal_for), 1);
+        assert_eq!(answers(no_vote_for - Duration::from_millis(1)), 0);
+        assert_eq!(answers(no_vote_for), 1);
     }
 
     #[test]
     fn a_heartbeat_does_not_shorten_what_was_promised_in_an_earlier_run() {
         let node = |number| NodeId::new(number).expect("not zero");
-        let loyal_for = Duration::from_secs(5);
+        let no_vote_for = Duration::from_secs(5);
         let configuration = Configuration::of([node(1), node(2), node(3)]);
-        let restart = Restart { configuration, loyal_for, ..Restart::default() };
+        let restart = RecoveredState { configuration, no_vote_for, ..RecoveredState::default() };
         let options = Options { lease_drift: Some(10_000), ..Options::default() };
         let mut member = Raft::new(node(1), options, restart, 1, Time::ZERO);
         member.be_loyal(Time::ZERO + Duration::from_millis(1));
-        assert_eq!(member.loyal_until, Time::ZERO + loyal_for);
-        member.lose_patience(Time::ZERO + loyal_for / 2);
+        assert_eq!(member.loyal_until, Time::ZERO + no_vote_for);
+        member.lose_patience(Time::ZERO + no_vote_for / 2);
         assert!(matches!(member.role, Role::Follower(_)), "it stands against whom it is loyal to");
     }
 

@@ -37,42 +37,42 @@ use althing_core::{Change, Configuration, Index, LogId, NodeId, Payload, Quorum,
 
 use super::message::Body;
 use super::progress::Progress;
-use super::protocol::Ask as _;
+use super::protocol::ElectionMessage as _;
 use super::{Bug, Machine, Protocol, Role};
-use crate::{ChangeRefusal, Standing};
+use crate::{MembershipStatus, ReconfigureError};
 
 impl<P: Protocol> Machine<P> {
     pub(super) fn change_members(
         &mut self,
         now: Time,
         changes: &[Change],
-    ) -> Result<LogId, ChangeRefusal> {
+    ) -> Result<LogId, ReconfigureError> {
         let Role::Leader(leader) = &self.role else {
-            return Err(ChangeRefusal::NotLeader(self.leader()));
+            return Err(ReconfigureError::NotLeader(self.leader()));
         };
         if self.is_handing_over() {
-            return Err(ChangeRefusal::Transferring);
+            return Err(ReconfigureError::Transferring);
         }
         let hurries = self.has(Bug::ChangesEarly);
         if self.commit < leader.opening && !hurries {
-            return Err(ChangeRefusal::NotYet);
+            return Err(ReconfigureError::NotYet);
         }
         let current = self.configurations.current();
         let index = self.configurations.index();
         if current.is_joint() || (index > self.commit && !hurries) {
-            return Err(ChangeRefusal::UnderWay(index));
+            return Err(ReconfigureError::UnderWay(index));
         }
-        let mut next = current.changed(changes).map_err(ChangeRefusal::Misfit)?;
+        let mut next = current.changed(changes).map_err(ReconfigureError::InvalidChange)?;
         self.require_near(changes)?;
         if self.has(Bug::SkipsJoint) {
-            next = next.settled();
+            next = next.leave_joint();
         }
         Ok(self.configure(now, next))
     }
 
     /// A learner may vote once its log is near the leader's: before that, the group would wait for
     /// it as for one that is down. The measure is etcd's, nine tenths of the log.
-    fn require_near(&self, changes: &[Change]) -> Result<(), ChangeRefusal> {
+    fn require_near(&self, changes: &[Change]) -> Result<(), ReconfigureError> {
         let Role::Leader(leader) = &self.role else { return Ok(()) };
         let last = self.log.last().index;
         for change in changes {
@@ -80,7 +80,7 @@ impl<P: Protocol> Machine<P> {
             let Some(progress) = leader.progress.get(node) else { continue };
             let matched = progress.matched;
             if matched.0.saturating_mul(10) < last.0.saturating_mul(9) {
-                return Err(ChangeRefusal::Behind { node: *node, matched, last });
+                return Err(ReconfigureError::Behind { node: *node, matched, last });
             }
         }
         Ok(())
@@ -127,7 +127,7 @@ impl<P: Protocol> Machine<P> {
             return Configuration::of(current.voters().nodes().into_iter().chain([self.id])).into();
         }
         if self.has(Bug::AsksNewVotersOnly) && current.is_joint() {
-            return current.settled().into();
+            return current.leave_joint().into();
         }
         Arc::clone(current)
     }
@@ -137,8 +137,8 @@ impl<P: Protocol> Machine<P> {
         let current = self.configurations.current();
         if current.is_joint() {
             if self.configurations.index() <= self.commit || self.has(Bug::LeavesJointEarly) {
-                let settled = current.settled();
-                self.configure(now, settled);
+                let leave_joint = current.leave_joint();
+                self.configure(now, leave_joint);
             }
             return;
         }
@@ -184,8 +184,8 @@ impl<P: Protocol> Machine<P> {
             Body::Append { .. } | Body::Snapshot(_) | Body::Propose { .. } | Body::Read { .. } => {
                 self.send(from, Body::Removed)
             }
-            Body::Ask(ask) if ask.is_question() => self.send(from, Body::Removed),
-            Body::Ask(_)
+            Body::ElectionMessage(ask) if ask.is_question() => self.send(from, Body::Removed),
+            Body::ElectionMessage(_)
             | Body::PreVoteReply { .. }
             | Body::AppendReply { .. }
             | Body::Commit { .. }
@@ -228,16 +228,16 @@ impl<P: Protocol> Machine<P> {
         voters.into_iter().filter(|node| *node != self.id).collect()
     }
 
-    pub(super) fn standing(&self) -> Standing {
+    pub(super) fn membership(&self) -> MembershipStatus {
         let current = self.configurations.current();
         if self.is_removed || self.has_removed(self.id) {
-            Standing::Removed
+            MembershipStatus::Removed
         } else if self.is_voter() {
-            Standing::Voter
+            MembershipStatus::Voter
         } else if current.contains(self.id) {
-            Standing::Learner
+            MembershipStatus::Learner
         } else {
-            Standing::Outsider
+            MembershipStatus::Outsider
         }
     }
 

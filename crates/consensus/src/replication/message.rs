@@ -3,7 +3,7 @@ use std::fmt;
 use althing_core::{Ballot, Entry, Index, LogId};
 
 use super::Protocol;
-use crate::{Chunk, Proposal, ProposalId, ReadId, Refusal};
+use crate::{Chunk, Proposal, ProposalId, ProposeError, ReadId};
 
 /// What one server says to another.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,7 +23,7 @@ pub enum Body<P: Protocol> {
         granted: bool,
     },
     /// Candidate ↔ everyone: how this protocol elects.
-    Ask(P::Ask),
+    ElectionMessage(P::ElectionMessage),
     /// Leader → follower: entries to append (AppendEntries, section 5.3 of the paper). Without
     /// entries it is a heartbeat or a probe.
     Append {
@@ -42,7 +42,7 @@ pub enum Body<P: Protocol> {
         round: u64,
         /// Since it heard of that round, the sender helps nobody else to lead for so many
         /// milliseconds of its clock.
-        loyal_for: u32,
+        no_vote_for: u32,
         /// Whether the logs met.
         outcome: AppendOutcome,
     },
@@ -78,7 +78,7 @@ pub enum Body<P: Protocol> {
         /// Which.
         ids: Vec<ProposalId>,
         /// Why.
-        reason: Refusal,
+        reason: ProposeError,
     },
     /// Follower → leader: a client of mine wants to read (section 6.4 of the thesis).
     Read {
@@ -132,7 +132,7 @@ impl<P: Protocol> fmt::Display for Body<P> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::PreVoteReply { granted } => write!(f, "PreVoteReply granted={granted}"),
-            Self::Ask(ask) => ask.fmt(f),
+            Self::ElectionMessage(ask) => ask.fmt(f),
             Self::Append { previous, entries, commit, round } => {
                 write!(f, "Append previous={previous} entries=[")?;
                 for (position, entry) in entries.iter().enumerate() {
@@ -141,9 +141,9 @@ impl<P: Protocol> fmt::Display for Body<P> {
                 }
                 write!(f, "] commit={commit} round={round}")
             }
-            Self::AppendReply { round, loyal_for, outcome } => {
+            Self::AppendReply { round, no_vote_for, outcome } => {
                 write!(f, "AppendReply {outcome} round={round}")?;
-                if *loyal_for > 0 { write!(f, " loyal-for={loyal_for}ms") } else { Ok(()) }
+                if *no_vote_for > 0 { write!(f, " loyal-for={no_vote_for}ms") } else { Ok(()) }
             }
             Self::Commit { commit } => write!(f, "Commit {commit}"),
             Self::Snapshot(chunk) => {

@@ -37,8 +37,8 @@ use althing_core::{
 };
 
 use crate::{
-    ChangeRefusal, Chunk, Log, Output, Proposal, ProposalId, ReadId, ReadRefusal, Refusal, Replica,
-    Status, Stored, TransferRefusal,
+    Chunk, ChunkOutcome, Log, Output, Proposal, ProposalId, ProposeError, ReadId, ReadIndexError,
+    ReconfigureError, Replica, Status, TransferError,
 };
 pub(crate) use candidate::{Candidate, Stage};
 pub(crate) use codec::require_following;
@@ -50,7 +50,7 @@ use leader::Leader;
 pub(crate) use leader::batch;
 pub use message::{AppendOutcome, Body, Message};
 pub use options::{Bug, Options};
-pub use protocol::{Ask, Protocol};
+pub use protocol::{ElectionMessage, Protocol};
 use snapshot::Receiving;
 
 /// A member of a group that replicates a log, by the rules of one protocol.
@@ -171,7 +171,7 @@ impl<P: Protocol> Machine<P> {
             std::mem::replace(&mut self.role, Role::Follower(Follower::new(leader, now, deadline)));
         match before {
             Role::Leader(leader) => {
-                let reason = ReadRefusal::Deposed;
+                let reason = ReadIndexError::Deposed;
                 let refused = leader.reads.abandon().map(|id| Output::ReadRefused { id, reason });
                 self.outgoing.extend(refused);
             }
@@ -197,7 +197,7 @@ impl<P: Protocol> Machine<P> {
     /// Tells the sender of a message of an old epoch about the current one.
     fn refuse_old_epoch(&mut self, from: NodeId, body: &Body<P>) {
         match body {
-            Body::Ask(ask) => {
+            Body::ElectionMessage(ask) => {
                 if let Some(refusal) = ask.refusal() {
                     self.send(from, refusal);
                 }
@@ -205,7 +205,7 @@ impl<P: Protocol> Machine<P> {
             Body::Append { .. } | Body::Snapshot(_) => {
                 let hint = self.log.last();
                 let outcome = AppendOutcome::Rejected { previous: Index::ZERO, hint };
-                self.send(from, Body::AppendReply { round: 0, loyal_for: 0, outcome });
+                self.send(from, Body::AppendReply { round: 0, no_vote_for: 0, outcome });
             }
             Body::PreVoteReply { .. }
             | Body::AppendReply { .. }
@@ -223,14 +223,14 @@ impl<P: Protocol> Machine<P> {
     fn dispatch(&mut self, now: Time, from: NodeId, body: Body<P>) {
         match body {
             Body::PreVoteReply { granted } => self.pre_vote_reply(now, from, granted),
-            Body::Ask(ask) => P::hear(self, now, from, ask),
+            Body::ElectionMessage(ask) => P::hear(self, now, from, ask),
             Body::Append { previous, entries, commit, round } => {
                 self.hear_leader(now, from);
                 self.append(from, previous, entries, commit, round);
             }
-            Body::AppendReply { round, loyal_for, outcome } => {
-                let loyal_for = Duration::from_millis(loyal_for.into());
-                self.append_reply(now, from, (round, loyal_for), outcome);
+            Body::AppendReply { round, no_vote_for, outcome } => {
+                let no_vote_for = Duration::from_millis(no_vote_for.into());
+                self.append_reply(now, from, (round, no_vote_for), outcome);
             }
             Body::Commit { commit } => self.commit_told(commit),
             Body::Snapshot(chunk) => {
@@ -302,7 +302,7 @@ impl<P: Protocol> Replica for Machine<P> {
         // Whoever was handed a leadership need not ask whether it is time, unless somebody else has
         // led since: what was handed over is gone then.
         let is_late = epoch.round <= self.epoch().round && epoch != self.epoch();
-        let disturbs = matches!(&body, Body::Ask(ask)
+        let disturbs = matches!(&body, Body::ElectionMessage(ask)
             if ask.disturbs() || is_late && ask.is_question());
         if disturbs && (self.follows_a_live_leader(now) || now < self.loyal_until) {
             return;
@@ -332,19 +332,19 @@ impl<P: Protocol> Replica for Machine<P> {
         _now: Time,
         id: ProposalId,
         command: Arc<[u8]>,
-    ) -> Result<Ballot, Refusal> {
+    ) -> Result<Ballot, ProposeError> {
         match &mut self.role {
             Role::Leader(_) => self.append_command(command),
             Role::Follower(follower) => {
-                let leader = follower.leader.ok_or(Refusal::NoLeader)?;
+                let leader = follower.leader.ok_or(ProposeError::NoLeader)?;
                 if follower.forward_bytes >= self.options.uncommitted_bytes_max {
-                    return Err(Refusal::Overloaded);
+                    return Err(ProposeError::Overloaded);
                 }
                 follower.forward_bytes += command.len();
                 follower.forward.push(Proposal { id, command });
                 Ok(Ballot::new(self.promise.round, leader))
             }
-            Role::Candidate(_) => Err(Refusal::NoLeader),
+            Role::Candidate(_) => Err(ProposeError::NoLeader),
         }
     }
 
@@ -356,17 +356,17 @@ impl<P: Protocol> Replica for Machine<P> {
                 self.send(leader, Body::Read { id });
             }
             Role::Follower(_) | Role::Candidate(_) => {
-                let reason = ReadRefusal::NoLeader;
+                let reason = ReadIndexError::NoLeader;
                 self.outgoing.push(Output::ReadRefused { id, reason });
             }
         }
     }
 
-    fn reconfigure(&mut self, now: Time, changes: &[Change]) -> Result<LogId, ChangeRefusal> {
+    fn reconfigure(&mut self, now: Time, changes: &[Change]) -> Result<LogId, ReconfigureError> {
         self.change_members(now, changes)
     }
 
-    fn transfer(&mut self, now: Time, to: NodeId) -> Result<(), TransferRefusal> {
+    fn transfer(&mut self, now: Time, to: NodeId) -> Result<(), TransferError> {
         self.begin_handover(now, to)
     }
 
@@ -393,7 +393,7 @@ impl<P: Protocol> Replica for Machine<P> {
         self.send_chunk(now, to, chunk);
     }
 
-    fn chunk_stored(&mut self, now: Time, snapshot: LogId, stored: Stored) {
+    fn chunk_stored(&mut self, now: Time, snapshot: LogId, stored: ChunkOutcome) {
         self.store_chunk(now, snapshot, stored);
     }
 
@@ -462,7 +462,7 @@ impl<P: Protocol> Replica for Machine<P> {
                 Role::Leader(leader) => leader.matched().collect(),
                 Role::Follower(_) | Role::Candidate(_) => Vec::new(),
             },
-            standing: self.standing(),
+            membership: self.membership(),
             configuration: Arc::clone(self.configurations.current()),
             configured: self.configurations.index(),
             transferring: self.handover.as_ref().map(Handover::to),

@@ -23,7 +23,7 @@ pub(super) struct Progress {
     /// The last round of read confirmation that it answered.
     pub(super) round: u64,
     /// Since it heard of that round it is loyal for so long, by its clock.
-    pub(super) loyal_for: Duration,
+    pub(super) no_vote_for: Duration,
     /// The commit index that it was told last.
     pub(super) commit_told: Index,
     /// What its clients proposed.
@@ -52,7 +52,7 @@ impl Progress {
             state: State::Probe { sent: false },
             heard_at: now,
             round: 0,
-            loyal_for: Duration::ZERO,
+            no_vote_for: Duration::ZERO,
             commit_told: Index::ZERO,
             taken: Taken::default(),
         }
@@ -64,11 +64,11 @@ impl Progress {
     }
 
     /// The follower answered this round.
-    pub(super) fn answer(&mut self, now: Time, round: u64, loyal_for: Duration) {
+    pub(super) fn answer(&mut self, now: Time, round: u64, no_vote_for: Duration) {
         self.heard_at = now;
         if round >= self.round {
             self.round = round;
-            self.loyal_for = loyal_for;
+            self.no_vote_for = no_vote_for;
         }
     }
 

@@ -18,7 +18,7 @@ pub trait Protocol: Clone + fmt::Debug + PartialEq + Eq + Send + Sync + Sized + 
     const EPOCH: char;
 
     /// What candidates and their electors say to each other.
-    type Ask: Ask;
+    type ElectionMessage: ElectionMessage;
     /// What a candidate that asked keeps until it leads.
     type Asking: Clone + fmt::Debug + Send + Sync;
 
@@ -36,13 +36,13 @@ pub trait Protocol: Clone + fmt::Debug + PartialEq + Eq + Send + Sync + Sized + 
 
     /// Asks whether the receiver would help `machine` to lead the next epoch. It costs nobody an
     /// epoch (section 9.6 of the thesis), and is answered by [`Body::PreVoteReply`].
-    fn pre_vote(machine: &Machine<Self>) -> Self::Ask;
+    fn pre_vote(machine: &Machine<Self>) -> Self::ElectionMessage;
 
     /// Opens an epoch and asks the others to lead it.
-    fn stand(machine: &mut Machine<Self>, now: Time, handed_over: bool);
+    fn stand(machine: &mut Machine<Self>, now: Time, is_transfer: bool);
 
     /// `from` says this in the current epoch.
-    fn hear(machine: &mut Machine<Self>, now: Time, from: NodeId, ask: Self::Ask);
+    fn hear(machine: &mut Machine<Self>, now: Time, from: NodeId, ask: Self::ElectionMessage);
 
     /// The candidate `machine` asked, and enough are in favour.
     fn elected(machine: &mut Machine<Self>, now: Time);
@@ -58,7 +58,7 @@ pub trait Protocol: Clone + fmt::Debug + PartialEq + Eq + Send + Sync + Sized + 
 }
 
 /// What candidates and their electors say to each other.
-pub trait Ask:
+pub trait ElectionMessage:
     Clone + fmt::Debug + fmt::Display + PartialEq + Eq + Send + Sync + Sized + 'static
 {
     /// Whether its sender wants to lead though nobody told it to: then a member that hears its
@@ -69,7 +69,7 @@ pub trait Ask:
     fn is_question(&self) -> bool;
 
     /// What its sender is told if it comes from an epoch that is over.
-    fn refusal<P: Protocol<Ask = Self>>(&self) -> Option<Body<P>>;
+    fn refusal<P: Protocol<ElectionMessage = Self>>(&self) -> Option<Body<P>>;
 
     /// Appends it to `writer`, its tag first.
     fn encode(&self, writer: &mut Writer<'_>);

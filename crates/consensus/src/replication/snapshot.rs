@@ -6,7 +6,7 @@ use althing_core::{Configuration, Index, LogId, NodeId, Time};
 use super::message::Body;
 use super::progress::State;
 use super::{Bug, Machine, Protocol, Role};
-use crate::{Chunk, Output, Stored};
+use crate::{Chunk, ChunkOutcome, Output};
 
 /// A snapshot on its way to a follower: one chunk at a time, each asked for by the answer to the
 /// one before.
@@ -118,8 +118,8 @@ impl<P: Protocol> Machine<P> {
         if is_there && is_due {
             transfer.stage = Stage::UnderWay(now);
             let Transfer { snapshot, offset, .. } = *transfer;
-            let head_only = self.configurations.current().is_witness(peer);
-            self.outgoing.push(Output::LoadChunk { to: peer, snapshot, offset, head_only });
+            let header_only = self.configurations.current().is_witness(peer);
+            self.outgoing.push(Output::LoadChunk { to: peer, snapshot, offset, header_only });
         }
     }
 
@@ -191,25 +191,25 @@ impl<P: Protocol> Machine<P> {
     }
 
     /// Follower: a chunk was stored, or was not usable.
-    pub(super) fn store_chunk(&mut self, now: Time, snapshot: LogId, stored: Stored) {
+    pub(super) fn store_chunk(&mut self, now: Time, snapshot: LogId, stored: ChunkOutcome) {
         let Some(receiving) = self.receiving.as_mut().filter(|r| r.snapshot == snapshot) else {
             return;
         };
         let Some(Storing { next, last }) = receiving.storing.take() else { return };
         let from = receiving.from;
         match stored {
-            Stored::Whole { configuration } => {
+            ChunkOutcome::Complete { configuration } => {
                 assert!(last, "{snapshot} is whole before its last piece");
                 self.receiving = None;
                 self.install(now, snapshot, configuration);
                 return;
             }
             // The leader asks again in a while; to answer at once would only fail at once.
-            Stored::Rejected => {
+            ChunkOutcome::Rejected => {
                 receiving.offset = 0;
                 return;
             }
-            Stored::Piece => receiving.offset = next,
+            ChunkOutcome::Partial => receiving.offset = next,
         }
         let offset = receiving.offset;
         self.send_to_leader(from, Body::SnapshotReply { snapshot, offset });
@@ -264,7 +264,7 @@ mod tests {
     use super::super::Message;
     use super::*;
     use crate::paxos::MultiPaxos;
-    use crate::{Replica as _, Restart};
+    use crate::{RecoveredState, Replica as _};
 
     /// In Multi-Paxos the others tell a candidate only what its log does not hold, as it was when
     /// they were asked. Behind another log that may be what something else was chosen instead of.
@@ -272,7 +272,8 @@ mod tests {
     fn who_gets_another_log_no_longer_stands_for_election() {
         let node = |number| NodeId::new(number).expect("not zero");
         let configuration = Configuration::of([node(1), node(2), node(3)]);
-        let restart = Restart { configuration: configuration.clone(), ..Restart::default() };
+        let restart =
+            RecoveredState { configuration: configuration.clone(), ..RecoveredState::default() };
         let mut member = MultiPaxos::new(node(1), Default::default(), restart, 1, Time::ZERO);
         let epoch = Ballot::new(1, node(2));
         let snapshot = LogId::new(epoch, Index(5));
@@ -281,7 +282,11 @@ mod tests {
         let late = Time::ZERO + Duration::from_secs(60);
         member.tick(late);
         assert_eq!(member.status().role, crate::Role::Candidate);
-        member.chunk_stored(late, snapshot, Stored::Whole { configuration: configuration.into() });
+        member.chunk_stored(
+            late,
+            snapshot,
+            ChunkOutcome::Complete { configuration: configuration.into() },
+        );
         let status = member.status();
         assert_eq!((status.role, status.commit), (crate::Role::Follower, snapshot.index));
     }

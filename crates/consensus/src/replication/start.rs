@@ -7,7 +7,7 @@ use super::configurations::Configurations;
 use super::follower::Follower;
 use super::journal::Journal;
 use super::{Bug, Machine, Options, Protocol, Role, Told};
-use crate::{Log, Restart};
+use crate::{Log, RecoveredState};
 
 impl<P: Protocol> Machine<P> {
     /// A server that starts, or starts again with what it remembers. `seed` spreads election
@@ -15,8 +15,15 @@ impl<P: Protocol> Machine<P> {
     ///
     /// # Panics
     /// `restart` contradicts itself.
-    pub fn new(id: NodeId, options: Options, restart: Restart, seed: u64, now: Time) -> Self {
-        let Restart { promise, configuration, begin, entries, acceptances, loyal_for } = restart;
+    pub fn new(
+        id: NodeId,
+        options: Options,
+        restart: RecoveredState,
+        seed: u64,
+        now: Time,
+    ) -> Self {
+        let RecoveredState { promise, configuration, begin, entries, acceptances, no_vote_for } =
+            restart;
         let forgets =
             cfg!(feature = "planted-bugs") && options.bug == Some(Bug::ForgetsConfiguration);
         let told = if forgets { &[][..] } else { &entries[..] };
@@ -41,8 +48,8 @@ impl<P: Protocol> Machine<P> {
         let forgets = cfg!(feature = "planted-bugs") && options.bug == Some(Bug::ForgetsLoyalty);
         let was_led = (promise > Ballot::ZERO || log.last() > LogId::ZERO) && !forgets;
         let keeps_leases = was_led && options.lease_drift.is_some();
-        let loyal_for = if forgets { Duration::ZERO } else { loyal_for };
-        let loyal_until = now + if keeps_leases { patience.max(loyal_for) } else { loyal_for };
+        let no_vote_for = if forgets { Duration::ZERO } else { no_vote_for };
+        let loyal_until = now + if keeps_leases { patience.max(no_vote_for) } else { no_vote_for };
         let deadline = loyal_until + random.duration(patience / 10, patience / 3);
         let mut machine = Self {
             id,

@@ -106,7 +106,8 @@ pub(crate) enum Command {
     /// A client of this node reads.
     Read(Node),
     /// A node is asked to change the members, all of it in one change. Steps are `add` (a voter),
-    /// `learner`, `witness`, `promote`, `remove` and `card`. Example: `change n1 add=n4 remove=n1`
+    /// `learner`, `witness`, `promote`, `remove` and `metadata`. Example: `change n1 add=n4
+    /// remove=n1`
     Change(Node, Vec<(String, Node)>),
     /// A node is asked to hand its leadership over to another.
     Transfer(Node, Node),

@@ -1,7 +1,7 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
-use althing_consensus::Restart;
+use althing_consensus::RecoveredState;
 use althing_core::{Acceptances, Ballot, Configuration, Entry, LogId, Op, Record};
 
 /// A node's disk: what was issued and may be lost, and what is durable.
@@ -69,20 +69,20 @@ impl Disk {
     /// What a replica finds when it starts again. The newest snapshot is where its log begins, also
     /// if the record that says so was not written any more. Without one, the members are those of
     /// the beginning.
-    pub(super) fn restart(&mut self, founding: &Configuration) -> Restart {
+    pub(super) fn restart(&mut self, founding: &Configuration) -> RecoveredState {
         if let Some(id) = self.snapshot.as_ref().map(|snapshot| snapshot.id)
             && id.index > self.begin.index
         {
             self.apply(Record::Begin(id));
         }
         let snapshot = self.snapshot.as_ref().map(|snapshot| &snapshot.configuration);
-        Restart {
+        RecoveredState {
             promise: self.promise,
             configuration: snapshot.unwrap_or(founding).clone(),
             begin: self.begin,
             entries: self.entries.clone(),
             acceptances: self.acceptances.clone(),
-            loyal_for: Duration::ZERO,
+            no_vote_for: Duration::ZERO,
         }
     }
 

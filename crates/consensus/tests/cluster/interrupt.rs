@@ -4,8 +4,8 @@
 
 use std::time::Duration;
 
-use althing_consensus::paxos::Ballots;
-use althing_consensus::raft::Terms;
+use althing_consensus::paxos::PaxosRules;
+use althing_consensus::raft::RaftRules;
 
 use super::*;
 
@@ -232,7 +232,7 @@ impl<P: Protocol> Cluster<P> {
     fn chosen_members(&self) -> Option<String> {
         self.chosen.values().rev().find_map(|entry| match &entry.payload {
             Payload::Configuration(configuration) => Some(configuration.to_string()),
-            Payload::Opening | Payload::Command(_) | Payload::Withheld => None,
+            Payload::Noop | Payload::Command(_) | Payload::Withheld => None,
         })
     }
 }
@@ -259,9 +259,9 @@ fn strike_everywhere<P: Protocol>(bug: Option<Bug>) -> usize {
             cluster.recover();
             let (members, state) = cluster.serve();
             let what = format!("{work:?}, message {number} {blow:?}: {members} [{state}]");
-            let settled = cluster.chosen_members();
-            assert!(settled == begun || settled == done, "{what}");
-            assert!(!decided || settled == done, "what was decided is done: {what}");
+            let leave_joint = cluster.chosen_members();
+            assert!(leave_joint == begun || leave_joint == done, "{what}");
+            assert!(!decided || leave_joint == done, "what was decided is done: {what}");
             if keeps_members {
                 let lost = cluster
                     .chosen
@@ -277,7 +277,7 @@ fn strike_everywhere<P: Protocol>(bug: Option<Bug>) -> usize {
 
 #[test]
 fn whatever_interrupts_a_change_or_a_snapshot_or_a_transfer_the_group_serves_again() {
-    for strikes in [strike_everywhere::<Terms>(None), strike_everywhere::<Ballots>(None)] {
+    for strikes in [strike_everywhere::<RaftRules>(None), strike_everywhere::<PaxosRules>(None)] {
         println!("{strikes} strikes");
         assert!(strikes > 600, "only {strikes}: there is nothing to interrupt");
     }
@@ -291,9 +291,9 @@ fn an_interruption_tells_of_members_that_are_forgotten_or_stay_or_leave_too_earl
         assert!(found.is_err(), "{bug:?} got through");
     };
     for bug in [Bug::ForgetsConfiguration, Bug::StaysWhenRemoved] {
-        told(strike_everywhere::<Terms>, bug);
-        told(strike_everywhere::<Ballots>, bug);
+        told(strike_everywhere::<RaftRules>, bug);
+        told(strike_everywhere::<PaxosRules>, bug);
     }
     // Whoever leads under Multi-Paxos learns what only one holds, so none of these blows tells.
-    told(strike_everywhere::<Terms>, Bug::LeavesSilently);
+    told(strike_everywhere::<RaftRules>, Bug::LeavesSilently);
 }

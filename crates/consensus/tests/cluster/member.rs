@@ -3,7 +3,7 @@ use std::fmt::Write as _;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use althing_consensus::replication::{Machine, Message, Options, Protocol};
-use althing_consensus::{Chunk, Output, ProposalId, ReadId, Replica, Role, Status, Stored};
+use althing_consensus::{Chunk, ChunkOutcome, Output, ProposalId, ReadId, Replica, Role, Status};
 use althing_core::{
     Acceptance, Change, Configuration, Entry, Index, LogId, NodeId, Op, Outbox, Record, Time,
 };
@@ -313,8 +313,8 @@ impl<P: Protocol> Member<P> {
             Output::ReadRefused { id, reason } => {
                 happened.say(format_args!("{me} read {} refused: {reason:?}", id.0));
             }
-            Output::LoadChunk { to, snapshot, offset, head_only } => {
-                self.load_chunk(to, snapshot, offset, head_only);
+            Output::LoadChunk { to, snapshot, offset, header_only } => {
+                self.load_chunk(to, snapshot, offset, header_only);
             }
             Output::StoreChunk(chunk) => self.store_chunk(&chunk, happened),
             Output::Install { snapshot } => {
@@ -376,10 +376,10 @@ impl<P: Protocol> Member<P> {
         });
     }
 
-    fn load_chunk(&mut self, to: NodeId, snapshot: LogId, offset: u64, head_only: bool) {
+    fn load_chunk(&mut self, to: NodeId, snapshot: LogId, offset: u64, header_only: bool) {
         let saved = self.disk.snapshot().filter(|saved| saved.id == snapshot);
         let chunk = saved.map(|saved| {
-            let bytes = if head_only { &[] } else { &saved.bytes[..] };
+            let bytes = if header_only { &[] } else { &saved.bytes[..] };
             let from = usize::try_from(offset).expect("a small snapshot").min(bytes.len());
             let until = (from + self.chunk_bytes).min(bytes.len());
             let data = bytes[from..until].into();
@@ -399,11 +399,11 @@ impl<P: Protocol> Member<P> {
         self.incoming.extend_from_slice(data);
         let size = data.len();
         happened.say(format_args!("{} store {snapshot} {size} bytes at {offset}", self.id));
-        let mut stored = Stored::Piece;
+        let mut stored = ChunkOutcome::Partial;
         if *last {
             let bytes = std::mem::take(&mut self.incoming);
             let configuration = self.heads()[snapshot].clone();
-            stored = Stored::Whole { configuration: configuration.clone().into() };
+            stored = ChunkOutcome::Complete { configuration: configuration.clone().into() };
             self.disk.save(Snapshot { id: *snapshot, configuration, bytes });
         }
         if let Some(machine) = &mut self.machine {

@@ -32,7 +32,7 @@ use std::fmt::Write as _;
 use std::num::NonZero;
 
 use althing_consensus::replication::{Bug, Options, Protocol};
-use althing_consensus::{Role, Standing};
+use althing_consensus::{MembershipStatus, Role};
 use althing_core::{Ballot, Change, Configuration, Entry, Index, LogId, NodeId, Payload, Time};
 
 use command::{Command, Mode, Node, Order, Round, Span};
@@ -364,14 +364,14 @@ fn founding(nodes: u64) -> Configuration {
 }
 
 fn change((step, Node(node)): &(String, Node)) -> Result<Change, String> {
-    let (node, card) = (*node, node.to_string().into_bytes().into());
+    let (node, metadata) = (*node, node.to_string().into_bytes().into());
     Ok(match step.as_str() {
-        "add" => Change::AddVoter { node, card },
-        "learner" => Change::AddLearner { node, card },
-        "witness" => Change::AddWitness { node, card },
+        "add" => Change::AddVoter { node, metadata },
+        "learner" => Change::AddLearner { node, metadata },
+        "witness" => Change::AddWitness { node, metadata },
         "promote" => Change::Promote { node },
         "remove" => Change::Remove { node },
-        "card" => Change::SetCard { node, card },
+        "card" => Change::SetMetadata { node, metadata },
         _ => return Err(format!("{step:?} is no step of a change")),
     })
 }
@@ -443,8 +443,8 @@ fn describe<P: Protocol>(member: &Member<P>) -> String {
         let matched = matched.collect::<Vec<_>>().join(" ");
         write!(text, " matched=[{matched}]").expect("a string takes every word");
     }
-    if status.standing != Standing::Voter {
-        write!(text, " {:?}", status.standing).expect("a string takes every word");
+    if status.membership != MembershipStatus::Voter {
+        write!(text, " {:?}", status.membership).expect("a string takes every word");
     }
     text
 }

@@ -7,8 +7,8 @@ use std::hash::{Hash, Hasher};
 use std::marker::PhantomData;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use althing_consensus::paxos::Ballots;
-use althing_consensus::raft::Terms;
+use althing_consensus::paxos::PaxosRules;
+use althing_consensus::raft::RaftRules;
 use stateright::{Checker, CheckerBuilder, HasDiscoveries, Model, Property, UniformChooser};
 
 use super::*;
@@ -260,12 +260,12 @@ fn nothing_breaks<P: Protocol>() {
 
 #[test]
 fn nothing_breaks_raft_in_whatever_order_things_happen() {
-    nothing_breaks::<Terms>();
+    nothing_breaks::<RaftRules>();
 }
 
 #[test]
 fn nothing_breaks_multi_paxos_in_whatever_order_things_happen() {
-    nothing_breaks::<Ballots>();
+    nothing_breaks::<PaxosRules>();
 }
 
 /// Most of them lie too deep for going through everything.
@@ -279,10 +279,10 @@ fn is_found<P: Protocol>(bug: Bug, plan: Plan) {
 #[cfg(feature = "planted-bugs")]
 #[test]
 fn planted_bugs_break_something_in_some_order() {
-    is_found::<Terms>(Bug::ForgetsVote, TURNS);
-    is_found::<Terms>(Bug::AcknowledgesEarly, ELECTION);
-    is_found::<Terms>(Bug::KeepsConflicts, TURNS);
-    is_found::<Ballots>(Bug::ForgetsPromise, TURNS);
-    is_found::<Ballots>(Bug::ReusesBallot, TURNS);
-    is_found::<Ballots>(Bug::TellsNothing, TURNS);
+    is_found::<RaftRules>(Bug::ForgetsVote, TURNS);
+    is_found::<RaftRules>(Bug::AcknowledgesEarly, ELECTION);
+    is_found::<RaftRules>(Bug::KeepsConflicts, TURNS);
+    is_found::<PaxosRules>(Bug::ForgetsPromise, TURNS);
+    is_found::<PaxosRules>(Bug::ReusesBallot, TURNS);
+    is_found::<PaxosRules>(Bug::TellsNothing, TURNS);
 }

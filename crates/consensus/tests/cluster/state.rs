@@ -52,7 +52,7 @@ impl fmt::Display for State {
 /// What an entry carries, as a script shows it.
 pub(super) fn command(payload: &Payload) -> String {
     match payload {
-        Payload::Opening => "opening".to_owned(),
+        Payload::Noop => "opening".to_owned(),
         Payload::Command(bytes) => String::from_utf8_lossy(bytes).into_owned(),
         Payload::Configuration(configuration) => format!("[{configuration}]"),
         Payload::Withheld => "(withheld)".to_owned(),

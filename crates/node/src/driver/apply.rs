@@ -37,7 +37,7 @@ impl<R: Replica> Driver<R> {
         let mut hashed = None;
         for entry in self.replica.committed(self.applied.index, APPLY_BYTES) {
             match &entry.payload {
-                Payload::Opening => {
+                Payload::Noop => {
                     keyspace.pass(entry.id.index);
                     self.proposals.opened(entry.id.ballot);
                     self.leases.opened(now, &keyspace);

@@ -1,4 +1,4 @@
-use althing_consensus::{Chunk, Stored};
+use althing_consensus::{Chunk, ChunkOutcome};
 use althing_core::{Index, LogId, NodeId, Op};
 use althing_keyspace::Keyspace;
 use tokio::sync::mpsc;
@@ -18,7 +18,7 @@ pub(crate) enum Event {
     /// A piece of a snapshot was read for a peer; `None` if that snapshot is gone.
     ChunkLoaded { to: NodeId, chunk: Option<Chunk> },
     /// A piece of a snapshot from a peer was stored, or was not usable.
-    ChunkStored { id: LogId, stored: Stored },
+    ChunkStored { id: LogId, stored: ChunkOutcome },
     /// A stored snapshot became a keyspace.
     Restored { id: LogId, outcome: Result<Box<Keyspace>, String> },
     /// The state right after an entry was hashed, as this member asked.

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use althing_consensus::{ChangeRefusal, Replica, Status, TransferOutcome, TransferRefusal};
+use althing_consensus::{ReconfigureError, Replica, Status, TransferError, TransferOutcome};
 use althing_core::{Change, Configuration, NodeId, Quorum as _, Time};
 use tokio::sync::oneshot;
 
@@ -101,13 +101,13 @@ impl<R: Replica> Driver<R> {
                 Verdict::Begun
             }
             Err(
-                ChangeRefusal::NotLeader(_)
-                | ChangeRefusal::NotYet
-                | ChangeRefusal::UnderWay(_)
-                | ChangeRefusal::Transferring,
+                ReconfigureError::NotLeader(_)
+                | ReconfigureError::NotYet
+                | ReconfigureError::UnderWay(_)
+                | ReconfigureError::Transferring,
             ) => Verdict::Later,
-            Err(ChangeRefusal::Behind { .. }) => Verdict::Refused(MemberError::NotReady),
-            Err(ChangeRefusal::Misfit(misfit)) => Verdict::Refused(misfit.into()),
+            Err(ReconfigureError::Behind { .. }) => Verdict::Refused(MemberError::NotReady),
+            Err(ReconfigureError::InvalidChange(misfit)) => Verdict::Refused(misfit.into()),
         }
     }
 
@@ -158,12 +158,12 @@ impl<R: Replica> Driver<R> {
         };
         let outcome = match self.replica.transfer(now, to) {
             Ok(()) => None,
-            Err(TransferRefusal::UnderWay(other)) if other == to => None,
-            Err(TransferRefusal::UnderWay(_)) => Some(Err(ChangeError::TransferTookTooLong)),
-            Err(TransferRefusal::AlreadyLeads) => Some(Ok(())),
-            Err(TransferRefusal::NotLeader(_)) => Some(Err(ChangeError::NotLeader)),
-            Err(TransferRefusal::TooFewToElect) => Some(Err(MemberError::Unhealthy.into())),
-            Err(TransferRefusal::NotAVoter | TransferRefusal::Witness) => {
+            Err(TransferError::UnderWay(other)) if other == to => None,
+            Err(TransferError::UnderWay(_)) => Some(Err(ChangeError::TransferTookTooLong)),
+            Err(TransferError::AlreadyLeads) => Some(Ok(())),
+            Err(TransferError::NotLeader(_)) => Some(Err(ChangeError::NotLeader)),
+            Err(TransferError::TooFewToElect) => Some(Err(MemberError::Unhealthy.into())),
+            Err(TransferError::NotAVoter | TransferError::Witness) => {
                 Some(Err(ChangeError::BadTransferee))
             }
         };

@@ -3,11 +3,11 @@
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 
-use althing_consensus::raft::Terms;
+use althing_consensus::raft::RaftRules;
 use althing_consensus::replication::Message;
 use althing_consensus::{
-    ChangeRefusal, Chunk, Output, ProposalId, ReadId, Refusal, Role, Standing, Status, Stored,
-    TransferRefusal,
+    Chunk, ChunkOutcome, MembershipStatus, Output, ProposalId, ProposeError, ReadId,
+    ReconfigureError, Role, Status, TransferError,
 };
 use althing_core::{Ballot, Change, ClusterId, Configuration, Entry, Index, NodeId, Op, Payload};
 use althing_keyspace::{Command, DeleteRange, KeyRange, Keyspace, Principal, Put};
@@ -30,7 +30,7 @@ fn id(index: u64) -> LogId {
 struct Late {
     begin: LogId,
     entries: Vec<Entry>,
-    outputs: Vec<Output<Message<Terms>>>,
+    outputs: Vec<Output<Message<RaftRules>>>,
     configuration: Arc<Configuration>,
 }
 
@@ -48,24 +48,24 @@ impl Late {
 }
 
 impl Replica for Late {
-    type Message = Message<Terms>;
+    type Message = Message<RaftRules>;
 
     fn receive(&mut self, _: Time, _: NodeId, _: Self::Message) {}
     fn tick(&mut self, _: Time) {}
-    fn propose(&mut self, _: Time, _: ProposalId, _: Arc<[u8]>) -> Result<Ballot, Refusal> {
-        Err(Refusal::NoLeader)
+    fn propose(&mut self, _: Time, _: ProposalId, _: Arc<[u8]>) -> Result<Ballot, ProposeError> {
+        Err(ProposeError::NoLeader)
     }
     fn read(&mut self, _: Time, _: ReadId) {}
-    fn reconfigure(&mut self, _: Time, _: &[Change]) -> Result<LogId, ChangeRefusal> {
-        Err(ChangeRefusal::NotLeader(None))
+    fn reconfigure(&mut self, _: Time, _: &[Change]) -> Result<LogId, ReconfigureError> {
+        Err(ReconfigureError::NotLeader(None))
     }
-    fn transfer(&mut self, _: Time, _: NodeId) -> Result<(), TransferRefusal> {
-        Err(TransferRefusal::NotLeader(None))
+    fn transfer(&mut self, _: Time, _: NodeId) -> Result<(), TransferError> {
+        Err(TransferError::NotLeader(None))
     }
     fn persisted(&mut self, _: Time, _: Op) {}
     fn snapshotted(&mut self, _: Time, _: LogId) {}
     fn chunk_loaded(&mut self, _: Time, _: NodeId, _: Option<Chunk>) {}
-    fn chunk_stored(&mut self, _: Time, snapshot: LogId, _: Stored) {
+    fn chunk_stored(&mut self, _: Time, snapshot: LogId, _: ChunkOutcome) {
         self.begin = snapshot;
         self.outputs.push(Output::Install { snapshot });
     }
@@ -92,7 +92,7 @@ impl Replica for Late {
             commit: Index(3),
             begin: self.begin,
             matched: Vec::new(),
-            standing: Standing::Voter,
+            membership: MembershipStatus::Voter,
             configuration: self.configuration.clone(),
             configured: Index::ZERO,
             transferring: None,
@@ -135,7 +135,7 @@ async fn driver(replica: Late, keyspace: Keyspace) -> (Driver<Late>, Receiver<Jo
     let driver = Driver::new(Parts {
         replica,
         clock: Clock::start(),
-        peers: Peers::start::<Message<Terms>>(surroundings, listener, mpsc::channel(1).0),
+        peers: Peers::start::<Message<RaftRules>>(surroundings, listener, mpsc::channel(1).0),
         shared,
         log,
         snapshots,
@@ -155,7 +155,7 @@ async fn a_snapshot_overtakes_entries_that_are_not_applied_yet() {
     let (mut driver, jobs) = driver(Late::new(), Keyspace::new()).await;
     driver.step().expect("nothing fails");
     assert!(driver.can_apply(), "it is late");
-    let stored = Stored::Whole { configuration: Arc::default() };
+    let stored = ChunkOutcome::Complete { configuration: Arc::default() };
     driver.event(Event::ChunkStored { id: id(3), stored }).expect("nothing fails");
     driver.step().expect("nothing fails");
     assert!(matches!(jobs.try_recv(), Ok(Job::Restore { id: it }) if it == id(3)));
@@ -223,7 +223,7 @@ async fn a_snapshot_discards_a_running_long_command() {
     let (mut driver, _jobs) = before_a_long_delete().await;
     driver.step().expect("nothing fails");
     assert!(driver.long_command.is_some());
-    let stored = Stored::Whole { configuration: Arc::default() };
+    let stored = ChunkOutcome::Complete { configuration: Arc::default() };
     driver.event(Event::ChunkStored { id: id(2 * KEYS as u64), stored }).expect("nothing fails");
     assert!(LongCommand::finished(&mut driver.long_command).await.is_none());
 }

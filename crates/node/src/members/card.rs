@@ -38,7 +38,7 @@ impl Card {
         writer.bytes(self.name.as_bytes());
         writer.bool(self.will_vote);
         encode_texts(&self.peer_urls, &mut writer);
-        assert!(bytes.len() <= Configuration::CARD_SIZE_MAX, "a card of {} bytes", bytes.len());
+        assert!(bytes.len() <= Configuration::METADATA_SIZE_MAX, "a card of {} bytes", bytes.len());
         bytes.into()
     }
 

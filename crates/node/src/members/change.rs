@@ -1,7 +1,7 @@
 use std::collections::BTreeMap;
 
 use althing_core::codec::{DecodeError, Reader, Writer};
-use althing_core::{Change, Configuration, Misfit, NodeId, Quorum as _};
+use althing_core::{Change, Configuration, InvalidChange, NodeId, Quorum as _};
 
 use super::card::{Card, decode_texts, encode_texts};
 use super::roster::Roster;
@@ -76,15 +76,17 @@ impl MemberError {
     }
 }
 
-impl From<Misfit> for MemberError {
-    fn from(misfit: Misfit) -> Self {
+impl From<InvalidChange> for MemberError {
+    fn from(misfit: InvalidChange) -> Self {
         match misfit {
-            Misfit::NotAMember(_) | Misfit::WasRemoved(_) => Self::NotFound,
-            Misfit::NotALearner(_) => Self::NotALearner,
-            Misfit::NoVoters => Self::NotEnoughStarted,
-            Misfit::SecondWitness(_) => Self::SecondWitness,
-            Misfit::TooManyMembers | Misfit::TooManyRemoved => Self::TooMany,
-            Misfit::Nothing | Misfit::AlreadyMember(_) | Misfit::CardTooLong(_) => {
+            InvalidChange::NotAMember(_) | InvalidChange::WasRemoved(_) => Self::NotFound,
+            InvalidChange::NotALearner(_) => Self::NotALearner,
+            InvalidChange::NoVoters => Self::NotEnoughStarted,
+            InvalidChange::SecondWitness(_) => Self::SecondWitness,
+            InvalidChange::TooManyMembers | InvalidChange::TooManyRemoved => Self::TooMany,
+            InvalidChange::Nothing
+            | InvalidChange::AlreadyMember(_)
+            | InvalidChange::MetadataTooLong(_) => {
                 unreachable!("no plan has {misfit:?}")
             }
         }
@@ -155,15 +157,15 @@ impl MemberChange {
             Self::Add { node, peer_urls, will_vote, is_witness } => {
                 let card = Card { name: String::new(), peer_urls, will_vote }.encode();
                 match is_witness {
-                    true => Change::AddWitness { node, card },
-                    false => Change::AddLearner { node, card },
+                    true => Change::AddWitness { node, metadata: card },
+                    false => Change::AddLearner { node, metadata: card },
                 }
             }
             Self::Remove { node } => Change::Remove { node },
             Self::Promote { node } => Change::Promote { node },
             Self::Move { node, peer_urls } => {
                 let card = cards.get(&node).cloned().unwrap_or_default();
-                Change::SetCard { node, card: Card { peer_urls, ..card }.encode() }
+                Change::SetMetadata { node, metadata: Card { peer_urls, ..card }.encode() }
             }
         }
     }
@@ -214,7 +216,7 @@ fn fill_in(
     let is_empty = |node: &NodeId, bytes: &[u8]| bytes.is_empty() && *node != changing;
     let empty = configuration.members().filter(|(node, bytes)| is_empty(node, bytes));
     let known = empty.filter_map(|(node, _)| Some((node, cards.get(&node)?)));
-    known.map(|(node, card)| Change::SetCard { node, card: card.encode() }).collect()
+    known.map(|(node, card)| Change::SetMetadata { node, metadata: card.encode() }).collect()
 }
 
 #[cfg(test)]

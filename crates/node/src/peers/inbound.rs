@@ -120,7 +120,7 @@ impl<M: Message> Reception<M> {
             }
         };
         let (answer, knows_better) = consider(self.membership, &self.roster.borrow(), &hello);
-        let answer = match self.recollection.forgotten(hello.from, hello.last) {
+        let answer = match self.recollection.rolled_back_from(hello.from, hello.last) {
             _ if hello.protocol != M::PROTOCOL => Answer::OtherProtocol(M::PROTOCOL.to_owned()),
             Some(held) if answer == Answer::Welcome => Answer::Forgot { held },
             _ => answer,
@@ -175,11 +175,11 @@ impl<M: Message> Reception<M> {
             let parcel = Parcel::decode(reader.next().await?)?;
             place.heard();
             if let Parcel::Probe(Probe::Ask { held, last, .. }) = parcel {
-                if self.recollection.forgotten(from, last).is_some() {
+                if self.recollection.rolled_back_from(from, last).is_some() {
                     // Or this is an old word that came late: it greets anew, and is judged by that.
                     return Ok(());
                 }
-                self.recollection.hear(from, held);
+                self.recollection.record(from, held);
             }
             let word = Word::Parcel(parcel);
             if self.received.send(Inbound { from, word }).await.is_err() {
@@ -324,7 +324,7 @@ mod tests {
         let membership = Membership { cluster: ClusterId(7), node: node(1) };
         let removal = [Change::Remove { node: node(3) }];
         let joint = Configuration::of((1..=3).map(node)).changed(&removal).expect("it fits");
-        let roster = roster(joint.settled(), 10);
+        let roster = roster(joint.leave_joint(), 10);
         let consider = |hello: &Hello| consider(membership, &roster, hello);
         assert_eq!(consider(&hello(2, 10)), (Answer::Welcome, false));
         assert_eq!(consider(&hello(2, 11)), (Answer::Welcome, true), "it may have moved");

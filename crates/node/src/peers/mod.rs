@@ -223,7 +223,7 @@ impl Peers {
     /// Remembers what a leader knows of the others' logs, before they say so.
     pub(crate) fn recollect(&self, status: &Status) {
         for (member, matched) in &status.matched {
-            self.surroundings.recollection.hear(*member, status.commit.min(*matched));
+            self.surroundings.recollection.record(*member, status.commit.min(*matched));
         }
     }
 

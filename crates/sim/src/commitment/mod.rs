@@ -82,7 +82,7 @@ pub fn run(seed: u64, options: &Options) -> Outcome {
             };
             let votes: Vec<(NodeId, Vote)> = votes().map(&mut vote).collect();
             let has_last_agent = random.chance(0.3);
-            let parties = two_phase::Role::cast(coordinator, &votes, has_last_agent);
+            let parties = two_phase::Role::all_parties(coordinator, &votes, has_last_agent);
             World::new(seed, options, parties, coordinator, is_possible, random).live()
         }
         Protocol::ThreePhase | Protocol::QuorumThreePhase => {
@@ -101,7 +101,7 @@ pub fn run(seed: u64, options: &Options) -> Outcome {
             let leaders = [COORDINATOR, COORDINATOR + 1].map(node);
             let acceptors = [ACCEPTOR, ACCEPTOR + 1, ACCEPTOR + 2].map(node);
             let votes: Vec<(NodeId, bool)> = votes().collect();
-            let parties = paxos_commit::Role::cast(&leaders, &acceptors, &votes);
+            let parties = paxos_commit::Role::all_parties(&leaders, &acceptors, &votes);
             World::new(seed, options, parties, coordinator, is_possible, random).live()
         }
     }

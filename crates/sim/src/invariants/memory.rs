@@ -35,7 +35,7 @@ impl Noted {
 
     pub(super) fn of(entry: &Entry) -> Self {
         let hash = match &entry.payload {
-            Payload::Opening => 0,
+            Payload::Noop => 0,
             Payload::Withheld => Self::WITHHELD,
             Payload::Command(bytes) => Fold::of(bytes),
             Payload::Configuration(configuration) => {
@@ -159,6 +159,6 @@ impl Memory {
 pub(super) fn configuration_of(entry: &Entry) -> Option<(Index, Arc<Configuration>)> {
     match &entry.payload {
         Payload::Configuration(configuration) => Some((entry.id.index, Arc::clone(configuration))),
-        Payload::Opening | Payload::Command(_) | Payload::Withheld => None,
+        Payload::Noop | Payload::Command(_) | Payload::Withheld => None,
     }
 }

@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use althing_consensus::Standing;
+use althing_consensus::MembershipStatus;
 use althing_core::{Change, Configuration, Payload};
 
 use super::*;
@@ -27,7 +27,7 @@ fn status(role: Role, promise: Ballot, commit: u64) -> Status {
         commit: Index(commit),
         begin: LogId::ZERO,
         matched: Vec::new(),
-        standing: Standing::Voter,
+        membership: MembershipStatus::Voter,
         configuration: Configuration::of((1..=3).map(node)).into(),
         configured: Index::ZERO,
         transferring: None,
@@ -260,7 +260,7 @@ fn members(voters: impl IntoIterator<Item = u64>, changes: &[Change]) -> Configu
 }
 
 fn add(number: u64) -> Change {
-    Change::AddVoter { node: node(number), card: Arc::default() }
+    Change::AddVoter { node: node(number), metadata: Arc::default() }
 }
 
 fn remove(number: u64) -> Change {
@@ -297,7 +297,7 @@ fn two_configurations_that_decide_apart() {
     let joint = members(1..=3, &[remove(1), add(4)]);
     write(&mut checker, 1, 1, &[configures(id(1, 1, 1), &joint)]);
     assert_eq!(broken(&checker), []);
-    write(&mut checker, 2, 1, &[configures(id(2, 2, 1), &joint.settled())]);
+    write(&mut checker, 2, 1, &[configures(id(2, 2, 1), &joint.leave_joint())]);
     assert_eq!(broken(&checker), [Invariant::Membership]);
 }
 
@@ -311,7 +311,7 @@ fn a_change_before_the_last_one_is_committed() {
             write(&mut checker, at, 1, &[configures(id(1, 1, 1), &joint)]);
         }
         checker.progressed(node(1), &goes_by(status(Role::Leader, lead, 0), &joint));
-        let settled = joint.settled();
+        let settled = joint.leave_joint();
         write(&mut checker, 1, 2, &[configures(id(1, 1, 2), &settled)]);
         let commit = u64::from(holders == 2);
         checker.progressed(node(1), &goes_by(status(Role::Leader, lead, commit), &settled));
@@ -324,7 +324,7 @@ fn a_change_before_the_last_one_is_committed() {
 
 #[test]
 fn a_commit_that_only_learners_or_one_set_of_voters_hold() {
-    let learner = Change::AddLearner { node: node(4), card: Arc::default() };
+    let learner = Change::AddLearner { node: node(4), metadata: Arc::default() };
     for changes in [&[learner][..], &[remove(1), remove(2), remove(3), add(4), add(5)]] {
         let mut checker = checker_of_five();
         let next = members(1..=3, changes);
@@ -372,7 +372,7 @@ fn a_removed_node_that_comes_back_or_commits_a_command() {
     let mut checker = checker_of_five();
     let lead = Ballot::new(1, node(1));
     let joint = members(1..=3, &[remove(1)]);
-    let settled = joint.settled();
+    let settled = joint.leave_joint();
     for (index, configuration) in [(1, &joint), (2, &settled)] {
         let entry = configures(id(1, 1, index), configuration);
         for at in 1..=3 {
@@ -382,7 +382,7 @@ fn a_removed_node_that_comes_back_or_commits_a_command() {
         checker.progressed(node(1), &status);
     }
     assert_eq!(broken(&checker), []);
-    let opening = Entry { id: id(1, 1, 3), payload: Payload::Opening };
+    let opening = Entry { id: id(1, 1, 3), payload: Payload::Noop };
     for (index, entry) in [(3, opening), (4, entry(id(1, 1, 4), "a"))] {
         assert_eq!(broken(&checker), []);
         for at in 1..=3 {

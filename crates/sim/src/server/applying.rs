@@ -58,7 +58,7 @@ impl<R: Replica> Server<R> {
         let index = entry.id.index;
         let mut answer = None;
         match &entry.payload {
-            Payload::Opening | Payload::Configuration(_) => self.keyspace.pass(index),
+            Payload::Noop | Payload::Configuration(_) => self.keyspace.pass(index),
             Payload::Withheld => {
                 self.keyspace.pass(index);
                 // It may be one of ours, from before we knew that we are the witness.
@@ -99,7 +99,7 @@ impl<R: Replica> Server<R> {
             let reply = reply.map_or(Reply::DoneUnobserved, observed);
             shared.replies.push((request, reply));
         }
-        if entry.payload == Payload::Opening {
+        if entry.payload == Payload::Noop {
             self.lessor.opened(self.clock.show(shared.now), self.keyspace.leases());
             if self.leads() && entry.id.ballot == self.replica.status().promise {
                 self.lease_clock_begins(shared);

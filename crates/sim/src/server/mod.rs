@@ -8,8 +8,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use althing_consensus::{
-    Message, Output, ProposalId, ReadId, ReadRefusal, Replica, Restart, Standing, Stored,
-    TransferOutcome,
+    ChunkOutcome, MembershipStatus, Message, Output, ProposalId, ReadId, ReadIndexError,
+    RecoveredState, Replica, TransferOutcome,
 };
 use althing_core::codec::Reader;
 use althing_core::{
@@ -107,7 +107,7 @@ impl<R: Replica> Server<R> {
     ) -> Self {
         let Starting { opened, keyspace, restart, keeps_leases, is_damaged } = starting;
         let id = shared.ids[node];
-        let Restart { promise, begin, entries, acceptances, .. } = &restart;
+        let RecoveredState { promise, begin, entries, acceptances, .. } = &restart;
         let log = (&entries[..], acceptances);
         if is_damaged {
             shared.checker.snapshot_lost(id);
@@ -123,8 +123,8 @@ impl<R: Replica> Server<R> {
         }
         let seed = shared.random.next_u64();
         let now = clock.show(shared.now);
-        if !keeps_leases && !restart.loyal_for.is_zero() {
-            let over = clock.reaches(now + restart.loyal_for);
+        if !keeps_leases && !restart.no_vote_for.is_zero() {
+            let over = clock.reaches(now + restart.no_vote_for);
             shared.queue.push(over, Event::Outgrown { node, life });
         }
         Self {
@@ -176,7 +176,7 @@ impl<R: Replica> Server<R> {
     pub(crate) fn forget_loyalty(&mut self, shared: &mut Shared) -> Result<(), Death> {
         shared.note(self.node, || "is loyal to nobody any more".into());
         // If that fails, the next start waits as this one did.
-        let _ = Store::keep_loyalty(&self.disk, Duration::ZERO);
+        let _ = Store::save_lease_promise(&self.disk, Duration::ZERO);
         Ok(())
     }
 
@@ -196,7 +196,10 @@ impl<R: Replica> Server<R> {
     /// The requests that it will never answer, now that it dies.
     pub(crate) fn abandoned(self, shared: &mut Shared) -> Vec<usize> {
         if self.jobs.iter().any(|job| matches!(job, Job::Store(chunk) if !chunk.last))
-            || matches!(self.working, Some(Worked::Stored { stored: Stored::Piece, .. }))
+            || matches!(
+                self.working,
+                Some(Worked::ChunkOutcome { stored: ChunkOutcome::Partial, .. })
+            )
         {
             shared.mark(Mark::SnapshotInterrupted);
         }
@@ -338,8 +341,8 @@ impl<R: Replica> Server<R> {
                 });
                 self.replica.chunk_loaded(now, to, chunk);
             }
-            Worked::Stored { id, stored } => {
-                if let Stored::Whole { configuration } = &stored {
+            Worked::ChunkOutcome { id, stored } => {
+                if let ChunkOutcome::Complete { configuration } = &stored {
                     if **configuration != *self.configuration() {
                         shared.mark(Mark::ConfigurationInstalled);
                     }
@@ -364,13 +367,13 @@ impl<R: Replica> Server<R> {
             self.carry_out(shared, output)?;
         }
         self.outputs = outputs;
-        if status.standing == Standing::Removed
+        if status.membership == MembershipStatus::Removed
             && !self.is_removed
             && !status.configuration.was_removed(self.id)
         {
             shared.mark(Mark::RemovalLearned);
         }
-        self.is_removed |= status.standing == Standing::Removed;
+        self.is_removed |= status.membership == MembershipStatus::Removed;
         shared.checker.progressed(self.id, &status);
         if shared.checker.took_the_witness() {
             shared.mark(Mark::WitnessNeeded);
@@ -412,16 +415,16 @@ impl<R: Replica> Server<R> {
             }
             Output::ReadRefused { id, reason } => {
                 shared.mark(match reason {
-                    ReadRefusal::NoLeader => Mark::ReadRefused,
-                    ReadRefusal::Deposed => Mark::ReadDeposed,
+                    ReadIndexError::NoLeader => Mark::ReadRefused,
+                    ReadIndexError::Deposed => Mark::ReadDeposed,
                 });
                 let confirms = self.confirms.remove(&id);
                 let reads = self.reads.remove(&id).map(|(request, _)| request);
                 let refused = confirms.into_iter().chain(reads);
                 shared.replies.extend(refused.map(|request| (request, Reply::Refused)));
             }
-            Output::LoadChunk { to, snapshot: id, offset, head_only } => {
-                self.jobs.push_back(Job::Load { to, id, offset, head_only });
+            Output::LoadChunk { to, snapshot: id, offset, header_only } => {
+                self.jobs.push_back(Job::Load { to, id, offset, header_only });
             }
             Output::StoreChunk(chunk) => self.jobs.push_back(Job::Store(chunk)),
             Output::Install { snapshot } => self.install(shared, snapshot)?,
@@ -454,7 +457,7 @@ impl<R: Replica> Server<R> {
         let led = std::mem::replace(&mut self.leader, leader) == Some(self.id);
         let status = self.replica.status();
         if led && leader != Some(self.id) {
-            let removed = status.standing == Standing::Removed;
+            let removed = status.membership == MembershipStatus::Removed;
             shared.mark(if removed { Mark::LeaderRemovedItself } else { Mark::LeaderDeposed });
         }
         if leader == Some(self.id) && status.configuration.is_joint() {

@@ -1,6 +1,6 @@
 use std::sync::Arc;
 
-use althing_consensus::{Chunk, Replica, Stored};
+use althing_consensus::{Chunk, ChunkOutcome, Replica};
 use althing_core::{Configuration, LogId, NodeId};
 use althing_keyspace::Snapshot;
 use althing_storage::{ReceiveOutcome, SnapshotError};
@@ -14,7 +14,7 @@ use crate::shared::{Event, Shared};
 /// What the snapshot thread has to do.
 pub(super) enum Job {
     Write { id: LogId, configuration: Arc<Configuration>, snapshot: Snapshot },
-    Load { to: NodeId, id: LogId, offset: u64, head_only: bool },
+    Load { to: NodeId, id: LogId, offset: u64, header_only: bool },
     Store(Chunk),
     RemoveOlderThan(LogId),
 }
@@ -23,7 +23,7 @@ pub(super) enum Job {
 pub(super) enum Worked {
     Written(LogId),
     Loaded { to: NodeId, chunk: Option<Chunk> },
-    Stored { id: LogId, stored: Stored },
+    ChunkOutcome { id: LogId, stored: ChunkOutcome },
     Removed,
 }
 
@@ -60,9 +60,9 @@ impl<R: Replica> Server<R> {
                 writer.finish().map_err(&mut wrong)?;
                 Worked::Written(id)
             }
-            Job::Load { to, id, offset, head_only } => {
-                let read = match head_only {
-                    true => self.snapshots.read_head(id),
+            Job::Load { to, id, offset, header_only } => {
+                let read = match header_only {
+                    true => self.snapshots.read_header_only(id),
                     false => self.snapshots.read_chunk(id, offset, chunk_bytes),
                 };
                 let chunk = match read {
@@ -83,19 +83,19 @@ impl<R: Replica> Server<R> {
                     && shared.is_damaged.contains(&true)
                 {
                     shared.mark(Mark::SnapshotRefused);
-                    return Ok(Worked::Stored { id, stored: Stored::Rejected });
+                    return Ok(Worked::ChunkOutcome { id, stored: ChunkOutcome::Rejected });
                 }
                 // Where no disk is damaged, a snapshot that does not check is a defect.
                 let stored = match outcome.map_err(&mut wrong)? {
-                    ReceiveOutcome::Accepted { .. } => Stored::Piece,
-                    ReceiveOutcome::OutOfOrder { .. } => Stored::Rejected,
+                    ReceiveOutcome::Accepted { .. } => ChunkOutcome::Partial,
+                    ReceiveOutcome::OutOfOrder { .. } => ChunkOutcome::Rejected,
                     ReceiveOutcome::Complete => {
                         let configuration = self.snapshots.configuration(id).map_err(wrong)?;
                         let configuration = configuration.expect("everybody writes one").into();
-                        Stored::Whole { configuration }
+                        ChunkOutcome::Complete { configuration }
                     }
                 };
-                Worked::Stored { id, stored }
+                Worked::ChunkOutcome { id, stored }
             }
             Job::RemoveOlderThan(id) => {
                 self.snapshots.remove_older_than(id).map_err(&mut wrong)?;

@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use althing_consensus::Replica as _;
 use althing_core::{Index, Random};
-use althing_storage::{Holdings, Store};
+use althing_storage::{PeerPositions, Store};
 
 use super::{Stage, World};
 use crate::coverage::Mark;
@@ -69,16 +69,16 @@ impl<P: Protocol> World<P> {
             if held[to].is_none() {
                 continue;
             }
-            let mut holdings = holdings(&listener.disk);
+            let mut peer_positions = peer_positions(&listener.disk);
             let mut is_news = false;
             for (from, held) in held.iter().enumerate() {
                 if let Some(held) = held.filter(|_| self.shared.network.leads(from, to)) {
-                    is_news |= holdings.hear(self.shared.ids[from], held);
+                    is_news |= peer_positions.record(self.shared.ids[from], held);
                 }
             }
             if is_news {
                 // If that fails, it will be told again.
-                let _ = Store::keep_holdings(&listener.disk, &holdings);
+                let _ = Store::save_peer_positions(&listener.disk, &peer_positions);
             }
         }
     }
@@ -96,7 +96,8 @@ impl<P: Protocol> World<P> {
         let Copied { node, last, .. } = copied;
         let mut others = self.nodes.iter().enumerate().filter(|(other, _)| *other != node);
         let id = self.shared.ids[node];
-        let is_known = others.all(|(_, it)| holdings(&it.disk).forgotten(id, last).is_some());
+        let is_known =
+            others.all(|(_, it)| peer_positions(&it.disk).rolled_back_from(id, last).is_some());
         let what = || format!("an old copy at n{}", node + 1);
         if !is_known || !self.can_miss(node) || !self.shared.befalls(Fault::OldCopy, what) {
             return Some(copied);
@@ -117,8 +118,10 @@ impl<P: Protocol> World<P> {
             return true;
         }
         let id = self.shared.ids[node];
-        let remembered =
-            self.nodes.iter().find_map(|other| holdings(&other.disk).forgotten(id, last));
+        let remembered = self
+            .nodes
+            .iter()
+            .find_map(|other| peer_positions(&other.disk).rolled_back_from(id, last));
         let Some(held) = remembered else { return true };
         self.shared.note(node, || format!("held the log up to {held} once, and is refused"));
         if self.nodes[node].is_old_copy {
@@ -133,6 +136,6 @@ impl<P: Protocol> World<P> {
 }
 
 /// What is remembered on this disk. What cannot be read is forgotten.
-fn holdings(disk: &SimDisk) -> Holdings {
-    Store::holdings(disk).unwrap_or_default()
+fn peer_positions(disk: &SimDisk) -> PeerPositions {
+    Store::peer_positions(disk).unwrap_or_default()
 }

@@ -67,14 +67,14 @@ impl<P: Protocol> World<P> {
         Some(match errand {
             Errand::AddVoter => {
                 let node = self.newcomers(believed, 1)?[0];
-                Order::Change(vec![Change::AddVoter { node, card: self.card() }])
+                Order::Change(vec![Change::AddVoter { node, metadata: self.card() }])
             }
             Errand::AddLearner => {
                 let (node, card) = (self.newcomers(believed, 1)?[0], self.card());
                 let lacks_witness = self.shared.profile.has_witness && believed.witness().is_none();
                 Order::Change(vec![match lacks_witness {
-                    true => Change::AddWitness { node, card },
-                    false => Change::AddLearner { node, card },
+                    true => Change::AddWitness { node, metadata: card },
+                    false => Change::AddLearner { node, metadata: card },
                 }])
             }
             Errand::Promote => {
@@ -90,7 +90,7 @@ impl<P: Protocol> World<P> {
             Errand::Exchange => self.exchange(believed, &voters, 2)?,
             Errand::SetCard => {
                 let node = self.one_of(&voters)?;
-                Order::Change(vec![Change::SetCard { node, card: self.card() }])
+                Order::Change(vec![Change::SetMetadata { node, metadata: self.card() }])
             }
             Errand::Transfer => {
                 let any: Vec<NodeId> = voters.iter().chain(&learners).copied().collect();
@@ -112,7 +112,7 @@ impl<P: Protocol> World<P> {
         let mut changes: Vec<Change> = going.map(|node| Change::Remove { node }).collect();
         let card = self.card();
         let coming = newcomers.into_iter();
-        changes.extend(coming.map(|node| Change::AddVoter { node, card: Arc::clone(&card) }));
+        changes.extend(coming.map(|node| Change::AddVoter { node, metadata: Arc::clone(&card) }));
         Some(Order::Change(changes))
     }
 
