@@ -56,7 +56,7 @@ pub(crate) fn renewed(is_kept: bool) {
 /// A service was called for a transaction: `althing_service_call_seconds`, with how it ended in the
 /// label `outcome` (`done`, `refused`, `failed`).
 #[cfg(feature = "services")]
-pub(crate) fn called(outcome: &'static str, time: Duration) {
+pub(crate) fn record_service_call(outcome: &'static str, time: Duration) {
     #[cfg(feature = "metrics")]
     metrics::histogram!("althing_service_call_seconds", "outcome" => outcome).record(time);
     tracing::trace!(outcome, ?time, "called");
@@ -65,10 +65,10 @@ pub(crate) fn called(outcome: &'static str, time: Duration) {
 /// One more of something, in the gauge of this name, for as long as this is kept.
 #[cfg(feature = "services")]
 #[derive(Debug)]
-pub(crate) struct Counted(&'static str);
+pub(crate) struct GaugeGuard(&'static str);
 
 #[cfg(feature = "services")]
-impl Counted {
+impl GaugeGuard {
     /// Whether this is the coordinator that calls the services.
     pub(crate) const LEADS: &str = "althing_service_coordinator_leads";
     /// Transactions across services that it carries out, and that have not ended.
@@ -96,7 +96,7 @@ impl Counted {
 }
 
 #[cfg(feature = "services")]
-impl Drop for Counted {
+impl Drop for GaugeGuard {
     fn drop(&mut self) {
         Self::change(self.0, -1.0);
     }
@@ -106,7 +106,7 @@ impl Drop for Counted {
 /// `althing_transactions_in_doubt`, the parts that it could not resolve, with the age of the oldest
 /// in `althing_transactions_in_doubt_seconds`.
 #[cfg(feature = "transactions")]
-pub(crate) fn swept(findings: &crate::transaction::Findings) {
+pub(crate) fn record_sweep(findings: &crate::transaction::Findings) {
     let (resolved, doubts) = (findings.committed + findings.rolled_back, &findings.doubts);
     let oldest = doubts.iter().filter_map(|doubt| doubt.age).max().unwrap_or_default();
     #[cfg(feature = "metrics")]

@@ -1,14 +1,5 @@
 //! The engines, each behind a feature of its own name but for memory, which is always there.
 
-#[cfg(any(
-    feature = "etcd",
-    feature = "mysql",
-    feature = "postgres",
-    feature = "redis",
-    feature = "sqlite",
-    feature = "zookeeper"
-))]
-mod anchor;
 #[cfg(feature = "embedded")]
 mod embedded;
 #[cfg(feature = "etcd")]
@@ -24,6 +15,15 @@ mod pem;
 pub(crate) mod postgres;
 #[cfg(feature = "redis")]
 mod redis;
+#[cfg(any(
+    feature = "etcd",
+    feature = "mysql",
+    feature = "postgres",
+    feature = "redis",
+    feature = "sqlite",
+    feature = "zookeeper"
+))]
+mod runtime_probe;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 #[cfg_attr(
     not(all(feature = "mysql", feature = "postgres", feature = "sqlite")),

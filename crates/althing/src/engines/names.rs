@@ -9,9 +9,9 @@ const COUNT_MAX: usize = 4096;
 /// What the places that were seen last are called on the server, by their tokens. That spares a
 /// look at a whole line to whoever waits for one place in it, and may be forgotten at any time.
 #[derive(Debug, Default)]
-pub(crate) struct Names(Mutex<BTreeMap<Token, String>>);
+pub(crate) struct MemberNames(Mutex<BTreeMap<Token, String>>);
 
-impl Names {
+impl MemberNames {
     pub(crate) fn note(&self, token: Token, name: &str) {
         let mut names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         names.insert(token, name.to_owned());

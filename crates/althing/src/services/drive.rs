@@ -10,7 +10,7 @@ use tokio::task::{AbortHandle, JoinSet};
 
 use super::coordinator::{PREFIX, Shared, now};
 use super::document::{Call, Generation, Transaction};
-use crate::observe::{self, Counted};
+use crate::observe::{self, GaugeGuard};
 use crate::{Change, Error, Write};
 
 /// The pause after a first call that was not answered, and the longest one.
@@ -58,7 +58,7 @@ impl Subject {
 
 /// Waits until it leads, and leads until it does not.
 pub(super) async fn lead(shared: Arc<Shared>) {
-    Counted::begin();
+    GaugeGuard::begin();
     loop {
         let led = async {
             let leadership = shared.althing.election(PREFIX).campaign("").await?;
@@ -77,7 +77,7 @@ pub(super) async fn lead(shared: Arc<Shared>) {
 
 /// Takes care of every transaction that there is and that comes in.
 async fn look_on(shared: Arc<Shared>) -> Result<(), Error> {
-    let _leads = Counted::new(Counted::LEADS);
+    let _leads = GaugeGuard::new(GaugeGuard::LEADS);
     let [first, again] = [(); 2].map(|()| Semaphore::new(CALLS_MAX));
     let turns = Arc::new(Turns { first, again });
     let mut tasks: BTreeMap<String, (Generation, Arc<Notify>, AbortHandle)> = BTreeMap::new();
@@ -133,7 +133,7 @@ async fn clear(shared: Arc<Shared>) {
 
 /// Makes the calls of one transaction until it has ended.
 async fn drive(shared: Arc<Shared>, subject: Subject, changed: Arc<Notify>, turns: Arc<Turns>) {
-    let _counted = Counted::new(Counted::TRANSACTIONS);
+    let _counted = GaugeGuard::new(GaugeGuard::TRANSACTIONS);
     let id = &subject.id;
     let mut calls = JoinSet::new();
     // Those that are not written down as answered, and their answers.
@@ -232,14 +232,14 @@ async fn insist(
     let id = &subject.id;
     let mut pause = PAUSES.0;
     // What is wrong for so long that others should see it.
-    let mut trouble: Option<(String, Counted)> = None;
+    let mut trouble: Option<(String, GaugeGuard)> = None;
     for failures in 1_u32.. {
         let answer = {
             let turns = if failures == 1 { &turns.first } else { &turns.again };
             let _turn = turns.acquire().await;
             let began = Instant::now();
             let answer = ask(&shared.client, &name, call, &url, &body).await;
-            observe::called(answer.word(), began.elapsed());
+            observe::record_service_call(answer.word(), began.elapsed());
             answer
         };
         let error = match answer {
@@ -262,7 +262,7 @@ async fn insist(
                 Ok(())
             };
             let _ = subject.change(&shared, note).await;
-            trouble = Some((error, Counted::new(Counted::FAILING)));
+            trouble = Some((error, GaugeGuard::new(GaugeGuard::FAILING)));
         }
         let wait = pause.mul_f64(rand::random_range(0.5..1.0));
         // Somebody may know that the service is back.

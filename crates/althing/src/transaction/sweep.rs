@@ -120,7 +120,7 @@ pub(super) async fn sweep(shared: &Shared) -> Result<Findings, Error> {
         join_all(shared.databases().values().map(|database| forget(&**database))).await;
     }
     *left = Some(sweep.findings.doubts.clone());
-    observe::swept(&sweep.findings);
+    observe::record_sweep(&sweep.findings);
     *shared.findings() = sweep.findings.clone();
     Ok(sweep.findings)
 }

@@ -9,7 +9,7 @@ use tonic::{Response, Status};
 
 use super::members::{Channel, Members, Pass};
 use super::refusal;
-use crate::engines::anchor::Anchor;
+use crate::engines::runtime_probe::RuntimeProbe;
 use crate::{Error, ErrorKind};
 
 /// The pause between two requests that came to nothing.
@@ -33,7 +33,7 @@ pub(super) struct Link {
 struct Current {
     /// How often it has moved on; whose turn it is follows from that.
     turn: usize,
-    channel: Option<(Channel, Pass, Anchor)>,
+    channel: Option<(Channel, Pass, RuntimeProbe)>,
 }
 
 /// Whether a request that may have been carried out can be made again.
@@ -122,8 +122,8 @@ impl Link {
     /// The connection, made where there is none, and whose turn it is.
     async fn connection(&self) -> Result<(usize, Channel, Pass), Error> {
         let mut current = self.current.lock().await;
-        if let Some((channel, pass, anchor)) = &current.channel
-            && !anchor.is_gone()
+        if let Some((channel, pass, runtime_probe)) = &current.channel
+            && !runtime_probe.is_gone()
         {
             return Ok((current.turn, channel.clone(), pass.clone()));
         }
@@ -134,7 +134,7 @@ impl Link {
             let connected = timeout_at(Instant::now() + share, self.members.connect(address));
             match connected.await {
                 Ok(Ok((channel, pass))) => {
-                    current.channel = Some((channel.clone(), pass.clone(), Anchor::here()));
+                    current.channel = Some((channel.clone(), pass.clone(), RuntimeProbe::here()));
                     return Ok((current.turn, channel, pass));
                 }
                 Ok(Err(error)) if !error.is_transient() => return Err(error),

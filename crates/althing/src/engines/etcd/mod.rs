@@ -37,7 +37,7 @@ use althing_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use althing_etcd_api::etcdserverpb::{MemberListRequest, StatusRequest, StatusResponse};
 use futures_util::future::{BoxFuture, FutureExt as _};
 
-use super::names::Names;
+use super::names::MemberNames;
 use crate::engine::{Durability, Engine, Guarantees, Reach, Wakes, Weakness};
 use crate::url::EngineUrl;
 use crate::{Error, ErrorKind};
@@ -56,7 +56,7 @@ struct Etcd {
     prefix: String,
     store: Store,
     leases: Leases,
-    names: Names,
+    names: MemberNames,
     guarantees: Guarantees,
     /// A member that lives in this process, and must live as long as we ask it.
     member: Option<Box<dyn EmbeddedNode>>,
@@ -106,7 +106,7 @@ pub(crate) async fn open_with(
     let store = Store::new(&members, timeout);
     let guarantees = ask(&store, &members).await.map_err(refusal::at_first)?;
     let leases = Leases::new(&members, timeout);
-    let names = Names::default();
+    let names = MemberNames::default();
     Ok(Arc::new(Etcd { prefix, store, leases, names, guarantees, member }))
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use super::driver::{MySql, is_read_only};
 use super::failure;
 use crate::engine::{Durability, Guarantees, Reach, Wakes, Weakness};
-use crate::engines::sql::{LEASE, Pool, Row};
+use crate::engines::sql::{LEASE_RANGE, Pool, Row};
 use crate::{Error, ErrorKind};
 
 const SCHEMA: &str = include_str!("schema.sql");
@@ -56,7 +56,7 @@ pub(super) async fn examine(pool: &Arc<Pool<MySql>>) -> Result<Guarantees, Error
         durability: Durability::Restart,
         is_fair: true,
         wakes: Wakes::Asks(super::ASKS.1),
-        lease: LEASE,
+        lease: LEASE_RANGE,
         has_expiring_entries: true,
         ends_with_connection: false,
         refused: Vec::new(),

@@ -7,7 +7,7 @@ use tokio::time::timeout;
 
 use super::failure;
 use super::tls::Tls;
-use crate::engines::sql::{Driver, PATIENCE, Row, Value};
+use crate::engines::sql::{Driver, REQUEST_TIMEOUT, Row, Value};
 use crate::url::{EngineUrl, Host};
 use crate::{Error, ErrorKind};
 
@@ -94,7 +94,7 @@ impl Driver for MySql {
 
     /// The first server that lets us in and, of several, writes.
     async fn connect(&self) -> Result<Conn, Error> {
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + REQUEST_TIMEOUT;
         let (mut failed, mut is_silent) = (None, false);
         for (left, server) in (1..=self.servers.len()).rev().zip(&self.servers) {
             // One that says nothing leaves time for the next; whoever asked has patience for the
@@ -125,7 +125,7 @@ impl Driver for MySql {
         silence < TRUSTED || connection.ping().await.is_ok()
     }
 
-    async fn ask(
+    async fn query(
         &self,
         connection: &mut Conn,
         query: &str,

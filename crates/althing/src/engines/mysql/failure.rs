@@ -2,7 +2,7 @@
 
 use std::error::Error as StdError;
 
-use crate::engines::sql::lease_has_ended;
+use crate::engines::sql::lease_expired;
 use crate::{Error, ErrorKind};
 
 /// Two transactions met, and this one was not done.
@@ -49,7 +49,7 @@ pub(super) fn of_asking(error: mysql_async::Error) -> Error {
             Error::new(ErrorKind::Unreachable, message)
         }
         // Only places refer to something, which is their lease.
-        1452 => return lease_has_ended(),
+        1452 => return lease_expired(),
         1053 | 1927 => Error::new(ErrorKind::Unknown, message),
         1044 | 1142 | 1227 | 1370 => Error::new(ErrorKind::Denied, message)
             .hint("grant the user all rights on Althing's tables and procedures"),

@@ -24,7 +24,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 
 use super::sql::{
-    Database, Pause, Pool, Row, Server, Subscription, Subscriptions, Topic, Value, prefix,
+    Backoff, Database, Pool, Row, Server, Subscription, Subscriptions, Topic, Value, prefix,
 };
 use crate::Error;
 use crate::engine::{Engine, Guarantees};
@@ -55,7 +55,7 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
 
 #[async_trait]
 impl Server for Procedures {
-    type News = Subscription;
+    type ChangeWaiter = Subscription;
 
     fn guarantees(&self) -> &Guarantees {
         &self.guarantees
@@ -68,10 +68,10 @@ impl Server for Procedures {
     async fn call(&self, routine: &'static str, arguments: &[Value]) -> Result<Vec<Row>, Error> {
         let places = vec!["?"; arguments.len()].join(",");
         let query = format!("CALL {}_{routine}({places})", self.prefix);
-        self.pool.ask(query, arguments.to_vec(), routine == "renew").await
+        self.pool.query(query, arguments.to_vec(), routine == "renew").await
     }
 
     fn listen(&self, topic: Topic) -> Subscription {
-        self.subscriptions.subscribe(topic, Pause::new(ASKS.0, ASKS.1))
+        self.subscriptions.subscribe(topic, Backoff::new(ASKS.0, ASKS.1))
     }
 }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::driver::Postgres;
 use crate::engine::{Durability, Guarantees, Reach, Wakes, Weakness};
-use crate::engines::sql::{LEASE, Pool};
+use crate::engines::sql::{LEASE_RANGE, Pool};
 use crate::{Error, ErrorKind};
 
 /// The oldest version that has all that is used.
@@ -87,7 +87,7 @@ pub(super) async fn examine(
         durability: Durability::Restart,
         is_fair: true,
         wakes: if has_news { Wakes::Told } else { Wakes::Asks(super::listener::ASKS.1) },
-        lease: LEASE,
+        lease: LEASE_RANGE,
         has_expiring_entries: true,
         ends_with_connection: false,
         refused: Vec::new(),

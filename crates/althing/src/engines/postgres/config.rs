@@ -7,7 +7,7 @@ use percent_encoding::percent_decode_str;
 use tokio_postgres::Config;
 use tokio_postgres::config::Host;
 
-use crate::engines::sql::PATIENCE;
+use crate::engines::sql::REQUEST_TIMEOUT;
 use crate::url::EngineUrl;
 use crate::{Error, ErrorKind};
 
@@ -63,7 +63,7 @@ pub(super) fn read(url: &mut EngineUrl) -> Result<Config, Error> {
         Error::new(ErrorKind::Input, "an option of the URL has an invalid value").caused_by(error)
     })?;
     // A silent host must leave time for the next one.
-    let share = PATIENCE / u32::try_from(hosts).unwrap_or(u32::MAX);
+    let share = REQUEST_TIMEOUT / u32::try_from(hosts).unwrap_or(u32::MAX);
     let wanted = config.get_connect_timeout().copied().unwrap_or(Duration::from_secs(3));
     config.connect_timeout(wanted.min(share));
     Ok(config)

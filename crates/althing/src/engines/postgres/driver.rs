@@ -120,7 +120,7 @@ impl Driver for Postgres {
         !connected.client.is_closed()
     }
 
-    async fn ask(
+    async fn query(
         &self,
         connected: &mut Connected,
         query: &str,

@@ -4,7 +4,7 @@ use std::error::Error as StdError;
 
 use tokio_postgres::error::SqlState;
 
-use crate::engines::sql::lease_has_ended;
+use crate::engines::sql::lease_expired;
 use crate::{Error, ErrorKind};
 
 /// An error while connecting: nothing was done.
@@ -69,7 +69,7 @@ pub(super) fn of_asking(error: tokio_postgres::Error) -> Error {
             Error::new(ErrorKind::Unreachable, message)
         }
         // Only places refer to something, which is their lease.
-        "23503" => return lease_has_ended(),
+        "23503" => return lease_expired(),
         // The server has ended the session.
         "25P04" | "57P01" | "57P02" | "57P05" => Error::new(ErrorKind::Unknown, message),
         "42501" => Error::new(ErrorKind::Denied, message)

@@ -11,7 +11,7 @@ use tokio_postgres::AsyncMessage;
 use super::driver::Postgres;
 use super::failure;
 use crate::Error;
-use crate::engines::sql::{Pause, Pool, Subscription, Subscriptions, Topic};
+use crate::engines::sql::{Backoff, Pool, Subscription, Subscriptions, Topic};
 
 /// The first and the longest pause of whoever asks because nothing can be heard.
 pub(super) const ASKS: (Duration, Duration) =
@@ -34,7 +34,7 @@ impl Listener {
     }
 
     pub(super) fn subscribe(&self, topic: Topic) -> Subscription {
-        let subscription = self.subscriptions.subscribe(topic, Pause::new(ASKS.0, ASKS.1));
+        let subscription = self.subscriptions.subscribe(topic, Backoff::new(ASKS.0, ASKS.1));
         if let Some(channel) = &self.channel {
             let mut task = self.task.lock().unwrap_or_else(PoisonError::into_inner);
             if task.as_ref().is_none_or(AbortHandle::is_finished) {
@@ -59,7 +59,7 @@ impl Drop for Listener {
 async fn listen(pool: Arc<Pool<Postgres>>, channel: Arc<str>, subscriptions: Arc<Subscriptions>) {
     loop {
         let heard = hear(&pool, &channel, &subscriptions).await;
-        subscriptions.turn(false);
+        subscriptions.set_push_enabled(false);
         let Err(error) = heard else { return };
         tracing::debug!(%error, "cannot receive notifications from PostgreSQL; reconnecting");
         tokio::time::sleep(Duration::from_millis(rand::random_range(200..1000))).await;
@@ -91,7 +91,7 @@ async fn hear(
             listens = &mut listening, if !is_listening => {
                 listens.map_err(failure::of_asking)?;
                 is_listening = true;
-                subscriptions.turn(true);
+                subscriptions.set_push_enabled(true);
             }
             _ = looks.tick() => {
                 let is_needed = !subscriptions.is_empty();
@@ -109,7 +109,7 @@ async fn hear(
 fn concerns(payload: &str, topic: &Topic) -> bool {
     let Some((token, what)) = payload.split_once(' ') else { return false };
     match topic {
-        Topic::Places(_, places) => places.iter().any(|place| token == place.to_string()),
+        Topic::Removal(_, places) => places.iter().any(|place| token == place.to_string()),
         Topic::Resource(line) => what
             .split_once('/')
             .is_some_and(|(kind, name)| kind == line.kind().word() && name == line.name()),
@@ -128,7 +128,7 @@ mod tests {
     fn a_notification_wakes_whom_it_concerns() {
         let lock = Resource::new(Kind::Lock, "x").expect("a name");
         let tokens = [9, 7].map(|token| Token::new(token).expect("a token"));
-        let places = Topic::Places(lock, tokens.into());
+        let places = Topic::Removal(lock, tokens.into());
         let line = Topic::Resource(Resource::new(Kind::Group, "a/b c").expect("a name"));
         let keys = Topic::Keys("dir/".to_owned());
         let concerned = |payload| [&places, &line, &keys].map(|topic| concerns(payload, topic));

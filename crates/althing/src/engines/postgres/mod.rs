@@ -92,7 +92,7 @@ fn is_advisory(url: &mut EngineUrl) -> Result<bool, Error> {
 
 #[async_trait]
 impl Server for Functions {
-    type News = Subscription;
+    type ChangeWaiter = Subscription;
 
     fn guarantees(&self) -> &Guarantees {
         &self.guarantees

@@ -68,7 +68,7 @@ impl Schema {
             query += &format!(" AND (SELECT count(*) FROM {}) <= 1", lease_tables(prefix));
         }
         let arguments = [arguments, &[self.search_path().into()]].concat();
-        let rows = pool.ask(query, arguments, routine == "renew").await?;
+        let rows = pool.query(query, arguments, routine == "renew").await?;
         if routine == "grant" && rows.is_empty() {
             locate(pool, prefix).await?;
         }

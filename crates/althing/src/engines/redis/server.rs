@@ -18,8 +18,8 @@ use tokio::time::{Instant, sleep_until, timeout_at};
 
 use super::bells::{Bells, Listener};
 use super::failure;
-use crate::engines::anchor::Anchor;
 use crate::engines::pem;
+use crate::engines::runtime_probe::RuntimeProbe;
 use crate::url::{EngineUrl, Host};
 use crate::{Error, ErrorKind};
 
@@ -54,14 +54,16 @@ struct Connection {
     is_over: Arc<AtomicBool>,
     /// When the last answer came.
     heard: Arc<std::sync::Mutex<Instant>>,
-    anchor: Arc<Anchor>,
+    runtime_probe: Arc<RuntimeProbe>,
     /// The number of breaks when it was opened. Each break can lead to another server.
     breaks: u64,
 }
 
 impl Connection {
     fn is_usable(&self, breaks: u64) -> bool {
-        self.breaks == breaks && !self.is_over.load(Ordering::Relaxed) && !self.anchor.is_gone()
+        self.breaks == breaks
+            && !self.is_over.load(Ordering::Relaxed)
+            && !self.runtime_probe.is_gone()
     }
 
     fn heard(&self) -> Instant {
@@ -244,8 +246,9 @@ impl Server {
             self.bells.ring_all();
         }
         let breaks = self.breaks();
-        let (heard, anchor) = (Arc::new(Instant::now().into()), Arc::new(Anchor::here()));
-        Ok(current.insert(Connection { connection, is_over, heard, anchor, breaks }).clone())
+        let (heard, runtime_probe) =
+            (Arc::new(Instant::now().into()), Arc::new(RuntimeProbe::here()));
+        Ok(current.insert(Connection { connection, is_over, heard, runtime_probe, breaks }).clone())
     }
 
     /// Asks nothing more through a connection. What was asked before may still be answered.

@@ -31,8 +31,8 @@ use crate::engine::{
 };
 use crate::{Error, ErrorKind};
 
-pub(super) use pause::Pause;
-pub(super) use pool::PATIENCE;
+pub(super) use pause::Backoff;
+pub(super) use pool::REQUEST_TIMEOUT;
 pub(crate) use pool::{Driver, Pool};
 pub(super) use prefix::prefix;
 pub(super) use subscriptions::{Subscription, Subscriptions};
@@ -42,7 +42,7 @@ pub(super) use value::{Row, Value};
 #[async_trait]
 pub(super) trait Server: fmt::Debug + Send + Sync + 'static {
     /// How whoever waits learns that it is worth asking again.
-    type News: News;
+    type ChangeWaiter: ChangeWaiter;
 
     fn guarantees(&self) -> &Guarantees;
 
@@ -55,14 +55,14 @@ pub(super) trait Server: fmt::Debug + Send + Sync + 'static {
     async fn call(&self, routine: &'static str, arguments: &[Value]) -> Result<Vec<Row>, Error>;
 
     /// Begins to listen. What happens from now on is told.
-    fn listen(&self, topic: Topic) -> Self::News;
+    fn listen(&self, topic: Topic) -> Self::ChangeWaiter;
 }
 
 /// What somebody waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Topic {
     /// One of these places of a line to go; the greatest comes first.
-    Places(Resource, Vec<Token>),
+    Removal(Resource, Vec<Token>),
     /// A line to change.
     Resource(Resource),
     /// An entry under this prefix to change.
@@ -70,7 +70,7 @@ pub(super) enum Topic {
 }
 
 /// Says when it is worth asking again.
-pub(super) trait News: Send {
+pub(super) trait ChangeWaiter: Send {
     /// Comes back with some news, or after some time, but no later than `at_most`.
     fn next(&mut self, at_most: Duration) -> impl Future<Output = ()> + Send;
 
@@ -86,12 +86,12 @@ pub(super) trait News: Send {
 pub(super) struct Database<S>(pub(super) S);
 
 /// The shortest and the longest lease.
-pub(super) const LEASE: (Duration, Duration) =
+pub(super) const LEASE_RANGE: (Duration, Duration) =
     (Duration::from_millis(100), Duration::from_secs(366 * 24 * 3600));
 
 /// A length within what a lease can have.
 pub(super) fn lease_length(ttl: Duration) -> Duration {
-    ttl.clamp(LEASE.0, LEASE.1)
+    ttl.clamp(LEASE_RANGE.0, LEASE_RANGE.1)
 }
 
 /// The name of a lease: drawn, so that no number can be given twice, whatever the database forgets.
@@ -111,7 +111,7 @@ pub(super) fn permits(access: Access) -> i64 {
 }
 
 /// What a lost lease is for whoever wants to enter with it.
-pub(super) fn lease_has_ended() -> Error {
+pub(super) fn lease_expired() -> Error {
     Error::new(ErrorKind::Lost, "the lease has ended")
 }
 
@@ -233,12 +233,12 @@ impl<S: Server> WaitQueues for Database<S> {
         ];
         let rows = self.on_line("enter", &claim.line, more).await?;
         if matches!(&rows[..], [only] if only.number(0)? == 0) {
-            return Err(lease_has_ended());
+            return Err(lease_expired());
         }
         let standing = standing(&rows)?;
         // A place that was taken, and is gone before anybody could look, went with its lease.
         let may_be_refused = !claim.waits && permits(claim.access) > 0;
-        if standing.is_none() && !may_be_refused { Err(lease_has_ended()) } else { Ok(standing) }
+        if standing.is_none() && !may_be_refused { Err(lease_expired()) } else { Ok(standing) }
     }
 
     async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
@@ -255,7 +255,7 @@ impl<S: Server> WaitQueues for Database<S> {
         places.sort_by_key(|place| Reverse(*place));
         let tokens: Vec<String> = places.iter().map(Token::to_string).collect();
         let tokens = Value::from(tokens.join(","));
-        let mut news = self.0.listen(Topic::Places(line.clone(), places));
+        let mut news = self.0.listen(Topic::Removal(line.clone(), places));
         while let [rest] = &self.on_line("rest", line, [tokens.clone()]).await?[..] {
             // Only where nobody is told anything, how many are before them is worth counting.
             if rest.0.len() > 1 {
@@ -377,7 +377,7 @@ mod tests {
     /// Whoever has missed the news waits for ever.
     struct Heard(watch::Receiver<()>);
 
-    impl News for Heard {
+    impl ChangeWaiter for Heard {
         async fn next(&mut self, _: Duration) {
             self.0.changed().await.expect("the server is there");
         }
@@ -385,7 +385,7 @@ mod tests {
 
     #[async_trait]
     impl Server for Changing {
-        type News = Heard;
+        type ChangeWaiter = Heard;
 
         fn guarantees(&self) -> &Guarantees {
             unreachable!("nobody asks for them")

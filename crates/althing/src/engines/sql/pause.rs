@@ -1,6 +1,6 @@
 use std::time::Duration;
 
-use super::News;
+use super::ChangeWaiter;
 
 /// The pause between two questions of somebody who is told nothing: it grows, and no two are alike,
 /// so that many who wait do not ask at once.
@@ -8,14 +8,14 @@ use super::News;
 /// In a line that moves it begins anew, in proportion to how many are still before: whoever is next
 /// asks soon, and all of them together not much more often than one alone.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Pause {
+pub(crate) struct Backoff {
     first: Duration,
     next: Duration,
     longest: Duration,
     before: Option<u32>,
 }
 
-impl Pause {
+impl Backoff {
     /// The pause after the first question, and the longest one.
     pub(crate) const fn new(first: Duration, longest: Duration) -> Self {
         Self { first, next: first, longest, before: None }
@@ -29,7 +29,7 @@ impl Pause {
     }
 }
 
-impl News for Pause {
+impl ChangeWaiter for Backoff {
     async fn next(&mut self, at_most: Duration) {
         tokio::time::sleep(self.length().min(at_most)).await;
     }
@@ -48,7 +48,7 @@ mod tests {
     #[test]
     fn it_grows_up_to_the_longest() {
         let (first, longest) = (Duration::from_millis(1), Duration::from_millis(50));
-        let mut pause = Pause::new(first, longest);
+        let mut pause = Backoff::new(first, longest);
         let lengths: Vec<Duration> = (0..40).map(|_| pause.length()).collect();
         assert!(lengths[0] <= first, "{lengths:?}");
         assert!(lengths.iter().all(|length| *length <= longest), "{lengths:?}");
@@ -58,7 +58,7 @@ mod tests {
     #[test]
     fn it_is_short_for_whoever_is_next_in_a_line_that_moves() {
         let (first, longest) = (Duration::from_millis(1), Duration::from_millis(50));
-        let mut pause = Pause::new(first, longest);
+        let mut pause = Backoff::new(first, longest);
         let mut after = |count| {
             pause.has_before_it(count);
             pause.length()

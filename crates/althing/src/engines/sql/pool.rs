@@ -9,7 +9,7 @@ use tokio::sync::Semaphore;
 use tokio::time::timeout;
 
 use super::{Row, Value};
-use crate::engines::anchor::Anchor;
+use crate::engines::runtime_probe::RuntimeProbe;
 use crate::shutdown::IS_COMPLETING;
 use crate::{Error, ErrorKind};
 
@@ -27,7 +27,7 @@ pub(crate) trait Driver: Send + Sync + 'static {
     async fn is_open(&self, connection: &mut Self::Connection, silence: Duration) -> bool;
 
     /// Asks one question, in one round trip where it was asked before.
-    async fn ask(
+    async fn query(
         &self,
         connection: &mut Self::Connection,
         query: &str,
@@ -51,11 +51,11 @@ pub(crate) struct Pool<D: Driver> {
 /// A connection, and where it was opened.
 struct Open<D: Driver> {
     connection: D::Connection,
-    anchor: Anchor,
+    runtime_probe: RuntimeProbe,
 }
 
 /// How long a connection or an answer may take.
-pub(crate) const PATIENCE: Duration = Duration::from_secs(5);
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long an answer may take before nothing more is asked on the connections that are open: a
 /// router may have forgotten them all. A lease has no time to try one after the other.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
@@ -81,7 +81,7 @@ impl<D: Driver> Pool<D> {
     ///
     /// The question is a task of its own: a caller who goes away costs no connection. What is
     /// urgent does not wait behind others; there is never much of it.
-    pub(crate) async fn ask(
+    pub(crate) async fn query(
         self: &Arc<Self>,
         query: String,
         arguments: Vec<Value>,
@@ -93,7 +93,7 @@ impl<D: Driver> Pool<D> {
             let _slot = if is_urgent || IS_COMPLETING.get() {
                 None
             } else {
-                let slot = timeout(PATIENCE, pool.slots.acquire()).await;
+                let slot = timeout(REQUEST_TIMEOUT, pool.slots.acquire()).await;
                 Some(slot.map_err(|_| pool.unreachable())?)
             };
             pool.answer(&query, &arguments).await
@@ -108,11 +108,11 @@ impl<D: Driver> Pool<D> {
         self: &Arc<Self>,
         statement: impl Into<String>,
     ) -> Result<Vec<Row>, Error> {
-        self.ask(statement.into(), Vec::new(), false).await
+        self.query(statement.into(), Vec::new(), false).await
     }
 
     async fn answer(&self, query: &str, arguments: &[Value]) -> Result<Vec<Row>, Error> {
-        let lent = timeout(PATIENCE, self.connection()).await;
+        let lent = timeout(REQUEST_TIMEOUT, self.connection()).await;
         let mut open = lent.map_err(|_| self.unreachable())??;
         // A connection that does not answer in time is dropped, and closed by that.
         let answer = self.in_time(&mut open.connection, query, arguments).await;
@@ -136,8 +136,8 @@ impl<D: Driver> Pool<D> {
             return answer;
         }
         self.idle().clear();
-        let answer = timeout(PATIENCE - SILENCE_MAX, asked).await;
-        answer.unwrap_or_else(|_| Err(self.unanswered()))
+        let answer = timeout(REQUEST_TIMEOUT - SILENCE_MAX, asked).await;
+        answer.unwrap_or_else(|_| Err(self.timeout_error()))
     }
 
     /// Asks until the transaction met no other.
@@ -149,7 +149,7 @@ impl<D: Driver> Pool<D> {
     ) -> Result<Vec<Row>, Error> {
         let mut tried = 1;
         loop {
-            let answer = self.driver.ask(connection, query, arguments).await;
+            let answer = self.driver.query(connection, query, arguments).await;
             if tried == Self::TRIES || !answer.as_ref().is_err_and(D::is_conflict) {
                 return answer;
             }
@@ -165,13 +165,13 @@ impl<D: Driver> Pool<D> {
             let idle = {
                 let mut idle = self.idle();
                 idle.retain(|(open, since)| {
-                    since.elapsed() < Self::IDLE_MAX && !open.anchor.is_gone()
+                    since.elapsed() < Self::IDLE_MAX && !open.runtime_probe.is_gone()
                 });
                 idle.pop()
             };
             let Some((mut open, since)) = idle else {
                 let connection = self.driver.connect().await?;
-                return Ok(Open { connection, anchor: Anchor::here() });
+                return Ok(Open { connection, runtime_probe: RuntimeProbe::here() });
             };
             let is_open = self.driver.is_open(&mut open.connection, since.elapsed());
             match timeout(SILENCE_MAX, is_open).await {
@@ -203,7 +203,7 @@ impl<D: Driver> Pool<D> {
     }
 
     /// Somebody was asked and said nothing.
-    pub(crate) fn unanswered(&self) -> Error {
+    pub(crate) fn timeout_error(&self) -> Error {
         let message = format!("{} does not answer", self.driver.server());
         Error::new(ErrorKind::Unknown, message)
     }

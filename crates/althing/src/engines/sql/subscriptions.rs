@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::sync::Notify;
 
-use super::{News, Pause, Topic};
+use super::{Backoff, ChangeWaiter, Topic};
 use crate::engine::{Kind, Resource, Token};
 
 /// Who waits for what in this process.
@@ -33,7 +33,7 @@ impl State {
             others.len() == places.len() && (has_turns || others.first() == places.first())
         };
         let place = |(number, (topic, _)): (&u64, &(Topic, _))| match topic {
-            Topic::Places(it, others) if it == line && asks_for_all(others) => {
+            Topic::Removal(it, others) if it == line && asks_for_all(others) => {
                 Some((*others.first()?, *number))
             }
             _ => None,
@@ -49,7 +49,7 @@ impl State {
     /// Whether news come to this one without a question.
     fn is_told(&self, number: u64) -> bool {
         let relies_on_another = || match self.waiting.get(&number) {
-            Some((Topic::Places(line, places), _)) => {
+            Some((Topic::Removal(line, places), _)) => {
                 self.first_with(line, places).is_some_and(|first| first != number)
             }
             _ => false,
@@ -65,14 +65,14 @@ pub(crate) struct Subscription {
     number: u64,
     news: Arc<Notify>,
     /// Between two questions, while nobody tells anything.
-    pause: Pause,
+    pause: Backoff,
     /// Whether it was told that what it waits for has happened.
     has_ended: bool,
 }
 
 impl Subscriptions {
     /// Begins to wait.
-    pub(crate) fn subscribe(self: &Arc<Self>, topic: Topic, pause: Pause) -> Subscription {
+    pub(crate) fn subscribe(self: &Arc<Self>, topic: Topic, pause: Backoff) -> Subscription {
         let news = Arc::new(Notify::new());
         let mut state = self.state();
         state.last += 1;
@@ -87,7 +87,7 @@ impl Subscriptions {
     }
 
     /// From now on what happens is told, or not. All are woken, for nobody knows what was missed.
-    pub(crate) fn turn(&self, is_told: bool) {
+    pub(crate) fn set_push_enabled(&self, is_told: bool) {
         self.state().is_told = is_told;
         self.wake(|_| true);
     }
@@ -101,7 +101,7 @@ impl Subscriptions {
     }
 }
 
-impl News for Subscription {
+impl ChangeWaiter for Subscription {
     async fn next(&mut self, at_most: Duration) {
         /// How long whoever is told waits at most before asking all the same.
         const NET: Duration = Duration::from_secs(5);
@@ -126,11 +126,13 @@ impl Drop for Subscription {
         let mut state = self.subscriptions.state();
         let was_relied_on = !state.is_told(self.number);
         let gone = state.waiting.remove(&self.number);
-        let Some((Topic::Places(line, places), _)) = gone.filter(|_| was_relied_on) else { return };
+        let Some((Topic::Removal(line, places), _)) = gone.filter(|_| was_relied_on) else {
+            return;
+        };
         if self.has_ended {
             // So it has for all who wait for the same, such as the readers behind one writer.
             state.wake(|topic| match topic {
-                Topic::Places(it, others) => *it == line && others.first() == places.first(),
+                Topic::Removal(it, others) => *it == line && others.first() == places.first(),
                 _ => false,
             });
         }
@@ -149,8 +151,8 @@ mod tests {
     fn subscribe(subscriptions: &Arc<Subscriptions>, kind: Kind, places: &[u64]) -> Subscription {
         let line = Resource::new(kind, "line").expect("a name");
         let places = places.iter().map(|place| Token::new(*place).expect("a token"));
-        let pause = Pause::new(Duration::from_millis(1), Duration::from_millis(1));
-        subscriptions.subscribe(Topic::Places(line, places.collect()), pause)
+        let pause = Backoff::new(Duration::from_millis(1), Duration::from_millis(1));
+        subscriptions.subscribe(Topic::Removal(line, places.collect()), pause)
     }
 
     #[tokio::test]

@@ -24,7 +24,7 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 
-use super::sql::{Database, LEASE, Row, Server, Subscription, Topic, Value, prefix};
+use super::sql::{Database, LEASE_RANGE, Row, Server, Subscription, Topic, Value, prefix};
 use crate::engine::{Durability, Engine, Guarantees, Reach, Wakes, Weakness};
 use crate::url::EngineUrl;
 use crate::{Error, ErrorKind};
@@ -87,7 +87,7 @@ fn guarantees(path: &str, is_on_network: bool) -> Guarantees {
         durability: Durability::Restart,
         is_fair: true,
         wakes: Wakes::Asks(watcher::LOOKS.1),
-        lease: (Duration::from_millis(100), LEASE.1),
+        lease: (Duration::from_millis(100), LEASE_RANGE.1),
         has_expiring_entries: true,
         ends_with_connection: false,
         refused: Vec::new(),
@@ -97,7 +97,7 @@ fn guarantees(path: &str, is_on_network: bool) -> Guarantees {
 
 #[async_trait]
 impl Server for Tables {
-    type News = Subscription;
+    type ChangeWaiter = Subscription;
 
     fn guarantees(&self) -> &Guarantees {
         &self.guarantees

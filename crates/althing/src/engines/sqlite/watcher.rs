@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use super::file::File;
 use crate::engine::Token;
-use crate::engines::sql::{Pause, Subscription, Subscriptions, Topic};
+use crate::engines::sql::{Backoff, Subscription, Subscriptions, Topic};
 
 /// The first and the longest pause between two looks. One costs a few microseconds.
 pub(super) const LOOKS: (Duration, Duration) =
@@ -27,7 +27,7 @@ impl Watcher {
     }
 
     pub(super) fn subscribe(&self, topic: Topic) -> Subscription {
-        let subscription = self.subscriptions.subscribe(topic, Pause::new(LOOKS.1, LOOKS.1));
+        let subscription = self.subscriptions.subscribe(topic, Backoff::new(LOOKS.1, LOOKS.1));
         let mut thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner);
         if thread.as_ref().is_none_or(JoinHandle::is_finished) {
             let (file, subscriptions) = (self.file.clone(), self.subscriptions.clone());
@@ -50,20 +50,20 @@ impl Watcher {
 fn watch(file: &File, subscriptions: &Subscriptions) {
     const IDLE_MAX: u32 = 250;
     let (mut version, mut idle) = (None, 0);
-    let mut pause = Pause::new(LOOKS.0, LOOKS.1);
-    subscriptions.turn(true);
+    let mut pause = Backoff::new(LOOKS.0, LOOKS.1);
+    subscriptions.set_push_enabled(true);
     while idle < IDLE_MAX {
         idle = if subscriptions.is_empty() { idle + 1 } else { 0 };
         match file.version() {
             Ok(found) if version == Some(found) => park_timeout(pause.length()),
             found => {
                 version = found.ok();
-                pause = Pause::new(LOOKS.0, LOOKS.1);
+                pause = Backoff::new(LOOKS.0, LOOKS.1);
                 tell(file, subscriptions);
             }
         }
     }
-    subscriptions.turn(false);
+    subscriptions.set_push_enabled(false);
 }
 
 /// Wakes who waited for a place that is gone, and all who wait for something else to change.
@@ -75,7 +75,7 @@ fn tell(file: &File, subscriptions: &Subscriptions) {
     };
     let places: BTreeSet<Token> = rows.iter().filter_map(|row| row.token(0).ok()).collect();
     subscriptions.wake(|topic| match topic {
-        Topic::Places(_, awaited) => awaited.iter().any(|place| !places.contains(place)),
+        Topic::Removal(_, awaited) => awaited.iter().any(|place| !places.contains(place)),
         Topic::Resource(_) | Topic::Keys(_) => true,
     });
 }

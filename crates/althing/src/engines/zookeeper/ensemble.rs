@@ -10,7 +10,7 @@ use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
 use zookeeper_client::{Acls, Client, CreateMode, CreateOptions, Error as Refusal};
 
-use crate::engines::anchor::Anchor;
+use crate::engines::runtime_probe::RuntimeProbe;
 use crate::url::EngineUrl;
 use crate::{Error, ErrorKind};
 
@@ -36,7 +36,7 @@ pub(super) struct Ensemble {
     /// `name:password`.
     user: Option<String>,
     /// The session while there is no lease.
-    unleased: Mutex<Option<(Client, Anchor)>>,
+    unleased: Mutex<Option<(Client, RuntimeProbe)>>,
     leased: std::sync::Mutex<Vec<LeaseSession>>,
 }
 
@@ -149,15 +149,15 @@ impl Ensemble {
             return Ok(client);
         }
         let mut shared = self.unleased.lock().await;
-        if let Some((client, anchor)) = shared.as_ref()
+        if let Some((client, runtime_probe)) = shared.as_ref()
             && !client.state().is_terminated()
-            && !anchor.is_gone()
+            && !runtime_probe.is_gone()
         {
             return Ok(client.clone());
         }
         let client = self.connect(FOREVER, Some(SILENCE_MAX), true).await?;
         // A lease may have begun in the meantime.
-        *shared = self.adopted().is_none().then(|| (client.clone(), Anchor::here()));
+        *shared = self.adopted().is_none().then(|| (client.clone(), RuntimeProbe::here()));
         Ok(client)
     }
 

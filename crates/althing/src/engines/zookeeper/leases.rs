@@ -19,7 +19,7 @@ use super::ensemble::{Ensemble, TIMEOUT, in_time, judge};
 use super::nodes::Seat;
 use crate::clock;
 use crate::engine::{Claim, ClaimId, Lease, Token};
-use crate::engines::anchor::Anchor;
+use crate::engines::runtime_probe::RuntimeProbe;
 use crate::{Error, ErrorKind};
 
 /// The leases that we have begun and that have not ended yet, as far as we know.
@@ -38,7 +38,7 @@ type Tenures = BTreeMap<Arc<str>, Arc<Tenure>>;
 #[derive(Debug)]
 pub(super) struct Tenure {
     pub(super) client: Arc<Client>,
-    pub(super) anchor: Anchor,
+    pub(super) runtime_probe: RuntimeProbe,
     /// Until when it was renewed, by our clock.
     ends_at: Mutex<Duration>,
     /// Every claim that may have a node, with that node where it is known. Nobody else can make or
@@ -76,7 +76,7 @@ impl Leases {
         let lease = Lease { id: client.session_id().to_string().into(), ttl: self.within(session) };
         let tenure = Arc::new(Tenure {
             client,
-            anchor: Anchor::here(),
+            runtime_probe: RuntimeProbe::here(),
             ends_at: Mutex::new(sent + session),
             claims: Mutex::default(),
         });

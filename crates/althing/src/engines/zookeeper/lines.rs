@@ -207,7 +207,7 @@ impl ZooKeeper {
         let Some(held) = tenure.held(claim) else { return Ok(false) };
         let line = self.paths.line(&claim.line);
         // A session outlives the runtime of its client, and another session can delete its nodes.
-        let client = match tenure.anchor.is_gone() {
+        let client = match tenure.runtime_probe.is_gone() {
             true => self.ensemble.shared(Instant::now() + TIMEOUT).await.map_err(judge)?,
             false => Client::clone(&tenure.client),
         };

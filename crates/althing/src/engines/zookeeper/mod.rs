@@ -27,7 +27,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::{Instant, timeout};
 
-use super::names::Names;
+use super::names::MemberNames;
 use crate::engine::{Durability, Engine, Guarantees, Reach, Wakes};
 use crate::url::EngineUrl;
 use crate::{Error, ErrorKind};
@@ -48,7 +48,7 @@ struct ZooKeeper {
     ensemble: Ensemble,
     paths: Paths,
     leases: Leases,
-    names: Names,
+    names: MemberNames,
     guarantees: Guarantees,
 }
 
@@ -96,7 +96,7 @@ pub(crate) async fn open(url: &EngineUrl) -> Result<Arc<dyn Engine>, Error> {
         weaknesses: Vec::new(),
     };
     let paths = Paths::new(&root);
-    Ok(Arc::new(ZooKeeper { ensemble, paths, leases, names: Names::default(), guarantees }))
+    Ok(Arc::new(ZooKeeper { ensemble, paths, leases, names: MemberNames::default(), guarantees }))
 }
 
 /// The version of the first server that tells it, as it tells it and as numbers. Those that are set

@@ -12,7 +12,7 @@ use super::super::driver::Postgres;
 use super::queue::Queue;
 use super::session::Session;
 use crate::engine::{Claim, Member, QueuePosition, Resource, Token};
-use crate::engines::sql::{PATIENCE, Pool, lease_has_ended};
+use crate::engines::sql::{Pool, REQUEST_TIMEOUT, lease_expired};
 use crate::{Error, clock};
 
 /// A claim that waits for the lock or holds it.
@@ -291,7 +291,7 @@ impl Hold {
     pub(super) fn asks(&self, session: Option<Arc<Session>>) -> Result<Duration, Error> {
         let mut state = self.state();
         if state.is_withdrawn {
-            return Err(lease_has_ended());
+            return Err(lease_expired());
         }
         let now = clock::now();
         (state.stage, state.session) = (Stage::Asked(now), session);
@@ -352,14 +352,14 @@ impl Hold {
     /// asks again, in another session.
     pub(super) fn is_ignored(&self) {
         let state = self.state();
-        if state.silence() > Some(PATIENCE) {
+        if state.silence() > Some(REQUEST_TIMEOUT) {
             state.session.iter().for_each(|session| session.close());
         }
     }
 
     /// Its place is not known, which is borne for a while too.
     pub(super) fn has_no_place(&self, unanswered: impl FnOnce() -> Error) {
-        if self.age() > PATIENCE && self.state().place.is_none() {
+        if self.age() > REQUEST_TIMEOUT && self.state().place.is_none() {
             self.stands_at(Err(unanswered()));
         }
     }

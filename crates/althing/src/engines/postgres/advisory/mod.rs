@@ -44,7 +44,7 @@ use crate::engine::{
     Resource, Token, WaitQueues, Wakes, Write, Written,
 };
 use crate::engines::sql::{
-    Database, News as _, PATIENCE, Pause, Pool, Row, Server as _, lease_has_ended,
+    Backoff, ChangeWaiter as _, Database, Pool, REQUEST_TIMEOUT, Row, Server as _, lease_expired,
 };
 use crate::{Error, ErrorKind, clock};
 use hold::{Farewell, Hold};
@@ -155,15 +155,15 @@ impl Advisory {
     async fn give_back(&self, hold: &Arc<Hold>) -> Result<bool, Error> {
         let mut farewell = hold.begins_to_leave();
         if let Farewell::Waits = farewell {
-            let withdrawn = timeout(PATIENCE, hold.withdraw(&self.pool)).boxed().await;
-            let withdrawn = withdrawn.unwrap_or_else(|_| Err(self.pool.unanswered()));
+            let withdrawn = timeout(REQUEST_TIMEOUT, hold.withdraw(&self.pool)).boxed().await;
+            let withdrawn = withdrawn.unwrap_or_else(|_| Err(self.pool.timeout_error()));
             withdrawn.inspect_err(|_| self.give_up(hold))?;
             farewell = hold.begins_to_leave();
         }
         let (session, is_being_cancelled) = match farewell {
             Farewell::Due { session, is_being_cancelled } => (session, is_being_cancelled),
             Farewell::Begun(session) => {
-                let _ = timeout(PATIENCE, hold.left(&session)).boxed().await;
+                let _ = timeout(REQUEST_TIMEOUT, hold.left(&session)).boxed().await;
                 self.forget(hold);
                 return Ok(true);
             }
@@ -191,8 +191,8 @@ impl Advisory {
     /// Has a session of another runtime give back what it holds. Perhaps nobody drives that one any
     /// more: then there is no answer, and the server has to end the connection.
     async fn free_from_afar(&self, session: &Session) -> Result<(), Error> {
-        let freed = timeout(PATIENCE, session.free()).await;
-        let freed = freed.unwrap_or_else(|_| Err(self.pool.unanswered()));
+        let freed = timeout(REQUEST_TIMEOUT, session.free()).await;
+        let freed = freed.unwrap_or_else(|_| Err(self.pool.timeout_error()));
         if freed.is_err() {
             let ending = format!("SELECT pg_terminate_backend({})", session.process());
             let _ = self.pool.run(ending).await;
@@ -296,7 +296,7 @@ impl WaitQueues for Advisory {
         // Only now, so that whoever ends the lease from here on finds the claim.
         if !self.is_alive(&claim.lease) {
             self.forget(&hold);
-            return Err(lease_has_ended());
+            return Err(lease_expired());
         }
         let mut turn = None;
         if chances == Chances::Good || !claim.waits {
@@ -338,7 +338,7 @@ impl WaitQueues for Advisory {
                 select_all(gone).await;
             }
             None => {
-                let mut pause = Pause::new(ASKS.0, ASKS.1);
+                let mut pause = Backoff::new(ASKS.0, ASKS.1);
                 loop {
                     let seen = self.seen(line).await?;
                     if !places.iter().all(|place| seen.iter().any(|it| it.token == *place)) {
@@ -391,7 +391,7 @@ impl WaitQueues for Advisory {
         if !is_advisory(line) {
             return self.rows.changed(line, known).await;
         }
-        let mut pause = Pause::new(ASKS.0, ASKS.1);
+        let mut pause = Backoff::new(ASKS.0, ASKS.1);
         while Member::are_as_known(&self.seen(line).await?, known) {
             pause.next(Duration::MAX).await;
         }

@@ -11,7 +11,7 @@ use super::hold::Hold;
 use super::queue::Turn;
 use super::session::Sessions;
 use crate::engine::{Kind, Token};
-use crate::engines::sql::lease_has_ended;
+use crate::engines::sql::lease_expired;
 use crate::{Error, ErrorKind, boxed, clock};
 
 /// Waits for a lock on the server. It is done when there is an answer, or when it is known where
@@ -102,7 +102,7 @@ async fn wait(hold: &Hold) -> Result<Turn, Error> {
     }
     hold.is_behind_others();
     let turn = tokio::select! {
-        () = hold.withdrawn() => return Err(lease_has_ended()),
+        () = hold.withdrawn() => return Err(lease_expired()),
         turn = hold.queue().turn() => turn,
     };
     hold.asks(None)?;

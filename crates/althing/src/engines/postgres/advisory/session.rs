@@ -20,7 +20,7 @@ use super::super::failure;
 use super::super::schema::Schema;
 use super::key::Key;
 use crate::engine::{Claim, Token};
-use crate::engines::sql::{PATIENCE, Pool};
+use crate::engines::sql::{Pool, REQUEST_TIMEOUT};
 use crate::{Error, ErrorKind, boxed, clock};
 
 /// How sessions are set. What has to be on the disk is waited for all the same; and there is one
@@ -298,12 +298,12 @@ impl Drop for Prompt<'_> {
 /// than one for each question.
 async fn watch_over(session: Weak<Session>) {
     loop {
-        sleep(PATIENCE / 2).await;
+        sleep(REQUEST_TIMEOUT / 2).await;
         let Some(session) = session.upgrade().filter(|session| !session.is_closed()) else {
             return;
         };
         let prompted = *session.prompted();
-        if !prompted.has_answered && clock::since(prompted.since) > PATIENCE {
+        if !prompted.has_answered && clock::since(prompted.since) > REQUEST_TIMEOUT {
             // Another one would have no answer either.
             session.may_have_ended.store(false, Ordering::Relaxed);
             return session.close();
@@ -343,14 +343,14 @@ impl Sessions {
     }
 
     async fn open(&self, ttl: Duration) -> Result<Arc<Session>, Error> {
-        let Ok(_slot) = timeout(PATIENCE, self.opening.acquire()).await else {
+        let Ok(_slot) = timeout(REQUEST_TIMEOUT, self.opening.acquire()).await else {
             return Err(self.pool.unreachable());
         };
         // Somebody may have given one back in the meantime.
         if let Some(session) = self.idle(ttl) {
             return Ok(session);
         }
-        let opened = timeout(PATIENCE, Session::open(&self.pool, &self.schema, ttl)).await;
+        let opened = timeout(REQUEST_TIMEOUT, Session::open(&self.pool, &self.schema, ttl)).await;
         let session = Arc::new(opened.unwrap_or_else(|_| Err(self.pool.unreachable()))?);
         tokio::spawn(watch_over(Arc::downgrade(&session)));
         Ok(session)

@@ -48,7 +48,7 @@ pub(super) async fn tell(pool: Arc<Pool<Postgres>>, schema: Arc<Schema>, holds: 
                 ours.iter().filter(|hold| hold.is_queued()).for_each(|hold| hold.waits_here());
             }
         }
-        unsettled.iter().for_each(|hold| hold.has_no_place(|| pool.unanswered()));
+        unsettled.iter().for_each(|hold| hold.has_no_place(|| pool.timeout_error()));
     }
 }
 

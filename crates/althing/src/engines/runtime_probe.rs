@@ -6,13 +6,13 @@ use crate::shutdown::IS_COMPLETING;
 /// The runtime that a connection was opened on. It ends with that, and nobody is told: what is
 /// asked on it then has no answer.
 #[derive(Debug)]
-pub(crate) struct Anchor {
+pub(crate) struct RuntimeProbe {
     /// It does nothing for as long as it can.
     resident: AbortHandle,
     runtime: runtime::Id,
 }
 
-impl Anchor {
+impl RuntimeProbe {
     /// The runtime of the caller.
     ///
     /// # Panics
@@ -28,7 +28,7 @@ impl Anchor {
     }
 }
 
-impl Drop for Anchor {
+impl Drop for RuntimeProbe {
     fn drop(&mut self) {
         self.resident.abort();
     }
@@ -44,10 +44,10 @@ mod tests {
     fn an_anchor_is_gone_when_its_runtime_has_ended() {
         for mut builder in [Builder::new_current_thread(), Builder::new_multi_thread()] {
             let runtime = builder.build().expect("a runtime");
-            let anchor = runtime.block_on(async { Anchor::here() });
-            assert!(!anchor.is_gone());
+            let runtime_probe = runtime.block_on(async { RuntimeProbe::here() });
+            assert!(!runtime_probe.is_gone());
             drop(runtime);
-            assert!(anchor.is_gone());
+            assert!(runtime_probe.is_gone());
         }
     }
 }
