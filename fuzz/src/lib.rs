@@ -15,7 +15,7 @@ use althing_consensus::{paxos, raft};
 use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_core::{Configuration, Index, Record};
 use althing_keyspace::{Command, Keyspace, Restore, RestoreError};
-use althing_sim::{Consensus, Diary, Options, run_bytes};
+use althing_sim::{Consensus, Options, TraceLevel, run_bytes};
 
 pub use log::log;
 
@@ -140,7 +140,7 @@ pub fn paxos_life(bytes: &[u8]) {
 }
 
 fn live(bytes: &[u8], consensus: Consensus) {
-    let options = Options { consensus, diary: Diary::Never, ..Options::default() };
+    let options = Options { consensus, trace_level: TraceLevel::Never, ..Options::default() };
     let outcome = run_bytes(bytes, &options);
     assert!(outcome.is_clean(), "{outcome}");
 }

@@ -183,7 +183,7 @@ fn commands() -> Vec<Command> {
         Command::Txn(txn),
         Command::Put(Put::new(&b"a"[..], &b"5"[..])),
         Command::Compact { revision: 3 },
-        Command::LeaseNote { remaining: vec![(9, 30)] },
+        Command::LeaseCheckpoint { remaining: vec![(9, 30)] },
         Command::LeaseExpire { ids: vec![9] },
         Command::LeaseRevoke { id: 10 },
     ]

@@ -42,7 +42,7 @@ impl Keyspace {
     }
 
     /// Whether an alarm of this kind is raised.
-    pub fn is_alarmed(&self, kind: AlarmKind) -> bool {
+    pub fn has_alarm(&self, kind: AlarmKind) -> bool {
         self.state.alarms.iter().any(|alarm| alarm.kind == kind)
     }
 
@@ -80,14 +80,14 @@ impl Keyspace {
             // What a cluster needs to go on, and what clears an alarm.
             Command::PublishMember(_)
             | Command::LeaseExpire { .. }
-            | Command::LeaseNote { .. }
+            | Command::LeaseCheckpoint { .. }
             | Command::Auth(_)
             | Command::SignIn(_)
             | Command::Alarm { .. } => (false, false),
         };
-        if writes && self.is_alarmed(AlarmKind::Corrupt) {
+        if writes && self.has_alarm(AlarmKind::Corrupt) {
             Err(Rejection::Corrupt)
-        } else if takes_space && self.is_alarmed(AlarmKind::NoSpace) {
+        } else if takes_space && self.has_alarm(AlarmKind::NoSpace) {
             Err(Rejection::NoSpace)
         } else {
             Ok(())

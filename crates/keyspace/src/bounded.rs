@@ -6,7 +6,7 @@ use crate::txn::Room;
 use crate::{Authorized, Command, Key, Keyspace, Operation, Rejection, Reply, Txn};
 
 impl Keyspace {
-    /// Works like [`Self::apply`] if `is_heard`, and like [`Self::apply_unheard`] otherwise.
+    /// Works like [`Self::apply`] if `is_heard`, and like [`Self::apply_without_reads`] otherwise.
     /// Returns `None` and changes nothing if the command can visit more than `keys_max` keys.
     ///
     /// # Panics
@@ -23,7 +23,7 @@ impl Keyspace {
             KeyBudget { keyspace: self, left: keys_max, counts_reads: is_heard }
                 .command(command)?;
         }
-        self.pass(index);
+        self.skip_entry(index);
         let room = if is_heard { Room::default() } else { Room::none() };
         Some(command.and_then(|command| self.execute(command, room)))
     }
@@ -47,7 +47,7 @@ impl KeyBudget<'_> {
             | Command::Compact { .. }
             | Command::PublishMember(_)
             | Command::LeaseGrant { .. }
-            | Command::LeaseNote { .. }
+            | Command::LeaseCheckpoint { .. }
             | Command::Auth(_)
             | Command::SignIn(_)
             | Command::Alarm { .. } => Some(()),
@@ -67,7 +67,7 @@ impl KeyBudget<'_> {
     }
 
     fn range(&mut self, key: &Key, range_end: &Key) -> Option<()> {
-        self.spend(self.keyspace.reach(key, range_end, self.left.saturating_add(1)))
+        self.spend(self.keyspace.count_keys(key, range_end, self.left.saturating_add(1)))
     }
 
     fn lease(&mut self, id: i64) -> Option<()> {

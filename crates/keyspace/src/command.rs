@@ -46,14 +46,15 @@ pub enum Command {
         id: i64,
     },
     /// Ends leases whose time is over by the clock of the leader, each at a revision of its own.
-    /// Those that have ended meanwhile are passed over. Only a [`Lessor`](crate::Lessor) asks this.
+    /// Those that have ended meanwhile are passed over. Only a [`LeaseTimers`](crate::LeaseTimers)
+    /// asks this.
     LeaseExpire {
         /// Their numbers; at most [`LEASES_MAX`](crate::LEASES_MAX).
         ids: Vec<i64>,
     },
     /// Notes how much time leases still have, so that the next leader knows. Those that have ended
     /// meanwhile are passed over.
-    LeaseNote {
+    LeaseCheckpoint {
         /// Each lease's number and what it still has, in seconds; at most
         /// [`LEASES_MAX`](crate::LEASES_MAX).
         remaining: Vec<(i64, i64)>,

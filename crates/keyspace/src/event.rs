@@ -18,7 +18,7 @@ pub struct Event {
 
 /// A write that has not been looked at more closely yet.
 #[derive(Clone, Copy, Debug)]
-pub struct Happened<'a> {
+pub struct EventRef<'a> {
     keyspace: &'a Keyspace,
     change: &'a Change,
 }
@@ -69,19 +69,19 @@ impl Keyspace {
     ///
     /// # Errors
     /// [`Rejection::Compacted`]: what happened then is not known any more.
-    pub fn happened_since(
+    pub fn events_since(
         &self,
         revision: i64,
-    ) -> Result<impl Iterator<Item = Happened<'_>>, Rejection> {
+    ) -> Result<impl Iterator<Item = EventRef<'_>>, Rejection> {
         if revision < self.state.compacted && !has(Bug::WatchesMissCompaction) {
             return Err(Rejection::Compacted);
         }
         let changes = self.changes.since(revision + i64::from(has(Bug::WatchesSkip)));
-        Ok(changes.map(|change| Happened { keyspace: self, change }))
+        Ok(changes.map(|change| EventRef { keyspace: self, change }))
     }
 }
 
-impl Happened<'_> {
+impl EventRef<'_> {
     /// When.
     pub const fn revision(&self) -> i64 {
         self.change.revision

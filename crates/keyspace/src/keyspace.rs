@@ -98,12 +98,16 @@ impl Keyspace {
     ///
     /// # Panics
     /// As [`Self::apply`].
-    pub fn apply_unheard(&mut self, index: Index, command: &[u8]) -> Result<Reply, Rejection> {
+    pub fn apply_without_reads(
+        &mut self,
+        index: Index,
+        command: &[u8],
+    ) -> Result<Reply, Rejection> {
         self.apply_with(index, command, Room::none())
     }
 
     fn apply_with(&mut self, index: Index, command: &[u8], room: Room) -> Result<Reply, Rejection> {
-        self.pass(index);
+        self.skip_entry(index);
         let command = Authorized::open(&self.state, command)?;
         self.execute(command, room)
     }
@@ -116,7 +120,7 @@ impl Keyspace {
     /// # Panics
     /// As [`Self::apply`].
     pub fn apply_command(&mut self, index: Index, command: Command) -> Result<Reply, Rejection> {
-        self.pass(index);
+        self.skip_entry(index);
         self.execute(command, Room::default())
     }
 
@@ -124,7 +128,7 @@ impl Keyspace {
     ///
     /// # Panics
     /// `index` is not after the last one applied.
-    pub fn pass(&mut self, index: Index) {
+    pub fn skip_entry(&mut self, index: Index) {
         assert!(
             index > self.state.applied,
             "entry {index} comes after {} was applied",
@@ -152,7 +156,7 @@ impl Keyspace {
             Command::LeaseGrant { id, ttl } => self.grant(id, ttl),
             Command::LeaseRevoke { id } => self.revoke(id),
             Command::LeaseExpire { ids } => Ok(self.expire(ids)),
-            Command::LeaseNote { remaining } => Ok(self.note(remaining)),
+            Command::LeaseCheckpoint { remaining } => Ok(self.note(remaining)),
             Command::Auth(change) => self.change_auth(change),
             Command::SignIn(sign_in) => self.sign_in(sign_in),
             Command::Alarm { alarm, is_raised } => self.set_alarm(alarm, is_raised),
@@ -304,7 +308,7 @@ impl Command {
             | Self::PublishMember(_)
             | Self::LeaseRevoke { .. }
             | Self::LeaseExpire { .. }
-            | Self::LeaseNote { .. }
+            | Self::LeaseCheckpoint { .. }
             | Self::Auth(_)
             | Self::SignIn(_)
             | Self::Alarm { .. } => 0,

@@ -12,7 +12,7 @@ pub const LEASES_MAX: usize = 1024;
 /// A lease: the keys that are tied to it are deleted when it ends.
 ///
 /// What stands here is the same on every node, so it says nothing about clocks: how much time has
-/// passed is known to the leader's [`Lessor`](crate::Lessor) alone.
+/// passed is known to the leader's [`LeaseTimers`](crate::LeaseTimers) alone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lease {
     ttl: i64,

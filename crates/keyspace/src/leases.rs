@@ -51,7 +51,7 @@ impl Keyspace {
                 digest.number(noted);
             });
         }
-        Reply::LeaseNote { remaining }
+        Reply::LeaseCheckpoint { remaining }
     }
 
     /// Adds a lease that is not there and that no key is tied to.

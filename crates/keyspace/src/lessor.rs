@@ -20,8 +20,9 @@ use crate::{Command, Lease, Reply};
 /// applied, and gives each lease all the time that the log knows it to have, from then on. What an
 /// earlier leader granted began earlier. It deducts only time in which the log proves that there
 /// was no renewal. So no lease ends early, as long as what a lease was given is in the log or stems
-/// from the present leader. [`Timed::must_note`] ensures the first. The caller ensures the second:
-/// an answer is valid only if the leader that gave it still led when the question was put.
+/// from the present leader. [`LeaseTtl::needs_checkpoint`] ensures the first. The caller ensures
+/// the second: an answer is valid only if the leader that gave it still led when the question was
+/// put.
 ///
 /// **How late one may end.** The time that a lease has used up is noted in the log each time that
 /// half of what was last noted is gone, so a change of leaders at most doubles what was left.
@@ -32,7 +33,7 @@ use crate::{Command, Lease, Reply};
 /// What it is not: it decides nothing about keys, and nothing that it says counts before it is
 /// committed.
 #[derive(Debug, Default)]
-pub struct Lessor {
+pub struct LeaseTimers {
     is_leading: bool,
     leases: BTreeMap<i64, Clock>,
     /// When something is to be done about a lease; one entry at most for each.
@@ -61,17 +62,17 @@ struct Clock {
 
 /// How much time a lease has.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Timed {
+pub struct LeaseTtl {
     /// The whole of it, in seconds.
     pub ttl: i64,
     /// What is left, in seconds, rounded down.
     pub remaining: i64,
-    /// The log knows of less than the lease was given. [`Command::LeaseNote`] with its whole time
-    /// must be applied before anybody is told that it was kept alive.
-    pub must_note: bool,
+    /// The log knows of less than the lease was given. [`Command::LeaseCheckpoint`] with its whole
+    /// time must be applied before anybody is told that it was kept alive.
+    pub needs_checkpoint: bool,
 }
 
-impl Lessor {
+impl LeaseTimers {
     /// A leadership begins: everything before it is applied.
     pub fn begin<'a>(&mut self, now: Time, leases: impl Iterator<Item = (i64, &'a Lease)>) {
         self.end();
@@ -99,8 +100,8 @@ impl Lessor {
             Reply::LeaseGrant { id, ttl, .. } => self.granted(now, *id, *ttl),
             Reply::LeaseRevoke { id, .. } => self.ended(*id),
             Reply::LeaseExpire { ids } => ids.iter().for_each(|id| self.ended(*id)),
-            Reply::LeaseNote { remaining } if remaining.is_empty() => self.idle.marked(),
-            Reply::LeaseNote { remaining } => {
+            Reply::LeaseCheckpoint { remaining } if remaining.is_empty() => self.idle.marked(),
+            Reply::LeaseCheckpoint { remaining } => {
                 remaining.iter().for_each(|(id, seconds)| self.noted(*id, *seconds));
             }
             Reply::Put(_)
@@ -151,27 +152,27 @@ impl Lessor {
 
     /// Gives a lease all of its time again; `None` if there is none of this number, or its end is
     /// on its way.
-    pub fn renew(&mut self, now: Time, id: i64) -> Option<Timed> {
+    pub fn renew(&mut self, now: Time, id: i64) -> Option<LeaseTtl> {
         let clock = self.leases.get_mut(&id).filter(|clock| !clock.is_ending)?;
         self.due.remove(&(clock.next(), id));
         clock.deadline = now + seconds(clock.ttl);
         let knows_less = clock.noting > 0 || clock.noted < clock.ttl || clock.inherited.is_some();
-        let must_note = knows_less && !has(Bug::SkipsNotes);
+        let needs_checkpoint = knows_less && !has(Bug::SkipsNotes);
         self.due.insert((clock.next(), id));
-        Some(Timed { ttl: clock.ttl, remaining: clock.ttl, must_note })
+        Some(LeaseTtl { ttl: clock.ttl, remaining: clock.ttl, needs_checkpoint })
     }
 
     /// How much time a lease has; `None` as in [`Self::renew`].
-    pub fn time(&self, now: Time, id: i64) -> Option<Timed> {
+    pub fn time(&self, now: Time, id: i64) -> Option<LeaseTtl> {
         let clock = self.leases.get(&id).filter(|clock| !clock.is_ending)?;
-        Some(Timed { ttl: clock.ttl, remaining: clock.remaining(now), must_note: false })
+        Some(LeaseTtl { ttl: clock.ttl, remaining: clock.remaining(now), needs_checkpoint: false })
     }
 
     /// What must be proposed now, if anything: that leases end, or how much time they have. Call
     /// [`Self::proposed`] with it once it is in the leader's own log, and then ask again.
     pub fn due(&self, now: Time) -> Option<Command> {
         if self.marker_at.is_some() {
-            return Some(Command::LeaseNote { remaining: Vec::new() });
+            return Some(Command::LeaseCheckpoint { remaining: Vec::new() });
         }
         let due =
             self.due.iter().take(LEASES_MAX).take_while(|(at, _)| *at <= now).map(|(_, id)| *id);
@@ -184,7 +185,7 @@ impl Lessor {
         // second has passed since the last note, so this one is smaller.
         let note = |id: i64| (id, self.leases[&id].remaining_at_most(now));
         let remaining: Vec<(i64, i64)> = due.map(note).collect();
-        (!remaining.is_empty()).then_some(Command::LeaseNote { remaining })
+        (!remaining.is_empty()).then_some(Command::LeaseCheckpoint { remaining })
     }
 
     /// What [`Self::due`] gave is in the leader's log under its leadership. It is committed, or the
@@ -196,8 +197,8 @@ impl Lessor {
                     self.advance(*id, |clock| clock.is_ending = true);
                 }
             }
-            Command::LeaseNote { remaining } if remaining.is_empty() => self.marker_at = None,
-            Command::LeaseNote { remaining } => {
+            Command::LeaseCheckpoint { remaining } if remaining.is_empty() => self.marker_at = None,
+            Command::LeaseCheckpoint { remaining } => {
                 for (id, seconds) in remaining {
                     self.advance(*id, |clock| {
                         clock.noting += 1;

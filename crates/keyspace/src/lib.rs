@@ -21,12 +21,12 @@
 //! ```
 //!
 //! How the server uses it: [`validate()`] and [`Keyspace::would_exceed`] before a command is
-//! proposed, [`Keyspace::apply`] for every committed command and [`Keyspace::pass`] for committed
-//! entries that carry none, [`Keyspace::range`] and [`Keyspace::read_txn`] for reads,
+//! proposed, [`Keyspace::apply`] for every committed command and [`Keyspace::skip_entry`] for
+//! committed entries that carry none, [`Keyspace::range`] and [`Keyspace::read_txn`] for reads,
 //! [`Keyspace::sweep`] when it has nothing better to do, and [`Keyspace::snapshot`] with
 //! [`Snapshot::write`] on another thread while writes go on.
 //!
-//! [`Keyspace::happened_since`] is what watches are made of, and a [`Lessor`], which the leader
+//! [`Keyspace::events_since`] is what watches are made of, and a [`LeaseTimers`], which the leader
 //! runs, is the clock of the leases. Users and their rights are part of the state: a server
 //! proposes an [`Authorized`] command, which only [`Keyspace::authorize`] makes, and answers reads
 //! from a [`View`].
@@ -57,20 +57,20 @@ mod validate;
 
 pub use alarms::{Alarm, AlarmKind};
 pub use auth::{
-    Access, Ask, AuthChange, AuthState, Authorized, Grant, PasswordHash, Principal, ROOT, Role,
-    SignIn, User, View,
+    Access, AccessRequest, AuthChange, AuthState, Authorized, Grant, PasswordHash, Principal, ROOT,
+    Role, SignIn, User, View,
 };
 pub use bytes::{Key, Value, prefix_end};
 pub use command::{
     Command, Compare, CompareResult, CompareTarget, DeleteRange, Member, NESTING_MAX,
     OPERATIONS_MAX, Operation, Put, Txn,
 };
-pub use event::{Event, Happened, KeyRange};
+pub use event::{Event, EventRef, KeyRange};
 pub use keyspace::{Keyspace, Members};
 pub use lease::{LEASE_SECONDS_MAX, LEASES_MAX, Lease};
-pub use lessor::{Lessor, Timed};
+pub use lessor::{LeaseTimers, LeaseTtl};
 pub use range::{Range, SortOrder, SortTarget};
-pub use rejection::{Blame, Rejection};
+pub use rejection::{Rejection, RejectionKind};
 pub use reply::{
     DeleteRangeReply, KeyValue, OperationReply, PutReply, RangeReply, Reply, TxnReply,
 };

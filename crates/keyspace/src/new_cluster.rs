@@ -14,7 +14,7 @@ impl Keyspace {
     ///
     /// # Errors
     /// The revision would overflow. The state is unchanged.
-    pub fn refound(&mut self, ahead: u32) -> Result<(), Rejection> {
+    pub fn reset_for_new_cluster(&mut self, ahead: u32) -> Result<(), Rejection> {
         let revision = self.revision().checked_add(i64::from(ahead));
         let revision = revision.ok_or(Rejection::FutureRevision)?;
         self.state.members = Members::new();

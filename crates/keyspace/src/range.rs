@@ -155,7 +155,7 @@ impl Keyspace {
     }
 
     /// How many keys a read from `key` to `range_end` goes through, counted up to `max`.
-    pub fn reach(&self, key: &Key, range_end: &Key, max: usize) -> usize {
+    pub fn count_keys(&self, key: &Key, range_end: &Key, max: usize) -> usize {
         if range_end.is_empty() {
             return max.min(1);
         }

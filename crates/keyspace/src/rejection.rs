@@ -79,7 +79,7 @@ pub enum Rejection {
 
 /// Who has to act on a rejection; the server maps it to its protocol's status.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Blame {
+pub enum RejectionKind {
     /// The request is wrong by itself (gRPC: invalid argument).
     Request,
     /// The request asks for a revision outside of what is kept, or for more time than there is
@@ -90,7 +90,7 @@ pub enum Blame {
     /// The request names something that does not exist (gRPC: not found).
     Missing,
     /// Whoever asks: it has no right to that (gRPC: permission denied).
-    Rights,
+    Permission,
     /// Whoever asks: it must sign in anew (gRPC: unauthenticated).
     Credentials,
     /// The operator: space has run out (gRPC: resource exhausted).
@@ -101,7 +101,7 @@ pub enum Blame {
 
 impl Rejection {
     /// Who has to act on it.
-    pub const fn blame(self) -> Blame {
+    pub const fn kind(self) -> RejectionKind {
         match self {
             Self::KeyNotProvided
             | Self::ValueProvided
@@ -115,8 +115,8 @@ impl Rejection {
             | Self::RoleEmpty
             | Self::PermissionNotGiven
             | Self::AuthFailed
-            | Self::InvalidAuthManagement => Blame::Request,
-            Self::Compacted | Self::FutureRevision | Self::LeaseTooLong => Blame::Range,
+            | Self::InvalidAuthManagement => RejectionKind::Request,
+            Self::Compacted | Self::FutureRevision | Self::LeaseTooLong => RejectionKind::Range,
             Self::LeaseExists
             | Self::UserExists
             | Self::UserNotFound
@@ -126,12 +126,12 @@ impl Rejection {
             | Self::PermissionNotGranted
             | Self::RootUserMissing
             | Self::RootRoleMissing
-            | Self::AuthNotEnabled => Blame::State,
-            Self::PermissionDenied => Blame::Rights,
-            Self::InvalidAuthToken => Blame::Credentials,
-            Self::NoSpace | Self::TooManyRequests => Blame::Space,
-            Self::LeaseNotFound => Blame::Missing,
-            Self::Corrupt | Self::Malformed(_) => Blame::Log,
+            | Self::AuthNotEnabled => RejectionKind::State,
+            Self::PermissionDenied => RejectionKind::Permission,
+            Self::InvalidAuthToken => RejectionKind::Credentials,
+            Self::NoSpace | Self::TooManyRequests => RejectionKind::Space,
+            Self::LeaseNotFound => RejectionKind::Missing,
+            Self::Corrupt | Self::Malformed(_) => RejectionKind::Log,
         }
     }
 }

@@ -38,7 +38,7 @@ pub enum Reply {
         ids: Vec<i64>,
     },
     /// The time that these leases have was noted, of those that are still there.
-    LeaseNote {
+    LeaseCheckpoint {
         /// Each lease's number and what it has, in seconds.
         remaining: Vec<(i64, i64)>,
     },
@@ -130,7 +130,7 @@ pub enum OperationReply {
     /// Of a range.
     Range(RangeReply),
     /// Of a range that was not read: nobody waits for the answer, or it would be too large.
-    Unread,
+    Skipped,
     /// Of a put.
     Put(PutReply),
     /// Of a delete.

@@ -46,7 +46,7 @@ impl Room {
     ) -> Result<OperationReply, Rejection> {
         if self.0 == 0 {
             state.readable(range.revision, current)?;
-            return Ok(OperationReply::Unread);
+            return Ok(OperationReply::Skipped);
         }
         /// What was only counted takes no memory, but time.
         const COUNTED: usize = 32;
@@ -407,7 +407,7 @@ mod tests {
         let read = || Operation::Range(Range::key("a"));
         let txn = Txn { success: vec![put(), read(), read(), put()], ..Txn::default() };
         let reply = Transaction::run(&mut keyspace, txn, Room(1)).expect("it breaks no rule");
-        let read: Vec<_> = reply.replies.iter().map(|it| *it != OperationReply::Unread).collect();
+        let read: Vec<_> = reply.replies.iter().map(|it| *it != OperationReply::Skipped).collect();
         assert_eq!((read, reply.revision), (vec![true, true, false, true], 2));
         assert_eq!(keyspace.state.latest(&"a".into()).expect("it is there").1.version, 2);
     }

@@ -23,7 +23,7 @@ pub fn validate(command: &Command) -> Result<(), Rejection> {
         | Command::PublishMember(_)
         | Command::LeaseRevoke { .. }
         | Command::LeaseExpire { .. }
-        | Command::LeaseNote { .. }
+        | Command::LeaseCheckpoint { .. }
         | Command::Auth(_)
         | Command::SignIn(_)
         | Command::Alarm { .. } => Ok(()),

@@ -25,7 +25,7 @@ fn sample() -> Keyspace {
         Command::DeleteRange(DeleteRange::key("b")),
         Command::Put(Put::new("b", "born again")),
         Command::LeaseGrant { id: 5, ttl: 60 },
-        Command::LeaseNote { remaining: vec![(5, 30)] },
+        Command::LeaseCheckpoint { remaining: vec![(5, 30)] },
         Command::Put(Put { lease: 5, ..Put::new("tied", "4") }),
         Command::Auth(AuthChange::UserAdd {
             name: "ann".into(),

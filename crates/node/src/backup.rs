@@ -283,7 +283,7 @@ pub fn inspect(source: impl Read) -> Result<BackupSummary, BackupError> {
 
 /// Makes a backup the memory of a node that does not exist yet, as the settings describe it. Every
 /// member of the new cluster is made so, from the same backup with the same `ahead`; see
-/// [`Keyspace::refound`] for what that is.
+/// [`Keyspace::reset_for_new_cluster`] for what that is.
 ///
 /// # Errors
 /// The backup or the settings are no good, or the data folder is in use or cannot be written.
@@ -297,7 +297,7 @@ pub fn restore(
     }
     settings.check()?;
     let (mut keyspace, summary) = BackupReader::read(source)?;
-    keyspace.refound(ahead).map_err(|_| BackupError::RevisionOverflow)?;
+    keyspace.reset_for_new_cluster(ahead).map_err(|_| BackupError::RevisionOverflow)?;
     // The folder stays what it is, since a disk may be mounted there, and no node can start on it
     // meanwhile.
     let data = RealDisk::open(&settings.data).map_err(BackupError::Open)?;

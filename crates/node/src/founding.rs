@@ -48,11 +48,11 @@ async fn enable(password: PasswordHash, handle: &Handle) -> Result<(), RequestEr
     ];
     for step in steps {
         // What is there already was put there by another member, or by who prepared the cluster.
-        if let Err(error) = handle.propose(&Principal::Nobody, Command::Auth(step)).await {
+        if let Err(error) = handle.propose(&Principal::Anonymous, Command::Auth(step)).await {
             tracing::debug!("on the way to users: {error}");
         }
     }
-    handle.propose(&Principal::Nobody, Command::Auth(AuthChange::Enable)).await?;
+    handle.propose(&Principal::Anonymous, Command::Auth(AuthChange::Enable)).await?;
     tracing::info!("users are enabled, with the user {ROOT}");
     Ok(())
 }

@@ -2,7 +2,7 @@ use std::time::Duration;
 
 use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_core::{Ballot, NodeId, Time};
-use althing_keyspace::{Command, Keyspace, Lessor, Reply, Timed};
+use althing_keyspace::{Command, Keyspace, LeaseTimers, LeaseTtl, Reply};
 use tokio::sync::oneshot;
 
 use crate::handle::RequestError;
@@ -16,7 +16,7 @@ use crate::questions::Questions;
 /// [`Handle::keep_alive`](crate::Handle::keep_alive).
 #[derive(Debug)]
 pub(crate) struct Leases {
-    lessor: Lessor,
+    lessor: LeaseTimers,
     /// The leadership that the lessor's clock counts under.
     ballot: Ballot,
     /// After a refusal, nothing is proposed before this.
@@ -38,7 +38,7 @@ pub(crate) struct LeaseTime {
     /// What the leadership is named by.
     pub(crate) ballot: Ballot,
     /// `None` if there is no such lease, or it is about to end.
-    pub(crate) time: Option<Timed>,
+    pub(crate) time: Option<LeaseTtl>,
 }
 
 /// What members say to each other about leases.
@@ -63,7 +63,7 @@ impl Leases {
     /// run: the answer to a question of an earlier run may still be on its way.
     pub(crate) fn new(patience: Duration, first: u64) -> Self {
         Self {
-            lessor: Lessor::default(),
+            lessor: LeaseTimers::default(),
             ballot: Ballot::default(),
             pause_until: Time::ZERO,
             questions: Questions::new(Self::ASKED_MAX, patience, first),
@@ -141,7 +141,7 @@ impl Leases {
 
     /// A snapshot replaced entries, which may have included renewals.
     pub(crate) fn restored(&mut self) {
-        self.lessor = Lessor::default();
+        self.lessor = LeaseTimers::default();
     }
 
     /// Proposes what is due, as long as `propose` takes it. It must refuse what it cannot put into
@@ -195,10 +195,10 @@ impl LeaseMessage {
                 writer.u64(*number);
                 writer.ballot(*ballot);
                 writer.bool(time.is_some());
-                if let Some(Timed { ttl, remaining, must_note }) = time {
+                if let Some(LeaseTtl { ttl, remaining, needs_checkpoint }) = time {
                     writer.i64(*ttl);
                     writer.i64(*remaining);
-                    writer.bool(*must_note);
+                    writer.bool(*needs_checkpoint);
                 }
             }
         }
@@ -213,10 +213,10 @@ impl LeaseMessage {
             2 => {
                 let (number, ballot) = (reader.u64()?, reader.ballot()?);
                 let time = match reader.bool()? {
-                    true => Some(Timed {
+                    true => Some(LeaseTtl {
                         ttl: reader.i64()?,
                         remaining: reader.i64()?,
-                        must_note: reader.bool()?,
+                        needs_checkpoint: reader.bool()?,
                     }),
                     false => None,
                 };
@@ -262,7 +262,7 @@ mod tests {
             assert_eq!(LeaseMessage::decode(&mut Reader::new(&bytes)), Ok(message));
         }
         assert_eq!(follower.receive(Time::ZERO, answer), None);
-        let time = Some(Timed { ttl: 10, remaining: 10, must_note: false });
+        let time = Some(LeaseTtl { ttl: 10, remaining: 10, needs_checkpoint: false });
         assert_eq!(outcome.try_recv(), Ok(Ok(LeaseTime { ballot: Ballot::new(3, node(1)), time })));
     }
 
@@ -309,7 +309,7 @@ mod tests {
         propose(&mut leases, 10, false);
         propose(&mut leases, 11, true);
         propose(&mut leases, 12, true);
-        let note = Command::LeaseNote { remaining: vec![(7, 1)] };
+        let note = Command::LeaseCheckpoint { remaining: vec![(7, 1)] };
         let expire = Command::LeaseExpire { ids: vec![7] };
         assert_eq!(proposed, [(3, note, true), (3, expire.clone(), false), (3, expire, true)]);
     }

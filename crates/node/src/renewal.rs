@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use althing_keyspace::{Command, Principal, Timed};
+use althing_keyspace::{Command, LeaseTtl, Principal};
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
@@ -31,12 +31,12 @@ impl Handle {
     ///
     /// # Errors
     /// See [`RequestError`].
-    pub async fn lease_time(&self, lease: i64) -> Result<Option<Timed>, RequestError> {
+    pub async fn lease_time(&self, lease: i64) -> Result<Option<LeaseTtl>, RequestError> {
         self.settled(LeaseQuestion { lease, renews: false }).await
     }
 
     /// Asks until there is an answer that counts.
-    async fn settled(&self, question: LeaseQuestion) -> Result<Option<Timed>, RequestError> {
+    async fn settled(&self, question: LeaseQuestion) -> Result<Option<LeaseTtl>, RequestError> {
         let deadline = Instant::now() + self.request_timeout();
         loop {
             let asked = Instant::now();
@@ -65,10 +65,10 @@ impl Handle {
         &self,
         question: LeaseQuestion,
         answer: LeaseTime,
-    ) -> Result<Option<Option<Timed>>, RequestError> {
+    ) -> Result<Option<Option<LeaseTtl>>, RequestError> {
         let lease = question.lease;
-        if let Some(Timed { ttl, must_note: true, .. }) = answer.time {
-            let note = Command::LeaseNote { remaining: vec![(lease, ttl)] };
+        if let Some(LeaseTtl { ttl, needs_checkpoint: true, .. }) = answer.time {
+            let note = Command::LeaseCheckpoint { remaining: vec![(lease, ttl)] };
             self.propose(&Principal::Server, note).await?;
         }
         self.linearizable().await?;
@@ -93,10 +93,10 @@ impl Handle {
 
 /// What a lease's time is when the answer took so long: clients count from when they hear it. At
 /// least a second is left of one that lives, since none would mean that it does not.
-fn aged(time: Timed, age: Duration) -> Timed {
+fn aged(time: LeaseTtl, age: Duration) -> LeaseTtl {
     let past = i64::try_from(age.saturating_sub(MOMENT).as_secs()).unwrap_or(i64::MAX);
     let remaining = (time.remaining - past).max(time.remaining.min(1));
-    Timed { remaining, ..time }
+    LeaseTtl { remaining, ..time }
 }
 
 #[cfg(test)]
@@ -162,7 +162,7 @@ mod tests {
                     }
                     Request::Propose { respond, .. } => {
                         asked.push("note");
-                        let reply = Reply::LeaseNote { remaining: Vec::new() };
+                        let reply = Reply::LeaseCheckpoint { remaining: Vec::new() };
                         let _ = respond.send(Ok(Applied { reply, term: 3, index: Index(1) }));
                     }
                     Request::Members { .. } | Request::Transfer { .. } => {
@@ -191,7 +191,7 @@ mod tests {
     async fn the_word_of_a_leader_that_led_no_more_does_not_count() {
         let word: Word = |ballot| {
             let ttl = if ballot == self::ballot(1) { 101 } else { 102 };
-            let time = Some(Timed { ttl, remaining: ttl, must_note: false });
+            let time = Some(LeaseTtl { ttl, remaining: ttl, needs_checkpoint: false });
             LeaseTime { ballot, time }
         };
         let (outcome, asked) = keep_alive(with_lease(), word).await;
@@ -202,7 +202,7 @@ mod tests {
     #[tokio::test]
     async fn what_the_log_must_know_is_noted_before_anybody_relies_on_it() {
         let word: Word = |_| {
-            let time = Some(Timed { ttl: 9, remaining: 9, must_note: true });
+            let time = Some(LeaseTtl { ttl: 9, remaining: 9, needs_checkpoint: true });
             LeaseTime { ballot: ballot(2), time }
         };
         let (outcome, asked) = keep_alive(with_lease(), word).await;
@@ -214,7 +214,7 @@ mod tests {
 
     #[test]
     fn what_is_late_tells_of_less_time() {
-        let time = |remaining| Timed { ttl: 9, remaining, must_note: false };
+        let time = |remaining| LeaseTtl { ttl: 9, remaining, needs_checkpoint: false };
         let after = |seconds| aged(time(9), Duration::from_secs(seconds)).remaining;
         assert_eq!([0, 1, 2, 5, 60].map(after), [9, 9, 8, 5, 1]);
         assert_eq!(aged(time(0), Duration::from_secs(5)).remaining, 0);

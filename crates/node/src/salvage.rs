@@ -71,11 +71,11 @@ fn replay(opened: Opened<RealDisk>) -> Result<Keyspace, SalvageError> {
         }
         match &entry.payload {
             Payload::Withheld => return Err(SalvageError::Witness),
-            Payload::Noop | Payload::Configuration(_) => keyspace.pass(index),
+            Payload::Noop | Payload::Configuration(_) => keyspace.skip_entry(index),
             Payload::Command(bytes) => match Envelope::open(bytes) {
                 // What was refused is so again.
-                Ok(envelope) => drop(keyspace.apply_unheard(index, envelope.command)),
-                Err(_) => keyspace.pass(index),
+                Ok(envelope) => drop(keyspace.apply_without_reads(index, envelope.command)),
+                Err(_) => keyspace.skip_entry(index),
             },
         }
     }

@@ -78,7 +78,7 @@ pub(crate) fn restore(store: &SnapshotStore<RealDisk>, id: LogId) -> Result<Keys
     if restore.is_blank() {
         // This node is the witness.
         let mut blank = Keyspace::new();
-        blank.pass(id.index);
+        blank.skip_entry(id.index);
         return Ok(blank);
     }
     let keyspace = restore.finish().map_err(|error| format!("snapshot {id}: {error}"))?;

@@ -93,7 +93,7 @@ impl Watches {
         if since > table.noticed || table.interests.iter().next().is_none() {
             return;
         }
-        let Ok(happened) = keyspace.happened_since(since) else {
+        let Ok(happened) = keyspace.events_since(since) else {
             // It cannot be known any more whom it concerns.
             return table.tell_all(since);
         };

@@ -55,7 +55,7 @@ pub(crate) fn observed(reply: KeyspaceReply) -> Reply {
         | KeyspaceReply::LeaseGrant { .. }
         | KeyspaceReply::LeaseRevoke { .. }
         | KeyspaceReply::LeaseExpire { .. }
-        | KeyspaceReply::LeaseNote { .. }
+        | KeyspaceReply::LeaseCheckpoint { .. }
         | KeyspaceReply::Auth { .. }
         | KeyspaceReply::SignIn { .. }
         | KeyspaceReply::Alarm { .. } => Reply::DoneUnobserved,

@@ -55,7 +55,7 @@ pub use coverage::{Coverage, Mark};
 pub use fault::{Fault, FaultSet};
 pub use invariants::{Invariant, Violation};
 pub use minimise::minimise;
-pub use options::{Consensus, Diary, Options};
+pub use options::{Consensus, Options, TraceLevel};
 pub use outcome::{Outcome, Summary};
 pub use protocol::{Law, PaxosProtocol, Protocol, RaftProtocol, Settings};
 pub use schedule::{Befallen, Schedule};
@@ -99,9 +99,9 @@ pub fn run_with<P: Protocol>(
     options: &Options,
     protocol: impl Fn(&Settings, &Options) -> P,
 ) -> Outcome {
-    let lines = if options.diary == Diary::Always { options.diary_lines } else { 0 };
+    let lines = if options.trace_level == TraceLevel::Always { options.diary_lines } else { 0 };
     let outcome = live(seed, options, &protocol, lines);
-    if outcome.violations.is_empty() || options.diary != Diary::OfViolations {
+    if outcome.violations.is_empty() || options.trace_level != TraceLevel::OfViolations {
         return outcome;
     }
     live(seed, options, &protocol, options.diary_lines)

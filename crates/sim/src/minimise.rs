@@ -1,4 +1,4 @@
-use crate::{Diary, Fault, Invariant, Options, Outcome, Schedule, run};
+use crate::{Fault, Invariant, Options, Outcome, Schedule, TraceLevel, run};
 
 /// Lives a life that went wrong again, with ever fewer things that go wrong in it, as long as the
 /// same invariant is broken; at most `lives_max` times. Returns the life with the fewest, told in
@@ -30,7 +30,7 @@ pub fn minimise(seed: u64, options: &Options, lives_max: u32) -> Option<Outcome>
     }
     let numbers: Vec<u64> = kept.iter().map(|(number, _)| *number).collect();
     let schedule = Some(Schedule::of(&numbers));
-    Some(run(seed, &Options { schedule, diary: Diary::Always, ..options.clone() }))
+    Some(run(seed, &Options { schedule, trace_level: TraceLevel::Always, ..options.clone() }))
 }
 
 struct Trial<'a> {
@@ -54,12 +54,19 @@ impl Trial<'_> {
     /// What went wrong, if the same came of it.
     fn live(&mut self, schedule: Option<Schedule>) -> Option<Vec<Mishap>> {
         self.lives_left = self.lives_left.checked_sub(1)?;
-        let options = Options { schedule, diary: Diary::Mishaps, ..self.options.clone() };
+        let options =
+            Options { schedule, trace_level: TraceLevel::Mishaps, ..self.options.clone() };
         let outcome = run(self.seed, &options);
         let broken = outcome.violations.first()?.invariant;
         if *self.invariant.get_or_insert(broken) != broken {
             return None;
         }
-        Some(outcome.befallen.iter().map(|befallen| (befallen.number, befallen.fault)).collect())
+        Some(
+            outcome
+                .injected_faults
+                .iter()
+                .map(|injected_faults| (injected_faults.number, injected_faults.fault))
+                .collect(),
+        )
     }
 }

@@ -17,7 +17,7 @@ use crate::Invariant::{
     StateMachineSafety, Watch,
 };
 use crate::{
-    Bug, Consensus, Diary, Fault, FaultSet, Invariant, Options, ServerBug, Violation, run,
+    Bug, Consensus, Fault, FaultSet, Invariant, Options, ServerBug, TraceLevel, Violation, run,
 };
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -77,7 +77,7 @@ impl Mutant {
             consensus: self.protocol,
             bug: Some(self.bug),
             is_eager,
-            diary: Diary::Never,
+            trace_level: TraceLevel::Never,
             faults: self.faults(),
             storm: if self.is_even { MINUTE } else { Options::default().storm },
             operations: NonZero::new(if self.is_even { 10 } else { 0 }),

@@ -33,7 +33,7 @@ pub struct Options {
     /// committed while someone can be elected who lacks it. Default true.
     pub is_eager: bool,
     /// Which outcomes tell what happened. Default: those with a violation.
-    pub diary: Diary,
+    pub trace_level: TraceLevel,
     /// How many of the last things that happened are told. Default 200.
     pub diary_lines: usize,
     /// A defect planted somewhere, to prove that the checkers find it. It has no effect
@@ -53,7 +53,7 @@ pub enum Consensus {
 
 /// Which lives are told.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Diary {
+pub enum TraceLevel {
     /// None.
     Never,
     /// Those that ended with a violation. They are lived twice, so that the others cost nothing.
@@ -77,7 +77,7 @@ impl Default for Options {
             quorums: true,
             witnesses: true,
             is_eager: true,
-            diary: Diary::OfViolations,
+            trace_level: TraceLevel::OfViolations,
             diary_lines: 200,
             bug: None,
         }

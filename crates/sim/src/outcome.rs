@@ -36,7 +36,7 @@ pub struct Outcome {
     /// The last things that happened, if the options ask for them.
     pub timeline: Vec<String>,
     /// What went wrong because the simulator wanted it to, if the options ask for a timeline.
-    pub befallen: Vec<Befallen>,
+    pub injected_faults: Vec<Befallen>,
 }
 
 impl Outcome {
@@ -58,7 +58,7 @@ impl Outcome {
             undecided: shared.undecided,
             coverage: shared.coverage,
             timeline: shared.timeline.into_lines(),
-            befallen: shared.mishaps.into_told(),
+            injected_faults: shared.mishaps.into_told(),
         }
     }
 
@@ -73,7 +73,7 @@ impl fmt::Display for Outcome {
         for line in &self.timeline {
             writeln!(f, "{line}")?;
         }
-        for Befallen { at, fault, what, .. } in &self.befallen {
+        for Befallen { at, fault, what, .. } in &self.injected_faults {
             writeln!(f, "{:>16} {fault}: {what}", at.to_string())?;
         }
         for violation in &self.violations {

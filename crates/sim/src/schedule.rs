@@ -113,7 +113,8 @@ mod tests {
         let mut befalls = |fault| mishaps.befalls(Time::ZERO, fault, || "n1 to n2".into());
         let happened = [Fault::Loss, Fault::Pause, Fault::Loss, Fault::Loss].map(&mut befalls);
         assert_eq!(happened, [false, false, true, false]);
-        let told: Vec<u64> = mishaps.into_told().iter().map(|befallen| befallen.number).collect();
+        let told: Vec<u64> =
+            mishaps.into_told().iter().map(|injected_faults| injected_faults.number).collect();
         assert_eq!(told, [2]);
     }
 }

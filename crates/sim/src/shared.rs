@@ -19,7 +19,7 @@ use crate::queue::Queue;
 use crate::schedule::Mishaps;
 use crate::timeline::{Did, Timeline};
 use crate::watches::Watches;
-use crate::{Bug, Diary, Fault, Options, ServerBug};
+use crate::{Bug, Fault, Options, ServerBug, TraceLevel};
 
 /// What will happen.
 #[derive(Debug)]
@@ -158,7 +158,7 @@ impl Shared {
         random: &mut Random,
     ) -> Self {
         let count = ids.len();
-        let is_told = timeline.is_kept() || options.diary == Diary::Mishaps;
+        let is_told = timeline.is_kept() || options.trace_level == TraceLevel::Mishaps;
         Self {
             now: Time::ZERO,
             queue: Queue::new(),

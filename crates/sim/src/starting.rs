@@ -138,7 +138,7 @@ pub(crate) fn restore(
     }
     if restore.is_blank() {
         let mut blank = Keyspace::new();
-        blank.pass(id.index);
+        blank.skip_entry(id.index);
         return Ok((blank, configuration));
     }
     let keyspace = restore.finish().map_err(|error| error.to_string())?;

@@ -55,7 +55,7 @@ impl Watches {
     pub(crate) fn applied(&mut self, keyspace: &Keyspace) {
         let from = FIRST + self.truth.len() as i64;
         for revision in from..=keyspace.revision() {
-            let happened = keyspace.happened_since(revision).into_iter().flatten();
+            let happened = keyspace.events_since(revision).into_iter().flatten();
             let now = happened.take_while(|happened| happened.revision() == revision);
             let mut fold = Fold::new();
             now.for_each(|happened| note(&mut fold, happened.event(false).as_ref()));
@@ -93,7 +93,7 @@ impl Watches {
     fn read_at(&mut self, at: usize, keyspace: &Keyspace) -> Result<bool, String> {
         let watch = &mut self.watches[at];
         let compacted = keyspace.compacted_revision();
-        let happened = match keyspace.happened_since(watch.next) {
+        let happened = match keyspace.events_since(watch.next) {
             Ok(happened) => happened,
             Err(Rejection::Compacted) if watch.next < compacted => {
                 // As a client does that is told so.

@@ -122,7 +122,7 @@ fn what_a_mutant_takes_is_few_faults() {
     let least = minimise(seed, &options, 600).expect("it goes wrong");
     let invariant = |outcome: &althing_sim::Outcome| outcome.violations[0].invariant;
     assert_eq!(invariant(&least), invariant(&whole));
-    let (few, all) = (least.befallen.len() as u64, whole.befallen.len() as u64);
+    let (few, all) = (least.injected_faults.len() as u64, whole.injected_faults.len() as u64);
     println!("of {all} faults it takes {few}:\n{least}");
     assert!(few * 2 < all, "{few} of {all}");
 }

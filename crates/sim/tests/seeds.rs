@@ -11,8 +11,8 @@ use althing_consensus::RecoveredState;
 use althing_consensus::raft::Raft;
 use althing_core::{NodeId, Random, Time};
 use althing_sim::{
-    Consensus, Diary, Fault, FaultSet, Invariant, Law, Mark, Options, Protocol, RaftProtocol,
-    Schedule, Settings, Summary, run, run_bytes, run_with,
+    Consensus, Fault, FaultSet, Invariant, Law, Mark, Options, Protocol, RaftProtocol, Schedule,
+    Settings, Summary, TraceLevel, run, run_bytes, run_with,
 };
 
 /// The seeds that a test run lives through; a soak has ten times as many.
@@ -122,7 +122,7 @@ fn no_seed_breaks_an_invariant_on_multi_paxos_and_every_fault_and_branch_is_met(
 }
 
 fn no_seed_breaks_an_invariant(consensus: Consensus) {
-    let options = Options { consensus, diary: Diary::Never, ..Options::default() };
+    let options = Options { consensus, trace_level: TraceLevel::Never, ..Options::default() };
     let summary = run_many(seeds(), &options);
     println!(
         "{} seeds, {:.0} s of simulated time, {} messages, {} requests, {} elections, {} commits, \
@@ -144,7 +144,7 @@ fn no_seed_breaks_an_invariant(consensus: Consensus) {
             println!("seed {seed}: {violation}");
         }
         let failed = summary.failed.len();
-        let told = Options { diary: Diary::OfViolations, ..options };
+        let told = Options { trace_level: TraceLevel::OfViolations, ..options };
         panic!("{failed} seeds failed; the first:\n{}", run(*seed, &told));
     }
     let missing: Vec<Mark> = summary.coverage.missing().collect();
@@ -160,7 +160,7 @@ fn a_seed_has_one_course() {
                 let options = Options { consensus, nodes: Some(nodes), ..Options::default() };
                 let (first, second) = (run(seed, &options), run(seed, &options));
                 assert_eq!(first, second, "seed {seed}");
-                let told = run(seed, &Options { diary: Diary::Always, ..options });
+                let told = run(seed, &Options { trace_level: TraceLevel::Always, ..options });
                 assert_eq!(first.trace_hash, told.trace_hash, "a diary changes nothing");
                 assert!(!told.timeline.is_empty());
             }
@@ -188,12 +188,14 @@ fn what_is_switched_off_does_not_happen() {
     for fault in Fault::ALL {
         let faults = FaultSet::ALL.without(fault);
         for seed in 1..40 {
-            let outcome =
-                run(seed, &Options { faults, diary: Diary::Mishaps, ..Options::default() });
+            let outcome = run(
+                seed,
+                &Options { faults, trace_level: TraceLevel::Mishaps, ..Options::default() },
+            );
             assert!(outcome.is_clean(), "without {fault}: {outcome}");
-            for befallen in outcome.befallen {
-                assert_ne!(befallen.fault, fault, "it happened, though it was off");
-                happened = happened.with(befallen.fault);
+            for injected_faults in outcome.injected_faults {
+                assert_ne!(injected_faults.fault, fault, "it happened, though it was off");
+                happened = happened.with(injected_faults.fault);
             }
         }
     }
@@ -208,13 +210,15 @@ fn any_bytes_are_a_schedule_and_give_one_course() {
     for length in [0, 1, 7, 100, 3_000] {
         let bytes: Vec<u8> = (0..length).map(|_| random.next_u64() as u8).collect();
         let schedule = Some(Schedule::from_bytes(&bytes));
-        let options = Options { diary: Diary::Mishaps, ..Options::default() };
+        let options = Options { trace_level: TraceLevel::Mishaps, ..Options::default() };
         let outcome = run_bytes(&[&11_u64.to_le_bytes()[..], &bytes].concat(), &options);
         assert!(outcome.is_clean(), "{outcome}");
         assert_eq!(outcome, run(11, &Options { schedule, ..options }));
         let happened = |number: u64| bytes[(number / 8) as usize] >> (number % 8) & 1 == 1;
-        assert!(outcome.befallen.iter().all(|befallen| happened(befallen.number)));
-        assert_eq!(outcome.befallen.is_empty(), length == 0);
+        assert!(
+            outcome.injected_faults.iter().all(|injected_faults| happened(injected_faults.number))
+        );
+        assert_eq!(outcome.injected_faults.is_empty(), length == 0);
     }
 }
 
@@ -297,7 +301,7 @@ impl Protocol for Broken {
 }
 
 fn first_violation(panics: bool) -> Option<Invariant> {
-    let options = Options { diary: Diary::Never, ..Options::default() };
+    let options = Options { trace_level: TraceLevel::Never, ..Options::default() };
     let outcome = run_with(1, &options, |settings, options| {
         let settings =
             Settings { election_timeout: Duration::from_secs(3_600), ..settings.clone() };

@@ -11,7 +11,7 @@ use std::sync::mpsc::{self, RecvTimeoutError};
 use std::thread;
 use std::time::Duration;
 
-use althing_sim::{Consensus, Diary, Fault, FaultSet, Options, minimise};
+use althing_sim::{Consensus, Fault, FaultSet, Options, TraceLevel, minimise};
 use clap::Args;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
@@ -139,7 +139,7 @@ pub(crate) fn run(arguments: &SimArguments, format: Format) -> Result<Ending, Fa
         faults: arguments.faults,
         storm: arguments.storm,
         operations: arguments.operations,
-        diary: Diary::OfViolations,
+        trace_level: TraceLevel::OfViolations,
         ..Options::default()
     };
     let jobs =
@@ -176,7 +176,7 @@ fn went_wrong(report: &Report, options: &Options, minimises: bool) -> Failure {
     }
     let (seed, violation) = &report.summary.failed[0];
     if minimises && let Some(least) = minimise(*seed, options, MINIMISING_LIVES) {
-        let count = least.befallen.len();
+        let count = least.injected_faults.len();
         eprintln_quietly(&format!(
             "\nseed {seed} with as few faults as it takes, {count}:\n{least}"
         ));

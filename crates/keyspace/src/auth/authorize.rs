@@ -12,7 +12,7 @@ use crate::{
 
 /// Everything that somebody can ask for. What is not in this list cannot be allowed.
 #[derive(Clone, Copy, Debug)]
-pub enum Ask<'a> {
+pub enum AccessRequest<'a> {
     /// To change something through the log.
     Command(&'a Command),
     /// To read keys.
@@ -38,7 +38,7 @@ pub enum Ask<'a> {
     /// To know a role's rights.
     Role(&'a str),
     /// What every user may know: the numbers of leases, where the members are and how they fare.
-    Known,
+    ClusterInfo,
     /// What only the role root may: looking after servers, members and users.
     Administer,
 }
@@ -63,7 +63,7 @@ impl Authorized<'_> {
     pub(crate) fn open(state: &Snapshot, bytes: &[u8]) -> Result<Command, Rejection> {
         let malformed = |error: DecodeError| Rejection::Malformed(error);
         let (principal, command) = Command::decode_for(bytes).map_err(malformed)?;
-        authorize(state, &principal, Ask::Command(&command))?;
+        authorize(state, &principal, AccessRequest::Command(&command))?;
         Ok(command)
     }
 }
@@ -79,7 +79,7 @@ impl Keyspace {
         principal: &'a Principal,
         command: &'a Command,
     ) -> Result<Authorized<'a>, Rejection> {
-        authorize(&self.state, principal, Ask::Command(command))?;
+        authorize(&self.state, principal, AccessRequest::Command(command))?;
         Ok(Authorized { principal, command })
     }
 }
@@ -88,20 +88,23 @@ impl Keyspace {
 pub(crate) fn authorize(
     state: &Snapshot,
     principal: &Principal,
-    ask: Ask<'_>,
+    ask: AccessRequest<'_>,
 ) -> Result<(), Rejection> {
-    let servers = matches!(ask, Ask::Command(command) if is_servers(command));
+    let servers = matches!(ask, AccessRequest::Command(command) if is_servers(command));
     let rights = match principal {
         Principal::Server => {
             let may = servers
-                || matches!(ask, Ask::Command(Command::Compact { .. } | Command::Alarm { .. }));
+                || matches!(
+                    ask,
+                    AccessRequest::Command(Command::Compact { .. } | Command::Alarm { .. })
+                );
             return if may { Ok(()) } else { Err(Rejection::PermissionDenied) };
         }
-        Principal::Nobody | Principal::User { .. } if servers => {
+        Principal::Anonymous | Principal::User { .. } if servers => {
             return Err(Rejection::PermissionDenied);
         }
-        Principal::Nobody | Principal::User { .. } if !state.auth.is_enabled => return Ok(()),
-        Principal::Nobody => return Err(Rejection::UserEmpty),
+        Principal::Anonymous | Principal::User { .. } if !state.auth.is_enabled => return Ok(()),
+        Principal::Anonymous => return Err(Rejection::UserEmpty),
         Principal::User { name, since } => Rights::of(&state.auth, name, *since)?,
     };
     let may = rights.is_root || rights.may(state, ask);
@@ -114,7 +117,7 @@ pub(crate) const fn is_servers(command: &Command) -> bool {
     match command {
         Command::PublishMember(_)
         | Command::LeaseExpire { .. }
-        | Command::LeaseNote { .. }
+        | Command::LeaseCheckpoint { .. }
         | Command::SignIn(_) => true,
         Command::Put(_)
         | Command::DeleteRange(_)
@@ -153,18 +156,20 @@ impl<'a> Rights<'a> {
         })
     }
 
-    fn may(&self, state: &Snapshot, ask: Ask<'_>) -> bool {
+    fn may(&self, state: &Snapshot, ask: AccessRequest<'_>) -> bool {
         match ask {
-            Ask::Command(command) => self.may_command(state, command),
-            Ask::Range(Range { key, range_end, .. }) => self.may_read(key, range_end),
-            Ask::ReadTxn(txn) => self.may_transact(state, txn),
-            Ask::Watch(range) => Spans::cover(&self.reads, range),
-            Ask::LeaseTime { keys: false, .. } | Ask::Known => true,
-            Ask::LeaseTime { id, keys: true } => self.may_with_keys(state, id, &self.reads),
-            Ask::LeaseRenew { id } => self.may_with_keys(state, id, &self.writes),
-            Ask::User(name) => name == self.name,
-            Ask::Role(name) => self.user.has_role(name),
-            Ask::Administer => false,
+            AccessRequest::Command(command) => self.may_command(state, command),
+            AccessRequest::Range(Range { key, range_end, .. }) => self.may_read(key, range_end),
+            AccessRequest::ReadTxn(txn) => self.may_transact(state, txn),
+            AccessRequest::Watch(range) => Spans::cover(&self.reads, range),
+            AccessRequest::LeaseTime { keys: false, .. } | AccessRequest::ClusterInfo => true,
+            AccessRequest::LeaseTime { id, keys: true } => {
+                self.may_with_keys(state, id, &self.reads)
+            }
+            AccessRequest::LeaseRenew { id } => self.may_with_keys(state, id, &self.writes),
+            AccessRequest::User(name) => name == self.name,
+            AccessRequest::Role(name) => self.user.has_role(name),
+            AccessRequest::Administer => false,
         }
     }
 
@@ -180,7 +185,7 @@ impl<'a> Rights<'a> {
             | Command::Compact { .. }
             | Command::PublishMember(_)
             | Command::LeaseExpire { .. }
-            | Command::LeaseNote { .. }
+            | Command::LeaseCheckpoint { .. }
             | Command::SignIn(_)
             | Command::Alarm { .. } => false,
         }

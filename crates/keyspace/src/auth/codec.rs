@@ -14,7 +14,7 @@ const NAME_SIZE_MAX: usize = Entry::PAYLOAD_SIZE_MAX;
 
 pub(crate) fn encode_principal(principal: &Principal, writer: &mut Writer<'_>) {
     match principal {
-        Principal::Nobody => writer.u8(0),
+        Principal::Anonymous => writer.u8(0),
         Principal::User { name, since } => {
             writer.u8(1);
             writer.bytes(name.as_bytes());
@@ -26,7 +26,7 @@ pub(crate) fn encode_principal(principal: &Principal, writer: &mut Writer<'_>) {
 
 pub(crate) fn decode_principal(reader: &mut Reader<'_>) -> Result<Principal, DecodeError> {
     Ok(match reader.u8()? {
-        0 => Principal::Nobody,
+        0 => Principal::Anonymous,
         1 => Principal::User { name: decode_name(reader)?, since: reader.u64()? },
         2 => Principal::Server,
         tag => return Err(DecodeError::UnknownTag { what: "principal", tag }),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 pub enum Principal {
     /// Nobody that is known: no credentials came along. Once users are enabled it may do nothing.
     #[default]
-    Nobody,
+    Anonymous,
     /// A user.
     User {
         /// Its name.
@@ -20,7 +20,7 @@ pub enum Principal {
 
 impl Principal {
     /// The user of this name whose certificate was checked, whether or not there is such a user.
-    pub fn certified(name: impl Into<Arc<str>>) -> Self {
+    pub fn from_certificate(name: impl Into<Arc<str>>) -> Self {
         Self::User { name: name.into(), since: 0 }
     }
 

@@ -1,8 +1,8 @@
-use super::authorize::{Ask, authorize};
+use super::authorize::{AccessRequest, authorize};
 use super::{Principal, Role, User};
 use crate::keyspace::Keyspace;
 use crate::{
-    Happened, Key, KeyRange, Lease, Range, RangeReply, Rejection, Snapshot, Txn, TxnReply,
+    EventRef, Key, KeyRange, Lease, Range, RangeReply, Rejection, Snapshot, Txn, TxnReply,
 };
 
 /// What one principal may see of a state. Each look is judged by the rights of that same state, so
@@ -24,14 +24,14 @@ impl Keyspace {
     ///
     /// # Errors
     /// It may not, or [`Rejection::Compacted`]: what happened then is not known any more.
-    pub fn watched_since<'a>(
+    pub fn watch_events_since<'a>(
         &'a self,
         principal: &Principal,
         range: &KeyRange,
         revision: i64,
-    ) -> Result<impl Iterator<Item = Happened<'a>>, Rejection> {
-        authorize(&self.state, principal, Ask::Watch(range))?;
-        self.happened_since(revision)
+    ) -> Result<impl Iterator<Item = EventRef<'a>>, Rejection> {
+        authorize(&self.state, principal, AccessRequest::Watch(range))?;
+        self.events_since(revision)
     }
 }
 
@@ -47,7 +47,7 @@ impl<'a> View<'a> {
     ///
     /// # Errors
     /// It may not.
-    pub fn may(&self, ask: Ask<'_>) -> Result<(), Rejection> {
+    pub fn may(&self, ask: AccessRequest<'_>) -> Result<(), Rejection> {
         authorize(self.state, self.principal, ask)
     }
 
@@ -56,7 +56,7 @@ impl<'a> View<'a> {
     /// # Errors
     /// It may not, or as [`Keyspace::range`].
     pub fn range(&self, range: &Range) -> Result<RangeReply, Rejection> {
-        self.may(Ask::Range(range))?;
+        self.may(AccessRequest::Range(range))?;
         self.state.range(range)
     }
 
@@ -68,7 +68,7 @@ impl<'a> View<'a> {
     /// # Panics
     /// As [`Keyspace::read_txn`].
     pub fn read_txn(&self, txn: &Txn) -> Result<TxnReply, Rejection> {
-        self.may(Ask::ReadTxn(txn))?;
+        self.may(AccessRequest::ReadTxn(txn))?;
         self.state.read_txn(txn)
     }
 
@@ -77,7 +77,7 @@ impl<'a> View<'a> {
     /// # Errors
     /// It may not read all of them.
     pub fn lease_keys(&self, id: i64) -> Result<Option<Vec<Key>>, Rejection> {
-        self.may(Ask::LeaseTime { id, keys: true })?;
+        self.may(AccessRequest::LeaseTime { id, keys: true })?;
         Ok(self.state.leases.get(&id).map(|lease: &Lease| lease.keys().cloned().collect()))
     }
 
@@ -86,7 +86,7 @@ impl<'a> View<'a> {
     /// # Errors
     /// It may not.
     pub fn leases(&self) -> Result<Vec<i64>, Rejection> {
-        self.may(Ask::Known)?;
+        self.may(AccessRequest::ClusterInfo)?;
         Ok(self.state.leases.keys().copied().collect())
     }
 
@@ -95,7 +95,7 @@ impl<'a> View<'a> {
     /// # Errors
     /// It may not look, or there is none of this name.
     pub fn user(&self, name: &str) -> Result<&'a User, Rejection> {
-        self.may(Ask::User(name))?;
+        self.may(AccessRequest::User(name))?;
         self.state.auth.user(name).ok_or(Rejection::UserNotFound)
     }
 
@@ -104,7 +104,7 @@ impl<'a> View<'a> {
     /// # Errors
     /// It may not look, or there is none of this name.
     pub fn role(&self, name: &str) -> Result<&'a Role, Rejection> {
-        self.may(Ask::Role(name))?;
+        self.may(AccessRequest::Role(name))?;
         self.state.auth.role(name).ok_or(Rejection::RoleNotFound)
     }
 }

@@ -32,14 +32,14 @@ impl Command {
     /// Appends the command to `buffer`, as given by nobody in particular, who may do nothing once
     /// users are enabled. A server proposes an [`Authorized`](crate::Authorized) one.
     pub fn encode(&self, buffer: &mut Vec<u8>) {
-        self.encode_for(&Principal::Nobody, buffer);
+        self.encode_for(&Principal::Anonymous, buffer);
     }
 
     /// As [`Self::encode`], as given by `principal`.
     pub(crate) fn encode_for(&self, principal: &Principal, buffer: &mut Vec<u8>) {
         let mut writer = Writer(buffer);
         match principal {
-            Principal::Nobody => writer.u8(VERSION),
+            Principal::Anonymous => writer.u8(VERSION),
             // It says by itself that only a server can have given it.
             Principal::Server if is_servers(self) => writer.u8(VERSION),
             Principal::User { .. } | Principal::Server => {
@@ -86,7 +86,7 @@ impl Command {
                 encode_count(ids.len(), writer);
                 ids.iter().for_each(|id| writer.i64(*id));
             }
-            Self::LeaseNote { remaining } => {
+            Self::LeaseCheckpoint { remaining } => {
                 writer.u8(9);
                 encode_count(remaining.len(), writer);
                 for (id, seconds) in remaining {
@@ -133,7 +133,7 @@ impl Command {
         let command = Self::decode_fields(&mut reader)?;
         reader.finish()?;
         let principal = match principal {
-            Principal::Nobody if is_servers(&command) => Principal::Server,
+            Principal::Anonymous if is_servers(&command) => Principal::Server,
             principal => principal,
         };
         Ok((principal, command))
@@ -149,7 +149,7 @@ impl Command {
             6 => Self::LeaseGrant { id: reader.i64()?, ttl: reader.i64()? },
             7 => Self::LeaseRevoke { id: reader.i64()? },
             8 => Self::LeaseExpire { ids: decode_list(reader, LEASES_MAX, |reader| reader.i64())? },
-            9 => Self::LeaseNote {
+            9 => Self::LeaseCheckpoint {
                 remaining: decode_list(reader, LEASES_MAX, |reader| {
                     Ok((reader.i64()?, reader.i64()?))
                 })?,
@@ -176,7 +176,7 @@ pub(crate) fn decode_alarm(reader: &mut Reader<'_>) -> Result<Alarm, DecodeError
 /// Who gave a command; nobody where it does not say.
 fn decode_head(reader: &mut Reader<'_>) -> Result<Principal, DecodeError> {
     match reader.u8()? {
-        VERSION => Ok(Principal::Nobody),
+        VERSION => Ok(Principal::Anonymous),
         VERSION_WITH_PRINCIPAL => decode_principal(reader),
         tag => Err(DecodeError::UnknownTag { what: "command version", tag }),
     }

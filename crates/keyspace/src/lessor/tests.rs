@@ -5,20 +5,20 @@ fn at(seconds: u64) -> Time {
 }
 
 /// A lessor that leads since the start of the clock, with one lease.
-fn lessor(ttl: i64) -> Lessor {
-    let mut lessor = Lessor::default();
+fn lessor(ttl: i64) -> LeaseTimers {
+    let mut lessor = LeaseTimers::default();
     lessor.begin(at(0), std::iter::empty());
     lessor.granted(at(0), 7, ttl);
     lessor
 }
 
 /// Proposes and applies whatever is due.
-fn settle(lessor: &mut Lessor, now: Time) -> Vec<Command> {
+fn settle(lessor: &mut LeaseTimers, now: Time) -> Vec<Command> {
     let mut commands = Vec::new();
     while let Some(command) = lessor.due(now) {
         lessor.proposed(&command);
         match &command {
-            Command::LeaseNote { remaining } => {
+            Command::LeaseCheckpoint { remaining } => {
                 remaining.iter().for_each(|(id, seconds)| lessor.noted(*id, *seconds));
             }
             Command::LeaseExpire { ids } => ids.iter().for_each(|id| lessor.ended(*id)),
@@ -35,7 +35,7 @@ fn expire(id: i64) -> Command {
 }
 
 fn note(id: i64, seconds: i64) -> Command {
-    Command::LeaseNote { remaining: vec![(id, seconds)] }
+    Command::LeaseCheckpoint { remaining: vec![(id, seconds)] }
 }
 
 #[test]
@@ -52,7 +52,7 @@ fn a_lease_ends_when_its_time_is_over_and_not_before() {
 fn keeping_alive_gives_all_of_the_time_again() {
     let mut lessor = lessor(4);
     let renewed = lessor.renew(at(1), 7);
-    assert_eq!(renewed, Some(Timed { ttl: 4, remaining: 4, must_note: false }));
+    assert_eq!(renewed, Some(LeaseTtl { ttl: 4, remaining: 4, needs_checkpoint: false }));
     assert_eq!(settle(&mut lessor, at(4)), [note(7, 1)]);
     assert_eq!(lessor.time(at(4), 7).map(|timed| timed.remaining), Some(1));
     assert_eq!(settle(&mut lessor, at(5)), [expire(7)]);
@@ -92,7 +92,8 @@ fn time_used_up_is_noted_each_time_half_of_it_is_gone() {
 fn a_note_is_taken_back_in_the_log_before_the_holder_may_rely_on_more() {
     let mut lessor = lessor(100);
     settle(&mut lessor, at(50));
-    let renewed = |lessor: &mut Lessor| lessor.renew(at(60), 7).expect("it lives").must_note;
+    let renewed =
+        |lessor: &mut LeaseTimers| lessor.renew(at(60), 7).expect("it lives").needs_checkpoint;
     assert!(renewed(&mut lessor));
     assert!(renewed(&mut lessor), "the first try may have failed");
     lessor.noted(7, 100);
@@ -107,21 +108,24 @@ fn a_note_on_its_way_counts_as_one_that_was_written() {
     let mine = lessor.due(at(50)).expect("half of it is gone");
     lessor.proposed(&mine);
     lessor.noted(7, 100);
-    assert!(lessor.renew(at(51), 7).expect("it lives").must_note, "what comes after says less");
+    assert!(
+        lessor.renew(at(51), 7).expect("it lives").needs_checkpoint,
+        "what comes after says less"
+    );
     lessor.noted(7, 50);
     lessor.noted(7, 100);
-    assert!(!lessor.renew(at(52), 7).expect("it lives").must_note);
+    assert!(!lessor.renew(at(52), 7).expect("it lives").needs_checkpoint);
 }
 
 #[test]
 fn a_new_leader_gives_what_the_log_knows() {
     let leases = [(7, Lease::new(100, 25, Default::default()))];
-    let mut lessor = Lessor::default();
+    let mut lessor = LeaseTimers::default();
     assert_eq!(lessor.renew(at(0), 7), None, "it does not lead");
     lessor.begin(at(1000), leases.iter().map(|(id, lease)| (*id, lease)));
     let timed = lessor.time(at(1000), 7);
-    assert_eq!(timed, Some(Timed { ttl: 100, remaining: 25, must_note: false }));
-    assert!(lessor.renew(at(1010), 7).expect("it lives").must_note);
+    assert_eq!(timed, Some(LeaseTtl { ttl: 100, remaining: 25, needs_checkpoint: false }));
+    assert!(lessor.renew(at(1010), 7).expect("it lives").needs_checkpoint);
     lessor.end();
     assert_eq!((lessor.is_leading(), lessor.due(Time::NEVER)), (false, None));
     assert_eq!(lessor.wake_at(), Time::NEVER);
@@ -129,7 +133,7 @@ fn a_new_leader_gives_what_the_log_knows() {
 
 #[test]
 fn many_leases_end_in_commands_of_bounded_size() {
-    let mut lessor = Lessor::default();
+    let mut lessor = LeaseTimers::default();
     lessor.begin(at(0), std::iter::empty());
     (1..=2500).for_each(|id| lessor.granted(at(0), id, 3));
     let counts: Vec<usize> = settle(&mut lessor, at(3))
@@ -160,7 +164,7 @@ fn a_note_takes_no_time_away() {
     assert_eq!(commands, [note(7, 5)]);
     // A restart, or an election that is quick.
     let begins = late + Duration::from_millis(500);
-    let mut next = Lessor::default();
+    let mut next = LeaseTimers::default();
     let leases = [(7, Lease::new(10, 5, Default::default()))];
     next.begin(begins, leases.iter().map(|(id, lease)| (*id, lease)));
     let ends = next.leases[&7].deadline;
@@ -178,5 +182,5 @@ fn of_two_notes_on_their_way_the_second_counts_too() {
     // The log: note 50, [a note of 100 that an earlier keep-alive asked for], note 25.
     lessor.noted(7, 50);
     lessor.noted(7, 100);
-    assert!(lessor.renew(at(76), 7).expect("it lives").must_note, "note 25 comes after");
+    assert!(lessor.renew(at(76), 7).expect("it lives").needs_checkpoint, "note 25 comes after");
 }

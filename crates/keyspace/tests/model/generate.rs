@@ -168,6 +168,6 @@ pub(crate) fn command() -> impl Strategy<Value = Command> {
         1 => lease().prop_map(|id| Command::LeaseRevoke { id }),
         1 => prop::collection::vec(lease(), 0..3).prop_map(|ids| Command::LeaseExpire { ids }),
         1 => prop::collection::vec((lease(), ttl()), 0..3)
-            .prop_map(|remaining| Command::LeaseNote { remaining }),
+            .prop_map(|remaining| Command::LeaseCheckpoint { remaining }),
     ]
 }

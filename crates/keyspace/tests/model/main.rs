@@ -35,13 +35,13 @@ fn leases(keyspace: &Keyspace) -> Vec<(i64, i64, i64, Vec<Key>)> {
 
 /// What happened as the model tells it: of each key and revision only what was there before and
 /// afterwards, whatever came in between.
-fn happened_since(
+fn events_since(
     keyspace: &Keyspace,
     model: &Naive,
     revision: i64,
 ) -> Result<Vec<Change>, Rejection> {
     let mut changes: BTreeMap<_, (Option<KeyValue>, Option<KeyValue>)> = BTreeMap::new();
-    for happened in keyspace.happened_since(revision)? {
+    for happened in keyspace.events_since(revision)? {
         let Some(event) = happened.event(true) else { continue };
         assert_eq!(event.kv.mod_revision, happened.revision());
         let at = (happened.revision(), happened.key().as_bytes().to_vec());
@@ -95,8 +95,8 @@ proptest! {
         prop_assert_eq!(leases(&keyspace), model.leases());
         let since = [-1, 0, 1, 2, 5, model.compacted - 1, model.compacted, model.compacted + 1];
         for revision in since {
-            let expected = model.happened_since(revision);
-            let told = happened_since(&keyspace, &model, revision);
+            let expected = model.events_since(revision);
+            let told = events_since(&keyspace, &model, revision);
             prop_assert_eq!(told, expected, "since {}", revision);
         }
 
@@ -116,9 +116,9 @@ proptest! {
             prop_assert_eq!(copy.range(range), model.range(range), "restored: {:?}", range);
         }
         for revision in since {
-            let expected = model.happened_since(revision);
-            prop_assert_eq!(happened_since(&keyspace, &model, revision), expected.clone(), "swept");
-            prop_assert_eq!(happened_since(&copy, &model, revision), expected, "restored");
+            let expected = model.events_since(revision);
+            prop_assert_eq!(events_since(&keyspace, &model, revision), expected.clone(), "swept");
+            prop_assert_eq!(events_since(&copy, &model, revision), expected, "restored");
         }
         // What was restored goes on like what was replayed, to the last version swept away.
         let last = Command::Put(Put::new("last", ""));

@@ -145,13 +145,13 @@ impl Naive {
                 }
                 Ok(Reply::LeaseExpire { ids: ids.clone() })
             }
-            Command::LeaseNote { remaining } => {
+            Command::LeaseCheckpoint { remaining } => {
                 for (id, seconds) in remaining {
                     if let Some((ttl, noted)) = self.leases.get_mut(id) {
                         *noted = (*seconds).clamp(1, *ttl);
                     }
                 }
-                Ok(Reply::LeaseNote { remaining: remaining.clone() })
+                Ok(Reply::LeaseCheckpoint { remaining: remaining.clone() })
             }
             Command::Auth(_) | Command::SignIn(_) | Command::Alarm { .. } => {
                 unreachable!("the model has no users and no alarms")
@@ -170,7 +170,7 @@ impl Naive {
 
     /// What became of each key at each revision from this one on: the key as it was before and as
     /// it was afterwards.
-    pub(crate) fn happened_since(&self, revision: i64) -> Result<Vec<Change>, Rejection> {
+    pub(crate) fn events_since(&self, revision: i64) -> Result<Vec<Change>, Rejection> {
         if revision < self.compacted {
             return Err(Rejection::Compacted);
         }

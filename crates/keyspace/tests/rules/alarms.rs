@@ -71,7 +71,7 @@ fn alarms_are_in_the_snapshot_and_in_the_hash() {
         apply(keyspace, Command::Put(put())).expect("it is put");
     }
     set(&mut keyspace, AlarmKind::Corrupt, true);
-    other.pass(Index(2));
+    other.skip_entry(Index(2));
     assert_ne!(keyspace.hash(), other.hash());
     let mut restore = Restore::new();
     keyspace.snapshot().write(&mut |block| restore.feed(block)).expect("it is whole");

@@ -26,7 +26,7 @@ fn states_that_differ_in_anything_have_different_hashes() {
         })
     };
     let grant = |ttl| Command::LeaseGrant { id: 1, ttl };
-    let note = |seconds| Command::LeaseNote { remaining: vec![(1, seconds)] };
+    let note = |seconds| Command::LeaseCheckpoint { remaining: vec![(1, seconds)] };
     let tied = Command::Put(Put { lease: 1, ..put("a", "1") });
     let user = |password: &str| {
         let password = Some(PasswordHash::new(password));
@@ -82,7 +82,7 @@ fn states_that_differ_in_anything_have_different_hashes() {
         }
         // The index alone must not be what tells them apart.
         while keyspace.applied().0 < 10 {
-            keyspace.pass(keyspace.applied().next());
+            keyspace.skip_entry(keyspace.applied().next());
         }
         let same = hashes.insert(keyspace.hash(), life);
         assert_eq!(same, None, "{life:?} has the same hash");
@@ -116,7 +116,7 @@ fn the_hash_of_keys_is_of_a_revision_whatever_came_after() {
 fn the_applied_index_is_part_of_the_hash() {
     let mut keyspace = Keyspace::new();
     let (hash, applied_hash) = (keyspace.hash(), keyspace.applied_hash());
-    keyspace.pass(keyspace.applied().next());
+    keyspace.skip_entry(keyspace.applied().next());
     assert_ne!(keyspace.hash(), hash);
     assert_eq!(keyspace.applied_hash(), applied_hash);
 }

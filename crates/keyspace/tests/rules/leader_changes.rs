@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use althing_core::Time;
-use althing_keyspace::{Command, Keyspace, Lessor};
+use althing_keyspace::{Command, Keyspace, LeaseTimers};
 
 const LEASE: i64 = 7;
 const TTL: Duration = Duration::from_secs(8);
@@ -11,7 +11,7 @@ const TICK: Duration = Duration::from_millis(50);
 
 struct Cluster {
     keyspace: Keyspace,
-    members: [Lessor; 3],
+    members: [LeaseTimers; 3],
     leader: usize,
     now: Time,
 }
@@ -75,8 +75,8 @@ fn an_abandoned_lease_ends_at_any_rate_of_leader_changes_and_never_early() {
             cluster.change_leader();
             (0..renewal_at).for_each(|_| cluster.tick());
             let renewed = cluster.members[cluster.leader].renew(cluster.now, LEASE).expect("alive");
-            if renewed.must_note {
-                cluster.apply(Command::LeaseNote { remaining: vec![(LEASE, renewed.ttl)] });
+            if renewed.needs_checkpoint {
+                cluster.apply(Command::LeaseCheckpoint { remaining: vec![(LEASE, renewed.ttl)] });
             }
             let lifetime = cluster.lifetime(period, Cluster::change_leader);
             assert!((TTL..=2 * TTL).contains(&lifetime), "{period}, {renewal_at}: {lifetime:?}");

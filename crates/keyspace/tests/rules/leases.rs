@@ -41,7 +41,7 @@ fn granting_and_noting_write_no_revision() {
     let granted = grant(&mut keyspace, 7, 60);
     assert_eq!(granted, Ok(Reply::LeaseGrant { id: 7, ttl: 60, revision: 1 }));
     let remaining = vec![(7, 30), (8, 30)];
-    apply(&mut keyspace, Command::LeaseNote { remaining }).expect("one of them is there");
+    apply(&mut keyspace, Command::LeaseCheckpoint { remaining }).expect("one of them is there");
     let lease = keyspace.lease(7).expect("it was granted");
     assert_eq!((lease.ttl(), lease.remaining(), keyspace.revision()), (60, 30, 1));
 }
@@ -125,7 +125,7 @@ fn a_transaction_that_is_undone_ties_nothing() {
     assert_eq!(keys_of(&keyspace, 1), ["a", "b"]);
     assert_eq!(keys_of(&keyspace, 2), ["c"]);
     assert_eq!(keyspace.size_bytes(), size);
-    keyspace.pass(keyspace.applied().next());
+    keyspace.skip_entry(keyspace.applied().next());
     assert_ne!(keyspace.hash(), before, "the applied index counts");
 }
 

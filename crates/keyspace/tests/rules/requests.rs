@@ -2,8 +2,8 @@
 
 use althing_core::{Index, NodeId};
 use althing_keyspace::{
-    Blame, Command, CompareResult, CompareTarget, Keyspace, Member, OPERATIONS_MAX, Operation, Put,
-    Range, Reply, Txn, validate,
+    Command, CompareResult, CompareTarget, Keyspace, Member, OPERATIONS_MAX, Operation, Put, Range,
+    RejectionKind, Reply, Txn, validate,
 };
 
 use super::{apply, compact, compare, delete, four_keys, put, txn, write};
@@ -80,7 +80,7 @@ fn a_malformed_entry_is_rejected_and_counts_as_applied() {
     let mut keyspace = Keyspace::new();
     for (index, bytes) in [(1, &b""[..]), (2, &[9, 9, 9]), (5, &[1, 77])] {
         let rejection = keyspace.apply(Index(index), bytes).expect_err("that is no command");
-        assert_eq!(rejection.blame(), Blame::Log);
+        assert_eq!(rejection.kind(), RejectionKind::Log);
         assert_eq!((keyspace.applied(), keyspace.revision()), (Index(index), 1));
     }
 }
@@ -89,8 +89,8 @@ fn a_malformed_entry_is_rejected_and_counts_as_applied() {
 #[should_panic(expected = "entry 3 comes after 3 was applied")]
 fn an_entry_is_applied_once() {
     let mut keyspace = Keyspace::new();
-    keyspace.pass(Index(3));
-    keyspace.pass(Index(3));
+    keyspace.skip_entry(Index(3));
+    keyspace.skip_entry(Index(3));
 }
 
 #[test]

@@ -1,8 +1,8 @@
 //! What a user may do, and that the rights that count are those at the moment of applying.
 
 use althing_keyspace::{
-    Access, Ask, AuthChange, Command, CompareResult, CompareTarget, DeleteRange, KeyRange,
-    Keyspace, Operation, Principal, Put, Range, Rejection, Txn,
+    Access, AccessRequest, AuthChange, Command, CompareResult, CompareTarget, DeleteRange,
+    KeyRange, Keyspace, Operation, Principal, Put, Range, Rejection, Txn,
 };
 
 use super::users::{add_role, add_user, apply_as, done, enable, grant, grant_role, user};
@@ -106,7 +106,7 @@ fn the_right_to_one_key_is_no_right_to_watch_later_ones() {
     let (keyspace, ann) = with_ann();
     let may = |key: &str, range_end: &str| {
         let range = KeyRange::new(key.into(), range_end.into()).expect("it has room");
-        keyspace.watched_since(&ann, &range, 1).map(|_| ())
+        keyspace.watch_events_since(&ann, &range, 1).map(|_| ())
     };
     assert_eq!(may("read", ""), Ok(()));
     for range_end in ["\0", "s", "read\0\0"] {
@@ -121,8 +121,8 @@ fn a_lease_goes_with_the_keys_that_are_tied_to_it() {
     for (id, writes) in [(1, true), (2, false), (404, true)] {
         let revoke = Command::LeaseRevoke { id };
         assert_eq!(keyspace.authorize(&ann, &revoke).is_ok(), writes, "{id}");
-        assert_eq!(view.may(Ask::LeaseRenew { id }).is_ok(), writes, "{id}");
-        assert_eq!(view.may(Ask::LeaseTime { id, keys: false }), Ok(()));
+        assert_eq!(view.may(AccessRequest::LeaseRenew { id }).is_ok(), writes, "{id}");
+        assert_eq!(view.may(AccessRequest::LeaseTime { id, keys: false }), Ok(()));
     }
     assert!(view.lease_keys(2).is_ok(), "ann may read its key");
     let mut keyspace = keyspace;
@@ -148,7 +148,7 @@ fn what_is_for_root_is_for_nobody_else() {
     for command in commands {
         let denied = apply_as(&mut keyspace, &ann, command.clone());
         assert_eq!(denied, Err(Rejection::PermissionDenied), "{command:?}");
-        let nobody = apply_as(&mut keyspace, &Principal::Nobody, command.clone());
+        let nobody = apply_as(&mut keyspace, &Principal::Anonymous, command.clone());
         assert_eq!(nobody, Err(Rejection::UserEmpty), "{command:?}");
         apply_as(&mut keyspace, &root, command).expect("root may");
     }
@@ -158,10 +158,11 @@ fn what_is_for_root_is_for_nobody_else() {
 fn what_is_for_servers_is_for_nobody_else_and_the_reverse() {
     let (keyspace, ann) = with_ann();
     let root = user(&keyspace, "root");
-    for principal in [ann, root, Principal::Nobody] {
-        for command in
-            [Command::LeaseExpire { ids: vec![1] }, Command::LeaseNote { remaining: vec![(1, 1)] }]
-        {
+    for principal in [ann, root, Principal::Anonymous] {
+        for command in [
+            Command::LeaseExpire { ids: vec![1] },
+            Command::LeaseCheckpoint { remaining: vec![(1, 1)] },
+        ] {
             let denied = keyspace.authorize(&principal, &command).map(|_| ());
             assert_eq!(denied, Err(Rejection::PermissionDenied), "{principal:?}");
         }

@@ -71,7 +71,7 @@ fn a_transaction_reads_what_it_wrote_but_compares_what_was_before() {
             OperationReply::Put(reply) => (reply.revision, usize::from(reply.previous.is_some())),
             OperationReply::DeleteRange(reply) => (reply.revision, reply.previous.len()),
             OperationReply::Txn(reply) => (reply.revision, reply.replies.len()),
-            OperationReply::Unread => panic!("somebody waits for it"),
+            OperationReply::Skipped => panic!("somebody waits for it"),
         })
         .collect();
     // Before the first write the revision is the old one; a transaction inside has none.
@@ -134,7 +134,7 @@ fn a_transaction_that_fails_half_way_leaves_nothing() {
     assert_eq!(untouched.hash(), before.0);
     untouched = keyspace.snapshot();
     let mut other = four_keys();
-    other.pass(index.next());
+    other.skip_entry(index.next());
     assert_eq!(untouched.hash(), other.hash());
 }
 
@@ -209,13 +209,15 @@ fn who_does_not_wait_for_the_answer_does_the_same_and_reads_nothing() {
     let index = heard.applied().next();
     let Ok(Reply::Txn(told)) = heard.apply(index, &bytes) else { panic!("it is done") };
     assert!(matches!(&told.replies[0], OperationReply::Range(found) if found.count == 4));
-    let Ok(Reply::Txn(reply)) = unheard.apply_unheard(index, &bytes) else { panic!("it is done") };
-    let [OperationReply::Unread, OperationReply::Put(_), OperationReply::Txn(inner)] =
+    let Ok(Reply::Txn(reply)) = unheard.apply_without_reads(index, &bytes) else {
+        panic!("it is done")
+    };
+    let [OperationReply::Skipped, OperationReply::Put(_), OperationReply::Txn(inner)] =
         &reply.replies[..]
     else {
         panic!("{reply:?}")
     };
-    assert_eq!(inner.replies, [OperationReply::Unread]);
+    assert_eq!(inner.replies, [OperationReply::Skipped]);
     assert_eq!(unheard.applied_hash(), heard.applied_hash());
     assert_eq!(unheard.revision(), heard.revision());
     // What breaks a rule does so for everybody.
@@ -223,6 +225,6 @@ fn who_does_not_wait_for_the_answer_does_the_same_and_reads_nothing() {
     let mut bytes = Vec::new();
     Command::Txn(txn(vec![Operation::Put(put("y", "1")), Operation::Range(future)]))
         .encode(&mut bytes);
-    let refused = unheard.apply_unheard(index.next(), &bytes);
+    let refused = unheard.apply_without_reads(index.next(), &bytes);
     assert_eq!(refused, Err(Rejection::FutureRevision));
 }

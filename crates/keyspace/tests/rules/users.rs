@@ -1,8 +1,8 @@
 //! Users and roles: what can be done to them, and what is refused.
 
 use althing_keyspace::{
-    Access, Ask, AuthChange, Command, Grant, Keyspace, PasswordHash, Principal, Rejection, Reply,
-    SignIn,
+    Access, AccessRequest, AuthChange, Command, Grant, Keyspace, PasswordHash, Principal,
+    Rejection, Reply, SignIn,
 };
 
 use super::{apply, put};
@@ -164,7 +164,7 @@ fn nobody_signs_in_with_a_password_that_was_changed_meanwhile() {
     apply_as(&mut keyspace, &root, Command::Auth(another)).expect("root may");
     let late = apply_as(&mut keyspace, &Principal::Server, sign_in(checked));
     assert_eq!(late, Err(Rejection::AuthFailed));
-    let refused = keyspace.view(&root).may(Ask::Known);
+    let refused = keyspace.view(&root).may(AccessRequest::ClusterInfo);
     assert_eq!(refused, Err(Rejection::InvalidAuthToken), "who was signed in is not any more");
     let command = Command::Put(put("a", "1"));
     assert_eq!(apply_as(&mut keyspace, &root, command), Err(Rejection::InvalidAuthToken));
@@ -177,8 +177,11 @@ fn a_user_that_was_added_anew_is_another_one() {
     let before = user(&keyspace, "ann");
     done(&mut keyspace, [AuthChange::UserDelete { name: "ann".into() }, add_user("ann")]);
     enable(&mut keyspace);
-    assert_eq!(keyspace.view(&before).may(Ask::Known), Err(Rejection::InvalidAuthToken));
-    assert_eq!(keyspace.view(&user(&keyspace, "ann")).may(Ask::Known), Ok(()));
+    assert_eq!(
+        keyspace.view(&before).may(AccessRequest::ClusterInfo),
+        Err(Rejection::InvalidAuthToken)
+    );
+    assert_eq!(keyspace.view(&user(&keyspace, "ann")).may(AccessRequest::ClusterInfo), Ok(()));
 }
 
 #[test]
@@ -186,16 +189,16 @@ fn who_has_a_certificate_is_its_user_whatever_became_of_the_password() {
     let mut keyspace = Keyspace::new();
     done(&mut keyspace, [AuthChange::UserAdd { name: "ann".into(), password: None }]);
     enable(&mut keyspace);
-    let certified = |keyspace: &Keyspace, name: &str| {
-        keyspace.view(&Principal::certified(name)).may(Ask::Known)
+    let from_certificate = |keyspace: &Keyspace, name: &str| {
+        keyspace.view(&Principal::from_certificate(name)).may(AccessRequest::ClusterInfo)
     };
-    assert_eq!(certified(&keyspace, "ann"), Ok(()));
-    assert_eq!(certified(&keyspace, "zoe"), Err(Rejection::PermissionDenied));
+    assert_eq!(from_certificate(&keyspace, "ann"), Ok(()));
+    assert_eq!(from_certificate(&keyspace, "zoe"), Err(Rejection::PermissionDenied));
     let root = user(&keyspace, "root");
     let password = PasswordHash::new("another");
     let another = AuthChange::UserPassword { name: "ann".into(), password };
     apply_as(&mut keyspace, &root, Command::Auth(another)).expect("root may");
-    assert_eq!(certified(&keyspace, "ann"), Ok(()));
+    assert_eq!(from_certificate(&keyspace, "ann"), Ok(()));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use super::{apply, compact, erase, put, run, txn, write};
 /// Each event in a word: its revision, its key, and what the key was and became.
 fn told(keyspace: &Keyspace, revision: i64) -> Vec<String> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let happened = keyspace.happened_since(revision).expect("it is known");
+    let happened = keyspace.events_since(revision).expect("it is known");
     happened
         .filter_map(|happened| {
             let event = happened.event(true)?;
@@ -46,7 +46,7 @@ fn a_watch_may_begin_at_the_compacted_revision_but_not_before() {
     write(&mut keyspace, "a", "3");
     compact(&mut keyspace, 4).expect("it is in the past");
     while keyspace.sweep(1) {}
-    let refused = keyspace.happened_since(3).map(|_| ());
+    let refused = keyspace.events_since(3).map(|_| ());
     assert_eq!(refused, Err(Rejection::Compacted));
     assert_eq!(told(&keyspace, 4), ["4 a ->-", "5 a ->3"]);
     compact(&mut keyspace, 5).expect("it is in the past");

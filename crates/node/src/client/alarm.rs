@@ -1,7 +1,7 @@
 use std::collections::BTreeSet;
 
 use althing_etcd_api::etcdserverpb as pb;
-use althing_keyspace::{Alarm, AlarmKind, Ask, Command, Principal, Reply};
+use althing_keyspace::{AccessRequest, Alarm, AlarmKind, Command, Principal, Reply};
 use pb::alarm_request::AlarmAction;
 use pb::downgrade_request::DowngradeAction;
 use tonic::Status;
@@ -23,7 +23,12 @@ impl Api {
         self.admitted(Method::Alarm, &credentials, |caller| async move {
             // `etcdctl endpoint health` lists the alarms, so every user may do that.
             let is_listing = message.action() == AlarmAction::Get;
-            self.door.may(&caller, if is_listing { Ask::Known } else { Ask::Administer }).await?;
+            self.door
+                .may(
+                    &caller,
+                    if is_listing { AccessRequest::ClusterInfo } else { AccessRequest::Administer },
+                )
+                .await?;
             let kind = match message.alarm() {
                 pb::AlarmType::None => None,
                 pb::AlarmType::Nospace => Some(AlarmKind::NoSpace),
@@ -69,8 +74,8 @@ impl Api {
     }
 
     /// Whether an alarm of this kind is raised, or this node has no room.
-    pub(super) fn is_alarmed(&self, kind: AlarmKind) -> bool {
-        self.door.is_alarmed(kind) || kind == AlarmKind::NoSpace && self.is_out_of_space()
+    pub(super) fn has_alarm(&self, kind: AlarmKind) -> bool {
+        self.door.has_alarm(kind) || kind == AlarmKind::NoSpace && self.is_out_of_space()
     }
 
     async fn set_alarm(
@@ -96,7 +101,7 @@ impl Api {
         message: pb::DowngradeRequest,
     ) -> Result<pb::DowngradeResponse, Status> {
         self.admitted(Method::Downgrade, &credentials, |caller| async move {
-            self.door.may(&caller, Ask::Administer).await?;
+            self.door.may(&caller, AccessRequest::Administer).await?;
             if message.action() == DowngradeAction::Cancel {
                 return Err(Status::failed_precondition("etcdserver: no inflight downgrade job"));
             }

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use althing_core::NodeId;
 use althing_etcd_api::etcdserverpb as pb;
 use althing_keyspace::{
-    Alarm, AlarmKind, Ask, Command, HashOfKeys, OperationReply, Principal, RangeReply, Rejection,
-    Reply, TxnReply, validate_range, validate_txn,
+    AccessRequest, Alarm, AlarmKind, Command, HashOfKeys, OperationReply, Principal, RangeReply,
+    Rejection, Reply, TxnReply, validate_range, validate_txn,
 };
 use prost::Message;
 use tokio::sync::Semaphore;
@@ -168,7 +168,7 @@ impl Api {
         _: pb::StatusRequest,
     ) -> Result<pb::StatusResponse, Status> {
         self.admitted(Method::Status, &credentials, |caller| async move {
-            self.door.may(&caller, Ask::Known).await?;
+            self.door.may(&caller, AccessRequest::ClusterInfo).await?;
             let status = self.door.status();
             let mut errors = Vec::new();
             errors.extend(status.storage_failed);
@@ -210,7 +210,7 @@ impl Api {
         _: pb::DefragmentRequest,
     ) -> Result<pb::DefragmentResponse, Status> {
         self.admitted(Method::Defragment, &credentials, |caller| async move {
-            self.door.may(&caller, Ask::Administer).await?;
+            self.door.may(&caller, AccessRequest::Administer).await?;
             Ok(pb::DefragmentResponse { header: None })
         })
         .await
@@ -224,7 +224,7 @@ impl Api {
         _: pb::HashRequest,
     ) -> Result<pb::HashResponse, Status> {
         self.admitted(Method::Hash, &credentials, |caller| async move {
-            self.door.may(&caller, Ask::Administer).await?;
+            self.door.may(&caller, AccessRequest::Administer).await?;
             let (revision, hash) = self
                 .door
                 .hash(&caller, |snapshot| Ok((snapshot.revision(), snapshot.hash())))
@@ -243,7 +243,7 @@ impl Api {
         message: pb::HashKvRequest,
     ) -> Result<pb::HashKvResponse, Status> {
         self.admitted(Method::HashKv, &credentials, |caller| async move {
-            self.door.may(&caller, Ask::Administer).await?;
+            self.door.may(&caller, AccessRequest::Administer).await?;
             let (present, hash) = self
                 .door
                 .hash(&caller, move |snapshot| {
@@ -293,7 +293,7 @@ impl Api {
                 // The witness knows no users, and tells anybody what it is and who else there is.
                 let is_about_itself = matches!(method, Method::Status | Method::MemberList);
                 let caller = match is_about_itself && self.door.keeps_keys().is_err() {
-                    true => Principal::Nobody,
+                    true => Principal::Anonymous,
                     false => self.door.identify(credentials).await?,
                 };
                 if let Principal::User { name, .. } = &caller {
@@ -346,7 +346,7 @@ fn keys_in(reply: &TxnReply) -> usize {
         OperationReply::Range(range) => range.kvs.len(),
         OperationReply::DeleteRange(delete) => delete.previous.len(),
         OperationReply::Txn(txn) => keys_in(txn),
-        OperationReply::Put(_) | OperationReply::Unread => 0,
+        OperationReply::Put(_) | OperationReply::Skipped => 0,
     };
     reply.replies.iter().map(keys).sum()
 }

@@ -194,7 +194,7 @@ fn operation_response(reply: OperationReply) -> Result<pb::ResponseOp, Status> {
             let header = revision_only(reply.revision);
             Response::ResponseRange(range_response(reply, header))
         }
-        OperationReply::Unread => {
+        OperationReply::Skipped => {
             let why = "the transaction is done, but what it reads is too much for one answer";
             return Err(Status::unknown(why));
         }

@@ -10,9 +10,9 @@ use std::time::Instant;
 
 use althing_core::{ClusterId, NodeId};
 use althing_keyspace::{
-    Alarm, AlarmKind, Ask, AuthState, Command, Happened, Key, KeyRange, Operation, PasswordHash,
-    Principal, Range, RangeReply, Rejection, SignIn, Snapshot, Timed, Txn, TxnReply, View,
-    validate, validate_range, validate_txn,
+    AccessRequest, Alarm, AlarmKind, AuthState, Command, EventRef, Key, KeyRange, LeaseTtl,
+    Operation, PasswordHash, Principal, Range, RangeReply, Rejection, SignIn, Snapshot, Txn,
+    TxnReply, View, validate, validate_range, validate_txn,
 };
 use tonic::Status;
 
@@ -57,13 +57,13 @@ impl Door {
             self.linearizable().await?;
             return match self.known_by(token) {
                 Some(principal) => Ok(principal),
-                None if !self.handle.has_users() => Ok(Principal::Nobody),
+                None if !self.handle.has_users() => Ok(Principal::Anonymous),
                 None => Err(status::rejected(Rejection::InvalidAuthToken)),
             };
         }
         let certificate = credentials.certificate.as_ref();
-        Ok(certificate.map_or(Principal::Nobody, |CertificateName(name)| {
-            Principal::certified(Arc::clone(name))
+        Ok(certificate.map_or(Principal::Anonymous, |CertificateName(name)| {
+            Principal::from_certificate(Arc::clone(name))
         }))
     }
 
@@ -91,7 +91,11 @@ impl Door {
     ///
     /// # Errors
     /// It may not, or that could not be found out.
-    pub(super) async fn may(&self, principal: &Principal, ask: Ask<'_>) -> Result<(), Status> {
+    pub(super) async fn may(
+        &self,
+        principal: &Principal,
+        ask: AccessRequest<'_>,
+    ) -> Result<(), Status> {
         if self.handle.keyspace().view(principal).may(ask).is_ok() {
             return Ok(());
         }
@@ -133,7 +137,7 @@ impl Door {
         look: impl FnOnce(&AuthState) -> T,
     ) -> Result<T, Status> {
         let keyspace = self.handle.keyspace();
-        keyspace.view(principal).may(Ask::Administer).map_err(status::rejected)?;
+        keyspace.view(principal).may(AccessRequest::Administer).map_err(status::rejected)?;
         Ok(look(keyspace.auth()))
     }
 }
@@ -227,7 +231,7 @@ impl Door {
     ) -> Result<T, Status> {
         let principal = principal.clone();
         self.digest(move |snapshot| {
-            snapshot.view(&principal).may(Ask::Administer)?;
+            snapshot.view(&principal).may(AccessRequest::Administer)?;
             hash(snapshot)
         })
         .await
@@ -238,7 +242,7 @@ impl Door {
     /// # Errors
     /// The principal does not look after servers.
     pub(super) async fn whole(&self, principal: &Principal) -> Result<Snapshot, Status> {
-        self.may(principal, Ask::Administer).await?;
+        self.may(principal, AccessRequest::Administer).await?;
         Ok(self.handle.keyspace().snapshot())
     }
 
@@ -257,7 +261,7 @@ impl Door {
     fn is_short<'a>(&self, ranges: impl IntoIterator<Item = (&'a Key, &'a Key)>) -> bool {
         let (keyspace, mut left) = (self.handle.keyspace(), KEYS_READ_IN_PLACE);
         ranges.into_iter().all(|(key, range_end)| {
-            left = left.saturating_sub(keyspace.reach(key, range_end, left));
+            left = left.saturating_sub(keyspace.count_keys(key, range_end, left));
             left > 0
         })
     }
@@ -272,10 +276,10 @@ impl Door {
         principal: &Principal,
         range: &KeyRange,
         revision: i64,
-        read: impl FnOnce(i64, &mut dyn Iterator<Item = Happened<'_>>) -> T,
+        read: impl FnOnce(i64, &mut dyn Iterator<Item = EventRef<'_>>) -> T,
     ) -> Result<T, Rejection> {
         let keyspace = self.handle.keyspace();
-        let mut happened = keyspace.watched_since(principal, range, revision)?;
+        let mut happened = keyspace.watch_events_since(principal, range, revision)?;
         Ok(read(keyspace.revision(), &mut happened))
     }
 
@@ -288,13 +292,13 @@ impl Door {
         principal: &Principal,
         range: &KeyRange,
         revision: i64,
-        read: impl FnOnce(i64, &mut dyn Iterator<Item = Happened<'_>>) -> T + Send + 'static,
+        read: impl FnOnce(i64, &mut dyn Iterator<Item = EventRef<'_>>) -> T + Send + 'static,
     ) -> Result<Result<T, Rejection>, Status> {
         let (principal, range) = (principal.clone(), range.clone());
         beside(|| {
             let keyspace = self.handle.keyspace().clone();
             move || {
-                let mut happened = keyspace.watched_since(&principal, &range, revision)?;
+                let mut happened = keyspace.watch_events_since(&principal, &range, revision)?;
                 Ok(read(keyspace.revision(), &mut happened))
             }
         })
@@ -308,7 +312,7 @@ impl Door {
         lease: i64,
     ) -> Result<Option<i64>, Status> {
         self.caught_up().await?;
-        self.may(principal, Ask::LeaseRenew { id: lease }).await?;
+        self.may(principal, AccessRequest::LeaseRenew { id: lease }).await?;
         self.handle.keep_alive(lease).await.map_err(status::failed)
     }
 
@@ -317,9 +321,9 @@ impl Door {
         &self,
         principal: &Principal,
         lease: i64,
-    ) -> Result<Option<Timed>, Status> {
+    ) -> Result<Option<LeaseTtl>, Status> {
         self.caught_up().await?;
-        self.may(principal, Ask::LeaseTime { id: lease, keys: false }).await?;
+        self.may(principal, AccessRequest::LeaseTime { id: lease, keys: false }).await?;
         self.handle.lease_time(lease).await.map_err(status::failed)
     }
 }
@@ -330,7 +334,7 @@ impl Door {
     /// as the cluster has it now: a node that starts knows of no users yet.
     async fn may_administer(&self, principal: &Principal) -> Result<(), Status> {
         self.linearizable().await?;
-        self.may(principal, Ask::Administer).await
+        self.may(principal, AccessRequest::Administer).await
     }
 
     pub(super) async fn add_member(
@@ -399,8 +403,8 @@ impl Door {
         self.handle.keyspace().revision()
     }
 
-    pub(super) fn is_alarmed(&self, kind: AlarmKind) -> bool {
-        self.handle.keyspace().is_alarmed(kind)
+    pub(super) fn has_alarm(&self, kind: AlarmKind) -> bool {
+        self.handle.keyspace().has_alarm(kind)
     }
 
     pub(super) fn has_space_alarm(&self) -> bool {

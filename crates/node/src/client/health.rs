@@ -74,11 +74,11 @@ impl Check {
             Self::Space if api.is_out_of_space() => {
                 Err("the database is as large as its quota".to_owned())
             }
-            Self::Space if api.is_alarmed(AlarmKind::NoSpace) => {
+            Self::Space if api.has_alarm(AlarmKind::NoSpace) => {
                 Err("an alarm says that there is no space".to_owned())
             }
             Self::Space => Ok(()),
-            Self::Corruption if api.is_alarmed(AlarmKind::Corrupt) => {
+            Self::Corruption if api.has_alarm(AlarmKind::Corrupt) => {
                 Err("an alarm says that the members do not hold the same".to_owned())
             }
             Self::Corruption => Ok(()),
@@ -149,7 +149,7 @@ async fn health(State(api): State<Api>, RawQuery(query): RawQuery) -> Response {
 
 async fn ailment(api: &Api, query: &Query) -> Option<String> {
     for (kind, name) in [(AlarmKind::NoSpace, "NOSPACE"), (AlarmKind::Corrupt, "CORRUPT")] {
-        if api.is_alarmed(kind) && !query.has("exclude", name) {
+        if api.has_alarm(kind) && !query.has("exclude", name) {
             return Some(format!("ALARM {name}"));
         }
     }

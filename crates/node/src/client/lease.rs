@@ -2,7 +2,7 @@
 //! say.
 
 use althing_etcd_api::etcdserverpb as pb;
-use althing_keyspace::{Command, Principal, Rejection, Reply, Timed};
+use althing_keyspace::{Command, LeaseTtl, Principal, Rejection, Reply};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
@@ -101,7 +101,7 @@ impl Api {
             let time = self.door.lease_time(&caller, id).await?;
             let header = Some(self.header(self.door.revision(), self.door.term()));
             let gone = pb::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() };
-            let Some(Timed { ttl: granted_ttl, remaining: ttl, .. }) = time else {
+            let Some(LeaseTtl { ttl: granted_ttl, remaining: ttl, .. }) = time else {
                 return Ok(gone);
             };
             let keys = match message.keys {

@@ -2,7 +2,7 @@
 
 use althing_core::NodeId;
 use althing_etcd_api::etcdserverpb as pb;
-use althing_keyspace::{Ask, Principal};
+use althing_keyspace::{AccessRequest, Principal};
 use tonic::Status;
 
 use super::credentials::Credentials;
@@ -17,7 +17,7 @@ impl Api {
         message: pb::MemberAddRequest,
     ) -> Result<pb::MemberAddResponse, Status> {
         self.admitted(Method::MemberAdd, &credentials, |caller| async move {
-            self.door.may(&caller, Ask::Administer).await?;
+            self.door.may(&caller, AccessRequest::Administer).await?;
             let peer_urls = checked(message.peer_ur_ls)?;
             let kind = (message.is_learner, message.is_witness);
             let node = self.door.add_member(&caller, peer_urls, kind).await?;
@@ -48,7 +48,7 @@ impl Api {
         message: pb::MemberUpdateRequest,
     ) -> Result<pb::MemberUpdateResponse, Status> {
         self.admitted(Method::MemberUpdate, &credentials, |caller| async move {
-            self.door.may(&caller, Ask::Administer).await?;
+            self.door.may(&caller, AccessRequest::Administer).await?;
             let peer_urls = checked(message.peer_ur_ls)?;
             self.door.move_member(&caller, member(message.id)?, peer_urls).await?;
             let header = Some(self.header_of_members());
@@ -92,7 +92,7 @@ impl Api {
         message: pb::MoveLeaderRequest,
     ) -> Result<pb::MoveLeaderResponse, Status> {
         self.admitted(Method::MoveLeader, &credentials, |caller: Principal| async move {
-            self.door.may(&caller, Ask::Administer).await?;
+            self.door.may(&caller, AccessRequest::Administer).await?;
             // As in etcd: who does not lead says so before it looks at the target.
             if self.door.status().leader != Some(self.door.node()) {
                 return Err(status::not_changed(ChangeError::NotLeader));

@@ -46,7 +46,7 @@ impl Collector for Scrape {
 fn from_status(handle: &Handle, page: &mut Page<'_, '_>) -> fmt::Result {
     let status = handle.status();
     let leads = status.leader == Some(status.node);
-    let is_corrupt = handle.keyspace().is_alarmed(AlarmKind::Corrupt);
+    let is_corrupt = handle.keyspace().has_alarm(AlarmKind::Corrupt);
     let flags = [
         ("server_has_leader", "Whether a leader is known.", status.leader.is_some()),
         ("server_is_leader", "Whether this server leads.", leads),

@@ -1,7 +1,7 @@
 //! What a client is told when a request fails: gRPC's code and etcd's words, since client libraries
 //! decide by both whether to try again.
 
-use althing_keyspace::{Blame, Rejection};
+use althing_keyspace::{Rejection, RejectionKind};
 use tonic::{Code, Status};
 
 use super::convert::Refusal;
@@ -58,15 +58,15 @@ pub(super) fn witness(server: &crate::handle::Status) -> Status {
 
 /// The keyspace refuses the request.
 pub(super) fn rejected(rejection: Rejection) -> Status {
-    let code = match rejection.blame() {
-        Blame::Request => Code::InvalidArgument,
-        Blame::Range => Code::OutOfRange,
-        Blame::Missing => Code::NotFound,
-        Blame::State => Code::FailedPrecondition,
-        Blame::Rights => Code::PermissionDenied,
-        Blame::Credentials => Code::Unauthenticated,
-        Blame::Space => Code::ResourceExhausted,
-        Blame::Log => Code::DataLoss,
+    let code = match rejection.kind() {
+        RejectionKind::Request => Code::InvalidArgument,
+        RejectionKind::Range => Code::OutOfRange,
+        RejectionKind::Missing => Code::NotFound,
+        RejectionKind::State => Code::FailedPrecondition,
+        RejectionKind::Permission => Code::PermissionDenied,
+        RejectionKind::Credentials => Code::Unauthenticated,
+        RejectionKind::Space => Code::ResourceExhausted,
+        RejectionKind::Log => Code::DataLoss,
     };
     Status::new(code, rejection.to_string())
 }

@@ -64,7 +64,7 @@ mod tests {
         // The clock goes on meanwhile, so that one or two more may come through.
         assert!((2..100).contains(&admitted(&throttle, &wild, 1000)));
         assert_eq!(admitted(&throttle, &calm, 2), 2);
-        assert_eq!(admitted(&throttle, &Principal::Nobody, 1000), 1000);
+        assert_eq!(admitted(&throttle, &Principal::Anonymous, 1000), 1000);
         assert_eq!(admitted(&Throttle::new(0), &wild, 1000), 1000);
     }
 

@@ -38,17 +38,17 @@ impl<R: Replica> Driver<R> {
         for entry in self.replica.committed(self.applied.index, APPLY_BYTES) {
             match &entry.payload {
                 Payload::Noop => {
-                    keyspace.pass(entry.id.index);
+                    keyspace.skip_entry(entry.id.index);
                     self.proposals.opened(entry.id.ballot);
                     self.leases.opened(now, &keyspace);
                     opened = Some(entry.id.ballot);
                 }
                 Payload::Configuration(configuration) => {
-                    keyspace.pass(entry.id.index);
+                    keyspace.skip_entry(entry.id.index);
                     settled = Some((entry.id.index, Arc::clone(configuration)));
                 }
                 Payload::Withheld => {
-                    keyspace.pass(entry.id.index);
+                    keyspace.skip_entry(entry.id.index);
                     // It may be of this node, from before it knew that it is the witness.
                     self.proposals.passed_over();
                 }
@@ -136,7 +136,7 @@ fn apply_command(
     let index = entry.id.index;
     let Ok(Envelope { origin, proposal, command }) = Envelope::open(bytes) else {
         // No node writes such an entry; the same on every node, it changes nothing.
-        keyspace.pass(index);
+        keyspace.skip_entry(index);
         return None;
     };
     if Command::is_compaction(command) {

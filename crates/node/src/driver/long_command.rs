@@ -48,10 +48,9 @@ impl LongCommand {
             let revision = keyspace.revision() + 1;
             let outcome = match proposal {
                 Some(_) => keyspace.apply(entry.id.index, &command),
-                None => keyspace.apply_unheard(entry.id.index, &command),
+                None => keyspace.apply_without_reads(entry.id.index, &command),
             };
-            let writes =
-                keyspace.happened_since(revision).expect("a new revision is not compacted");
+            let writes = keyspace.events_since(revision).expect("a new revision is not compacted");
             let mut changed: Vec<Key> = writes.map(|write| write.key().clone()).collect();
             changed.sort_unstable();
             Finished { entry, proposal, started, keyspace, outcome, changed }

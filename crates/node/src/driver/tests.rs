@@ -171,7 +171,8 @@ async fn before_a_long_delete() -> (Driver<Late>, Receiver<Job>) {
         keyspace.apply_command(keyspace.applied().next(), put).expect("a valid put");
     }
     let entry = |number, command| {
-        let command = keyspace.authorize(&Principal::Nobody, &command).expect("there are no users");
+        let command =
+            keyspace.authorize(&Principal::Anonymous, &command).expect("there are no users");
         let bytes = Envelope::seal(NodeId::new(1).expect("not zero"), ProposalId(number), command);
         Entry { id: id(KEYS as u64 + number), payload: Payload::Command(bytes) }
     };

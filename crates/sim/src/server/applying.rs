@@ -2,7 +2,7 @@ use std::sync::Arc;
 
 use althing_consensus::{ProposalId, Replica};
 use althing_core::{Entry, Index, LogId, Payload};
-use althing_keyspace::{Lessor, Range, Reply as KeyspaceReply};
+use althing_keyspace::{LeaseTimers, Range, Reply as KeyspaceReply};
 
 use super::snapshots::Job;
 use super::{Death, Server};
@@ -58,9 +58,9 @@ impl<R: Replica> Server<R> {
         let index = entry.id.index;
         let mut answer = None;
         match &entry.payload {
-            Payload::Noop | Payload::Configuration(_) => self.keyspace.pass(index),
+            Payload::Noop | Payload::Configuration(_) => self.keyspace.skip_entry(index),
             Payload::Withheld => {
-                self.keyspace.pass(index);
+                self.keyspace.skip_entry(index);
                 // It may be one of ours, from before we knew that we are the witness.
                 self.cannot_tell(shared);
             }
@@ -73,7 +73,7 @@ impl<R: Replica> Server<R> {
                 let is_awaited = origin == self.id && self.proposals.contains_key(&id);
                 let reply = match is_awaited {
                     true => self.keyspace.apply(index, command),
-                    false => self.keyspace.apply_unheard(index, command),
+                    false => self.keyspace.apply_without_reads(index, command),
                 };
                 if let Ok(reply) = &reply {
                     self.lease_clock_learns(shared, reply);
@@ -143,7 +143,7 @@ impl<R: Replica> Server<R> {
 
     /// The keyspace goes on from a snapshot that was received.
     pub(super) fn install(&mut self, shared: &mut Shared, id: LogId) -> Result<(), Death> {
-        self.lessor = Lessor::default();
+        self.lessor = LeaseTimers::default();
         match restore(&self.snapshots, id) {
             Ok(_) if shared.has(ServerBug::InstallsNothing) => {}
             Ok((keyspace, _)) => self.keyspace = keyspace,

@@ -1,5 +1,5 @@
 use althing_consensus::{ProposalId, ReadId, Replica};
-use althing_keyspace::{Command, Range, Reply as KeyspaceReply, Timed};
+use althing_keyspace::{Command, LeaseTtl, Range, Reply as KeyspaceReply};
 
 use super::Server;
 use crate::ServerBug;
@@ -39,7 +39,7 @@ impl<R: Replica> Server<R> {
             KeyspaceReply::LeaseExpire { ids } => {
                 ids.iter().for_each(|id| self.lease_ended(shared, *id))
             }
-            KeyspaceReply::LeaseNote { remaining } if !remaining.is_empty() => {
+            KeyspaceReply::LeaseCheckpoint { remaining } if !remaining.is_empty() => {
                 shared.mark(Mark::LeaseNoted)
             }
             _ => {}
@@ -65,14 +65,14 @@ impl<R: Replica> Server<R> {
         let now = self.clock.show(shared.now);
         match self.lessor.renew(now, lease) {
             None => shared.replies.push((request, Reply::Refused)),
-            Some(Timed { must_note: true, ttl, .. }) => {
+            Some(LeaseTtl { needs_checkpoint: true, ttl, .. }) => {
                 let remaining = vec![(lease, ttl)];
-                self.propose(shared, request, number, &Command::LeaseNote { remaining });
+                self.propose(shared, request, number, &Command::LeaseCheckpoint { remaining });
             }
-            Some(Timed { .. }) if shared.has(ServerBug::RenewsUnconfirmed) => {
+            Some(LeaseTtl { .. }) if shared.has(ServerBug::RenewsUnconfirmed) => {
                 shared.replies.push((request, Reply::DoneUnobserved));
             }
-            Some(Timed { .. }) => {
+            Some(LeaseTtl { .. }) => {
                 self.confirms.insert(ReadId(number), request);
                 self.replica.read(now, ReadId(number));
             }

@@ -16,7 +16,7 @@ use althing_core::{
     Ballot, Configuration, DiskError, DiskErrorKind, Entry, Index, LogId, NodeId, Op, Outbox,
     Payload, Record, Time,
 };
-use althing_keyspace::{Command, Keyspace, Lessor};
+use althing_keyspace::{Command, Keyspace, LeaseTimers};
 use althing_storage::{SnapshotStore, Store, Wal};
 
 use self::log::Writing;
@@ -68,7 +68,7 @@ pub(crate) struct Server<R: Replica> {
     reads: BTreeMap<ReadId, (usize, u32)>,
     /// Renewals of leases that wait for the word that this server leads.
     confirms: BTreeMap<ReadId, usize>,
-    lessor: Lessor,
+    lessor: LeaseTimers,
     /// The clock of the leases proposes nothing before.
     lessor_pause: Time,
     /// Reads that wait until this much is applied.
@@ -154,7 +154,7 @@ impl<R: Replica> Server<R> {
             proposals: BTreeMap::new(),
             reads: BTreeMap::new(),
             confirms: BTreeMap::new(),
-            lessor: Lessor::default(),
+            lessor: LeaseTimers::default(),
             lessor_pause: Time::ZERO,
             ready: Vec::new(),
         }

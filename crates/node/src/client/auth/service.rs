@@ -5,7 +5,8 @@ use std::sync::Arc;
 use althing_etcd_api::authpb::{self, permission::Type};
 use althing_etcd_api::etcdserverpb as pb;
 use althing_keyspace::{
-    Access, Ask, AuthChange, Command, Grant, PasswordHash, Principal, Rejection, Reply, SignIn,
+    Access, AccessRequest, AuthChange, Command, Grant, PasswordHash, Principal, Rejection, Reply,
+    SignIn,
 };
 use pb::auth_server::Auth;
 use tonic::{Request, Response, Status};
@@ -74,7 +75,7 @@ impl Api {
     /// at.
     async fn hashed(&self, caller: &Principal, password: String) -> Result<PasswordHash, Status> {
         let password = Zeroizing::new(password);
-        self.door.may(caller, Ask::Administer).await?;
+        self.door.may(caller, AccessRequest::Administer).await?;
         self.guard.passwords.hash(password).await
     }
 

@@ -14,7 +14,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use althing_etcd_api::etcdserverpb as pb;
-use althing_keyspace::{Ask, Principal, Rejection};
+use althing_keyspace::{AccessRequest, Principal, Rejection};
 use futures_util::stream::BoxStream;
 use pb::watch_request::RequestUnion;
 use prost::Message as _;
@@ -215,7 +215,7 @@ impl Watching {
     /// Whether the caller may watch that, as far as this node has come.
     fn may(&self, wants: &Wants) -> Result<(), Status> {
         let caller = self.caller.as_ref().map_err(Status::clone)?;
-        self.api.door.look(caller, |view| view.may(Ask::Watch(&wants.range)))
+        self.api.door.look(caller, |view| view.may(AccessRequest::Watch(&wants.range)))
     }
 
     fn begin(&mut self, id: i64, start: i64, wants: Wants) {

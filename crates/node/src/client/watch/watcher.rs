@@ -1,6 +1,6 @@
 use althing_etcd_api::etcdserverpb as pb;
 use althing_etcd_api::mvccpb;
-use althing_keyspace::{Event, Happened, KeyRange, Principal, Rejection};
+use althing_keyspace::{Event, EventRef, KeyRange, Principal, Rejection};
 use pb::watch_create_request::FilterType;
 use tonic::Status;
 
@@ -129,7 +129,7 @@ impl Wants {
         &self,
         next: i64,
         present: i64,
-        history: &mut dyn Iterator<Item = Happened<'_>>,
+        history: &mut dyn Iterator<Item = EventRef<'_>>,
     ) -> Piece {
         let mut piece = Piece { events: Vec::new(), through: present, has_more: false };
         let (mut bytes, mut writes) = (0, 0);
