@@ -72,13 +72,13 @@ pub(crate) fn write_to(snapshot: Snapshot, target: &mut impl Write) -> io::Resul
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// The file is unreadable, empty or compressed.
-    #[error("cannot read it: {0}")]
+    #[error("{0}")]
     Read(#[from] io::Error),
     /// It does not begin as a backup does.
-    #[error("it is not a backup that this build can read")]
+    #[error("not an Althing snapshot file, or one of an unsupported version")]
     UnknownFormat,
     /// Something was lost or changed on the way.
-    #[error("it is cut or damaged: the checksum at its end is not that of what comes before")]
+    #[error("checksum mismatch: the file is truncated or damaged")]
     Checksum,
     /// What it holds is no state of this program.
     #[error("{0}")]
@@ -87,16 +87,16 @@ pub enum BackupError {
     #[error(transparent)]
     Settings(#[from] SettingsError),
     /// The settings are those of a node that joins a cluster.
-    #[error("the settings say that the node joins a cluster")]
+    #[error("a snapshot cannot be restored on a node that joins a running cluster")]
     JoinNotAllowed,
     /// The data folder cannot be used.
     #[error("{0}")]
     Open(OpenError),
     /// The data folder is a node's already.
-    #[error("the data folder holds a node's memory already")]
+    #[error("the data folder is not empty")]
     InUse,
     /// The revision cannot go so far ahead.
-    #[error("the revision cannot go so far ahead")]
+    #[error("the requested revision bump is too large")]
     RevisionOverflow,
     /// The state cannot be written into the data folder.
     #[error("{0}")]
@@ -399,9 +399,9 @@ mod tests {
         let (file, gzip) = (backup(), [0x1f, 0x8b].repeat(300));
         for (content, reason) in [
             (&file[..0], "is empty"),
-            (&file[..5], "is cut"),
-            (&file[..300], "is cut"),
-            (&file[..600], "is cut"),
+            (&file[..5], "is truncated"),
+            (&file[..300], "is truncated"),
+            (&file[..600], "is truncated"),
             (&gzip[..20], "gzip"),
             (&gzip[..], "gzip"),
         ] {

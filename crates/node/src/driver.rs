@@ -293,7 +293,7 @@ impl<R: Replica> Driver<R> {
                 match outcome {
                     Ok(()) => self.replica.snapshotted(now, id),
                     // The log is whole without it; the next one may fare better.
-                    Err(why) => tracing::warn!("cannot save the snapshot {id}: {why}"),
+                    Err(why) => tracing::warn!("cannot save snapshot {id}: {why}"),
                 }
             }
             Event::ChunkLoaded { to, chunk } => self.replica.chunk_loaded(now, to, chunk),
@@ -385,7 +385,7 @@ impl<R: Replica> Driver<R> {
             Output::Persist { op, records } => self
                 .log
                 .send(Write { op, records })
-                .map_err(|_| "the log's thread has ended".to_owned())?,
+                .map_err(|_| "the log thread has stopped".to_owned())?,
             Output::Send(message) => self.outbox.push(message),
             Output::Commit { to } => self.commit = to,
             Output::Refused { id, reason } => self.proposals.refused(id, reason),
@@ -418,10 +418,13 @@ impl<R: Replica> Driver<R> {
                 }
                 match leader {
                     Some(leader) if leader == self.shared.node => {
-                        tracing::info!("leads under {epoch}");
+                        tracing::info!("became leader, term {epoch}");
                     }
-                    Some(leader) => tracing::info!("follows {leader} under {epoch}"),
-                    None => tracing::debug!("knows no leader under {epoch}"),
+                    Some(leader) => {
+                        let leader = self.shared.member_name(leader);
+                        tracing::info!("became follower of {leader}, term {epoch}");
+                    }
+                    None => tracing::debug!("no known leader, term {epoch}"),
                 }
             }
         }

@@ -27,13 +27,15 @@ pub(crate) async fn enable_users(password: Zeroizing<String>, handle: Handle) {
     let hash = loop {
         match hash_password(password.clone()).await {
             Ok(hash) => break hash,
-            Err(status) => tracing::debug!("users cannot be enabled yet: {}", status.message()),
+            Err(status) => {
+                tracing::debug!("cannot enable authentication yet: {}", status.message())
+            }
         }
         sleep(LOOK_INTERVAL).await;
     };
     while !handle.has_users() {
         if let Err(error) = enable(hash.clone(), &handle).await {
-            tracing::debug!("users cannot be enabled yet: {error}");
+            tracing::debug!("cannot enable authentication yet: {error}");
         }
         sleep(LOOK_INTERVAL).await;
     }
@@ -49,11 +51,11 @@ async fn enable(password: PasswordHash, handle: &Handle) -> Result<(), RequestEr
     for step in steps {
         // What is there already was put there by another member, or by who prepared the cluster.
         if let Err(error) = handle.propose(&Principal::Anonymous, Command::Auth(step)).await {
-            tracing::debug!("on the way to users: {error}");
+            tracing::debug!("skipped a step of the root user setup: {error}");
         }
     }
     handle.propose(&Principal::Anonymous, Command::Auth(AuthChange::Enable)).await?;
-    tracing::info!("users are enabled, with the user {ROOT}");
+    tracing::info!("authentication enabled, with user {ROOT}");
     Ok(())
 }
 

@@ -327,6 +327,12 @@ impl Shared {
         };
         roster.cards(&roster.settled).into_iter().map(status).collect()
     }
+
+    /// Returns the name of a member for log lines, or its ID if the name is not known yet.
+    pub(crate) fn member_name(&self, id: NodeId) -> String {
+        let named = |member: &MemberStatus| member.id == id && !member.name.is_empty();
+        self.members().into_iter().find(named).map_or_else(|| id.to_string(), |member| member.name)
+    }
 }
 
 impl Handle {

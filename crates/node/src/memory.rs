@@ -38,7 +38,7 @@ impl OutgrownLoyalty {
         let forget = move || Store::save_lease_promise(&disk, present);
         if let Ok(Err(error)) = tokio::task::spawn_blocking(forget).await {
             // Then the next start waits as this one did.
-            tracing::debug!("cannot forget an earlier loyalty: {error}");
+            tracing::debug!("cannot shorten the stored lease promise: {error}");
         }
     }
 }
@@ -55,7 +55,7 @@ impl Memory {
         let (no_vote_for, outgrown) = lease_promise(settings, &disk)?;
         if let Some(torn) = &opened.recovered.torn {
             tracing::warn!(
-                "cut a torn write, never acknowledged, at {}:{}",
+                "truncated a torn, unacknowledged write at {}:{}",
                 torn.file,
                 torn.offset
             );

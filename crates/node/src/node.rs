@@ -73,15 +73,15 @@ pub enum NodeError {
     Start(#[from] io::Error),
     /// The log could not be written. What was acknowledged is safe; the node must be started again
     /// once the disk is well.
-    #[error("the storage failed: {0}")]
+    #[error("storage failure: {0}")]
     StorageFailed(String),
     /// The cluster removed this node, and goes on without it.
-    #[error("the cluster removed this member, for good")]
+    #[error("this member was permanently removed from the cluster")]
     Removed,
     /// The others know that this member had more of the log than its folder has.
     #[error(
-        "this member once held the log up to {held}, and its folder ends at {last}: an old copy \
-         was put back, or the disk lost what it called durable"
+        "log rollback detected: this member once held the log up to index {held}, but its data \
+         folder ends at {last}; the folder is an old copy, or the disk lost synced writes"
     )]
     Forgot {
         /// What it held for good.
@@ -90,23 +90,25 @@ pub enum NodeError {
         last: Index,
     },
     /// The member that this node would be has been there before: its data is elsewhere, or lost.
-    #[error("{0} has started before, and its data is not here")]
+    #[error("member {0} has started before, and its data is not in this data folder")]
     StartedBefore(NodeId),
     /// The cluster lives, and knows this founding member; what that promised is not here, and the
     /// node must not promise anything else.
     #[error(
-        "the cluster knows {0}, which has started before, and the folder is empty: what this \
-         member promised is lost"
+        "member {0} has started before, but the data folder is empty: its votes and log are lost"
     )]
     DataLost(NodeId),
     /// The folder is that of a founding member, and the settings say that it joins.
-    #[error("the folder is that of {0}, which founded its cluster and did not join it")]
+    #[error(
+        "the data folder belongs to {0}, an initial member of its cluster, but the settings \
+         tell it to join"
+    )]
     Founder(NodeId),
     /// The cluster that the node should join agrees in another way.
     #[error(transparent)]
     OtherProtocol(OtherProtocol),
     /// A thread of the node panicked: a bug.
-    #[error("the node's thread panicked; this is a bug")]
+    #[error("the node thread panicked; this is a bug")]
     Panicked,
 }
 
@@ -223,7 +225,7 @@ fn runtime() -> io::Result<Runtime> {
 fn wait_for<T: Send>(asking: impl Future<Output = T> + Send) -> io::Result<T> {
     let ask = || runtime().map(|runtime| runtime.block_on(asking));
     let asked = thread::scope(|scope| scope.spawn(ask).join());
-    asked.map_err(|_| io::Error::other("the thread that asks the other members panicked"))?
+    asked.map_err(|_| io::Error::other("the bootstrap thread panicked"))?
 }
 
 /// Makes sure that this node founds its cluster, together with the others.
@@ -246,7 +248,7 @@ async fn found(
         NotFounding::Removed => NodeError::Removed,
         NotFounding::OtherProtocol(other) => NodeError::OtherProtocol(other),
     })?;
-    tracing::info!("founds cluster {cluster} as {node}");
+    tracing::info!("bootstrapping cluster {cluster} as member {node}");
     Ok(membership)
 }
 
@@ -262,7 +264,7 @@ async fn join(settings: &Settings, tls: &Tls) -> Result<Membership, NodeError> {
         NotAdmitted::StartedBefore(node) => NodeError::StartedBefore(node),
         NotAdmitted::OtherProtocol(other) => NodeError::OtherProtocol(other),
     })?;
-    tracing::info!("joins cluster {} as {}", admitted.cluster, admitted.node);
+    tracing::info!("joining cluster {} as member {}", admitted.cluster, admitted.node);
     Ok(admitted)
 }
 
@@ -393,7 +395,7 @@ fn tell(end: &End, shared: &Shared) {
     if let End::StorageFailed(why) = end {
         // The first failure is the one to tell.
         let _ = shared.storage_failed.set(why.clone());
-        tracing::error!("the storage failed: {why}");
+        tracing::error!("storage failure: {why}");
     }
 }
 

@@ -31,7 +31,7 @@ impl Recollection {
     /// refused who should not be.
     pub(crate) fn of(disk: RealDisk) -> Self {
         let peer_positions = Store::peer_positions(&disk).unwrap_or_else(|error| {
-            tracing::warn!("forgets what the other members hold, and asks again: {error}");
+            tracing::warn!("ignoring the stored log positions of the peers: {error}");
             PeerPositions::default()
         });
         Self { disk, known: Mutex::new(Known { peer_positions, is_news: false }) }
@@ -57,7 +57,7 @@ impl Recollection {
             let keep = move || Store::save_peer_positions(&disk, &peer_positions);
             if let Ok(Err(error)) = tokio::task::spawn_blocking(keep).await {
                 self.lock().is_news = true;
-                tracing::debug!("cannot write down what the other members hold: {error}");
+                tracing::debug!("cannot save the log positions of the peers: {error}");
             }
         }
     }

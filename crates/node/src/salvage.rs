@@ -16,7 +16,7 @@ use crate::snapshots;
 #[derive(Debug, thiserror::Error)]
 pub enum SalvageError {
     /// The folder is not that of a node.
-    #[error("it holds no node's memory")]
+    #[error("not the data folder of a node")]
     NoMemory,
     /// A node runs on it, or it is damaged.
     #[error("{0}")]
@@ -25,7 +25,7 @@ pub enum SalvageError {
     #[error("{0}")]
     Snapshot(String),
     /// The node is the witness.
-    #[error("it is that of the witness, which keeps no keys")]
+    #[error("the data folder belongs to the witness, which stores no keys")]
     Witness,
     /// The backup cannot be written.
     #[error("cannot write the backup: {0}")]

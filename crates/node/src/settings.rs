@@ -110,20 +110,21 @@ pub enum SettingsError {
         members: String,
     },
     /// A name stands for two members.
-    #[error("the initial cluster names {name:?} twice")]
+    #[error("the initial cluster lists {name:?} twice")]
     NamedTwice {
         /// The name.
         name: String,
     },
     /// It cannot both found a cluster and join one.
     #[error(
-        "a node that joins a cluster has no founding members and no write quorum, and says where \
-         it is found"
+        "a node that joins a cluster needs an advertised peer address, and must not set an \
+         initial cluster or a write quorum"
     )]
     JoinsAndFounds,
     /// More voters should hold a write than there are, or only one of several.
     #[error(
-        "{wanted} of {members} members are no write quorum: at least 2, and of 3 or more not all"
+        "invalid write quorum of {wanted} for {members} members: it must be at least 2, and \
+         less than all members if there are 3 or more"
     )]
     QuorumTooFar {
         /// The write quorum.
@@ -138,7 +139,10 @@ pub enum SettingsError {
         max: usize,
     },
     /// Leaders would be deposed between two heartbeats.
-    #[error("an election timeout of {election:?} is under five heartbeats of {heartbeat:?}")]
+    #[error(
+        "the election timeout of {election:?} is shorter than five heartbeat intervals of \
+         {heartbeat:?}"
+    )]
     ElectionTooShort {
         /// The election timeout.
         election: Duration,

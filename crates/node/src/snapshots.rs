@@ -83,7 +83,7 @@ pub(crate) fn restore(store: &SnapshotStore<RealDisk>, id: LogId) -> Result<Keys
     }
     let keyspace = restore.finish().map_err(|error| format!("snapshot {id}: {error}"))?;
     if keyspace.applied() != id.index {
-        return Err(format!("snapshot {id} holds the state after {}", keyspace.applied()));
+        return Err(format!("snapshot {id} contains the state at index {}", keyspace.applied()));
     }
     Ok(keyspace)
 }
@@ -117,7 +117,7 @@ impl Snapshots {
         Some(match job {
             Job::Save { id, configuration, snapshot } => {
                 let outcome = self.save(id, &configuration, snapshot).map_err(|why| match why {
-                    NotSaved::Stopped => "the node stops".to_owned(),
+                    NotSaved::Stopped => "the node is shutting down".to_owned(),
                     NotSaved::Failed(error) => error.to_string(),
                 });
                 Event::SnapshotSaved { id, outcome }

@@ -87,7 +87,7 @@ impl Api {
         let was_raised = self.alarms().contains(&alarm);
         let applied = self.door.propose(caller, Command::Alarm { alarm, is_raised }).await?;
         let Reply::Alarm { is_changed, revision } = applied.reply else {
-            unreachable!("an alarm is answered with what became of it");
+            unreachable!("an alarm command returns an alarm reply");
         };
         let alarms = if is_changed || was_raised { vec![shown(alarm)] } else { Vec::new() };
         Ok(pb::AlarmResponse { header: Some(self.header(revision, applied.term)), alarms })

@@ -87,7 +87,7 @@ impl Api {
             within_limit(&message)?;
             let applied = self.door.propose(&caller, Command::Put(convert::put(message))).await?;
             let Reply::Put(reply) = applied.reply else {
-                unreachable!("a put is answered with what a put did");
+                unreachable!("a put command returns a put reply");
             };
             let header = self.header(reply.revision, applied.term);
             Ok(convert::put_response(reply, header))
@@ -107,7 +107,7 @@ impl Api {
                 .propose(&caller, Command::DeleteRange(convert::delete_range(message)))
                 .await?;
             let Reply::DeleteRange(reply) = applied.reply else {
-                unreachable!("a deletion is answered with what a deletion did");
+                unreachable!("a delete command returns a delete reply");
             };
             let header = self.header(reply.revision, applied.term);
             converted(reply.previous.len(), move || convert::delete_range_response(reply, header))
@@ -134,7 +134,7 @@ impl Api {
             } else {
                 let applied = self.door.propose(&caller, Command::Txn(txn)).await?;
                 let Reply::Txn(reply) = applied.reply else {
-                    unreachable!("a transaction is answered with what a transaction did");
+                    unreachable!("a txn command returns a txn reply");
                 };
                 (reply, applied.term)
             };
@@ -155,7 +155,7 @@ impl Api {
             let revision = message.revision;
             let applied = self.door.propose(&caller, Command::Compact { revision }).await?;
             let Reply::Compact { revision } = applied.reply else {
-                unreachable!("a compaction is answered with what a compaction did");
+                unreachable!("a compact command returns a compact reply");
             };
             Ok(pb::CompactionResponse { header: Some(self.header(revision, applied.term)) })
         })

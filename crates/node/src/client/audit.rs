@@ -52,7 +52,7 @@ impl Audit {
         let left_out = std::mem::take(left_out);
         drop(state);
         if left_out > 0 {
-            tracing::warn!(target: AUDIT_TARGET, left_out, "too many to tell of all");
+            tracing::warn!(target: AUDIT_TARGET, left_out, "audit log rate limit exceeded; entries were dropped");
         }
         let (service, call) = (method.service(), method.name());
         // A name can be as long as a request.

@@ -101,7 +101,7 @@ where
         let length = frame.data_ref().map_or(0, Bytes::len);
         let charge = length.min(self.charged_max - self.charged);
         if !self.budget.take(charge) {
-            let why = "the requests that are under way hold too many bytes; come back later";
+            let why = "memory limit exceeded: requests in flight hold too many bytes; retry later";
             return Poll::Ready(Some(Err(Status::resource_exhausted(why).into())));
         }
         self.charged += charge;
@@ -138,7 +138,7 @@ mod tests {
         let mut first = body(60, &budget, usize::MAX);
         assert_eq!(read(&mut first).await, Ok(60));
         let refused = read(&mut body(41, &budget, usize::MAX)).await.expect_err("only 40 are left");
-        assert!(refused.contains("come back later"), "{refused}");
+        assert!(refused.contains("retry later"), "{refused}");
         assert_eq!(read(&mut body(40, &budget, usize::MAX)).await, Ok(40));
         drop(first);
         assert_eq!(read(&mut body(100, &budget, usize::MAX)).await, Ok(100));

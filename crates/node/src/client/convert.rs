@@ -195,7 +195,8 @@ fn operation_response(reply: OperationReply) -> Result<pb::ResponseOp, Status> {
             Response::ResponseRange(range_response(reply, header))
         }
         OperationReply::Skipped => {
-            let why = "the transaction is done, but what it reads is too much for one answer";
+            let why =
+                "the transaction was applied, but its read results are too large for one response";
             return Err(Status::unknown(why));
         }
         OperationReply::Put(reply) => {

@@ -384,10 +384,10 @@ const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 async fn read<Q: DeserializeOwned + Default>(body: Body) -> Result<Q, Status> {
     let body = tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, BODY_BYTES_MAX))
         .await
-        .map_err(|_| Status::deadline_exceeded("the body of the request did not arrive in time"))?
+        .map_err(|_| Status::deadline_exceeded("timed out reading the request body"))?
         .map_err(|_| {
             Status::resource_exhausted(format!(
-                "the body of the request broke off or exceeds {BODY_BYTES_MAX} bytes"
+                "the request body is incomplete or exceeds {BODY_BYTES_MAX} bytes"
             ))
         })?;
     parse(&body)

@@ -72,14 +72,14 @@ impl Check {
                 api.door.linearizable().await.map_err(|status| status.message().to_owned())
             }
             Self::Space if api.is_out_of_space() => {
-                Err("the database is as large as its quota".to_owned())
+                Err("the database has reached its quota".to_owned())
             }
             Self::Space if api.has_alarm(AlarmKind::NoSpace) => {
-                Err("an alarm says that there is no space".to_owned())
+                Err("the NOSPACE alarm is active".to_owned())
             }
             Self::Space => Ok(()),
             Self::Corruption if api.has_alarm(AlarmKind::Corrupt) => {
-                Err("an alarm says that the members do not hold the same".to_owned())
+                Err("the CORRUPT alarm is active: the members' data differs".to_owned())
             }
             Self::Corruption => Ok(()),
         }

@@ -48,13 +48,13 @@ where
         let taken = take_messages(&pending, messages).await?;
         pending.drain(..taken);
         if pending.len() > MESSAGE_BYTES_MAX {
-            let why = format!("a message of the stream exceeds {MESSAGE_BYTES_MAX} bytes");
+            let why = format!("a stream message exceeds {MESSAGE_BYTES_MAX} bytes");
             return Err(Status::resource_exhausted(why));
         }
     }
     match pending.trim_ascii() {
         [] => Ok(()),
-        _ => Err(Status::invalid_argument("the body of the request ends within a message")),
+        _ => Err(Status::invalid_argument("the request body ends inside a message")),
     }
 }
 

@@ -51,7 +51,7 @@ impl Api {
     ) -> Result<pb::LeaseGrantResponse, RequestError> {
         let applied = self.door.try_propose(caller, Command::LeaseGrant { id, ttl }).await?;
         let Reply::LeaseGrant { id, ttl, revision } = applied.reply else {
-            unreachable!("a grant is answered with what a grant did");
+            unreachable!("a lease grant returns a lease grant reply");
         };
         let header = Some(self.header(revision, applied.term));
         Ok(pb::LeaseGrantResponse { header, id, ttl, error: String::new() })
@@ -83,7 +83,7 @@ impl Api {
             let applied =
                 self.door.propose(&caller, Command::LeaseRevoke { id: message.id }).await?;
             let Reply::LeaseRevoke { revision, .. } = applied.reply else {
-                unreachable!("a revocation is answered with what a revocation did");
+                unreachable!("a lease revoke returns a lease revoke reply");
             };
             let header = Some(self.header(revision, applied.term));
             Ok(pb::LeaseRevokeResponse { header })

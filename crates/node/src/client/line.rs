@@ -210,7 +210,7 @@ impl Api {
     async fn transact(&self, caller: &Principal, txn: Txn) -> Result<TxnReply, Status> {
         let applied = self.door.propose(caller, Command::Txn(txn)).await?;
         let Reply::Txn(reply) = applied.reply else {
-            unreachable!("a transaction is answered with what a transaction did");
+            unreachable!("a txn command returns a txn reply");
         };
         Ok(reply)
     }

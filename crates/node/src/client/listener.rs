@@ -156,7 +156,7 @@ impl Server {
             () = conversing => {}
             () = place.must_be_left() => self.evicted(),
             () = outgoing.stalls(self.limits.answer_timeout) => {
-                tracing::debug!("a client is hung up on that does not read what it asked for");
+                tracing::debug!("closed the connection of a client that stopped reading responses");
             }
         }
     }
@@ -195,8 +195,8 @@ impl Server {
     async fn shake_hands(&self, tls: &ClientTls, stream: TcpStream) -> io::Result<Stream> {
         match timeout(self.limits.handshake_timeout, accept_under(tls, stream)).await {
             Ok(Ok(stream)) => return Ok(Either::Right(Box::new(stream.into()))),
-            Ok(Err(error)) => tracing::debug!("a client's handshake failed: {error}"),
-            Err(_) => tracing::debug!("a client did not finish its handshake in time"),
+            Ok(Err(error)) => tracing::debug!("TLS handshake with a client failed: {error}"),
+            Err(_) => tracing::debug!("TLS handshake with a client timed out"),
         }
         self.services.metrics().client_handshakes_failed.increment();
         Err(io::ErrorKind::ConnectionAborted.into())
@@ -214,7 +214,7 @@ async fn accept_under(tls: &ClientTls, mut stream: TcpStream) -> io::Result<TlsS
     if first != [HANDSHAKE] {
         stream.write_all(EXPLANATION).await?;
         part(stream).await;
-        return Err(io::Error::other("it speaks without TLS"));
+        return Err(io::Error::other("the client sent plain text to a TLS port"));
     }
     match tls.0.accept(stream).into_fallible().await {
         Ok(stream) => Ok(stream),
@@ -307,6 +307,6 @@ async fn refuse_for_a_while(error: &io::Error) {
     if matches!(error.kind(), ConnectionAborted | ConnectionRefused | ConnectionReset) {
         return;
     }
-    tracing::warn!(%error, "a client's connection could not be accepted");
+    tracing::warn!(%error, "cannot accept a client connection");
     sleep(Duration::from_millis(200)).await;
 }

@@ -33,7 +33,7 @@ impl Api {
             let delete = DeleteRange::key(message.key.as_ref());
             let applied = self.door.propose(&caller, Command::DeleteRange(delete)).await?;
             let Reply::DeleteRange(reply) = applied.reply else {
-                unreachable!("a deletion is answered with what a deletion did");
+                unreachable!("a delete command returns a delete reply");
             };
             Ok(pb::UnlockResponse { header: Some(self.header(reply.revision, applied.term)) })
         })

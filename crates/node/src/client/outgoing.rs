@@ -74,7 +74,7 @@ impl Outgoing {
     /// So many are under way that there is no room for it.
     pub(super) fn begin(self: &Arc<Self>, is_page: bool) -> Result<Call, Status> {
         // Not that anything is exhausted, or clients of etcd give up their watches for good.
-        let why = "more calls are under way than there is room for; come back later";
+        let why = "too many requests in flight; retry later";
         let is_counted = !is_page;
         if is_counted && !self.calls.overdraw(1) {
             return Err(Status::unavailable(why));
@@ -143,8 +143,8 @@ impl Call {
             if answer.charged == 0 {
                 // Not that anything is exhausted, or who hears that takes a change for refused; nor
                 // that nobody is there, which clients answer with the same question.
-                let why = "the answers that clients have not read hold too many bytes; \
-                    what was to be changed is changed";
+                let why = "memory limit exceeded: unread responses hold too many bytes; any write in \
+                     this request was applied";
                 return gateway::refused(&head.headers, Status::unknown(why));
             }
         }
@@ -229,7 +229,8 @@ impl Begun {
             }));
         }
         self.rest = Body::empty();
-        let why = "what clients watch and have not read holds too many bytes; go on from there";
+        let why = "memory limit exceeded: unread stream responses hold too many bytes; resume from \
+             the last received revision";
         let mut end = Status::unavailable(why).into_http::<Body>().into_parts().0.headers;
         end.remove(CONTENT_TYPE);
         Frame::trailers(end)

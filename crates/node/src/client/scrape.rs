@@ -48,37 +48,45 @@ fn from_status(handle: &Handle, page: &mut Page<'_, '_>) -> fmt::Result {
     let leads = status.leader == Some(status.node);
     let is_corrupt = handle.keyspace().has_alarm(AlarmKind::Corrupt);
     let flags = [
-        ("server_has_leader", "Whether a leader is known.", status.leader.is_some()),
-        ("server_is_leader", "Whether this server leads.", leads),
+        (
+            "server_has_leader",
+            "1 if this member knows a leader, otherwise 0.",
+            status.leader.is_some(),
+        ),
+        ("server_is_leader", "1 if this member is the leader, otherwise 0.", leads),
         (
             "server_is_corrupt",
-            "Whether members hold different data, which stops writes.",
+            "1 if the CORRUPT alarm is active: the members' data differs and writes are rejected.",
             is_corrupt,
         ),
-        ("server_is_witness", "Whether this server votes and keeps no keys.", status.is_witness),
+        (
+            "server_is_witness",
+            "1 if this member is the witness, which votes but stores no keys.",
+            status.is_witness,
+        ),
         (
             "server_storage_failed",
-            "Whether storage failed, which stops this server.",
+            "1 if a storage failure has stopped this member.",
             status.storage_failed.is_some(),
         ),
     ];
     for (name, help, flag) in flags {
         page.gauge(name, help, u64::from(flag))?;
     }
-    page.gauge("server_term", "The term this server is in.", status.term)?;
+    page.gauge("server_term", "Current Raft term or Multi-Paxos round.", status.term)?;
     page.counter(
         "server_proposals_committed",
-        "The newest log entry this server knows to be committed.",
+        "Index of the last log entry that this member knows to be committed.",
         status.commit.0,
     )?;
     page.counter(
         "server_proposals_applied",
-        "The newest log entry this server has applied.",
+        "Index of the last log entry that this member has applied.",
         status.applied.0,
     )?;
     page.gauge(
         "mvcc_db_total_size_in_bytes",
-        "What the quota counts: the bytes of keys, values and their history.",
+        "Size of keys, values and their history in bytes. The quota limits this size.",
         status.database_bytes,
     )?;
     let (leases, tied) = {
@@ -86,11 +94,11 @@ fn from_status(handle: &Handle, page: &mut Page<'_, '_>) -> fmt::Result {
         let tied: usize = keyspace.leases().map(|(_, lease)| lease.keys().len()).sum();
         (keyspace.leases().len(), tied)
     };
-    page.gauge("lease_count", "Leases that have not ended.", leases as u64)?;
-    page.gauge("lease_keys", "Keys that are tied to a lease.", tied as u64)?;
+    page.gauge("lease_count", "Number of active leases.", leases as u64)?;
+    page.gauge("lease_keys", "Number of keys attached to a lease.", tied as u64)?;
     page.gauge(
         "server_quota_backend_bytes",
-        "The size from which on writes are refused.",
+        "Storage quota in bytes. Writes that would exceed it are rejected.",
         status.quota_bytes,
     )
 }
@@ -98,67 +106,67 @@ fn from_status(handle: &Handle, page: &mut Page<'_, '_>) -> fmt::Result {
 fn from_counters(metrics: &Metrics, page: &mut Page<'_, '_>) -> fmt::Result {
     page.counter(
         "server_leader_changes_seen",
-        "How often the leadership changed, as this server saw it.",
+        "Number of leader changes that this member has seen.",
         metrics.leader_changes_seen.get(),
     )?;
     page.gauge(
         "server_proposals_pending",
-        "Proposals of this server's clients that wait for their outcome.",
+        "Number of proposals from this member's clients that are waiting for a result.",
         metrics.proposals_pending.get(),
     )?;
     page.counter(
         "server_proposals_failed",
-        "Proposals of this server's clients that ended without a known outcome.",
+        "Number of proposals from this member's clients that timed out with an unknown outcome.",
         metrics.proposals_failed.get(),
     )?;
     page.durations(
         "disk_wal_fsync_duration",
-        "How long the log took to make a batch durable.",
+        "Time to write and sync one batch to the write-ahead log.",
         &metrics.wal_fsync,
     )?;
     page.durations(
         "server_commit_duration",
-        "How long a proposal took, from its arrival at this server to its outcome.",
+        "Time from the arrival of a proposal at this member until it is applied.",
         &metrics.commit,
     )?;
     page.durations(
         "server_apply_duration",
-        "How long it took to apply a batch of committed entries.",
+        "Time to apply one batch of committed entries.",
         &metrics.apply,
     )?;
     page.round_trips(&metrics.round_trips)?;
     page.gauge(
         "server_client_connections",
-        "Connections that clients hold open.",
+        "Number of open client connections.",
         metrics.client_connections.get(),
     )?;
     page.counter(
         "server_client_connections_refused",
-        "Connections refused, or ended for others, because as many as allowed were open.",
+        "Number of client connections rejected or evicted at the connection limit.",
         metrics.client_connections_refused.get(),
     )?;
     page.counter(
         "server_client_handshakes_failed",
-        "Connections that ended in the handshake of TLS.",
+        "Number of client TLS handshakes that failed or timed out.",
         metrics.client_handshakes_failed.get(),
     )?;
     page.gauge(
         "server_client_certificate_not_after_seconds",
-        "When the certificate for clients ends, in seconds since 1970; 0 without TLS.",
+        "Expiry of the certificate presented to clients, in Unix seconds; 0 without TLS.",
         metrics.client_certificate_end.get(),
     )?;
     page.gauge(
         "server_peer_certificate_not_after_seconds",
-        "When the certificate for the other members ends, in seconds since 1970; 0 without TLS.",
+        "Expiry of the certificate presented to peers, in Unix seconds; 0 without TLS.",
         metrics.peer_certificate_end.get(),
     )?;
     page.gauge(
         "mvcc_watch_stream_total",
-        "Streams over which clients watch.",
+        "Number of open watch streams.",
         metrics.watch_streams.get(),
     )?;
-    page.gauge("mvcc_watcher_total", "Watches of clients.", metrics.watchers.get())?;
-    page.counter("mvcc_events", "Events that watches were told.", metrics.watch_events.get())?;
+    page.gauge("mvcc_watcher_total", "Number of active watches.", metrics.watchers.get())?;
+    page.counter("mvcc_events", "Number of events sent to watches.", metrics.watch_events.get())?;
     page.requests(metrics)
 }
 
@@ -193,7 +201,7 @@ impl Page<'_, '_> {
     fn round_trips(&mut self, round_trips: &RoundTrips) -> fmt::Result {
         let mut family = self.0.encode_descriptor(
             "network_peer_round_trip_time",
-            "How long a word took to another member and back, its driver's turn included.",
+            "Round-trip time to each peer, including the delay in both consensus loops.",
             Some(&Unit::Seconds),
             MetricType::Histogram,
         )?;
@@ -209,7 +217,7 @@ impl Page<'_, '_> {
     fn requests(&mut self, metrics: &Metrics) -> fmt::Result {
         let mut family = self.0.encode_descriptor(
             "grpc_server_handled",
-            "Answered requests of the client API, those of the JSON gateway among them.",
+            "Number of completed client API requests, over gRPC and the JSON gateway.",
             None,
             MetricType::Counter,
         )?;

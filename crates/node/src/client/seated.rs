@@ -62,7 +62,8 @@ impl Seated {
         }
         let turn = Arc::clone(&self.waiting).try_acquire_owned();
         turn.map(Some).map_err(|_| {
-            let why = "too many wait over this connection for their turn; open another one";
+            let why = "too many lock and campaign requests are waiting on this connection; open \
+                 another connection";
             Status::resource_exhausted(why)
         })
     }
@@ -143,7 +144,7 @@ fn refusal<B>(request: &Request<B>, is_origin_allowed: bool) -> Option<Response<
     let is_call = matches!(*request.method(), Method::POST | Method::OPTIONS)
         || (websocket::is_upgrade(request) && !websocket::is_same_origin(request.headers()));
     let (code, why) = if request.headers().len() > FIELDS_MAX {
-        (StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "too many fields in the head")
+        (StatusCode::REQUEST_HEADER_FIELDS_TOO_LARGE, "too many request headers")
     } else if is_foreign && is_call {
         (StatusCode::FORBIDDEN, "this browser origin is not allowed; add it to --cors")
     } else {

@@ -62,7 +62,9 @@ impl Api {
         // Who may not have one takes no turn.
         let snapshot = self.door.whole(&caller).await?;
         let turn = self.backups.try_acquire().map_err(|_| {
-            Status::resource_exhausted("two snapshots are being sent already; come back later")
+            Status::resource_exhausted(
+                "two snapshot downloads are already in progress; retry later",
+            )
         })?;
         let messages = messages.clone();
         let runtime = Runtime::current();

@@ -33,7 +33,7 @@ pub(super) fn span<B>(request: &Request<B>) -> Span {
     // A client that knows of no trace begins a new one here.
     let parent = TraceContextPropagator::new().extract(&Headers(request.headers()));
     if let Err(error) = span.set_parent(parent) {
-        tracing::debug!("a request's trace is not followed: {error}");
+        tracing::debug!("cannot attach a request to its parent trace: {error}");
     }
     span
 }

@@ -108,7 +108,8 @@ impl<R: Replica> Driver<R> {
         self.put_off = 0;
         for deviant in comparison.deviants() {
             tracing::error!(
-                "{deviant} does not hold what others do after the entry {}",
+                "data corruption detected: the state hash of member {deviant} differs at log \
+                 index {}",
                 comparison.index()
             );
             let alarm = Alarm { kind: AlarmKind::Corrupt, member: deviant.number() };

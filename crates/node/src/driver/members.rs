@@ -97,7 +97,7 @@ impl<R: Replica> Driver<R> {
     fn begin(&mut self, now: Time, steps: &[Change]) -> Verdict {
         match self.replica.reconfigure(now, steps) {
             Ok(id) => {
-                tracing::info!("changes the members, in the entry {id}");
+                tracing::info!("proposed a membership change in log entry {id}");
                 Verdict::Begun
             }
             Err(
@@ -137,7 +137,7 @@ impl<R: Replica> Driver<R> {
             }
             let answer = self.judge(now, &MemberChange::Promote { node });
             if answer.is_some_and(|answer| answer.verdict == Verdict::Begun) {
-                tracing::info!("{node} has caught up and gets its vote");
+                tracing::info!("promoting learner {node} to voter: it has caught up");
                 // One change at a time.
                 return;
             }
@@ -220,7 +220,7 @@ impl<R: Replica> Driver<R> {
 
     /// Another configuration is in force.
     pub(super) fn configured(&mut self, configuration: Arc<Configuration>) {
-        tracing::info!("the members are {configuration}");
+        tracing::info!("cluster membership is now {configuration}");
         self.shared.configure(configuration);
         self.dial_members();
     }
@@ -238,7 +238,9 @@ impl<R: Replica> Driver<R> {
             return;
         }
         match told_by {
-            Some(member) => tracing::warn!("{member} says that this node was removed"),
+            Some(member) => tracing::warn!(
+                "member {member} reports that this node was removed from the cluster"
+            ),
             None => tracing::warn!("this node was removed from the cluster"),
         }
         self.ends_at = Some(now + self.farewell);

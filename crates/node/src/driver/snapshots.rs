@@ -38,7 +38,7 @@ impl SinceSnapshot {
 
 impl<R: Replica> Driver<R> {
     pub(super) fn snapshot_job(&self, job: Job) -> Result<(), String> {
-        self.snapshots.send(job).map_err(|_| "the snapshots' thread has ended".to_owned())
+        self.snapshots.send(job).map_err(|_| "the snapshot thread has stopped".to_owned())
     }
 
     /// Starts to write a snapshot when it is time. The keyspace goes on meanwhile.
@@ -85,6 +85,6 @@ impl<R: Replica> Driver<R> {
         // If nobody is there to do it elsewhere, it is freed here.
         let _ = self.snapshots.send(Job::Discard(Box::new(replaced)));
         self.show_applied();
-        tracing::info!("continues from the leader's snapshot {id}");
+        tracing::info!("installed snapshot {id} from the leader");
     }
 }

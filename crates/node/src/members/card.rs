@@ -53,7 +53,7 @@ impl Card {
         let mut reader = Reader::new(bytes);
         let version = reader.u8()?;
         if version != Self::VERSION {
-            return Err(DecodeError::UnknownTag { what: "version of a card", tag: version });
+            return Err(DecodeError::UnknownTag { what: "member info version", tag: version });
         }
         let name = reader.string(Self::TEXT_SIZE_MAX)?;
         let will_vote = reader.bool()?;

@@ -202,7 +202,7 @@ impl MemberChange {
             2 => Self::Remove { node },
             3 => Self::Promote { node },
             4 => Self::Move { node, peer_urls: decode_texts(reader)? },
-            tag => return Err(DecodeError::UnknownTag { what: "change of members", tag }),
+            tag => return Err(DecodeError::UnknownTag { what: "membership change", tag }),
         })
     }
 }

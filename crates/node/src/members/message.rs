@@ -70,7 +70,7 @@ impl MemberMessage {
                 };
                 Self::Answer { number, answer: MemberAnswer { ballot, verdict } }
             }
-            tag => return Err(DecodeError::UnknownTag { what: "message about members", tag }),
+            tag => return Err(DecodeError::UnknownTag { what: "membership message", tag }),
         })
     }
 }

@@ -43,7 +43,7 @@ impl Roster {
             Ok(None) => self.founding.get(&node).cloned().unwrap_or_default(),
             Err(error) => {
                 // Of a later program; the member itself will say where it is.
-                tracing::warn!("cannot read where {node} is: {error}");
+                tracing::warn!("cannot decode the addresses of member {node}: {error}");
                 Card::default()
             }
         }

@@ -90,7 +90,7 @@ impl Founding {
                 opinions.extend(answer);
                 // Once, not all the time.
                 if let Some(why) = why.filter(|why| told.get(&address) != Some(why)) {
-                    tracing::info!("waits to found the cluster: {address}: {why}");
+                    tracing::info!("waiting to bootstrap the cluster: {address}: {why}");
                     told.insert(address, why);
                 }
             }
@@ -106,12 +106,12 @@ impl Founding {
     fn hindrance(&self, answer: &Result<Opinion, String>) -> Option<String> {
         match answer {
             Ok(Opinion::Unknown) => Some(
-                "it holds data of the cluster, and cannot tell yet whether this member is new"
+                "the peer has cluster data, and cannot confirm yet that this member is new"
                     .to_owned(),
             ),
             Ok(Opinion::OtherCluster(cluster)) => Some(format!(
-                "it belongs to cluster {cluster}; check the initial cluster, the cluster token and \
-                 the write quorum on both"
+                "cluster ID mismatch: the peer belongs to cluster {cluster}; check the initial \
+                 cluster, the cluster token and the write quorum on both nodes"
             )),
             Ok(Opinion::OtherProtocol(theirs)) => Some(self.mismatch(theirs).to_string()),
             Ok(

@@ -32,12 +32,12 @@ pub(super) enum FrameError {
 impl fmt::Display for FrameError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Connection(error) => write!(f, "the connection ended: {error}"),
+            Self::Connection(error) => write!(f, "connection closed: {error}"),
             Self::TooLong(length) => {
-                write!(f, "a frame of {length} bytes is over the limit of {PAYLOAD_SIZE_MAX}")
+                write!(f, "a frame of {length} bytes exceeds the limit of {PAYLOAD_SIZE_MAX}")
             }
-            Self::Damaged => f.write_str("a frame's checksum does not match"),
-            Self::Malformed(error) => write!(f, "a frame holds no message: {error}"),
+            Self::Damaged => f.write_str("frame checksum mismatch"),
+            Self::Malformed(error) => write!(f, "malformed message in a frame: {error}"),
         }
     }
 }

@@ -120,8 +120,8 @@ pub(super) enum Opinion {
 /// Two nodes cannot agree on anything, for they do not agree on how to.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "this node speaks {ours} and the other one {theirs}; start all members of a cluster with the \
-     same consensus protocol and the same version"
+    "consensus protocol mismatch: this node uses {ours} and the peer uses {theirs}; start all \
+     members of a cluster with the same consensus protocol and the same version"
 )]
 pub struct OtherProtocol {
     /// The protocol of this node, with the version of its messages.
@@ -140,20 +140,28 @@ impl Answer {
 impl fmt::Display for Answer {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Welcome => f.write_str("it agreed"),
+            Self::Welcome => f.write_str("the peer accepted the connection"),
             Self::OtherCluster(cluster) => write!(
                 f,
-                "it belongs to cluster {cluster}; check the initial cluster, the cluster token \
-                 and the write quorum on both, and that both or none were restored, from the same \
-                 backup"
+                "cluster ID mismatch: the peer belongs to cluster {cluster}; check the initial \
+                 cluster, the cluster token and the write quorum on both nodes, and that both \
+                 or neither were restored from the same backup"
             ),
             Self::OtherNode(node) => {
-                write!(f, "it is another member, {node}; check the members' peer addresses")
+                write!(
+                    f,
+                    "member ID mismatch: the peer is member {node}; check the members' peer \
+                     addresses"
+                )
             }
-            Self::NotAMember => f.write_str("it does not know us as a member"),
-            Self::OtherProtocol(theirs) => write!(f, "it speaks {theirs}"),
-            Self::Removed => f.write_str("it says that we were removed from the cluster"),
-            Self::Forgot { held } => write!(f, "it says that we once held the log up to {held}"),
+            Self::NotAMember => f.write_str("the peer does not know this node as a member"),
+            Self::OtherProtocol(theirs) => write!(f, "the peer uses protocol {theirs}"),
+            Self::Removed => {
+                f.write_str("the peer reports that this node was removed from the cluster")
+            }
+            Self::Forgot { held } => {
+                write!(f, "the peer reports that this node once held the log up to index {held}")
+            }
         }
     }
 }
@@ -185,14 +193,14 @@ impl Greeting {
                 writer.bytes(protocol.as_bytes());
                 writer.bytes(address.as_bytes());
             }
-            Self::Foreign => unreachable!("nobody greets in a version that it does not have"),
+            Self::Foreign => unreachable!("a node only sends handshakes of its own version"),
         }
     }
 
     pub(super) fn decode(payload: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(payload);
         if reader.take(MAGIC.len())? != MAGIC {
-            return Err(DecodeError::Invalid { what: "not the greeting of a peer" });
+            return Err(DecodeError::Invalid { what: "not a peer handshake" });
         }
         if reader.u32()? != VERSION {
             return Ok(Self::Foreign);

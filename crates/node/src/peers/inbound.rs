@@ -75,13 +75,15 @@ impl<M: Message> Reception<M> {
             let (stream, address) = match listener.accept().await {
                 Ok(accepted) => accepted,
                 Err(error) => {
-                    tracing::warn!("cannot accept a peer: {error}");
+                    tracing::warn!("cannot accept a peer connection: {error}");
                     sleep(Duration::from_millis(100)).await;
                     continue;
                 }
             };
             let Some(place) = places.take() else {
-                tracing::debug!("{address} is refused: all places are taken");
+                tracing::debug!(
+                    "rejected peer connection from {address}: connection limit reached"
+                );
                 continue;
             };
             let this = Arc::clone(&this);
@@ -147,7 +149,9 @@ impl<M: Message> Reception<M> {
             | Answer::OtherProtocol(_)
             | Answer::Forgot { .. } => {
                 let Hello { cluster, protocol, .. } = hello;
-                tracing::warn!("refused {from} of cluster {cluster} by {protocol}: {answer:?}");
+                tracing::warn!(
+                    "rejected peer {from} (cluster {cluster}, protocol {protocol}): {answer:?}"
+                );
                 return Ok(());
             }
         }
@@ -253,7 +257,7 @@ pub(super) async fn accept_under(tls: &Tls, stream: TcpStream) -> io::Result<Str
     let Some(tls) = tls else { return Ok(Either::Left(stream)) };
     let stream = Either::Right(Box::new(tls.get().acceptor.accept(stream).await?.into()));
     if !is_of_a_server(&stream) {
-        tracing::warn!("refused a peer that has shown the certificate of a client");
+        tracing::warn!("rejected a peer that presented a client certificate");
         return Err(io::ErrorKind::PermissionDenied.into());
     }
     Ok(stream)

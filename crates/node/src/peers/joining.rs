@@ -55,14 +55,14 @@ impl Joining<'_> {
                         return Err(NotAdmitted::OtherProtocol(OtherProtocol { ours, theirs }));
                     }
                     Ok(Admission::NotAMember) => format!(
-                        "waits to be added: the cluster of {member} has no member at {}; \
-                         `althing member add` on any machine adds it",
+                        "waiting to be added: the cluster of {member} has no member at {}; run \
+                         `althing member add` on any machine",
                         self.address
                     ),
                     Ok(Admission::Unknown) => {
-                        format!("waits for the cluster: {member} finds no leader")
+                        format!("waiting for the cluster: {member} has no leader")
                     }
-                    Err(why) => format!("waits for the cluster: cannot ask {member}: {why}"),
+                    Err(why) => format!("waiting for the cluster: cannot reach {member}: {why}"),
                 };
                 // Once, not twice a second.
                 if told.get(member.as_str()) != Some(&why) {

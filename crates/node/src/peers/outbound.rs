@@ -139,7 +139,7 @@ impl Speaker {
                         self.queue.open();
                         let end = speak(reader, writer, &self.queue).await;
                         self.queue.close();
-                        tracing::debug!("lost {} at {address}: {end}", self.peer);
+                        tracing::debug!("lost connection to {} at {address}: {end}", self.peer);
                         failures = 0;
                     }
                     Err(why) => {
@@ -197,7 +197,9 @@ impl Speaker {
                 Err(error) => Err(not_a_peer(&error)),
             }
         };
-        timeout(HANDSHAKE_TIMEOUT, connection).await.unwrap_or_else(|_| Err("no answer".to_owned()))
+        timeout(HANDSHAKE_TIMEOUT, connection)
+            .await
+            .unwrap_or_else(|_| Err("timed out waiting for a response".to_owned()))
     }
 
     fn explain(&self, refusal: Answer) -> String {
@@ -218,13 +220,17 @@ pub(super) async fn inquire(
     inquiry: Inquiry,
 ) -> Result<Admission, String> {
     let question = ask(tls, address, Greeting::Inquiry(inquiry), Admission::decode);
-    timeout(INQUIRY_TIMEOUT, question).await.unwrap_or_else(|_| Err("no answer".to_owned()))
+    timeout(INQUIRY_TIMEOUT, question)
+        .await
+        .unwrap_or_else(|_| Err("timed out waiting for a response".to_owned()))
 }
 
 /// Asks whoever listens at `address` what it knows of a founding member that holds nothing.
 pub(super) async fn consult(tls: &Tls, address: &str, founder: Founder) -> Result<Opinion, String> {
     let question = ask(tls, address, Greeting::Founder(founder), Opinion::decode);
-    timeout(CONSULTATION_TIMEOUT, question).await.unwrap_or_else(|_| Err("no answer".to_owned()))
+    timeout(CONSULTATION_TIMEOUT, question)
+        .await
+        .unwrap_or_else(|_| Err("timed out waiting for a response".to_owned()))
 }
 
 async fn ask<A>(
@@ -239,7 +245,7 @@ async fn ask<A>(
 }
 
 fn not_a_peer(error: &DecodeError) -> String {
-    format!("what answers there is not a peer: {error}")
+    format!("not an Althing peer port: {error}")
 }
 
 async fn greet(
@@ -263,7 +269,7 @@ async fn dial_under(tls: &Tls, address: &str, stream: TcpStream) -> Result<Strea
     let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
     let name = ServerName::try_from(host).map_err(|error| error.to_string())?;
     let dialled = tls.get().connector.connect(name, stream).await;
-    let stream = dialled.map_err(|error| format!("no TLS with it: {error}"))?;
+    let stream = dialled.map_err(|error| format!("TLS handshake failed: {error}"))?;
     Ok(Either::Right(Box::new(stream.into())))
 }
 
@@ -311,8 +317,8 @@ impl FrameReader<ReadHalf<Stream>> {
     async fn ended(&mut self) -> String {
         let mut nothing = [0; 1];
         match self.stream().read(&mut nothing).await {
-            Ok(0) => "the peer closed it".to_owned(),
-            Ok(_) => "the peer spoke out of turn".to_owned(),
+            Ok(0) => "the peer closed the connection".to_owned(),
+            Ok(_) => "the peer sent unexpected data".to_owned(),
             Err(error) => error.to_string(),
         }
     }

@@ -109,7 +109,7 @@ impl<T: Made> Current<T> {
             if warning != warned {
                 warned = warning;
                 if !warned.is_empty() {
-                    tracing::warn!("{} {warned}", self.files.certificate.display());
+                    tracing::warn!("certificate {} {warned}", self.files.certificate.display());
                 }
             }
             sleep(LOOK_INTERVAL).await;
@@ -122,13 +122,15 @@ impl<T: Made> Current<T> {
                 Ok(false) => {}
                 Ok(true) => {
                     told.clear();
-                    tracing::info!("{} was read again", self.files.certificate.display());
+                    tracing::info!("reloaded certificate {}", self.files.certificate.display());
                 }
                 // A certificate without its key may be one that is being replaced right now.
                 Err(error) if error.to_string() == told => {}
                 Err(error) => {
                     told = error.to_string();
-                    tracing::warn!("the old certificates stay in use: {told}");
+                    tracing::warn!(
+                        "cannot reload the TLS files, keeping the old certificates: {told}"
+                    );
                 }
             }
         }
@@ -138,12 +140,12 @@ impl<T: Made> Current<T> {
 /// What is to be said of a certificate that ends at `end`, if anything; both in seconds since 1970.
 pub(super) fn ending(end: i64, now: i64) -> Option<String> {
     let left = end - now;
-    let renew = "put a new one in its place, which is read without a restart";
+    let renew = "replace the file, which is reloaded without a restart";
     match left.div_euclid(DAY) {
         _ if end == 0 || left > NOTICE => None,
-        ..0 => Some(format!("has ended, and whoever checks it refuses it; {renew}")),
-        0 => Some(format!("ends within a day; {renew}")),
-        days => Some(format!("ends in {days} days; {renew}")),
+        ..0 => Some(format!("has expired, and TLS handshakes that verify it fail; {renew}")),
+        0 => Some(format!("expires within a day; {renew}")),
+        days => Some(format!("expires in {days} days; {renew}")),
     }
 }
 

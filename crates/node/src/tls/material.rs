@@ -26,7 +26,7 @@ pub enum TlsError {
         error: std::io::Error,
     },
     /// A file holds nothing of what it should, or something that is no PEM.
-    #[error("{path} holds no {expected} in PEM{detail}", path = path.display())]
+    #[error("{path} contains no {expected} in PEM format{detail}", path = path.display())]
     NotPem {
         /// The file.
         path: PathBuf,
@@ -36,7 +36,7 @@ pub enum TlsError {
         detail: String,
     },
     /// An authority's certificate cannot serve as one.
-    #[error("{path} holds a certificate that cannot be an authority's: {error}",
+    #[error("{path} contains an invalid CA certificate: {error}",
             path = path.display())]
     Authority {
         /// The file.
@@ -45,7 +45,7 @@ pub enum TlsError {
         error: rustls::Error,
     },
     /// The list of revoked certificates cannot be used.
-    #[error("{path} holds no usable list of revoked certificates: {error}", path = path.display())]
+    #[error("{path} contains an invalid revocation list: {error}", path = path.display())]
     Revoked {
         /// The file.
         path: PathBuf,
@@ -64,7 +64,7 @@ pub enum TlsError {
         error: rustls::Error,
     },
     /// Peers without an authority could be anybody.
-    #[error("TLS between members needs the authorities that signed their certificates")]
+    #[error("peer TLS requires a CA certificate")]
     NoAuthorities,
 }
 
@@ -151,7 +151,7 @@ impl Material {
         let (Some(pem), Some(path)) = (&self.revoked, &self.files.revoked) else {
             return Ok(Vec::new());
         };
-        all(pem, path, "list of revoked certificates")
+        all(pem, path, "certificate revocation list")
     }
 
     fn mismatch(&self, error: rustls::Error) -> TlsError {

@@ -209,10 +209,10 @@ fn the_log_says_in_time_that_a_certificate_ends() {
     const DAY: i64 = 86_400;
     let said = |left| ending(100 * DAY, 100 * DAY - left).unwrap_or_default();
     assert_eq!(said(14 * DAY + 1), "");
-    assert!(said(14 * DAY).starts_with("ends in 14 days; put a new one"));
+    assert!(said(14 * DAY).starts_with("expires in 14 days; replace the file"));
     assert_eq!(said(2 * DAY), said(3 * DAY - 1), "a day has one warning");
-    assert!(said(DAY - 1).starts_with("ends within a day;"));
-    assert!(said(-1).starts_with("has ended,") && said(-1) == said(-900 * DAY));
+    assert!(said(DAY - 1).starts_with("expires within a day;"));
+    assert!(said(-1).starts_with("has expired,") && said(-1) == said(-900 * DAY));
     assert_eq!(ending(0, DAY), None, "nobody knows when it ends");
 }
 
@@ -227,17 +227,21 @@ fn wrong_files_are_named() {
     assert_eq!(open(&right), "nothing");
 
     let without = TlsFiles { authorities: None, ..right.clone() };
-    assert!(open(&without).contains("needs the authorities"), "{}", open(&without));
+    assert!(open(&without).contains("requires a CA certificate"), "{}", open(&without));
     assert!(Current::<ClientTls>::open(without).is_ok(), "clients may be anybody");
 
     let nowhere = TlsFiles { key: folder.path().join("nowhere"), ..right.clone() };
     assert!(open(&nowhere).contains("cannot read"), "{}", open(&nowhere));
     let swapped = TlsFiles { certificate: right.key.clone(), ..right.clone() };
-    assert!(open(&swapped).contains("holds no certificate"), "{}", open(&swapped));
+    assert!(open(&swapped).contains("contains no certificate"), "{}", open(&swapped));
     let swapped = TlsFiles { key: right.certificate.clone(), ..right.clone() };
-    assert!(open(&swapped).contains("holds no private key"), "{}", open(&swapped));
+    assert!(open(&swapped).contains("contains no private key"), "{}", open(&swapped));
     let revoked = TlsFiles { revoked: right.authorities.clone(), ..right };
-    assert!(open(&revoked).contains("holds no list of revoked"), "{}", open(&revoked));
+    assert!(
+        open(&revoked).contains("contains no certificate revocation list"),
+        "{}",
+        open(&revoked)
+    );
 }
 
 #[test]

@@ -63,7 +63,7 @@ pub enum JwtError {
         source: std::io::Error,
     },
     /// It is none of the method.
-    #[error("{} is no key for {method}: {why}", path.display())]
+    #[error("{} is not a valid {method} key: {why}", path.display())]
     Unusable {
         /// Where it lies.
         path: PathBuf,
@@ -73,7 +73,7 @@ pub enum JwtError {
         why: String,
     },
     /// There is no such method here.
-    #[error("there is no method {method}; use EdDSA, ES256, RS256 or HS256")]
+    #[error("unknown JWT signing method {method}; use EdDSA, ES256, RS256 or HS256")]
     UnknownMethod {
         /// What was asked for.
         method: String,
@@ -127,7 +127,10 @@ impl JwtKey {
             "HS256" => {
                 let secret = bytes.strip_prefix(pem::BOM).unwrap_or(&bytes).trim_ascii();
                 if secret.len() < SECRET_SIZE_MIN {
-                    let why = format!("it has {} bytes of {SECRET_SIZE_MIN}", secret.len());
+                    let why = format!(
+                        "the secret has {} bytes, but needs at least {SECRET_SIZE_MIN}",
+                        secret.len()
+                    );
                     return Err(unusable(why));
                 }
                 Key::Hs256(hmac::Key::new(hmac::HMAC_SHA256, secret))
@@ -328,10 +331,10 @@ mod tests {
     fn a_key_that_cannot_be_used_is_refused_with_a_reason() {
         let ed = KeyPair::generate_for(&PKCS_ED25519).expect("randomness").serialize_pem();
         for (method, text, why) in [
-            ("HS256", "short", "5 bytes of 32"),
-            ("ES256", ed.as_str(), "no key for ES256"),
+            ("HS256", "short", "5 bytes, but needs at least 32"),
+            ("ES256", ed.as_str(), "not a valid ES256 key"),
             ("RS256", "nonsense", "no private key in PEM"),
-            ("none", "", "there is no method none"),
+            ("none", "", "unknown JWT signing method none"),
         ] {
             let error = read(method, text).expect_err("it cannot be used").to_string();
             assert!(error.contains(why), "{error}");

@@ -66,7 +66,7 @@ impl Api {
     ) -> Result<Option<pb::ResponseHeader>, Status> {
         let applied = self.door.propose(caller, Command::Auth(change)).await?;
         let Reply::Auth { revision } = applied.reply else {
-            unreachable!("a change of users is answered with what it did");
+            unreachable!("an auth command returns an auth reply");
         };
         Ok(Some(self.header(revision, applied.term)))
     }
