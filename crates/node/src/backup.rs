@@ -1,9 +1,14 @@
-//! Backups: the state of a cluster as a file, from which another cluster is founded.
+//! Backup files: the state of a cluster, from which a new cluster can be restored.
 //!
-//! A file has four parts. A head of 512 bytes: its name, the length of the state in eight bytes,
-//! least first, and zeros. The state, as [`althing_keyspace::Snapshot::write`] makes it. Zeros, up
-//! to a multiple of 512 bytes. The SHA-256 of all that. The last two are what etcd's tools look for
-//! at the end of a file that they have saved. Maintenance/Snapshot streams all of it.
+//! A backup file has four parts:
+//!
+//! 1. A 512-byte header: the magic string, the state size (8 bytes, little-endian) and zeros.
+//! 2. The state, as written by [`althing_keyspace::Snapshot::write`].
+//! 3. Zero padding up to a multiple of 512 bytes.
+//! 4. The SHA-256 of the first three parts.
+//!
+//! etcd's tools check the last two parts when they save a snapshot. `Maintenance/Snapshot` streams
+//! the whole file.
 
 use std::fs;
 use std::io::{self, Read, Write};
@@ -17,14 +22,14 @@ use crate::memory::{founding, identity};
 use crate::node::random;
 use crate::settings::{Settings, SettingsError};
 
-/// What a backup begins with.
+/// The first bytes of a backup file.
 const MAGIC: &[u8; 18] = b"althing backup 1\n\0";
-/// The size of the head, and what head, state and zeros are a multiple of.
+/// Size of the header in bytes. The state is padded to a multiple of this size.
 const BLOCK_SIZE: u64 = 512;
-/// How many bytes a backup has after all that.
+/// Size of the trailing checksum in bytes.
 const SEAL_SIZE: usize = SHA256_OUTPUT_LEN;
 
-/// The head of a backup of a state of so many bytes.
+/// Builds the file header for a state of `state_size` bytes.
 pub(crate) fn head(state_size: u64) -> Vec<u8> {
     let mut head = MAGIC.to_vec();
     head.extend_from_slice(&state_size.to_le_bytes());
@@ -32,17 +37,17 @@ pub(crate) fn head(state_size: u64) -> Vec<u8> {
     head
 }
 
-/// The zeros after a state of so many bytes.
+/// Returns the zero padding that follows a state of `state_size` bytes.
 pub(crate) fn padding(state_size: u64) -> Vec<u8> {
     vec![0; (state_size.next_multiple_of(BLOCK_SIZE) - state_size) as usize]
 }
 
-/// The size of a whole backup of a state of so many bytes.
+/// Returns the size of a backup file whose state has `state_size` bytes.
 pub(crate) fn whole_size(state_size: u64) -> u64 {
     BLOCK_SIZE + state_size.next_multiple_of(BLOCK_SIZE) + SEAL_SIZE as u64
 }
 
-/// How many bytes a state has when it is written.
+/// Returns the serialized size of a snapshot in bytes.
 pub(crate) fn state_size(snapshot: &Snapshot) -> u64 {
     let mut size = 0;
     let counted = snapshot.clone().write(&mut |block| {
@@ -53,7 +58,7 @@ pub(crate) fn state_size(snapshot: &Snapshot) -> u64 {
     size
 }
 
-/// Writes a whole backup of this state; its size.
+/// Writes a complete backup file and returns its size in bytes.
 pub(crate) fn write_to(snapshot: Snapshot, target: &mut impl Write) -> io::Result<u64> {
     let size = state_size(&snapshot);
     let mut digest = Context::new(&SHA256);
@@ -68,34 +73,34 @@ pub(crate) fn write_to(snapshot: Snapshot, target: &mut impl Write) -> io::Resul
     Ok(whole_size(size))
 }
 
-/// Why a file is not a backup, or cannot be made a node's memory.
+/// An error from reading or restoring a backup.
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     /// The file is unreadable, empty or compressed.
     #[error("{0}")]
     Read(#[from] io::Error),
-    /// It does not begin as a backup does.
+    /// The file does not start with a supported backup header.
     #[error("not an Althing snapshot file, or one of an unsupported version")]
     UnknownFormat,
-    /// Something was lost or changed on the way.
+    /// The file is truncated or damaged.
     #[error("checksum mismatch: the file is truncated or damaged")]
     Checksum,
-    /// What it holds is no state of this program.
+    /// The state inside the file cannot be decoded.
     #[error("{0}")]
     State(#[from] RestoreError),
-    /// The settings contradict themselves.
+    /// The settings are invalid.
     #[error(transparent)]
     Settings(#[from] SettingsError),
-    /// The settings are those of a node that joins a cluster.
+    /// The settings describe a node that joins a running cluster.
     #[error("a snapshot cannot be restored on a node that joins a running cluster")]
     JoinNotAllowed,
-    /// The data folder cannot be used.
+    /// The data folder cannot be opened.
     #[error("{0}")]
     Open(OpenError),
-    /// The data folder is a node's already.
+    /// The data folder is not empty.
     #[error("the data folder is not empty")]
     InUse,
-    /// The revision cannot go so far ahead.
+    /// The revision bump would overflow the revision.
     #[error("the requested revision bump is too large")]
     RevisionOverflow,
     /// The state cannot be written into the data folder.
@@ -103,22 +108,22 @@ pub enum BackupError {
     Write(String),
 }
 
-/// What is in a backup.
+/// Statistics about the contents of a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupSummary {
-    /// The revision of the last write in it.
+    /// The revision of the last write.
     pub revision: i64,
-    /// The history begins after this revision; zero or less if it was never compacted.
+    /// The last compacted revision, or at most zero if the history was never compacted.
     pub compacted_revision: i64,
-    /// The keys that there are.
+    /// Number of keys.
     pub keys: usize,
-    /// The leases that had not ended.
+    /// Number of active leases.
     pub leases: usize,
-    /// Whether users count.
+    /// Whether authentication is enabled.
     pub has_users: bool,
     /// The size of the file, in bytes.
     pub bytes: u64,
-    /// A hash of the whole state, the same for the same state.
+    /// A hash of the whole state. Equal states have equal hashes.
     pub hash: u64,
 }
 
@@ -136,17 +141,17 @@ impl BackupSummary {
     }
 }
 
-/// Looks through a backup as it comes in, in pieces of any size.
+/// Validates a backup incrementally, from chunks of any size.
 pub struct BackupReader {
     digest: Context,
     restore: Restore,
-    /// What came of a head or a checksum that is not whole yet.
+    /// The bytes received so far of the header or the checksum.
     held: Vec<u8>,
     stage: Stage,
     bytes: u64,
 }
 
-/// What comes next.
+/// The part of the file that the reader expects next.
 #[derive(Clone, Copy)]
 enum Stage {
     Head,
@@ -168,10 +173,10 @@ impl Default for BackupReader {
 }
 
 impl BackupReader {
-    /// Takes the next piece.
+    /// Processes the next chunk of the file.
     ///
     /// # Errors
-    /// What came cannot be part of a backup.
+    /// Fails if the bytes cannot be part of a valid backup.
     pub fn feed(&mut self, mut piece: &[u8]) -> Result<(), BackupError> {
         self.bytes += piece.len() as u64;
         loop {
@@ -219,10 +224,10 @@ impl BackupReader {
         Ok(())
     }
 
-    /// What is in it, if it came whole.
+    /// Verifies the checksum and returns the summary.
     ///
     /// # Errors
-    /// It did not, or it is not a backup.
+    /// Fails if the file is incomplete, damaged or not a backup.
     pub fn finish(self) -> Result<BackupSummary, BackupError> {
         self.into_keyspace().map(|(_, summary)| summary)
     }
@@ -251,7 +256,7 @@ impl BackupReader {
     }
 }
 
-/// Explains why a file that starts with these bytes has no valid head.
+/// Explains why a file that starts with these bytes has no valid header.
 fn diagnose_head(start: &[u8]) -> BackupError {
     let is_truncated =
         start.len() < BLOCK_SIZE as usize && (start.starts_with(MAGIC) || MAGIC.starts_with(start));
@@ -273,20 +278,22 @@ fn take<'a>(piece: &mut &'a [u8], count: usize) -> &'a [u8] {
     taken
 }
 
-/// What is in a backup.
+/// Validates a backup and returns its summary.
 ///
 /// # Errors
-/// It cannot be read, or is not a backup.
+/// Fails if the file is unreadable, damaged or not a backup.
 pub fn inspect(source: impl Read) -> Result<BackupSummary, BackupError> {
     BackupReader::read(source).map(|(_, summary)| summary)
 }
 
-/// Makes a backup the memory of a node that does not exist yet, as the settings describe it. Every
-/// member of the new cluster is made so, from the same backup with the same `ahead`; see
-/// [`Keyspace::reset_for_new_cluster`] for what that is.
+/// Creates the data folder of a new node from a backup.
+///
+/// Every member of the new cluster must be restored from the same backup with the same revision
+/// bump, `ahead`.
 ///
 /// # Errors
-/// The backup or the settings are no good, or the data folder is in use or cannot be written.
+/// Fails if the backup or the settings are invalid, or if the data folder is not empty or not
+/// writable.
 pub fn restore(
     settings: &Settings,
     source: impl Read,
@@ -298,11 +305,11 @@ pub fn restore(
     settings.check()?;
     let (mut keyspace, summary) = BackupReader::read(source)?;
     keyspace.reset_for_new_cluster(ahead).map_err(|_| BackupError::RevisionOverflow)?;
-    // The folder stays what it is, since a disk may be mounted there, and no node can start on it
-    // meanwhile.
+    // The folder is reused, because it may be a mount point. Its lock keeps nodes from starting
+    // during the restore.
     let data = RealDisk::open(&settings.data).map_err(BackupError::Open)?;
     let told = |error: DiskError| BackupError::Write(error.to_string());
-    // In another one first: a node that was started on half of it would begin with nothing.
+    // Write to a subfolder first: a node started on a partial restore would start with no data.
     let apart = settings.data.join("restoring");
     let was_interrupted =
         apart.exists() && Store::identity(&data).map_err(BackupError::Open)?.is_none();
@@ -337,7 +344,7 @@ fn write(disk: RealDisk, settings: &Settings, keyspace: &Keyspace) -> Result<(),
     let opened = Store::open(disk, identity, Options::default(), random());
     let mut opened = opened.map_err(BackupError::Open)?;
     let configuration = founding(settings);
-    // An entry of a first term that nobody led: all members begin with the same one.
+    // All members start from the same synthetic entry of term 1, which had no leader.
     let ballot = Ballot { round: 1, node: configuration.members().next().map(|(node, _)| node) };
     opened.wal.commit(&[Record::Promise(Ballot::unvoted(ballot.round + 1))]).map_err(logged)?;
     let id = LogId::new(ballot, keyspace.applied());

@@ -1,3 +1,5 @@
+//! Background tasks that run beside the driver, such as automatic compaction.
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,10 +14,10 @@ use crate::memory::OutgrownLoyalty;
 use crate::recollection::Recollection;
 use crate::settings::Settings;
 
-/// How often the witness looks whether there is another leader.
+/// How often the witness checks for a new term.
 const TERM_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What a node does by itself beside its driver, until the set is dropped.
+/// Spawns the background tasks of a node. Dropping the set aborts them.
 pub(crate) fn chores(
     settings: Settings,
     clock: Clock,
@@ -38,8 +40,8 @@ pub(crate) fn chores(
     chores
 }
 
-/// Tells the cluster what this member is called and where its clients find it, unless the cluster
-/// knows. Where its peers find it is not said here: that is a matter of the configuration.
+/// Publishes this member's name and client URLs in the keyspace, unless they are up to date. Peer
+/// URLs belong to the configuration and are not published here.
 async fn publish(settings: Settings, handle: Handle) {
     let id = handle.node();
     let member = Member {
@@ -49,7 +51,7 @@ async fn publish(settings: Settings, handle: Handle) {
         client_urls: settings.advertise_client.clone(),
     };
     loop {
-        // What the log holds about us is known once we have read it.
+        // A linearizable read brings the local member record up to date.
         if handle.linearizable().await.is_ok() {
             if handle.keyspace().members().get(&id) == Some(&member) {
                 return;
@@ -70,7 +72,8 @@ async fn publish(settings: Settings, handle: Handle) {
     }
 }
 
-/// The witness does not see what becomes of what it says; so it says it under every leader.
+/// Proposes the member record once and waits for the next term. The witness cannot see whether its
+/// proposal was applied, so it repeats it in every term.
 async fn tell_blindly(member: &Member, handle: &Handle) {
     let term = handle.term();
     let _ = handle.propose(&Principal::Server, Command::PublishMember(member.clone())).await;
@@ -79,7 +82,7 @@ async fn tell_blindly(member: &Member, handle: &Handle) {
     }
 }
 
-/// Compacts history that is too old, while this node leads.
+/// Compacts history beyond the retention while this node is the leader.
 async fn forget(retention: Retention, clock: Clock, handle: Handle) {
     let mut timeline = Timeline::new(retention);
     let Some(interval) = timeline.interval() else { return };
@@ -94,7 +97,7 @@ async fn forget(retention: Retention, clock: Clock, handle: Handle) {
         if handle.status().leader == Some(handle.node()) {
             match handle.propose(&Principal::Server, Command::Compact { revision }).await {
                 Ok(_) => tracing::info!("compacted the history up to revision {revision}"),
-                // The next round tries again, or somebody else has compacted further.
+                // The next round retries, unless a client has already compacted further.
                 Err(error) => tracing::debug!("cannot compact up to revision {revision}: {error}"),
             }
         }

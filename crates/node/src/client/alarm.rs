@@ -1,3 +1,5 @@
+//! The Alarm and Downgrade calls of the Maintenance service.
+
 use std::collections::BTreeSet;
 
 use althing_etcd_api::etcdserverpb as pb;
@@ -11,10 +13,9 @@ use super::credentials::Credentials;
 use crate::metrics::Method;
 
 impl Api {
-    /// Tells which alarms are raised, raises one or clears it.
+    /// Lists, raises or clears alarms.
     ///
-    /// That a node has no room is told as an alarm of its own for as long as that is so, and is
-    /// over by itself; the others are raised and cleared by whoever asks.
+    /// A node that is out of space also reports a local NOSPACE alarm, which clears automatically.
     pub(super) async fn alarm(
         &self,
         credentials: Credentials,
@@ -64,7 +65,7 @@ impl Api {
         pb::AlarmResponse { header, alarms }
     }
 
-    /// All that are raised, and that of this node if it has no room.
+    /// Returns the replicated alarms, plus the local NOSPACE alarm if this node is out of space.
     pub(super) fn alarms(&self) -> BTreeSet<Alarm> {
         let mut alarms = self.door.alarms();
         if self.is_out_of_space() {
@@ -73,7 +74,7 @@ impl Api {
         alarms
     }
 
-    /// Whether an alarm of this kind is raised, or this node has no room.
+    /// Whether an alarm of this kind is active, including the local NOSPACE alarm.
     pub(super) fn has_alarm(&self, kind: AlarmKind) -> bool {
         self.door.has_alarm(kind) || kind == AlarmKind::NoSpace && self.is_out_of_space()
     }
@@ -93,8 +94,8 @@ impl Api {
         Ok(pb::AlarmResponse { header: Some(self.header(revision, applied.term)), alarms })
     }
 
-    /// There is no earlier version whose nodes could read what this one writes, and this is said in
-    /// etcd's words.
+    /// Rejects every downgrade with etcd's error texts, because no earlier version can read this
+    /// version's data.
     pub(super) async fn downgrade(
         &self,
         credentials: Credentials,

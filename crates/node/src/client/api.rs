@@ -1,5 +1,4 @@
-//! The calls of the client API, whichever way they came in: gRPC and the JSON gateway both end
-//! here.
+//! The client API handlers that gRPC and the JSON gateway share.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -24,10 +23,10 @@ use super::{Limits, REQUEST_BYTES_MAX, VERSION_OF_ETCD, convert, status};
 use crate::handle::Handle;
 use crate::metrics::Method;
 
-/// With less space than this left, a write of common size is refused, so the store counts as full.
+/// With fewer free bytes than this, a typical write is rejected, so the store is reported as full.
 const SPACE_OF_A_WRITE: u64 = 1024;
 
-/// The calls of the client API. A clone is the same API.
+/// The handlers of the client API. Clones share their state.
 #[derive(Clone)]
 pub(super) struct Api {
     pub(super) door: Door,
@@ -35,11 +34,11 @@ pub(super) struct Api {
     pub(super) guard: Arc<Guard>,
     pub(super) throttle: Arc<Throttle>,
     pub(super) audit: Arc<Audit>,
-    /// How many more backups may be sent at the same time.
+    /// Limits the number of concurrent backup downloads.
     pub(super) backups: Arc<Semaphore>,
 }
 
-/// Each holds on to a state that the others leave behind.
+/// Maximum number of concurrent backup downloads. Each one keeps an old state in memory.
 const BACKUPS_AT_ONCE: usize = 2;
 
 impl Api {
@@ -121,8 +120,8 @@ impl Api {
         credentials: Credentials,
         message: pb::TxnRequest,
     ) -> Result<pb::TxnResponse, Status> {
-        // Read before anybody asks who sent it, which may take a while: a message of small
-        // operations takes up a hundred times its size.
+        // Convert before authentication, which may wait: a decoded message of many small operations
+        // occupies a hundred times its wire size.
         let txn = within_limit(&message).and_then(|()| {
             let txn = convert::txn(message).map_err(status::refused)?;
             validate_txn(&txn).map(|()| txn).map_err(status::rejected)
@@ -144,8 +143,8 @@ impl Api {
         .await
     }
 
-    /// The history is gone for readers when this answers, on every node that applied it; the memory
-    /// it took is freed afterwards, whether or not `physical` asked to wait for that.
+    /// Compacts the history. Every node that has applied the command rejects older reads. The
+    /// memory is freed later, even if the request sets `physical`.
     pub(super) async fn compact(
         &self,
         credentials: Credentials,
@@ -202,8 +201,8 @@ impl Api {
         .await
     }
 
-    /// Keys are kept in memory and there is no file that could have holes: what compaction left is
-    /// given back as time goes by, and there is nothing to wait for.
+    /// Only checks the permission. Keys live in memory, so there is no file to defragment, and the
+    /// memory of compacted history is freed in the background.
     pub(super) async fn defragment(
         &self,
         credentials: Credentials,
@@ -216,8 +215,8 @@ impl Api {
         .await
     }
 
-    /// The hash of everything that this node holds, the place in the log included: only nodes that
-    /// have come equally far have the same.
+    /// Returns the hash of this node's whole state, including the applied index. Hashes are
+    /// comparable only at the same index.
     pub(super) async fn hash(
         &self,
         credentials: Credentials,
@@ -235,8 +234,8 @@ impl Api {
         .await
     }
 
-    /// The hash of the keys up to a revision, the same on every node that has come that far and was
-    /// compacted as far.
+    /// Returns the hash of the keys up to a revision. It is equal on all nodes that have reached
+    /// that revision and have the same compacted revision.
     pub(super) async fn hash_kv(
         &self,
         credentials: Credentials,
@@ -259,7 +258,7 @@ impl Api {
         .await
     }
 
-    /// Whether writes are refused for lack of space.
+    /// Whether writes are rejected because of the quota.
     pub(super) fn is_out_of_space(&self) -> bool {
         let status = self.door.status();
         self.door.has_space_alarm()
@@ -271,13 +270,14 @@ impl Api {
             cluster_id: self.door.cluster().0,
             member_id: self.door.node().number(),
             revision,
-            // What was written in an earlier term and is answered in this one: clients take a term
-            // that goes back for a member that is behind.
+            // Never report an older term than the current one: clients treat a decreasing term as a
+            // sign of a stale member.
             raft_term: raft_term.max(self.door.term()),
         }
     }
 
-    /// Finds out who calls, makes the call on its behalf, and counts how it ended.
+    /// Authenticates and rate-limits the caller, runs `call`, and records the result in the metrics
+    /// and the audit log.
     pub(super) async fn admitted<T, F>(
         &self,
         method: Method,
@@ -290,7 +290,8 @@ impl Api {
         let mut who = None;
         let answer = self
             .counted(method, async {
-                // The witness knows no users, and tells anybody what it is and who else there is.
+                // The witness stores no users. It serves Status and MemberList without
+                // authentication.
                 let is_about_itself = matches!(method, Method::Status | Method::MemberList);
                 let caller = match is_about_itself && self.door.keeps_keys().is_err() {
                     true => Principal::Anonymous,
@@ -307,7 +308,7 @@ impl Api {
         answer
     }
 
-    /// Has it in the audit log that somebody was turned away in the middle of a call.
+    /// Writes an audit entry for a request that was denied inside a running stream.
     pub(super) fn tell_of_refusal(
         &self,
         method: Method,
@@ -355,12 +356,12 @@ fn code<T>(answer: &Result<T, Status>) -> Code {
     answer.as_ref().err().map_or(Code::Ok, Status::code)
 }
 
-/// What the protocol has room for.
+/// Folds a hash into the 32 bits that the etcd API provides.
 const fn folded(hash: u64) -> u32 {
     (hash ^ (hash >> 32)) as u32
 }
 
-/// etcd limits what goes into its log; reads may be larger.
+/// Rejects a message above the request size limit. As in etcd, plain range requests are exempt.
 fn within_limit(message: &impl Message) -> Result<(), Status> {
     if message.encoded_len() > REQUEST_BYTES_MAX {
         return Err(status::rejected(Rejection::RequestTooLarge));

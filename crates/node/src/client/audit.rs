@@ -1,3 +1,5 @@
+//! The audit log of administrative calls and denied requests.
+
 use std::sync::Mutex;
 use std::sync::PoisonError;
 use std::time::Instant;
@@ -8,24 +10,24 @@ use tonic::{Code, Status};
 use super::bucket::{Bucket, Rate};
 use crate::metrics::Method;
 
-/// Where an audit's lines can be told apart from a log's others.
+/// The `tracing` target of audit log entries.
 pub const AUDIT_TARGET: &str = "althing::audit";
 
-/// So many lines, or the disk could be filled by whoever is refused again and again.
+/// Rate limit for entries, so that repeatedly denied requests cannot fill the disk.
 const RATE: Rate = Rate { per_second: 100.0, burst: 1000.0 };
 
-/// So many letters of a name are told.
+/// Maximum number of characters of a user name in an entry.
 const NAME_LENGTH_MAX: usize = 128;
 
-/// Tells who did what only few may, and who was refused. Whoever is refused again and again must
-/// not keep the others' deeds out of it.
+/// Logs administrative calls and denied requests. Each kind has a separate rate limit, so a flood
+/// of denials cannot suppress administrative entries.
 #[derive(Default)]
 pub(super) struct Audit {
     deeds: Mutex<Lines>,
     refusals: Mutex<Lines>,
 }
 
-/// How many lines may still be written, and how many were left out.
+/// A token bucket for log entries, and the number of entries that it has dropped.
 struct Lines(Bucket, u64);
 
 impl Default for Lines {
@@ -35,8 +37,8 @@ impl Default for Lines {
 }
 
 impl Audit {
-    /// A call has ended, made by `who`, or by nobody that is known; with an error, if there was
-    /// one.
+    /// Logs a finished call if it is administrative or was denied. `who` is `None` for an anonymous
+    /// caller.
     pub(super) fn ended(&self, method: Method, who: Option<&str>, error: Option<&Status>) {
         let is_refused = error.is_some_and(|error| is_refusal(method, error));
         if !is_refused && !is_administrative(method) {
@@ -66,11 +68,11 @@ impl Audit {
     }
 }
 
-/// Whether somebody was turned away for who they are, or are not.
+/// Whether the error is an authentication or authorization failure.
 fn is_refusal(method: Method, error: &Status) -> bool {
     match error.code() {
         Code::PermissionDenied | Code::Unauthenticated => true,
-        // That is how etcd tells that nobody asked.
+        // etcd uses this code for wrong passwords and for missing credentials.
         Code::InvalidArgument => {
             method == Method::Authenticate || error.message() == Rejection::UserEmpty.to_string()
         }
@@ -78,8 +80,8 @@ fn is_refusal(method: Method, error: &Status) -> bool {
     }
 }
 
-/// What is told of whatever came of it: what changes who may do what, who belongs to the cluster,
-/// or what can still be read.
+/// Whether the method is always logged: logins, maintenance, compaction, and changes to users,
+/// roles or members.
 fn is_administrative(method: Method) -> bool {
     match method.service() {
         "etcdserverpb.Auth" => !matches!(

@@ -1,12 +1,14 @@
+//! Runs expensive request work on blocking threads.
+
 use tokio::sync::Semaphore;
 use tokio::task::spawn_blocking;
 use tonic::Status;
 
-/// Does what may take its time on a thread where nobody waits for it, a few at once. `begin` is
-/// called when its turn has come, and gives the work.
+/// Runs work on a blocking thread, at most four jobs at a time. `begin` is called once a permit is
+/// available, and returns the job.
 ///
 /// # Errors
-/// The server stops.
+/// Fails if the server is shutting down.
 pub(super) async fn beside<W, T>(begin: impl FnOnce() -> W) -> Result<T, Status>
 where
     W: FnOnce() -> T + Send + 'static,
@@ -17,7 +19,7 @@ where
         unreachable!("the semaphore is never closed");
     };
     let work = begin();
-    // A client that goes away meanwhile makes no room for the next before the work is done.
+    // Hold the permit until the work finishes, even if the client disconnects.
     let done = spawn_blocking(move || {
         let outcome = work();
         drop(turn);

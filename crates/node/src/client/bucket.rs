@@ -1,28 +1,30 @@
+//! A token bucket for rate limits.
+
 use std::time::{Duration, Instant};
 
-/// A token bucket: so many at a time, and so many a second in the long run.
+/// A token bucket, which allows bursts but limits the average rate.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Bucket {
     tokens: f64,
     at: Instant,
 }
 
-/// How fast a bucket fills, and how much it holds.
+/// The refill rate and capacity of a token bucket.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Rate {
-    /// A second.
+    /// Tokens added per second.
     pub(super) per_second: f64,
-    /// At a time.
+    /// Maximum number of tokens in the bucket.
     pub(super) burst: f64,
 }
 
 impl Bucket {
-    /// A full one.
+    /// Creates a full bucket.
     pub(super) const fn full(rate: Rate, now: Instant) -> Self {
         Self { tokens: rate.burst, at: now }
     }
 
-    /// Takes one, if there is one.
+    /// Takes one token. Returns `false` if the bucket is empty.
     pub(super) fn take(&mut self, rate: Rate, now: Instant) -> bool {
         self.fill(rate, now);
         let is_there = self.tokens >= 1.0;
@@ -30,7 +32,7 @@ impl Bucket {
         is_there
     }
 
-    /// Whether it is as if nobody had ever taken any.
+    /// Whether the bucket has refilled completely.
     pub(super) fn is_full(&mut self, rate: Rate, now: Instant) -> bool {
         self.fill(rate, now);
         self.tokens >= rate.burst
@@ -56,7 +58,7 @@ mod tests {
             |milliseconds| bucket.take(rate, start + Duration::from_millis(milliseconds));
         assert_eq!([take(0), take(0), take(0), take(0)], [true, true, true, false]);
         assert_eq!([take(99), take(101), take(102)], [false, true, false]);
-        // A long rest fills it to its brim and no further.
+        // A long pause refills the bucket only up to its capacity.
         assert_eq!([take(9000), take(9000), take(9000), take(9000)], [true, true, true, false]);
     }
 

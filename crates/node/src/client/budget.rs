@@ -1,3 +1,5 @@
+//! Memory budgets that all client connections share, and metering of request bodies.
+
 use std::error::Error;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -8,16 +10,15 @@ use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use tonic::Status;
 
-/// How many bytes are held for clients, over all connections: of requests that have not arrived
-/// whole, or of answers that were not read. Without it a thousand streams of each of a thousand
-/// connections could each hold most of a message.
+/// A server-wide allowance, such as the bytes of incomplete requests or of unread responses.
+/// Without it, every stream of every connection could buffer a nearly complete message.
 pub(super) struct Budget {
     whole: usize,
     left: AtomicI64,
 }
 
 impl Budget {
-    /// So many bytes.
+    /// Creates a budget of `bytes`.
     pub(super) fn new(bytes: usize) -> Arc<Self> {
         Arc::new(Self { whole: bytes, left: AtomicI64::new(bytes as i64) })
     }
@@ -31,18 +32,18 @@ impl Budget {
         self.whole.div_ceil(2)
     }
 
-    /// Takes so many, if they are left.
+    /// Takes `bytes` if that much is left.
     fn take(&self, bytes: usize) -> bool {
         self.take_from(bytes as i64, bytes)
     }
 
-    /// Takes so many, if any are left: for what can be larger than the whole budget.
+    /// Takes `bytes` if anything is left. This admits an item that is larger than the whole budget.
     pub(super) fn overdraw(&self, bytes: usize) -> bool {
         self.take_from(1, bytes)
     }
 
-    /// Takes so many, also from what is kept back for what is small: three quarters of the budget
-    /// more, of which the last of the large ones may have overdrawn half.
+    /// Takes `bytes`, using the reserve for small responses if necessary. The reserve is an extra
+    /// three quarters of the budget. One large response can overdraw half of the budget.
     pub(super) fn take_reserved(&self, bytes: usize) -> bool {
         self.take_from(bytes as i64 - self.whole as i64 / 4 * 3, bytes)
     }
@@ -57,10 +58,10 @@ impl Budget {
     }
 }
 
-/// The body of a request, charged to a budget for as long as it lives.
+/// A request body whose received bytes are charged to a budget until it is dropped.
 ///
-/// A body of one message is gone once that has arrived. A stream of them lives on, and what it sent
-/// has mostly been taken from it: it is charged no more than the largest message that it may send.
+/// A unary body is dropped once its message has arrived. A streaming body stays open after its
+/// messages are consumed, so its charge is capped.
 pub(super) struct Metered<B = super::RequestBody> {
     body: B,
     budget: Arc<Budget>,
@@ -69,7 +70,7 @@ pub(super) struct Metered<B = super::RequestBody> {
 }
 
 impl<B> Metered<B> {
-    /// The body, which may be charged up to `charged_max` bytes.
+    /// Wraps `body` and charges at most `charged_max` bytes for it.
     pub(super) const fn new(body: B, budget: Arc<Budget>, charged_max: usize) -> Self {
         Self { body, budget, charged: 0, charged_max }
     }

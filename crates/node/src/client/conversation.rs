@@ -1,3 +1,5 @@
+//! A stream wrapper that replays the bytes read during protocol detection.
+
 use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
@@ -8,8 +10,8 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use super::authority::AuthorityFilter;
 use crate::places::Place;
 
-/// A connection whose first bytes were read already, and are there to be read again; every other
-/// byte is noticed at its place.
+/// A connection that first replays bytes that were already read. Each later read marks its
+/// connection slot as active.
 pub(super) struct Conversation<S> {
     /// Bytes to deliver before the stream is read again.
     pending: Vec<u8>,

@@ -1,7 +1,7 @@
-//! Between etcd's messages and the keyspace's types.
+//! Conversions between etcd's protobuf messages and keyspace types.
 //!
-//! What a message leaves open (an operation of no kind, an enum number nobody defined) is refused
-//! here, so that a command in the log always means something.
+//! Undefined input, such as an empty operation or an unknown enum value, is rejected here. Every
+//! command in the log is therefore well-formed.
 
 use althing_etcd_api::etcdserverpb as pb;
 use althing_etcd_api::mvccpb;
@@ -16,20 +16,20 @@ use pb::request_op::Request;
 use pb::response_op::Response;
 use tonic::Status;
 
-/// Why a message cannot be turned into a request of the keyspace.
+/// An error from converting a protobuf request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Refusal {
-    /// The keyspace has a word for it.
+    /// The error has a matching keyspace rejection.
     Rejected(Rejection),
-    /// A comparison's result or target has a number that means nothing. etcd takes such a
-    /// comparison to hold, which nobody can have meant.
+    /// A comparison has an unknown result or target. etcd treats such a comparison as true, which
+    /// is never intended.
     UnknownCompare,
 }
 
-/// The read that a message asks for.
+/// Converts a range request.
 ///
 /// # Errors
-/// The sort order or the sort target is none that there is.
+/// Fails on an unknown sort order or sort target.
 pub(super) fn range(message: pb::RangeRequest) -> Result<Range, Refusal> {
     use pb::range_request::{SortOrder as Order, SortTarget as Target};
     let sort_order = match Order::try_from(message.sort_order) {
@@ -63,7 +63,6 @@ pub(super) fn range(message: pb::RangeRequest) -> Result<Range, Refusal> {
     })
 }
 
-/// The write that a message asks for.
 pub(super) fn put(message: pb::PutRequest) -> Put {
     Put {
         key: message.key.as_ref().into(),
@@ -75,7 +74,6 @@ pub(super) fn put(message: pb::PutRequest) -> Put {
     }
 }
 
-/// The deletion that a message asks for.
 pub(super) fn delete_range(message: pb::DeleteRangeRequest) -> DeleteRange {
     DeleteRange {
         key: message.key.as_ref().into(),
@@ -84,11 +82,10 @@ pub(super) fn delete_range(message: pb::DeleteRangeRequest) -> DeleteRange {
     }
 }
 
-/// The transaction that a message asks for.
+/// Converts a transaction request, including nested transactions.
 ///
 /// # Errors
-/// What it holds at any depth is refused: an operation of no kind, a comparison or a sort order
-/// that nobody defined.
+/// Fails on an empty operation, an unknown comparison or an unknown sort option at any depth.
 pub(super) fn txn(message: pb::TxnRequest) -> Result<Txn, Refusal> {
     Ok(Txn {
         compare: message.compare.into_iter().map(compare).collect::<Result<_, _>>()?,
@@ -98,7 +95,7 @@ pub(super) fn txn(message: pb::TxnRequest) -> Result<Txn, Refusal> {
 }
 
 fn operation(message: pb::RequestOp) -> Result<Operation, Refusal> {
-    // etcd's words for an operation of no kind, odd as they are.
+    // etcd reports an empty operation as "key not found".
     match message.request.ok_or(Refusal::Rejected(Rejection::KeyNotFound))? {
         Request::RequestRange(message) => range(message).map(Operation::Range),
         Request::RequestPut(message) => Ok(Operation::Put(put(message))),
@@ -116,8 +113,7 @@ fn compare(message: pb::Compare) -> Result<Compare, Refusal> {
         Ok(Relation::NotEqual) => CompareResult::NotEqual,
         Err(_) => return Err(Refusal::UnknownCompare),
     };
-    // The target decides, as in etcd: an operand for another one counts as not given, and one that
-    // isn't given is zero or empty.
+    // As in etcd, the target selects the operand. A missing or mismatched operand is zero or empty.
     let given = message.target_union;
     let target = match (Target::try_from(message.target), given) {
         (Ok(Target::Version), Some(TargetUnion::Version(given))) => CompareTarget::Version(given),
@@ -146,7 +142,6 @@ fn compare(message: pb::Compare) -> Result<Compare, Refusal> {
     })
 }
 
-/// What a read found, under `header`.
 pub(super) fn range_response(reply: RangeReply, header: pb::ResponseHeader) -> pb::RangeResponse {
     pb::RangeResponse {
         header: Some(header),
@@ -156,12 +151,10 @@ pub(super) fn range_response(reply: RangeReply, header: pb::ResponseHeader) -> p
     }
 }
 
-/// What a write did, under `header`.
 pub(super) fn put_response(reply: PutReply, header: pb::ResponseHeader) -> pb::PutResponse {
     pb::PutResponse { header: Some(header), prev_kv: reply.previous.map(key_value) }
 }
 
-/// What a deletion did, under `header`.
 pub(super) fn delete_range_response(
     reply: DeleteRangeReply,
     header: pb::ResponseHeader,
@@ -173,10 +166,10 @@ pub(super) fn delete_range_response(
     }
 }
 
-/// What a transaction did, under `header`.
+/// Converts a transaction reply.
 ///
 /// # Errors
-/// It is done, and what it read is too much to tell.
+/// Fails if the transaction was applied but its read results were too large to keep.
 pub(super) fn txn_response(
     reply: TxnReply,
     header: pb::ResponseHeader,
@@ -215,7 +208,7 @@ fn operation_response(reply: OperationReply) -> Result<pb::ResponseOp, Status> {
     Ok(pb::ResponseOp { response: Some(response) })
 }
 
-/// The header of an answer inside a transaction's: who answered stands in the outer one.
+/// Builds the header of a nested response. Only the outer header identifies the member.
 fn revision_only(revision: i64) -> pb::ResponseHeader {
     pb::ResponseHeader { revision, ..pb::ResponseHeader::default() }
 }
@@ -224,7 +217,6 @@ fn key_values(kvs: Vec<KeyValue>) -> Vec<mvccpb::KeyValue> {
     kvs.into_iter().map(key_value).collect()
 }
 
-/// What happened to a key.
 pub(super) fn event(event: Event) -> mvccpb::Event {
     use mvccpb::event::EventType;
     let kind = if event.is_delete { EventType::Delete } else { EventType::Put };
@@ -235,14 +227,14 @@ pub(super) fn event(event: Event) -> mvccpb::Event {
     }
 }
 
-/// A key, counted and not copied.
+/// Converts a key to `Bytes` without copying it.
 pub(super) fn bytes(key: &Key) -> Bytes {
     Bytes::from_owner(key.clone())
 }
 
 pub(super) fn key_value(kv: KeyValue) -> mvccpb::KeyValue {
     mvccpb::KeyValue {
-        // The store's own bytes, counted and not copied.
+        // Share the keyspace's reference-counted buffers instead of copying them.
         key: Bytes::from_owner(kv.key),
         value: Bytes::from_owner(kv.value),
         create_revision: kv.create_revision,
@@ -336,7 +328,7 @@ mod tests {
             (Target::Mod, TargetUnion::ModRevision(7), CompareTarget::ModRevision(7)),
             (Target::Value, TargetUnion::Value("v".into()), CompareTarget::Value("v".into())),
             (Target::Lease, TargetUnion::Lease(7), CompareTarget::Lease(7)),
-            // An operand for another target counts as not given.
+            // An operand for a different target is ignored.
             (Target::Version, TargetUnion::Lease(7), CompareTarget::Version(0)),
             (Target::Value, TargetUnion::Version(7), CompareTarget::Value("".into())),
         ];

@@ -46,7 +46,7 @@ impl fmt::Display for AllowedOrigins {
     }
 }
 
-/// Answers the preflight request of an allowed origin.
+/// Responds to the preflight request of an allowed origin.
 pub(super) fn preflight(request: &HeaderMap) -> Response<Body> {
     let mut response = Response::new(Body::empty());
     *response.status_mut() = StatusCode::NO_CONTENT;

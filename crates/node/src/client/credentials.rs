@@ -1,3 +1,5 @@
+//! Extracts tokens and certificate names from client requests.
+
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -11,28 +13,29 @@ use zeroize::Zeroizing;
 const TOKEN_HEADERS: [&str; 4] =
     ["token", "grpc-metadata-token", "authorization", "grpc-metadata-authorization"];
 
-/// The name in the certificate that a client has shown and that was checked, for the listener to
-/// put among a request's extensions. Its user is the one of the same name; a token goes before it.
+/// The common name of a verified client certificate, stored in the request extensions by the
+/// listener. It authenticates the user of that name, unless the request also has a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateName(pub Arc<str>);
 
-/// Where a client is, for the listener to put among a request's extensions.
+/// The IP address of the client, stored in the request extensions by the listener.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ClientAddress(pub(super) IpAddr);
 
-/// What a request brought along to prove on whose behalf it is made.
+/// The authentication data of a request.
 #[derive(Clone, Default)]
 pub(super) struct Credentials {
     pub(super) token: Option<Zeroizing<String>>,
     pub(super) certificate: Option<CertificateName>,
-    /// Where it came from, if that is known. It proves nothing.
+    /// The client's IP address, if known. It is used for rate limiting and never for
+    /// authentication.
     pub(super) address: Option<IpAddr>,
     /// Whether the request has the `hasleader` header.
     pub(super) requires_leader: bool,
 }
 
 impl Credentials {
-    /// Those of a gRPC request.
+    /// Reads the credentials of a gRPC request.
     pub(super) fn of<T>(request: &Request<T>) -> Self {
         Self::found(request.metadata().as_ref(), request.extensions())
     }

@@ -1,8 +1,7 @@
-//! The door between whatever serves clients and the node: nothing behind it can be read, written or
-//! learned of but on behalf of somebody who may.
+//! Authenticated and authorized access to the node for client services.
 //!
-//! The handle is in here and nowhere else in this half of the server, so that a call which forgot
-//! to ask would not compile.
+//! The API handlers cannot reach the underlying [`Handle`]. Every method that reads or writes keys
+//! takes a [`Principal`], so a handler that skips authentication does not compile.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,34 +25,35 @@ use crate::metrics::Metrics;
 use crate::tokens::{recognise, wall_clock_seconds};
 use crate::watches::Watches;
 
-/// Reads that go through so many keys leave the runtime's thread: fewer are read in less time than
-/// it takes to move the work.
+/// A read of at least this many keys runs on a blocking thread. A smaller read takes less time than
+/// the thread switch.
 const KEYS_READ_IN_PLACE: usize = 1000;
 
-/// The way to the node. A clone is the same way.
+/// A node handle that checks the caller's permissions. Clones refer to the same node.
 #[derive(Clone)]
 pub(super) struct Door {
     handle: Handle,
     jwt: Option<Arc<Jwt>>,
 }
 
-/// On whose behalf something is asked.
+/// Authentication and permission checks.
 impl Door {
     pub(super) fn new(handle: Handle, jwt: Option<Arc<Jwt>>) -> Self {
         Self { handle, jwt }
     }
 
-    /// Who brought these credentials along. While users don't count, they need not be good.
+    /// Resolves credentials to a principal. Invalid tokens are ignored while authentication is
+    /// disabled.
     ///
     /// # Errors
-    /// They are no good, or no good any more; or this server is the witness, and serves nobody.
+    /// Fails if the token is invalid or expired, or if this node is the witness.
     pub(super) async fn identify(&self, credentials: &Credentials) -> Result<Principal, Status> {
         self.keeps_keys()?;
         if let Some(token) = &credentials.token {
             if let Some(principal) = self.known_by(token) {
                 return Ok(principal);
             }
-            // It may have been given out elsewhere a moment ago, or before this node stopped.
+            // The token may be newer than the local state, so catch up and look again.
             self.linearizable().await?;
             return match self.known_by(token) {
                 Some(principal) => Ok(principal),
@@ -67,10 +67,10 @@ impl Door {
         }))
     }
 
-    /// Whether there is anything to serve clients with.
+    /// Checks that this node can serve clients.
     ///
     /// # Errors
-    /// This server is the witness: it names those who can be asked.
+    /// Fails on the witness. The error lists the members that store keys.
     pub(super) fn keeps_keys(&self) -> Result<(), Status> {
         if self.handle.is_witness() { Err(status::witness(&self.handle.status())) } else { Ok(()) }
     }
@@ -80,17 +80,17 @@ impl Door {
         let known = self.handle.tokens().find(&digest);
         let (None, Some(jwt)) = (&known, &self.jwt) else { return known };
         let claim = jwt.check(token, wall_clock_seconds())?;
-        // A signature costs more to check than a token to remember.
+        // Cache the result, because verifying a signature is slower than a lookup.
         let name = Arc::from(claim.username);
         let end = Instant::now() + claim.left;
         self.handle.tokens().checked(digest, Arc::clone(&name), claim.revision, end);
         Some(Principal::User { name, since: claim.revision })
     }
 
-    /// Whether the principal may do it, as the cluster has it by now.
+    /// Checks a permission. Before denying it, catches up with the cluster and checks again.
     ///
     /// # Errors
-    /// It may not, or that could not be found out.
+    /// Fails if the permission is denied or the node cannot catch up.
     pub(super) async fn may(
         &self,
         principal: &Principal,
@@ -99,38 +99,38 @@ impl Door {
         if self.handle.keyspace().view(principal).may(ask).is_ok() {
             return Ok(());
         }
-        // It may have become allowed elsewhere a moment ago.
+        // The permission may have just been granted through another node.
         self.linearizable().await?;
         self.handle.keyspace().view(principal).may(ask).map_err(status::rejected)
     }
 
-    /// What the password of the user of this name is checked against, and since when it is. For the
-    /// server's own use: it is not to be told.
+    /// Returns a user's password hash and the auth revision at which it was set. The hash must
+    /// never reach a client.
     pub(super) fn password_of(&self, name: &str) -> Option<(PasswordHash, u64)> {
         let keyspace = self.handle.keyspace();
         let user = keyspace.auth().user(name)?;
         Some((user.password()?.clone(), user.since()))
     }
 
-    /// Tells every node that somebody has proved to be a user.
+    /// Replicates a new simple token to all nodes.
     ///
     /// # Errors
-    /// The password was changed meanwhile; or as any command.
+    /// Fails if the password has changed in the meantime, or if the proposal fails.
     pub(super) async fn sign_in(&self, sign_in: SignIn) -> Result<Applied, Status> {
         let signed_in = self.handle.propose(&Principal::Server, Command::SignIn(sign_in)).await;
         signed_in.map_err(status::failed)
     }
 
-    /// Whether users count, and how often they and roles were changed.
+    /// Whether authentication is enabled in the local state.
     pub(super) fn users_now(&self) -> (bool, u64) {
         let keyspace = self.handle.keyspace();
         (keyspace.auth().is_enabled(), keyspace.auth().revision())
     }
 
-    /// What is known of users and roles, for who looks after them.
+    /// Gives an administrator read access to all users and roles.
     ///
     /// # Errors
-    /// The principal does not.
+    /// Fails if the principal is not an administrator.
     pub(super) fn users<T>(
         &self,
         principal: &Principal,
@@ -142,7 +142,7 @@ impl Door {
     }
 }
 
-/// Writing and reading.
+/// Reads and writes.
 impl Door {
     pub(super) async fn propose(
         &self,
@@ -152,7 +152,7 @@ impl Door {
         self.try_propose(principal, command).await.map_err(status::failed)
     }
 
-    /// As [`Self::propose`], for who wants to know what went wrong.
+    /// Works like [`Self::propose`], but returns a typed error.
     pub(super) async fn try_propose(
         &self,
         principal: &Principal,
@@ -162,7 +162,7 @@ impl Door {
         in_span("commit and apply", self.handle.propose(principal, command)).await
     }
 
-    /// What `answer` makes of what is found.
+    /// Reads a range and passes the reply to `answer`. Large ranges are read on a blocking thread.
     pub(super) async fn read<T: Send + 'static>(
         &self,
         principal: &Principal,
@@ -183,7 +183,8 @@ impl Door {
         txn: Txn,
     ) -> Result<TxnReply, Status> {
         validate_txn(&txn).map_err(status::rejected)?;
-        // One that reads nothing still compares, and nobody said that it may compare with the past.
+        // A transaction without operations has no `serializable` flag, so its comparisons must be
+        // linearizable.
         let reads_nothing = txn.success.is_empty() && txn.failure.is_empty();
         match reads_nothing || !txn.is_serializable() {
             true => self.linearizable().await?,
@@ -201,7 +202,7 @@ impl Door {
         self.beside(principal, move |view| view.read_txn(&txn)).await
     }
 
-    /// Looks at the keyspace as it is here and now.
+    /// Runs `look` on the principal's view of the local keyspace.
     pub(super) fn look<T>(
         &self,
         principal: &Principal,
@@ -210,7 +211,8 @@ impl Door {
         look(self.handle.keyspace().view(principal)).map_err(status::rejected)
     }
 
-    /// Looks at the keyspace as it is now, on a thread where that may take its time; writes go on.
+    /// Runs `look` on the principal's view of a snapshot, on a blocking thread. Writes continue
+    /// meanwhile.
     async fn beside<T: Send + 'static>(
         &self,
         principal: &Principal,
@@ -220,10 +222,10 @@ impl Door {
         self.digest(move |snapshot| look(snapshot.view(&principal))).await
     }
 
-    /// Makes something of the whole state that tells nothing of what is in it.
+    /// Computes a hash of a keyspace snapshot on a blocking thread.
     ///
     /// # Errors
-    /// The principal does not look after servers.
+    /// Fails if the principal is not an administrator.
     pub(super) async fn hash<T: Send + 'static>(
         &self,
         principal: &Principal,
@@ -237,10 +239,10 @@ impl Door {
         .await
     }
 
-    /// The whole state, for a backup.
+    /// Returns a snapshot of the whole keyspace for a backup.
     ///
     /// # Errors
-    /// The principal does not look after servers.
+    /// Fails if the principal is not an administrator.
     pub(super) async fn whole(&self, principal: &Principal) -> Result<Snapshot, Status> {
         self.may(principal, AccessRequest::Administer).await?;
         Ok(self.handle.keyspace().snapshot())
@@ -257,7 +259,8 @@ impl Door {
         made.await?.map_err(status::rejected)
     }
 
-    /// Whether a read of these ranges is over in no time. It need not wait behind long ones then.
+    /// Whether the ranges contain few enough keys to be read inline, without queueing behind large
+    /// reads.
     fn is_short<'a>(&self, ranges: impl IntoIterator<Item = (&'a Key, &'a Key)>) -> bool {
         let (keyspace, mut left) = (self.handle.keyspace(), KEYS_READ_IN_PLACE);
         ranges.into_iter().all(|(key, range_end)| {
@@ -266,11 +269,11 @@ impl Door {
         })
     }
 
-    /// Reads the history from `revision` on, for a watch of `range`; with it comes the revision
-    /// that the keyspace is at.
+    /// Passes the current revision and the history from `revision` onward to `read`, for a watch on
+    /// `range`.
     ///
     /// # Errors
-    /// The principal may not read the range, or the history is not known any more.
+    /// Fails if the principal may not read the range, or if the revision was compacted.
     pub(super) fn read_history<T>(
         &self,
         principal: &Principal,
@@ -286,7 +289,7 @@ impl Door {
     /// Works like [`Self::read_history`], on another thread and without blocking writes.
     ///
     /// # Errors
-    /// The outer error means that the server stops.
+    /// The outer error means that the server is shutting down.
     pub(super) async fn read_long_history<T: Send + 'static>(
         &self,
         principal: &Principal,
@@ -305,7 +308,7 @@ impl Door {
         .await
     }
 
-    /// Gives a lease all of its time again; `None` if there is no such lease.
+    /// Renews a lease and returns its TTL in seconds, or `None` if the lease does not exist.
     pub(super) async fn keep_alive(
         &self,
         principal: &Principal,
@@ -316,7 +319,7 @@ impl Door {
         self.handle.keep_alive(lease).await.map_err(status::failed)
     }
 
-    /// How much time a lease has, or `None` if there is no such lease.
+    /// Returns the remaining time of a lease, or `None` if the lease does not exist.
     pub(super) async fn lease_time(
         &self,
         principal: &Principal,
@@ -328,10 +331,10 @@ impl Door {
     }
 }
 
-/// Who belongs to the cluster, and who leads it.
+/// Membership changes and leadership transfer.
 impl Door {
-    /// Only who looks after servers changes them. Nobody looks at that again, so it has to be known
-    /// as the cluster has it now: a node that starts knows of no users yet.
+    /// Requires an administrator, checked against up-to-date state. These operations are not
+    /// authorized again when applied, and a node that has just started may not know any users yet.
     async fn may_administer(&self, principal: &Principal) -> Result<(), Status> {
         self.linearizable().await?;
         self.may(principal, AccessRequest::Administer).await
@@ -386,15 +389,15 @@ impl Door {
     }
 }
 
-/// What anybody may know: nothing of it is a key or a name.
+/// Node state that needs no permission, because it contains no keys or user names.
 impl Door {
     pub(super) async fn linearizable(&self) -> Result<(), Status> {
         in_span("confirm the read", self.handle.linearizable()).await.map_err(status::failed)?;
-        // One that joins may have learned only now that it is the witness.
+        // A joining node may only now have learned that it is the witness.
         self.keeps_keys()
     }
 
-    /// Waits until what is read here is no older than this server's start.
+    /// Waits until the local keyspace contains every write acknowledged before this node started.
     pub(super) async fn caught_up(&self) -> Result<(), Status> {
         self.handle.caught_up().await.map_err(status::failed)
     }
@@ -435,7 +438,6 @@ impl Door {
         self.handle.node()
     }
 
-    /// The node at this moment, for its own pages, and for who may know.
     pub(super) fn status(&self) -> crate::handle::Status {
         self.handle.status()
     }

@@ -1,4 +1,5 @@
-//! Elections: whoever is first in the line leads, and its key's value is what it says about itself.
+//! The Election service. The first member of the wait queue is the leader, and the value of its key
+//! is the leader's payload.
 
 use std::sync::Arc;
 
@@ -15,7 +16,7 @@ use super::{Api, convert, line};
 use crate::metrics::Method;
 use crate::watches::Mailbox;
 
-/// The leaders that somebody observes.
+/// The response stream of an Observe call.
 pub(super) type Leaders = ReceiverStream<Result<pb::LeaderResponse, Status>>;
 
 impl Api {
@@ -61,7 +62,7 @@ impl Api {
         self.admitted(Method::Resign, &credentials, |caller| async move {
             let leader = message.leader.ok_or_else(no_leader_key)?;
             let delete = Operation::DeleteRange(DeleteRange::key(leader.key.as_ref()));
-            // Who does not lead has nothing to give up.
+            // Resigning succeeds even if the caller is not the leader.
             let done = self.while_placed(&caller, &leader.key, leader.rev, vec![delete]).await?;
             let revision = match done {
                 Some(done) => done.revision,
@@ -86,8 +87,7 @@ impl Api {
         .await
     }
 
-    /// Tells of the leader as it is, and each time that this changes. What changes faster than it
-    /// is read is told as it is by then.
+    /// Streams the current leader and later changes. A slow client skips intermediate states.
     pub(super) fn observe(&self, credentials: Credentials, message: pb::LeaderRequest) -> Leaders {
         let (answers, stream) = mpsc::channel(1);
         let api = self.clone();
@@ -101,7 +101,7 @@ impl Api {
                 }
             });
             if let Err(status) = observed.await {
-                // A client that is gone does not miss it.
+                // The client may have disconnected.
                 let _ = answers.send(Err(status)).await;
             }
         });

@@ -1,7 +1,7 @@
-//! etcd's JSON gateway: the same calls as over gRPC, as JSON in the body of a POST.
+//! etcd's JSON gateway: the gRPC calls as POST requests with JSON bodies.
 //!
-//! What is compatible here is what etcd 3.4 and 3.5 answer, error bodies and status codes included,
-//! since several clients speak nothing else (Patroni, the PHP, Perl and Lua clients).
+//! Responses match etcd 3.4 and 3.5, including error bodies and status codes. Several clients use
+//! only this gateway: Patroni and the PHP, Perl and Lua clients.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -29,7 +29,7 @@ use super::json::parse;
 use super::outgoing::Large;
 use super::{Api, MESSAGE_BYTES_MAX, json_stream};
 
-/// The gateway's routes: `/v3/` and the older spelling that etcd 3.4 still answers to.
+/// Builds the gateway routes under `/v3` and under `/v3beta`, which etcd 3.4 still serves.
 pub(super) fn router(api: &Api) -> Router {
     ["/v3", "/v3beta"]
         .into_iter()
@@ -96,7 +96,7 @@ fn routes(api: &Api) -> Router {
         .fallback(not_served)
 }
 
-/// Who belongs to the cluster, and who leads it.
+/// Builds the routes for membership and leadership transfer.
 fn members(api: &Api) -> Router {
     Router::new()
         .route(
@@ -125,7 +125,7 @@ fn members(api: &Api) -> Router {
         )
 }
 
-/// Locks and elections.
+/// Builds the routes for locks and elections.
 fn lines(api: &Api) -> Router {
     Router::new()
         .route(
@@ -155,7 +155,7 @@ fn lines(api: &Api) -> Router {
         .route("/election/observe", observe(api))
 }
 
-/// Users.
+/// Builds the routes for authentication and users.
 fn users(api: &Api) -> Router {
     Router::new()
         .route(
@@ -207,7 +207,7 @@ fn users(api: &Api) -> Router {
         )
 }
 
-/// Roles.
+/// Builds the routes for roles.
 fn roles(api: &Api) -> Router {
     Router::new()
         .route(
@@ -294,7 +294,7 @@ fn observe(api: &Api) -> MethodRouter {
     })
 }
 
-/// A route whose body is a stream of messages and whose answer is another.
+/// Builds a route for a bidirectional streaming call.
 fn stream<Q, A, F, S>(api: &Api, method: F) -> MethodRouter
 where
     Q: DeserializeOwned + Default + Send + 'static,
@@ -309,8 +309,8 @@ where
     })
 }
 
-/// Answers as the gateway streams them: each in a line of its own. The head of the response waits
-/// for the first one, and says if that is an error.
+/// Streams responses as newline-delimited JSON. The HTTP head waits for the first response, and
+/// takes its status code from it.
 async fn as_lines<A>(answers: impl Stream<Item = Result<A, Status>> + Send + 'static) -> Response
 where
     A: Message + Serialize + 'static,
@@ -349,7 +349,7 @@ fn error_line(status: &Status) -> Vec<u8> {
     line.to_string().into_bytes()
 }
 
-/// A route that reads a message, makes a call, and writes what it answered.
+/// Builds a route for a unary call.
 fn call<Q, A, F, R>(api: &Api, method: F) -> MethodRouter
 where
     Q: DeserializeOwned + Default + Send + 'static,
@@ -375,10 +375,10 @@ where
     })
 }
 
-/// Base64 makes four bytes of three, and a name and a quote cost something too.
+/// Maximum size of a request body in bytes. It allows for the overhead of Base64 and JSON.
 const BODY_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
 
-/// How long a body may take to arrive.
+/// Maximum time to receive a request body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 async fn read<Q: DeserializeOwned + Default>(body: Body) -> Result<Q, Status> {
@@ -397,13 +397,13 @@ fn written(answer: &impl Serialize) -> Result<Vec<u8>, Status> {
     serde_json::to_vec(answer).map_err(|error| Status::internal(error.to_string()))
 }
 
-/// Whether a request or an answer with this head is one of gRPC.
+/// Whether the headers have a gRPC content type.
 pub(super) fn is_grpc(headers: &HeaderMap) -> bool {
     let content_type = headers.get(CONTENT_TYPE);
     content_type.is_some_and(|it| it.as_bytes().starts_with(b"application/grpc"))
 }
 
-/// An error, for whoever speaks as a head like this says.
+/// Builds an error response as gRPC or JSON, depending on the content type in `headers`.
 pub(super) fn refused(headers: &HeaderMap, status: Status) -> http::Response<tonic::body::Body> {
     if is_grpc(headers) {
         return status.into_http();
@@ -411,7 +411,7 @@ pub(super) fn refused(headers: &HeaderMap, status: Status) -> http::Response<ton
     failure(&status).map(tonic::body::Body::new)
 }
 
-/// An error in the gateway's shape.
+/// Builds an error response in the gateway's JSON format.
 pub(super) fn failure(status: &Status) -> Response {
     let body = json!({
         "error": status.message(),
@@ -426,7 +426,7 @@ fn as_json(status: StatusCode, body: Vec<u8>) -> Response {
     (status, [content_type], body).into_response()
 }
 
-/// The HTTP status that gRPC's gateways give a gRPC code.
+/// Maps a gRPC code to the HTTP status that grpc-gateway uses.
 fn http_status(code: Code) -> StatusCode {
     match code {
         Code::Ok => StatusCode::OK,

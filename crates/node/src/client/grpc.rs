@@ -1,4 +1,4 @@
-//! The gRPC services: each call of the protocol to the call of the API with the same name.
+//! The KV, Cluster and Maintenance gRPC services, which forward to the `Api` handlers.
 
 use std::pin::Pin;
 
@@ -14,7 +14,7 @@ use super::Api;
 use super::credentials::Credentials;
 use super::outgoing::Large;
 
-/// An answer that may be of any size.
+/// Wraps a message in a response, and marks a large one for encoding on a blocking thread.
 fn answer<T: Message>(message: T) -> Response<T> {
     let is_large = Large::is(&message);
     let mut answer = Response::new(message);

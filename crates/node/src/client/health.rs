@@ -1,5 +1,5 @@
-//! Is this server well? `/health` answers as etcd does, `/livez` says whether restarting it would
-//! help, `/readyz` whether to send it clients.
+//! HTTP health endpoints: etcd's `/health`, the liveness probe `/livez` and the readiness probe
+//! `/readyz`.
 
 use althing_keyspace::AlarmKind;
 use axum::extract::{Path, RawQuery, State};
@@ -21,22 +21,22 @@ pub(super) fn router(api: Api) -> Router {
         .with_state(api)
 }
 
-/// One question about this server's health.
+/// One named health check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Check {
-    /// Its disk does what it is told.
+    /// The storage has not failed.
     Storage,
-    /// It can read its own keyspace.
+    /// The local keyspace is readable.
     SerializableRead,
-    /// Its state isn't older than what the cluster acknowledged, which needs a quorum.
+    /// A linearizable read succeeds, which requires a quorum.
     LinearizableRead,
-    /// It still has room for writes.
+    /// The quota leaves room for writes.
     Space,
-    /// Nobody has found that the members hold different things.
+    /// No CORRUPT alarm is active.
     Corruption,
 }
 
-/// A restart helps against none of the others.
+/// The liveness checks. A restart would not fix a failure of any other check.
 const LIVEZ: &[Check] = &[Check::SerializableRead];
 const READYZ: &[Check] = &[
     Check::Storage,
@@ -57,7 +57,7 @@ impl Check {
         }
     }
 
-    /// What is wrong, if anything.
+    /// Runs the check and returns the reason if it fails.
     async fn run(self, api: &Api) -> Result<(), String> {
         match self {
             Self::Storage => match api.door.status().storage_failed {
@@ -109,7 +109,7 @@ async fn report_one(page: &str, checks: &[Check], api: &Api, name: &str) -> Resp
     }
 }
 
-/// Runs the checks. A line for each is written if that was asked or one failed.
+/// Runs the checks. The response lists each result if `verbose` is set or a check failed.
 async fn report(page: &str, checks: &[Check], api: &Api, query: &Query) -> Response {
     let mut lines = String::new();
     let mut is_well = true;
@@ -136,7 +136,7 @@ async fn report(page: &str, checks: &[Check], api: &Api, query: &Query) -> Respo
     (status, no_sniffing, body).into_response()
 }
 
-/// etcd's older answer, which load balancers and `etcdctl` scripts read.
+/// Serves etcd's legacy `/health` endpoint, which load balancers and scripts use.
 async fn health(State(api): State<Api>, RawQuery(query): RawQuery) -> Response {
     match ailment(&api, &Query(query)).await {
         None => Json(json!({ "health": "true", "reason": "" })).into_response(),
@@ -161,16 +161,16 @@ async fn ailment(api: &Api, query: &Query) -> Option<String> {
     check.run(api).await.err().map(|reason| format!("QGET ERROR:{reason}"))
 }
 
-/// What follows the question mark in an address.
+/// The query string of a URL.
 struct Query(Option<String>);
 
 impl Query {
-    /// Whether `name` is in it, with a value or without.
+    /// Whether the query has the parameter `name`, with or without a value.
     fn names(&self, name: &str) -> bool {
         self.pairs().any(|(found, _)| found == name)
     }
 
-    /// Whether `name=value` is in it.
+    /// Whether the query contains `name=value`.
     fn has(&self, name: &str, value: &str) -> bool {
         self.pairs().any(|pair| pair == (name, value))
     }

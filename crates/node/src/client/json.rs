@@ -4,7 +4,7 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
 use tonic::Status;
 
-/// Reads a message. No text at all is the message without fields, and `null` is a field left out.
+/// Parses a message. An empty body is the default message, and `null` is an omitted field.
 pub(super) fn parse<Q: DeserializeOwned + Default>(text: &[u8]) -> Result<Q, Status> {
     if text.is_empty() {
         return Ok(Q::default());

@@ -1,4 +1,4 @@
-//! Messages that come one after the other as JSON in the body of a request, as in etcd's gateway.
+//! Parses a stream of concatenated JSON messages from a request body, like etcd's gateway.
 
 use axum::body::Body;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -10,12 +10,11 @@ use tonic::Status;
 
 use super::json::parse;
 
-/// The longest message, in bytes. Watches and leases need a few hundred; an unfinished message is
-/// looked at again with every piece that arrives, so this also bounds that work.
+/// Maximum size of one stream message in bytes. Watches and leases need a few hundred. The limit
+/// also bounds the cost of reparsing an incomplete message after each chunk.
 pub(super) const MESSAGE_BYTES_MAX: usize = 16 << 10;
 
-/// Reads the messages of a body as they arrive. Ends at the end of the body, or with what is wrong
-/// with it.
+/// Parses messages as they arrive. The stream ends at the end of the body or after the first error.
 pub(super) fn read<Q>(body: Body) -> ReceiverStream<Result<Q, Status>>
 where
     Q: DeserializeOwned + Default + Send + 'static,
@@ -23,7 +22,7 @@ where
     let (messages, stream) = mpsc::channel(1);
     tokio::spawn(async move {
         if let Err(status) = read_to(body, &messages).await {
-            // A stream that has ended does not miss it.
+            // The receiver may have been dropped.
             let _ = messages.send(Err(status)).await;
         }
     });
@@ -43,7 +42,8 @@ where
         };
         let Some(piece) = piece else { break };
         let piece = piece.map_err(|error| Status::cancelled(error.to_string()))?;
-        // A piece may hold many messages; only what is not finished counts against the limit.
+        // A chunk can contain many messages. Only the incomplete remainder counts against the
+        // limit.
         pending.extend_from_slice(&piece);
         let taken = take_messages(&pending, messages).await?;
         pending.drain(..taken);
@@ -58,7 +58,7 @@ where
     }
 }
 
-/// Hands on every whole message; returns how many bytes they were.
+/// Sends all complete messages and returns the number of bytes consumed.
 async fn take_messages<Q>(
     pending: &[u8],
     messages: &mpsc::Sender<Result<Q, Status>>,

@@ -1,5 +1,5 @@
-//! Leases. Granting and revoking go through the log; how much time a lease has is the leader's to
-//! say.
+//! The Lease service. Grants and revocations go through the log, and the leader tracks the
+//! remaining time.
 
 use althing_etcd_api::etcdserverpb as pb;
 use althing_keyspace::{Command, LeaseTtl, Principal, Rejection, Reply};
@@ -14,13 +14,13 @@ use super::{Api, status};
 use crate::handle::RequestError;
 use crate::metrics::Method;
 
-/// The answers of a stream that keeps leases alive.
+/// The response stream of a keep-alive call.
 pub(super) type Answers = ReceiverStream<Result<pb::LeaseKeepAliveResponse, Status>>;
 
-/// How many leases of one stream are being kept alive at a time; the next request waits.
+/// Maximum number of concurrent renewals per stream. Further requests wait.
 const AT_ONCE_MAX: usize = 64;
 
-/// How often a number that happens to be taken is replaced by another.
+/// Maximum number of attempts to find an unused lease ID.
 const TRIES_MAX: usize = 3;
 
 impl Api {
@@ -57,7 +57,7 @@ impl Api {
         Ok(pb::LeaseGrantResponse { header, id, ttl, error: String::new() })
     }
 
-    /// Grants a lease of so many seconds under a number that nobody uses.
+    /// Grants a lease of `ttl` seconds under a new random ID, and returns the ID.
     pub(super) async fn grant_any(&self, caller: &Principal, ttl: i64) -> Result<i64, Status> {
         let ttl = ttl.max(self.door.lease_seconds_min());
         for _ in 0..TRIES_MAX {
@@ -69,7 +69,7 @@ impl Api {
         Err(status::rejected(Rejection::LeaseExists))
     }
 
-    /// A number that nobody uses, in all likelihood: positive, as all that etcd gives out.
+    /// Returns a random lease ID. It is positive, like the IDs that etcd generates.
     fn new_lease_id(&self) -> i64 {
         ((self.door.fresh_number() >> 1) as i64).max(1)
     }
@@ -130,8 +130,8 @@ impl Api {
         .await
     }
 
-    /// Keeps leases alive, a bounded number at a time. An answer says which lease it is about;
-    /// those of different leases may overtake one another.
+    /// Serves a keep-alive stream with bounded concurrency. Responses carry the lease ID and can
+    /// arrive out of order.
     pub(super) fn lease_keep_alive(
         &self,
         credentials: Credentials,
@@ -145,7 +145,7 @@ impl Api {
                 api.until_leader_lost(&credentials, stream).await
             });
             if let Err(status) = kept.await {
-                // A client that is gone does not miss it.
+                // The client may have disconnected.
                 let _ = answers.send(Err(status)).await;
             }
         });
@@ -158,9 +158,10 @@ impl Api {
         id: i64,
     ) -> Result<pb::LeaseKeepAliveResponse, Status> {
         let ttl = match self.door.keep_alive(caller, id).await {
-            // A lease that is gone has no time, which is no error.
+            // A missing lease is reported with a TTL of zero, not as an error.
             Ok(ttl) => ttl.unwrap_or(0),
-            // Nor has one that the caller may not renew: an error would end the others, too.
+            // A denied renewal also gets a TTL of zero, because an error would end the stream for
+            // all other leases.
             Err(status) if status.code() == Code::PermissionDenied => {
                 self.tell_of_refusal(Method::LeaseKeepAlive, Some(caller), &status);
                 0

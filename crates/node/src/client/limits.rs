@@ -1,46 +1,51 @@
+//! Size, rate and time limits for clients.
+
 use std::time::Duration;
 
-/// How much the clients of one server may take.
+/// Resource limits and timeouts for the clients of one server.
 #[derive(Clone, Debug)]
 pub struct Limits {
-    /// Open connections; one more takes the place of the one that was silent longest.
+    /// Maximum number of open connections. At the limit, a new connection evicts an idle one.
     pub connections: usize,
-    /// Requests in flight on one HTTP/2 connection.
+    /// Maximum number of concurrent streams on one HTTP/2 connection.
     pub streams_per_connection: u32,
-    /// Calls that are under way, over all connections. Each takes some kilobytes for as long as it
-    /// lasts, whatever it asks for and whoever asks.
+    /// Maximum number of requests in flight on all connections. Each one occupies a few kilobytes,
+    /// regardless of its method and caller.
     pub calls: usize,
-    /// Bytes of requests that one HTTP/2 connection may have sent and this server not yet read.
+    /// The HTTP/2 flow-control window of one connection, in bytes.
     pub connection_window_bytes: u32,
-    /// Bytes of requests that have not arrived whole, on all connections together.
+    /// Memory budget for incomplete requests on all connections, in bytes.
     pub request_bytes: usize,
-    /// Bytes of answers that clients have not read, on all connections together, and as many of
-    /// what watches were told. Large answers to one connection have no more than half of it.
+    /// Memory budget for unread responses on all connections, in bytes. Watch streams have a second
+    /// budget of this size. Large responses on one connection are charged at most half of the
+    /// budget.
     pub answer_bytes: usize,
-    /// How long a client may read nothing of an answer that it was sent.
+    /// Maximum time that a client may read nothing of a pending response before it is disconnected.
     pub answer_timeout: Duration,
-    /// Requests that each user may make a second, and twice as many at once; zero for any number.
+    /// Maximum requests per second for each user, with bursts of twice as many. Zero disables the
+    /// limit.
     pub requests_per_user: u32,
-    /// How long the handshake of TLS may take.
+    /// Maximum duration of a TLS handshake.
     pub handshake_timeout: Duration,
-    /// How long a new connection may take to say which protocol it speaks.
+    /// Maximum time for a new connection to send the bytes that identify its protocol.
     pub first_bytes_timeout: Duration,
-    /// How long an HTTP/1.1 connection may take to send the head of its next request.
+    /// Maximum time for an HTTP/1.1 connection to send its next request head.
     pub http1_idle_timeout: Duration,
-    /// A ping is sent on an HTTP/2 connection that has been silent for so long.
+    /// Idle time after which the server pings an HTTP/2 connection.
     pub http2_ping_interval: Duration,
-    /// The connection is closed if the ping goes unanswered for so long.
+    /// Maximum time to wait for a ping response before the connection is closed.
     pub http2_ping_timeout: Duration,
-    /// Watches on all streams. Each costs a little with every write of a key that it watches.
+    /// Maximum number of watches on all streams. Each watch adds a small cost to writes in its
+    /// range.
     pub watches: i64,
-    /// Watches on one stream.
+    /// Maximum number of watches on one stream.
     pub watches_per_stream: usize,
-    /// How often a watch that asked for it is told how far it has come. etcd's ten minutes.
+    /// Interval of progress notifications for watches that request them. Ten minutes in etcd.
     pub watch_progress_interval: Duration,
-    /// How often a stream that needs a leader looks whether there is one; it ends after three looks
-    /// without.
+    /// How often a stream that requires a leader checks for one. Three consecutive failures end the
+    /// stream.
     pub leader_check_interval: Duration,
-    /// How long requests in flight may take to end when the server shuts down.
+    /// Maximum time for requests in flight to finish during shutdown.
     pub shutdown_grace: Duration,
 }
 
@@ -57,8 +62,7 @@ impl Default for Limits {
             requests_per_user: 20_000,
             handshake_timeout: Duration::from_secs(5),
             first_bytes_timeout: Duration::from_secs(10),
-            // Above the loop time of clients that keep a connection (Patroni: 10 s), so that they
-            // don't find it closed on every round.
+            // Longer than the polling interval of clients that reuse a connection (Patroni: 10 s).
             http1_idle_timeout: Duration::from_secs(75),
             http2_ping_interval: Duration::from_secs(30),
             http2_ping_timeout: Duration::from_secs(20),

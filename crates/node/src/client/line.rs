@@ -1,9 +1,9 @@
-//! People standing in line: the recipe behind locks and elections.
+//! The wait queue behind the Lock and Election services.
 //!
-//! A place in a line is a key below the line's name, tied to the lease of whoever stands there. Who
-//! created theirs first is first; the others each wait for the one before them to go, so that one
-//! that goes wakes one (ZooKeeper's recipe for locks, which etcd's own follows). The revision that
-//! created the key is the fencing token: it is greater for each who gets there later.
+//! A queue entry is a key below the queue's name, attached to the client's lease. The entry with
+//! the lowest create revision is first. Every other entry watches only its predecessor, so a
+//! release wakes one waiter. This is ZooKeeper's lock recipe, which etcd also uses. The create
+//! revision is the fencing token: it increases with each new entry.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,22 +23,22 @@ use super::Api;
 use crate::handle::RequestError;
 use crate::watches::{Interest, Mailbox};
 
-/// How long a lease lasts that a request did not bring along, in seconds; etcd's.
+/// TTL of the lease that is granted if a request has none, in seconds. The value is etcd's.
 const LEASE_SECONDS: i64 = 60;
 
-/// A place in a line.
+/// The key of one holder or waiter in a wait queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Place {
     pub(super) key: Key,
-    /// The revision that created the key.
+    /// The create revision of the key.
     pub(super) created: i64,
-    /// The revision at which this request wrote it.
+    /// The revision at which this request wrote the key.
     written: i64,
-    /// The lease it is tied to.
+    /// The lease that the key is attached to.
     pub(super) lease: i64,
 }
 
-/// The keys of the line of this name begin with this.
+/// Returns the key prefix of the queue with this name.
 pub(super) fn prefix(name: &[u8]) -> Vec<u8> {
     [name, b"/"].concat()
 }
@@ -48,7 +48,7 @@ fn in_line(prefix: &[u8]) -> Range {
 }
 
 impl Api {
-    /// Who is first in the line, as far as this node has come.
+    /// Returns the first entry of the queue in the local keyspace.
     pub(super) async fn first(
         &self,
         caller: &Principal,
@@ -58,7 +58,7 @@ impl Api {
         self.door.read(caller, range, |reply| reply.kvs.into_iter().next()).await
     }
 
-    /// The one right before the place created at `created`.
+    /// Returns the entry immediately before the one with create revision `created`.
     async fn before(
         &self,
         caller: &Principal,
@@ -70,11 +70,11 @@ impl Api {
         self.door.read(caller, range, |reply| reply.kvs.into_iter().next()).await
     }
 
-    /// Takes a place in the line, or the place that this lease has there already. With `lease` zero
-    /// the place lasts for a minute.
+    /// Adds an entry to the queue, or reuses the entry of this lease. If `lease` is zero, grants a
+    /// lease of one minute.
     ///
-    /// Once it is asked for it is taken, also if the caller gives up meanwhile; then it is given up
-    /// again.
+    /// This is cancel safe: the write continues in a task, which removes the entry again if the
+    /// caller is gone.
     pub(super) async fn take_place(
         &self,
         caller: &Principal,
@@ -87,7 +87,7 @@ impl Api {
         tokio::spawn(async move {
             let placed = api.put_place(&caller, &name, lease, value).await;
             let stand = |place| Standing { api, caller, name, place: Some(place) };
-            // A caller that is gone drops what it was sent, and so the place.
+            // If the caller is gone, the waiter is dropped here and leaves the queue.
             let _ = respond.send(placed.map(stand));
         });
         taken.await.unwrap_or_else(|_| Err(Status::unavailable("etcdserver: server stopped")))
@@ -103,7 +103,8 @@ impl Api {
         let lease = if lease == 0 { self.grant_any(caller, LEASE_SECONDS).await? } else { lease };
         let key = Key::from([name, format!("/{}", hex(lease)).as_bytes()].concat());
         let is_new = compare(&key, CreateRevision(0));
-        // It is written also if it is there: whoever gave up on it a moment ago must not delete it.
+        // Rewrite an existing key too, so that the cleanup of an earlier cancelled request does not
+        // delete it.
         let put = Put { lease, ..Put::new(key.clone(), value) };
         let find = Operation::Range(Range::key(key.clone()));
         let txn = Txn {
@@ -126,14 +127,14 @@ impl Api {
         let _own = self.watch_key(&place.key, &mailbox);
         loop {
             let Some(ahead) = self.before(caller, prefix, place.created).await? else {
-                // Nobody is ahead, and nobody can get ahead any more; but is the place still there?
-                // Only the cluster knows.
+                // The entry is first, and no later entry can overtake it. A linearizable read
+                // confirms that it still exists.
                 self.door.linearizable().await?;
                 let (created, revision) = self.created(caller, &place.key)?;
                 return if created == Some(place.created) { Ok(revision) } else { Err(gone()) };
             };
             let _ahead = self.watch_key(&ahead.key, &mailbox);
-            // It may have gone before we watched.
+            // Either key may have been deleted before its watch started.
             let is_taken = self.created(caller, &place.key)?.0 == Some(place.created);
             let is_behind = self.created(caller, &ahead.key)?.0 == Some(ahead.create_revision);
             if is_behind && is_taken {
@@ -149,7 +150,7 @@ impl Api {
         }
     }
 
-    /// The revision that created the key, if it is there, and the present one.
+    /// Returns the create revision of the key, if it exists, and the current revision.
     fn created(&self, caller: &Principal, key: &Key) -> Result<(Option<i64>, i64), Status> {
         let found = self.door.look(caller, |view| view.range(&Range::key(key.clone())))?;
         Ok((found.kvs.first().map(|kv| kv.create_revision), found.revision))
@@ -160,8 +161,7 @@ impl Api {
         self.door.watches().begin(&range, 0, mailbox)
     }
 
-    /// Does `operations` if the place is still the one that was created at `created`; `None` if
-    /// not.
+    /// Runs `operations` if the key still has create revision `created`. Otherwise returns `None`.
     pub(super) async fn while_placed(
         &self,
         caller: &Principal,
@@ -175,11 +175,11 @@ impl Api {
         Ok(reply.succeeded.then_some(reply))
     }
 
-    /// Gives up a place before its turn, unless another request with the same lease has asked for
-    /// it since, or had it before and may hold what it is for. Whoever is not the first holds
-    /// nothing.
+    /// Removes the entry of a cancelled request. Keeps it if a later request with the same lease
+    /// has rewritten it, or if an earlier request created it and may hold the lock. Only the first
+    /// entry can hold the lock.
     async fn give_up(&self, caller: &Principal, prefix: &[u8], place: &Place) {
-        /// So long it is tried while nobody leads. After that the place ends with its lease.
+        /// Maximum time to retry without a leader. After that, the entry expires with its lease.
         const PATIENCE: Duration = Duration::from_secs(5);
         const PAUSE: Duration = Duration::from_millis(100);
         let begin = Instant::now();
@@ -197,7 +197,7 @@ impl Api {
             let find = Operation::Range(Range::key(place.key.clone()));
             let txn = Txn { compare: compares, success: vec![delete], failure: vec![find] };
             match self.door.try_propose(caller, Command::Txn(txn)).await.map(|it| it.reply) {
-                // The first one has gone meanwhile.
+                // The first entry was deleted in the meantime, so check again.
                 Ok(Reply::Txn(reply)) if !reply.succeeded && is_as_written(&reply, place) => {}
                 Err(NoLeader | TimedOut | Overloaded) if begin.elapsed() < PATIENCE => {
                     sleep(PAUSE).await;
@@ -216,13 +216,13 @@ impl Api {
     }
 }
 
-/// Whether nobody has written a place since, by what a transaction has found there.
+/// Whether the transaction found the entry unchanged since this request wrote it.
 fn is_as_written(reply: &TxnReply, place: &Place) -> bool {
     let Some(OperationReply::Range(found)) = reply.replies.first() else { return false };
     found.kvs.first().is_some_and(|found| found.mod_revision == place.written)
 }
 
-/// As etcd's own client writes the number of a lease.
+/// Formats a lease ID like etcd's Go client.
 fn hex(lease: i64) -> String {
     let sign = if lease < 0 { "-" } else { "" };
     format!("{sign}{:x}", lease.unsigned_abs())
@@ -238,7 +238,7 @@ fn compare(key: &Key, target: CompareTarget) -> Compare {
     Compare { key: key.clone(), range_end: Key::default(), result: CompareResult::Equal, target }
 }
 
-/// Somebody in a line, who leaves it when this is dropped before their turn.
+/// A request that waits in a queue. Dropping it before it is first removes its entry.
 pub(super) struct Standing {
     api: Api,
     caller: Principal,
@@ -247,18 +247,17 @@ pub(super) struct Standing {
 }
 
 impl Standing {
-    /// Waits until the place is the first in its line; returns it, and the revision at which it
-    /// was. If the caller gives up before, or there is an error, the place is given up too.
+    /// Waits until the entry is first in its queue. Returns the entry and the revision at which it
+    /// was first. Cancellation or an error removes the entry.
     ///
     /// # Errors
-    /// The place is gone: its lease has ended, or somebody deleted it. Nobody leads, or the node
-    /// stops.
+    /// Fails if the lease expires, the key is deleted, there is no leader, or the node stops.
     pub(super) async fn turn(mut self) -> Result<(Place, i64), Status> {
         let place = self.place.clone().expect("it is there until here");
         let prefix = prefix(&self.name);
         let turned = self.api.turn(&self.caller, &prefix, &place).await;
         if turned.is_err() {
-            // Before the answer: a node that stops waits for the calls that it has taken in.
+            // Clean up before responding, because shutdown only waits for requests in flight.
             self.api.give_up(&self.caller, &prefix, &place).await;
         }
         self.place = None;

@@ -1,8 +1,8 @@
-//! The loop that accepts clients, and one task for each of them.
+//! Accepts client connections and serves each one in a task.
 //!
-//! One port speaks HTTP/1.1 (curl, the JSON gateway, Prometheus) and HTTP/2 (gRPC): the first bytes
-//! of a connection tell which, under TLS too. Everything a client can hold has an end: the number
-//! of connections, the streams and buffered bytes of each, and the time it may keep silent.
+//! One port serves HTTP/1.1 (curl, the JSON gateway, Prometheus) and HTTP/2 (gRPC). The first bytes
+//! of a connection select the protocol, also under TLS. The number of connections is limited, and
+//! so are the streams, buffered bytes and idle time of each.
 
 use std::future::Future;
 use std::io;
@@ -26,9 +26,9 @@ use super::{CertificateName, Limits, Services};
 use crate::places::{Place, Places};
 use crate::tls::{ClientTls, Current, Stream, name_in_certificate};
 
-/// Serves clients until `shutdown` resolves, then lets requests in flight end and returns.
+/// Serves clients until `shutdown` resolves, then waits for requests in flight.
 ///
-/// It needs a tokio runtime with I/O and time, of either flavour.
+/// Requires a Tokio runtime of either flavor with I/O and timers enabled.
 pub(crate) async fn serve(
     listener: TcpListener,
     tls: Option<Arc<Current<ClientTls>>>,
@@ -57,7 +57,7 @@ pub(crate) async fn serve(
     }
 }
 
-/// What the connections are told.
+/// The shutdown signal for connection tasks.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Closing {
     No,
@@ -85,14 +85,15 @@ impl Server {
         let mut http2 = http2::Builder::new(TokioExecutor::new());
         http2
             .timer(TokioTimer::new())
-            // No gRPC client reads it, and every answer would carry it.
+            // No gRPC client reads the `Date` header.
             .auto_date_header(false)
             .max_concurrent_streams(limits.streams_per_connection)
-            // A client whose requests all time out at once takes them back all at once; with
-            // hyper's 20 it would lose its connection for that.
+            // A client resets all its streams together if they time out together. hyper's default
+            // of 20 would close the connection in that case.
             .max_pending_accept_reset_streams(limits.streams_per_connection as usize)
             .initial_connection_window_size(limits.connection_window_bytes)
-            // One stream may take half: a large request doesn't silence its neighbours.
+            // Limit a stream to half of the window, so that a large request cannot stall the
+            // others.
             .initial_stream_window_size(limits.connection_window_bytes / 2)
             .keep_alive_interval(limits.http2_ping_interval)
             .keep_alive_timeout(limits.http2_ping_timeout);
@@ -101,7 +102,7 @@ impl Server {
         Self { services, tls, limits, http1, http2, places }
     }
 
-    /// Starts the connection's task, or closes the connection if nobody leaves a place for it.
+    /// Spawns the task for a connection, or closes it if no connection slot is available.
     fn admit(self: &Arc<Self>, stream: TcpStream, closing: &watch::Sender<Closing>) {
         let Some(place) = self.places.take() else {
             self.services.metrics().client_connections_refused.increment();
@@ -133,7 +134,7 @@ impl Server {
         let client = (certificate, address);
         let mut services = Seated::new(&self.services, &place, &outgoing, client, streams);
         let conversing = async {
-            // How a connection ends is the client's affair: it is neither an error nor news.
+            // Connection errors are caused by the client and are not logged.
             match protocol {
                 Protocol::Http1 => {
                     let connection = self
@@ -166,7 +167,7 @@ impl Server {
     }
 }
 
-/// The most bytes of a request's head over HTTP/1.1.
+/// Maximum size of an HTTP/1.1 request head in bytes.
 const HEAD_BYTES_MAX: usize = 64 << 10;
 
 /// A connection that is ready for its first request.
@@ -177,9 +178,9 @@ struct Opened {
 }
 
 impl Server {
-    /// What a connection needs before its first request: TLS, and which protocol it speaks.
+    /// Performs the TLS handshake, if configured, and detects the HTTP version.
     async fn open(&self, stream: TcpStream, place: &Arc<Place>) -> io::Result<Opened> {
-        // An answer is one write; waiting for more to send would only delay it.
+        // Each response is a single write, so Nagle's algorithm would only delay it.
         stream.set_nodelay(true)?;
         let mut stream = match &self.tls {
             None => Either::Left(stream),
@@ -204,9 +205,9 @@ impl Server {
 }
 
 async fn accept_under(tls: &ClientTls, mut stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
-    /// What a TLS record begins with that is part of a handshake (RFC 8446 section 5.1).
+    /// The first byte of a TLS handshake record (RFC 8446 section 5.1).
     const HANDSHAKE: u8 = 22;
-    /// For whoever speaks without TLS here: what is wrong, in the words of Go's server.
+    /// The response to plain HTTP on a TLS port, with the same text as Go's server.
     const EXPLANATION: &[u8] = b"HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\n\r\n\
         Client sent an HTTP request to an HTTPS server.\n";
     let mut first = [HANDSHAKE];
@@ -225,19 +226,19 @@ async fn accept_under(tls: &ClientTls, mut stream: TcpStream) -> io::Result<TlsS
     }
 }
 
-/// Closes a connection such that what was said last arrives: closing it over bytes that nobody read
-/// would make the client's system throw that away (RFC 9112 section 9.6).
+/// Closes a connection after draining its input. Closing with unread input would make the client's
+/// system discard the last response (RFC 9112 section 9.6).
 async fn part(mut stream: TcpStream) {
     const LINGER_MAX: Duration = Duration::from_secs(1);
     const BYTES_MAX: u64 = 64 << 10;
     if stream.shutdown().await.is_ok() {
         let mut rest = stream.take(BYTES_MAX);
-        // Either way it is over.
+        // The connection closes regardless of the result.
         let _ = timeout(LINGER_MAX, tokio::io::copy(&mut rest, &mut tokio::io::sink())).await;
     }
 }
 
-/// Drives a connection to its end, passing on the order to close.
+/// Drives a connection to completion and forwards the shutdown signal to it.
 async fn until_closed<C: Future>(
     mut connection: Pin<&mut C>,
     close: impl Fn(Pin<&mut C>),
@@ -247,7 +248,7 @@ async fn until_closed<C: Future>(
         tokio::select! {
             biased;
             _ = connection.as_mut() => return,
-            // Without a sender nobody waits for this connection any more.
+            // The sender is dropped when the listener no longer waits for connections.
             changed = closing.changed() => if changed.is_err() { return },
         }
         match *closing.borrow_and_update() {
@@ -263,10 +264,10 @@ enum Protocol {
     Http2,
 }
 
-/// Which protocol the client speaks, told from its first bytes, which are given back with it.
+/// Detects the HTTP version. Also returns the bytes that were read for that.
 ///
-/// An HTTP/2 client begins with a fixed preface (RFC 9113 section 3.4). Waiting for all of it means
-/// that the HTTP/2 handshake, which has no time limit of its own, never waits.
+/// An HTTP/2 client starts with a fixed preface (RFC 9113 section 3.4). Reading all of it here
+/// means that the HTTP/2 handshake, which has no timeout, never waits.
 async fn protocol_of(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<(Protocol, Vec<u8>)> {
     const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
     let mut first = Vec::with_capacity(PREFACE.len());
@@ -284,7 +285,7 @@ async fn protocol_of(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<(Proto
     }
 }
 
-/// Counts a connection for as long as it lives.
+/// Counts a connection in the metrics until dropped.
 struct OpenConnection<'a>(&'a Services);
 
 impl<'a> OpenConnection<'a> {
@@ -300,8 +301,7 @@ impl Drop for OpenConnection<'_> {
     }
 }
 
-/// An accept that fails for lack of file descriptors fails again at once: without a pause the loop
-/// would take a whole processor.
+/// Sleeps after a failed accept. Without free file descriptors, the loop would otherwise spin.
 async fn refuse_for_a_while(error: &io::Error) {
     use io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset};
     if matches!(error.kind(), ConnectionAborted | ConnectionRefused | ConnectionReset) {

@@ -1,4 +1,4 @@
-//! Locks: whoever is first in the line holds the lock.
+//! The Lock service. The first member of the wait queue holds the lock.
 
 use althing_etcd_api::v3lockpb as pb;
 use althing_keyspace::{Command, DeleteRange, Reply, Value};

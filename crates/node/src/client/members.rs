@@ -1,4 +1,4 @@
-//! The calls that change who belongs to the cluster, and who leads it.
+//! Handlers for membership changes and leadership transfer.
 
 use althing_core::NodeId;
 use althing_etcd_api::etcdserverpb as pb;
@@ -75,7 +75,8 @@ impl Api {
         credentials: Credentials,
         message: pb::MemberListRequest,
     ) -> Result<pb::MemberListResponse, Status> {
-        // Anybody may know: some clients have to find out whom they can ask before they sign in.
+        // No permission is required, because some clients discover the endpoints before they log
+        // in.
         self.admitted(Method::MemberList, &credentials, |_| async move {
             if message.linearizable {
                 self.door.linearizable().await?;
@@ -93,7 +94,7 @@ impl Api {
     ) -> Result<pb::MoveLeaderResponse, Status> {
         self.admitted(Method::MoveLeader, &credentials, |caller: Principal| async move {
             self.door.may(&caller, AccessRequest::Administer).await?;
-            // As in etcd: who does not lead says so before it looks at the target.
+            // As in etcd, "not leader" takes precedence over an invalid target.
             if self.door.status().leader != Some(self.door.node()) {
                 return Err(status::not_changed(ChangeError::NotLeader));
             }
@@ -106,7 +107,7 @@ impl Api {
         .await
     }
 
-    /// etcd leaves the revision out here: it says nothing about members.
+    /// Builds a header without a revision, as etcd does for membership responses.
     fn header_of_members(&self) -> pb::ResponseHeader {
         self.header(0, self.door.term())
     }
@@ -121,7 +122,7 @@ impl Api {
                 is_witness: member.is_witness,
                 ..pb::Member::default()
             };
-            // Clients of etcd take whoever has such a URL for one that serves keys.
+            // etcd clients assume that every member with client URLs serves keys.
             match member.is_witness {
                 true => shown.witness_ur_ls = member.client_urls,
                 false => shown.client_ur_ls = member.client_urls,
@@ -136,7 +137,7 @@ fn member(id: u64) -> Result<NodeId, Status> {
     NodeId::new(id).ok_or_else(|| status::not_changed(MemberError::NotFound.into()))
 }
 
-/// Peer URLs that a member can have, in the order in which they were given.
+/// Validates peer URLs and removes consecutive duplicates.
 fn checked(mut urls: Vec<String>) -> Result<Vec<String>, Status> {
     let count = urls.len();
     urls.dedup();

@@ -1,9 +1,9 @@
-//! The half of a server that clients see: etcd's v3 API over gRPC and as JSON, and the pages for
-//! operators, all on one port.
+//! The client-facing server: etcd's v3 API over gRPC and JSON, plus health and metrics endpoints,
+//! all on one port.
 //!
-//! Nothing here decides anything. A request is turned into a command or a read, handed through the
-//! door to the node, and what comes back is turned into an answer. Who asks, and whether that is
-//! theirs to ask, is found out at the door (`door.rs`), which no call can go around.
+//! Handlers convert a request to a command or a read, pass it to the node, and convert the result
+//! to a response. They reach the node only through `authorized.rs`, which authenticates the caller
+//! and checks permissions.
 
 mod alarm;
 mod api;
@@ -87,31 +87,31 @@ pub use limits::Limits;
 pub(crate) use listener::serve;
 pub use traces::TRACES_TARGET;
 
-/// The most bytes a request may have that goes into the log; etcd's `--max-request-bytes`.
+/// Maximum size of a write request in bytes. This is the default of etcd's `--max-request-bytes`.
 pub const REQUEST_BYTES_MAX: usize = 3 << 19;
 
-/// The most bytes of a message that are read at all: etcd's allowance over the request limit.
+/// Maximum size of any gRPC message in bytes: the request limit plus etcd's allowance for overhead.
 pub const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_MAX + (512 << 10);
 
-/// The most bytes of a message on a stream of watches: a few names of keys.
+/// Maximum size of a watch request in bytes.
 const WATCH_BYTES_MAX: usize = 128 << 10;
 
-/// A stream of watches is charged for so many bytes at most: it goes on for as long as a client
-/// runs, and what it has said is mostly forgotten.
+/// Maximum bytes charged for one watch stream. The stream stays open for long, but its requests are
+/// mostly freed after processing.
 const WATCH_BYTES_CHARGED: usize = 8 << 10;
 
-/// The most bytes of a message about a lease, which is some numbers.
+/// Maximum size of a lease request in bytes.
 const LEASE_BYTES_MAX: usize = 4 << 10;
 
-/// The version of etcd whose API this is. Clients choose what they send by it: Patroni takes it
-/// apart into three numbers, so it can hold nothing else, `kubeadm` takes no older one than this,
-/// and Kubernetes would not ask an older one for the progress of its watches.
+/// The etcd version that this server reports. Clients select features by it. Patroni requires
+/// exactly three numbers, `kubeadm` rejects older versions, and Kubernetes does not request watch
+/// progress from older versions.
 pub const VERSION_OF_ETCD: &str = "3.5.24";
 
 /// A request body, either straight from the connection or from an adapter.
 type RequestBody = Either<Incoming, Body>;
 
-/// Everything that answers clients. A clone answers the same.
+/// Routes client requests to the gRPC services and HTTP endpoints. Clones share their state.
 #[derive(Clone)]
 pub struct Services {
     kv: KvServer<Api>,
@@ -123,19 +123,19 @@ pub struct Services {
     election: ElectionServer<Api>,
     auth: AuthServer<Api>,
     http: Router,
-    /// Whether there is nothing but the pages: this is for monitoring, which shows no certificate.
+    /// Whether only the monitoring endpoints are served, for a port without client certificates.
     is_for_monitoring: bool,
     allowed_origins: AllowedOrigins,
     handle: Handle,
     budget: Arc<Budget>,
-    /// For answers that clients have not read, and for what goes on, as watches do.
+    /// Memory budget for unread responses.
     answers: Arc<Budget>,
     streams: Arc<Budget>,
     calls: Arc<Budget>,
 }
 
 impl Services {
-    /// The services of the node behind `handle`.
+    /// Creates the services for the node behind `handle`.
     pub fn new(handle: Handle, limits: &Limits, tokens: &TokenSettings) -> Self {
         let api = Api::new(handle.clone(), limits, tokens);
         let http = pages(&api, &handle).merge(gateway::router(&api));
@@ -146,7 +146,7 @@ impl Services {
         Self { allowed_origins, ..self }
     }
 
-    /// The pages alone, and gRPC's own health.
+    /// Creates only the monitoring endpoints, including gRPC health.
     fn for_monitoring(handle: Handle, limits: &Limits) -> Self {
         let api = Api::new(handle.clone(), limits, &TokenSettings::default());
         let http = pages(&api, &handle);
@@ -202,7 +202,7 @@ impl Services {
         Box::pin(async move { answer.await.map(|answer| answer.map(Body::new)) })
     }
 
-    /// What one more connection has not read yet.
+    /// Creates the response memory accounting for a new connection.
     fn outgoing(&self) -> Arc<Outgoing> {
         Outgoing::new(&self.answers, &self.streams, &self.calls)
     }
@@ -223,8 +223,8 @@ impl hyper::service::Service<Request<Incoming>> for Services {
 }
 
 impl Services {
-    /// Each gRPC service is found by its prefix and called directly: a router before it would take
-    /// longer than the call.
+    /// Routes a request. gRPC services are matched by path prefix and called directly, because a
+    /// general router would take longer than the call.
     fn dispatch(&self, request: Request<RequestBody>) -> Answer {
         if !self.handle.has_leader() && require_leader::is_set(request.headers()) {
             let refusal = gateway::refused(request.headers(), require_leader::no_leader());
@@ -259,7 +259,7 @@ impl Services {
 
 type Boxed = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
 
-/// An answer on its way.
+/// A future that resolves to an HTTP response.
 pub struct Answer {
     answer: Boxed,
     call: Option<Call>,
@@ -272,7 +272,7 @@ impl Answer {
         Self { answer: Box::pin(answer), call: None }
     }
 
-    /// The answer to this call, which goes on until it has ended.
+    /// Attaches the in-flight guard, which is held until the response body ends.
     fn to(self, call: Call) -> Self {
         Self { call: Some(call), ..self }
     }
@@ -299,8 +299,8 @@ impl Future for Answer {
     }
 }
 
-/// tonic calls a message that exceeds the limit out of range; etcd and every other gRPC server say
-/// that a resource is exhausted.
+/// Replaces tonic's `OutOfRange` for an oversized message with `ResourceExhausted`, which etcd and
+/// other gRPC servers return.
 fn in_the_words_of_etcd(answer: Response<Body>) -> Response<Body> {
     let headers = answer.headers();
     let is_out_of_range = headers.get(Status::GRPC_STATUS).is_some_and(|code| code == "11");
@@ -313,7 +313,7 @@ fn in_the_words_of_etcd(answer: Response<Body>) -> Response<Body> {
     Status::new(Code::ResourceExhausted, message).into_http()
 }
 
-/// The pages that tell nobody's data: health, version and metrics.
+/// Builds the routes for health, version and metrics, which expose no user data.
 fn pages(api: &Api, handle: &Handle) -> Router {
     let scraped = handle.clone();
     let metrics = async move |headers: http::HeaderMap| {
@@ -326,11 +326,11 @@ fn pages(api: &Api, handle: &Handle) -> Router {
         .merge(health::router(api.clone()))
 }
 
-/// Tells monitoring how a node is until `shutdown` resolves, without TLS: its metrics, its health
-/// as pages and over gRPC, and nothing that clients keep there.
+/// Serves metrics, version, HTTP health and gRPC health without TLS until `shutdown` resolves. The
+/// client API is not available on this listener.
 ///
 /// # Errors
-/// The operating system refuses.
+/// Fails if the listener cannot be registered with the runtime.
 pub async fn serve_monitoring(
     listener: std::net::TcpListener,
     handle: Handle,

@@ -1,4 +1,4 @@
-//! Answers on their way to one connection.
+//! Memory accounting for responses that clients have not read yet.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -21,36 +21,37 @@ use super::beside::beside;
 use super::budget::Budget;
 use super::gateway;
 
-/// What a client has asked for and not taken yet.
+/// Tracks the unsent responses of one connection.
 ///
-/// An answer is whole before its first byte is sent, and a client can ask for many and read none.
-/// So all that is large is charged to the server's budget until it is sent, and whoever takes none
-/// of it for long is [hung up on](Outgoing::stalls). One connection has no more than half of the
-/// budget for the largest of them, so that a slow reader leaves something for everybody else.
+/// A response is fully encoded before it is sent, and a client can request many without reading
+/// any. Large responses are therefore charged to the server's budget until they are sent, and a
+/// client that stops reading is [disconnected](Outgoing::stalls). The largest responses of one
+/// connection are charged at most half of the budget, so a slow reader leaves room for other
+/// clients.
 ///
-/// What goes on, as the answers to a watch, may be read as slowly as the client likes. It has a
-/// budget of its own, and ends where that is used up: such a client asks again from where it was.
+/// A client may read a stream, such as a watch, arbitrarily slowly. Streams have a separate budget.
+/// If it is exhausted, the stream ends and the client resumes from its last position.
 pub(super) struct Outgoing {
     budget: Arc<Budget>,
     streams: Arc<Budget>,
-    /// How many more calls may be under way.
+    /// The server-wide budget for the number of requests in flight.
     calls: Arc<Budget>,
-    /// What this connection has of the first one.
+    /// Bytes of the response budget that this connection holds.
     charged: AtomicUsize,
-    /// Pieces that were handed to the connection, and how many of those are sent.
+    /// Number of chunks passed to the connection. `sent` counts those that it has written.
     handed: AtomicUsize,
     sent: AtomicUsize,
     handing: Notify,
 }
 
-/// Answers that are smaller are not worth counting.
+/// Responses below this size in bytes are not charged.
 const CHARGED_MIN: usize = 4 << 10;
 
-/// A large answer goes out in pieces of so many bytes: by them it is seen whether the client reads.
+/// Chunk size for large responses in bytes. Each sent chunk shows that the client is still reading.
 const PIECE_BYTES: usize = 256 << 10;
 
 impl Outgoing {
-    /// What one connection has, out of what there is for all.
+    /// Creates the accounting for one connection on top of the server-wide budgets.
     pub(super) fn new(
         budget: &Arc<Budget>,
         streams: &Arc<Budget>,
@@ -67,13 +68,14 @@ impl Outgoing {
         })
     }
 
-    /// Begins one more call over the connection. A page is no call that lasts, and is answered in
-    /// any case: by them it is seen how the server is.
+    /// Registers a request as in flight. Monitoring requests are exempt from the limit, so that an
+    /// overloaded server stays observable.
     ///
     /// # Errors
-    /// So many are under way that there is no room for it.
+    /// Fails if too many requests are in flight.
     pub(super) fn begin(self: &Arc<Self>, is_page: bool) -> Result<Call, Status> {
-        // Not that anything is exhausted, or clients of etcd give up their watches for good.
+        // Use `Unavailable`: after `ResourceExhausted`, etcd clients abandon their watches
+        // permanently.
         let why = "too many requests in flight; retry later";
         let is_counted = !is_page;
         if is_counted && !self.calls.overdraw(1) {
@@ -82,11 +84,11 @@ impl Outgoing {
         Ok(Call { to: Arc::clone(self), is_counted })
     }
 
-    /// Takes room for an answer of so many bytes; how much, which is nothing where there is none.
+    /// Charges a response of `bytes` to the budget. Returns the charged amount, or zero if there is
+    /// no room.
     fn charge(&self, bytes: usize) -> usize {
         let half = self.budget.half().saturating_sub(self.charged.load(Ordering::Relaxed));
-        // What else is done, by this client or by others, is not to fail while something large is
-        // read.
+        // Small responses may use the reserve, so that large reads cannot make other requests fail.
         let is_small = bytes < PIECE_BYTES;
         let charge = if is_small { bytes } else { bytes.min(half) };
         let has_room = match is_small {
@@ -105,7 +107,7 @@ impl Outgoing {
         self.budget.give_back(charged);
     }
 
-    /// Waits until the client has taken nothing for so `long` of what it was sent.
+    /// Resolves when the client has read none of its pending chunks for `long`.
     pub(super) async fn stalls(&self, long: Duration) {
         loop {
             let sent = self.sent.load(Ordering::Relaxed);
@@ -121,14 +123,14 @@ impl Outgoing {
     }
 }
 
-/// A call that is under way, until its answer has ended.
+/// Counts a request as in flight until its response ends.
 pub(super) struct Call {
     to: Arc<Outgoing>,
     is_counted: bool,
 }
 
 impl Call {
-    /// The answer as it goes out; where there is no room for it, a refusal in its place.
+    /// Charges the response to the budget, or replaces it with an error if there is no room.
     pub(super) fn answer(
         self,
         answer: Response<Body>,
@@ -141,8 +143,8 @@ impl Call {
         if answer.data.len() >= CHARGED_MIN {
             answer.charged = self.to.charge(answer.data.len());
             if answer.charged == 0 {
-                // Not that anything is exhausted, or who hears that takes a change for refused; nor
-                // that nobody is there, which clients answer with the same question.
+                // Use `Unknown`: `ResourceExhausted` would imply that a write was rejected, and
+                // `Unavailable` would make clients repeat the request.
                 let why = "memory limit exceeded: unread responses hold too many bytes; any write in \
                      this request was applied";
                 return gateway::refused(&head.headers, Status::unknown(why));
@@ -161,19 +163,19 @@ impl Drop for Call {
     }
 }
 
-/// The mark of an answer that takes a while to write.
+/// A response extension that requests encoding on a blocking thread.
 #[derive(Clone, Copy)]
 pub(super) struct Large;
 
 impl Large {
-    /// From so many bytes on, more time would pass with writing than with moving the work.
+    /// From this size in bytes, encoding takes longer than the thread switch.
     const BYTES: usize = 64 << 10;
 
     pub(super) fn is(message: &impl Message) -> bool {
         message.encoded_len() >= Self::BYTES
     }
 
-    /// Writes the message that this answer has, on another thread.
+    /// Encodes the response's message on a blocking thread.
     pub(super) async fn write_answer(answer: Response<Body>) -> Response<Body> {
         let write = move || match begin(answer, &mut Context::from_waker(Waker::noop())) {
             Ok((head, answer)) => Response::from_parts(head, Body::new(answer)),
@@ -183,12 +185,12 @@ impl Large {
     }
 }
 
-/// Writes an answer's first message, if there is one to write.
+/// Polls the first frame of a response, which encodes its first message if one is ready.
 fn begin(answer: Response<Body>, context: &mut Context<'_>) -> Result<(Parts, Begun), Status> {
     let (head, mut rest) = answer.into_parts();
     let first = match Pin::new(&mut rest).poll_frame(context) {
         Poll::Ready(Some(first)) => Some(first?),
-        // A stream that has ended must not be asked again.
+        // A finished body must not be polled again.
         Poll::Ready(None) => {
             rest = Body::empty();
             None
@@ -203,18 +205,19 @@ fn begin(answer: Response<Body>, context: &mut Context<'_>) -> Result<(Parts, Be
     Ok((head, Begun { data, other, rest, call: None, charged: 0 }))
 }
 
-/// An answer whose beginning is written.
+/// A response body whose first frame is already encoded.
 struct Begun {
     data: Bytes,
     other: Option<Frame<Bytes>>,
     rest: Body,
     call: Option<Call>,
-    /// For how many bytes of the data the budget is charged: the last ones.
+    /// Number of bytes at the end of `data` that are charged to the budget.
     charged: usize,
 }
 
 impl Begun {
-    /// What a stream goes on with, if there is room for it; otherwise its end.
+    /// Charges a stream message to the stream budget. Returns error trailers instead if there is no
+    /// room.
     fn next(&mut self, data: Bytes) -> Frame<Bytes> {
         let Some(Call { to, .. }) = self.call.as_ref().filter(|_| data.len() >= CHARGED_MIN) else {
             return Frame::data(data);
@@ -274,7 +277,7 @@ impl http_body::Body for Begun {
         self.data.is_empty() && self.other.is_none() && self.rest.is_end_stream()
     }
 
-    /// HTTP/1.1 says how long an answer is where that is known.
+    /// Includes the buffered data, so that HTTP/1.1 can send `Content-Length`.
     fn size_hint(&self) -> SizeHint {
         let (rest, data) = (self.rest.size_hint(), self.data.len() as u64);
         let mut hint = SizeHint::new();
@@ -294,12 +297,12 @@ impl Drop for Begun {
     }
 }
 
-/// A piece of an answer, until it is sent.
+/// A chunk of a response. Dropping it after it is sent releases its share of the budget.
 struct Piece {
     data: Bytes,
     charged: usize,
     budget: Arc<Budget>,
-    /// Who has to read it soon.
+    /// The connection whose stall detection tracks this chunk. `None` for stream messages.
     to: Option<Arc<Outgoing>>,
 }
 
@@ -345,7 +348,7 @@ mod tests {
 
     const REFUSED: StatusCode = StatusCode::INTERNAL_SERVER_ERROR;
 
-    /// A connection over which some calls are made.
+    /// Creates the accounting for a connection with room for ten requests.
     fn connection(budget: &Arc<Budget>) -> Arc<Outgoing> {
         Outgoing::new(budget, budget, &Budget::new(10))
     }
@@ -369,7 +372,7 @@ mod tests {
         let client = connection(&budget);
         let mut first = send(&client, BYTES);
         assert_eq!(first.body().size_hint().exact(), Some(BYTES as u64));
-        // What is small goes out in any case.
+        // Small responses are never rejected.
         assert_eq!(send(&client, CHARGED_MIN - 1).status(), StatusCode::OK);
         assert_eq!(send(&client, BYTES).status(), REFUSED);
         let piece = first.frame().await.expect("a frame").expect("a piece");

@@ -1,4 +1,4 @@
-//! The `hasleader` header, with which a client asks an isolated node to fail instead of waiting.
+//! The `hasleader` header, which makes requests to an isolated node fail instead of waiting.
 
 use std::pin::Pin;
 

@@ -1,7 +1,7 @@
-//! The text of `/metrics`.
+//! Renders the `/metrics` page.
 //!
-//! The names are a promise to whoever wrote an alert: `althing_` with etcd's nouns, so that rules
-//! for `etcd_server_has_leader` need only a new prefix.
+//! Metric names are stable, because alerts depend on them. They are etcd's names with the prefix
+//! `althing_`, so a rule for `etcd_server_has_leader` only needs a new prefix.
 
 use std::fmt;
 
@@ -18,7 +18,7 @@ use tonic::Code;
 use crate::handle::Handle;
 use crate::metrics::{Durations, Method, Metrics, RoundTrips};
 
-/// Everything this server counts and knows about itself, in the OpenMetrics text format.
+/// Renders all metrics in the OpenMetrics text format.
 pub(super) fn text(handle: &Handle) -> String {
     let mut registry = Registry::with_prefix("althing");
     registry.register_collector(Box::new(Scrape(handle.clone())));
@@ -170,7 +170,7 @@ fn from_counters(metrics: &Metrics, page: &mut Page<'_, '_>) -> fmt::Result {
     page.requests(metrics)
 }
 
-/// The page being written, a metric at a time.
+/// Writes metrics to the page, one at a time.
 struct Page<'a, 'b>(&'a mut DescriptorEncoder<'b>);
 
 impl Page<'_, '_> {
@@ -182,13 +182,13 @@ impl Page<'_, '_> {
         ConstGauge::new(value).encode(metric)
     }
 
-    /// The text format appends `_total` to the name.
+    /// Writes a counter. The text format appends `_total` to the name.
     fn counter(&mut self, name: &str, help: &str, value: u64) -> fmt::Result {
         let metric = self.0.encode_descriptor(name, help, None, MetricType::Counter)?;
         ConstCounter::new(value).encode(metric)
     }
 
-    /// The text format appends `_seconds` to the name.
+    /// Writes a histogram. The text format appends `_seconds` to the name.
     fn durations(&mut self, name: &str, help: &str, durations: &Durations) -> fmt::Result {
         let unit = Unit::Seconds;
         let mut metric =
@@ -224,7 +224,7 @@ impl Page<'_, '_> {
         for method in Method::ALL {
             for code in (0..=16).map(Code::from_i32) {
                 let count = metrics.requests.get(method, code);
-                // What never happened would be a hundred lines of zeros; success is always told.
+                // Omit error codes that never occurred, to keep the page short.
                 if count == 0 && code != Code::Ok {
                     continue;
                 }
@@ -240,7 +240,7 @@ impl Page<'_, '_> {
     }
 }
 
-/// The code's name as gRPC's other servers write it.
+/// Returns the `grpc_code` label for a status code.
 fn name(code: Code) -> String {
     if code == Code::Ok { "OK".to_owned() } else { format!("{code:?}") }
 }

@@ -1,4 +1,4 @@
-//! What one connection may ask for, whoever it is.
+//! The HTTP service of one client connection: header checks, CORS, WebSocket upgrades and limits.
 
 use std::convert::Infallible;
 use std::sync::{Arc, OnceLock};
@@ -15,19 +15,19 @@ use super::outgoing::Outgoing;
 use super::{Answer, CertificateName, RequestBody, Services, cors, gateway, traces, websocket};
 use crate::places::Place;
 
-/// The most fields in the head of a request: three times what a browser behind two proxies sends.
-/// They cost next to nothing to send, and are held until the request has arrived whole.
+/// Maximum number of request headers: three times what a browser behind two proxies sends. Headers
+/// are cheap to send, but occupy memory until the whole request has arrived.
 const FIELDS_MAX: usize = 64;
 
-/// The services, as one connection has them.
+/// Serves the requests of one connection.
 pub(super) struct Seated {
     services: Services,
     place: Arc<Place>,
     outgoing: Arc<Outgoing>,
     certificate: Option<CertificateName>,
     address: Option<ClientAddress>,
-    /// For calls that may wait for somebody else's: if they took every stream, the one that they
-    /// wait for would never be heard.
+    /// Limits Lock and Campaign calls. If they occupied every stream, the Unlock that they wait for
+    /// could never arrive.
     waiting: Arc<Semaphore>,
     /// The request that turned this connection into a WebSocket.
     upgrade: OnceLock<Box<Request<()>>>,
@@ -52,9 +52,9 @@ impl Seated {
         }
     }
 
-    /// Room for a call that may wait for others; nothing for any other.
+    /// Acquires a permit for a Lock or Campaign call. Other calls need none.
     fn turn<B>(&self, request: &Request<B>) -> Result<Option<OwnedSemaphorePermit>, Status> {
-        /// Over gRPC, and as JSON.
+        /// The gRPC and gateway paths of calls that can wait for other clients.
         const WAITING: [&str; 4] =
             [".Lock/Lock", ".Election/Campaign", "/lock/lock", "/election/campaign"];
         if !WAITING.iter().any(|call| request.uri().path().ends_with(call)) {
@@ -138,7 +138,7 @@ impl Seated {
     }
 }
 
-/// What is refused by its head alone.
+/// Returns an error response if the request has too many headers or a forbidden origin.
 fn refusal<B>(request: &Request<B>, is_origin_allowed: bool) -> Option<Response<Body>> {
     let is_foreign = !is_origin_allowed && request.headers().contains_key(header::ORIGIN);
     let is_call = matches!(*request.method(), Method::POST | Method::OPTIONS)

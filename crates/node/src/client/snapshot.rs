@@ -1,3 +1,5 @@
+//! The Snapshot call, which streams a backup to the client.
+
 use std::time::Duration;
 
 use althing_etcd_api::etcdserverpb as pb;
@@ -14,21 +16,21 @@ use super::credentials::Credentials;
 use crate::backup;
 use crate::metrics::Method;
 
-/// How many bytes of a backup a message has at least, but for the last ones.
+/// Minimum size of a backup message in bytes, except for the last two.
 const BLOB_SIZE: usize = 256 << 10;
-/// How many messages wait for a client that reads slowly.
+/// Maximum number of messages buffered for a slow client.
 const MESSAGES_WAITING: usize = 4;
-/// How long it may read nothing. It holds on to a state that the others have left behind.
+/// Maximum time that the client may read nothing. The download keeps an old state in memory.
 const SILENCE_MAX: Duration = Duration::from_secs(60);
 
-/// Why no more is sent: nobody listens any more.
+/// The client has disconnected or stopped reading.
 struct Gone;
 
 impl Api {
-    /// Sends the state of this node as a backup: the state, then its SHA-256.
+    /// Streams a backup of this node's state, followed by its SHA-256.
     ///
     /// # Errors
-    /// This node has started and knows no state yet.
+    /// Fails if the node has just started and cannot catch up with the cluster.
     pub(super) async fn snapshot(
         &self,
         credentials: Credentials,
@@ -38,7 +40,7 @@ impl Api {
         let api = self.clone();
         tokio::spawn(async move {
             if let Err(status) = api.send_snapshot(&credentials, &messages).await {
-                // A client that is gone does not miss it.
+                // The client may have disconnected.
                 let _ = messages.send(Err(status)).await;
             }
         });
@@ -59,7 +61,7 @@ impl Api {
         caller: Principal,
         messages: &mpsc::Sender<Result<pb::SnapshotResponse, Status>>,
     ) -> Result<(), Status> {
-        // Who may not have one takes no turn.
+        // Authorize first, so that a denied caller does not occupy a download permit.
         let snapshot = self.door.whole(&caller).await?;
         let turn = self.backups.try_acquire().map_err(|_| {
             Status::resource_exhausted(
@@ -71,7 +73,7 @@ impl Api {
         let sending = tokio::task::spawn_blocking(move || {
             let size = backup::state_size(&snapshot);
             let mut sender = Sender { messages, runtime, left: backup::whole_size(size) };
-            // Where the client is gone there is nobody to tell.
+            // Sending only fails if the client is gone, so there is no receiver for the error.
             let _ = sender.send(snapshot, size);
         });
         let sent = sending.await;

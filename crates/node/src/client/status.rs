@@ -1,5 +1,5 @@
-//! What a client is told when a request fails: gRPC's code and etcd's words, since client libraries
-//! decide by both whether to try again.
+//! Maps errors to gRPC status codes and etcd's error texts. Client libraries use both to decide
+//! whether to retry.
 
 use althing_keyspace::{Rejection, RejectionKind};
 use tonic::{Code, Status};
@@ -8,7 +8,7 @@ use super::convert::Refusal;
 use crate::handle::RequestError;
 use crate::members::{ChangeError, MemberError, address};
 
-/// The request reached the node and failed there.
+/// Converts a failed request to a gRPC status.
 pub(super) fn failed(error: RequestError) -> Status {
     match error {
         RequestError::Rejected(rejection) => rejected(rejection),
@@ -20,7 +20,7 @@ pub(super) fn failed(error: RequestError) -> Status {
     }
 }
 
-/// The members, or the leader, are not what somebody wanted them to be.
+/// Converts a failed membership change or leadership transfer to a gRPC status.
 pub(super) fn not_changed(error: ChangeError) -> Status {
     let code = match error {
         ChangeError::Request(error) => return failed(error),
@@ -43,7 +43,8 @@ pub(super) fn not_changed(error: ChangeError) -> Status {
     Status::new(code, error.to_string())
 }
 
-/// This server is the witness. Clients that know of others go on to them by the code.
+/// Builds the error that the witness returns to clients. `Unavailable` makes them try another
+/// endpoint.
 pub(super) fn witness(server: &crate::handle::Status) -> Status {
     let full = server.members.iter().filter(|member| !member.is_witness);
     let whereabouts = full.map(|member| {
@@ -56,7 +57,7 @@ pub(super) fn witness(server: &crate::handle::Status) -> Status {
     Status::unavailable(format!("{why}; ask {others}"))
 }
 
-/// The keyspace refuses the request.
+/// Converts a keyspace rejection to a gRPC status.
 pub(super) fn rejected(rejection: Rejection) -> Status {
     let code = match rejection.kind() {
         RejectionKind::Request => Code::InvalidArgument,
@@ -71,7 +72,7 @@ pub(super) fn rejected(rejection: Rejection) -> Status {
     Status::new(code, rejection.to_string())
 }
 
-/// The message says nothing that the keyspace could do.
+/// Converts a malformed request to a gRPC status.
 pub(super) fn refused(refusal: Refusal) -> Status {
     match refusal {
         Refusal::Rejected(rejection) => rejected(rejection),

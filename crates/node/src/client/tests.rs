@@ -1,5 +1,5 @@
-//! The whole client half over real sockets on loopback, with a driver that is a stand-in: it
-//! applies what is proposed at once, or holds its answers back while a test wants it to.
+//! Tests the client server over loopback sockets with a fake driver. The fake applies proposals
+//! immediately, unless a test pauses it.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -21,11 +21,11 @@ use crate::handle::{Applied, Facts, Request as Asked, RequestError, RequestLimit
 struct Server {
     address: SocketAddr,
     shared: Arc<Shared>,
-    /// What the stand-in was asked: `propose` or `read`.
+    /// The kinds of request that the fake driver received: `propose` or `read`.
     asked: mpsc::UnboundedReceiver<&'static str>,
-    /// Whether the stand-in answers.
+    /// Pauses the fake driver while `false`.
     answering: watch::Sender<bool>,
-    /// Whoever holds it says when the node stops, which it never does here.
+    /// Keeps the node's stop signal open. These tests never send it.
     _stop: watch::Sender<bool>,
     shutdown: Option<oneshot::Sender<()>>,
     serving: JoinHandle<()>,
@@ -65,7 +65,7 @@ impl Server {
             &TokenSettings::default(),
         );
         let serving = tokio::spawn(serve(listener, None, services, limits, async {
-            // A test that ends without a word also ends the server.
+            // Dropping the sender also stops the server.
             let _ = told.await;
         }));
         Self { address, shared, asked, answering, _stop: stop, shutdown: Some(shutdown), serving }
@@ -75,7 +75,7 @@ impl Server {
         TcpStream::connect(self.address).await.expect("the server listens")
     }
 
-    /// Posts JSON on a connection of its own; the whole answer, head and body.
+    /// Posts JSON on a new connection and returns the response head and body.
     async fn post(&self, path: &str, body: &str) -> String {
         let mut stream = self.connect().await;
         let request = format!(
@@ -108,14 +108,14 @@ async fn stand_in(
 ) {
     let mut index = Index::ZERO;
     while let Some(request) = inbox.recv().await {
-        // Nobody may be looking.
+        // The test may have dropped the receiver.
         let _ = note.send(if matches!(request, Asked::Read { .. }) { "read" } else { "propose" });
         let _ = answering.wait_for(|answering| *answering).await;
         match request {
             Asked::Read { respond } => drop(respond.send(Ok(()))),
-            // The time of leases is tested with a driver that has a clock.
+            // Lease timing is tested with the real driver.
             Asked::Lease { respond, .. } => drop(respond.send(Err(RequestError::Stopped))),
-            // So are changes of members, with real nodes.
+            // Membership changes are tested with real nodes.
             Asked::Members { respond, .. } => drop(respond.send(Err(RequestError::Stopped))),
             Asked::Transfer { respond, .. } => {
                 let _ = respond.send(Err(RequestError::Stopped.into()));
@@ -133,7 +133,7 @@ async fn stand_in(
 
 async fn read_to_end(mut stream: TcpStream) -> String {
     let mut bytes = Vec::new();
-    // A reset is an end too.
+    // A connection reset also ends the response.
     let _ = stream.read_to_end(&mut bytes).await;
     String::from_utf8_lossy(&bytes).into_owned()
 }
@@ -165,7 +165,7 @@ async fn only_what_may_be_stale_skips_the_question_to_the_cluster() {
     assert!(server.asked.try_recv().is_err(), "a serializable read asks nobody");
     for txn in [
         r#"{"success":[{"request_range":{"key":"YQ=="}}]}"#,
-        // It reads nothing, but it compares.
+        // A transaction with only comparisons is linearizable.
         r#"{"compare":[{"key":"YQ==","create_revision":"0","target":"CREATE"}]}"#,
     ] {
         server.post("/v3/kv/txn", txn).await;
@@ -207,7 +207,7 @@ async fn a_full_store_is_not_ready_and_says_why() {
     assert!(server.get("/livez").await.starts_with("HTTP/1.1 200"), "a restart would not help");
 }
 
-/// Clients look at the status of a stream, and not at what stands in it.
+/// Clients check the HTTP status of a stream, not the error in its body.
 #[tokio::test]
 async fn a_stream_that_begins_with_an_error_is_one() {
     let server = Server::start(Limits::default()).await;
@@ -252,7 +252,7 @@ async fn a_connection_too_many_is_closed_and_the_others_live() {
     first.write_all(b"GET /version HTTP/1.0\r\n\r\n").await.expect("the server reads");
     assert!(read_to_end(first).await.contains("200 OK"));
     drop(second);
-    // A place is free again once the server has seen the end of a connection.
+    // The slot is released once the server notices the closed connection.
     while !server.get("/version").await.contains("200 OK") {}
     assert!(server.shared.metrics.client_connections_refused.get() >= 1);
 }
@@ -274,7 +274,7 @@ async fn silence_and_half_a_preface_and_garbage_are_hung_up_on() {
 
 #[tokio::test]
 async fn who_reads_nothing_of_a_large_answer_is_hung_up_on() {
-    // Together they are more than the system keeps for the two.
+    // Enough responses to overflow the socket buffers.
     const ANSWERS: usize = 100;
     let limits = Limits { answer_timeout: Duration::from_millis(200), ..Limits::default() };
     let server = Server::start(limits).await;
@@ -322,7 +322,7 @@ async fn a_shutdown_does_not_wait_for_ever() {
     deaf.write_all(PREFACE).await.expect("the server reads");
     let mut frame = [0; 9];
     deaf.read_exact(&mut frame).await.expect("the server's settings");
-    // It never acknowledges anything from here on.
+    // The client acknowledges nothing from here on.
     server.shut_down();
     server.serving.await.expect("it ends without a panic");
 }

@@ -1,3 +1,5 @@
+//! Per-user request rate limits.
+
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Instant;
@@ -6,27 +8,28 @@ use althing_keyspace::{Principal, Rejection};
 
 use super::bucket::{Bucket, Rate};
 
-/// How many requests each user may make, so that one that runs wild leaves room for the others.
-/// Whoever is no user is not counted: without users there is nobody to tell apart.
+/// Limits the request rate of each user, so that one user cannot starve the others. Anonymous
+/// callers are indistinguishable and are not limited.
 pub(super) struct Throttle {
     rate: Rate,
     buckets: Mutex<HashMap<Arc<str>, Bucket>>,
 }
 
-/// With so many buckets, those that are full again are given up.
+/// At this number of buckets, the full ones are discarded.
 const BUCKETS_KEPT: usize = 10_000;
 
 impl Throttle {
-    /// So many requests a second, and twice as many at once; zero for as many as one likes.
+    /// Allows `per_second` requests per user, with bursts of twice as many. Zero disables the
+    /// limit.
     pub(super) fn new(per_second: u32) -> Self {
         let per_second = f64::from(per_second);
         Self { rate: Rate { per_second, burst: 2.0 * per_second }, buckets: Mutex::default() }
     }
 
-    /// Counts a request.
+    /// Counts a request against the user's limit.
     ///
     /// # Errors
-    /// The user has made too many.
+    /// Fails if the user has exceeded the limit.
     pub(super) fn admit(&self, principal: &Principal) -> Result<(), Rejection> {
         let Principal::User { name, .. } = principal else { return Ok(()) };
         if self.rate.per_second == 0.0 {
@@ -37,7 +40,8 @@ impl Throttle {
         let bucket = match buckets.get_mut(name) {
             Some(bucket) => bucket,
             None => {
-                // A certificate can name anybody, so that the names are not bounded by the users.
+                // Certificates can contain any name, so the number of users does not bound this
+                // map.
                 if buckets.len() >= BUCKETS_KEPT {
                     buckets.retain(|_, bucket| !bucket.is_full(self.rate, now));
                 }
@@ -61,7 +65,7 @@ mod tests {
     fn who_runs_wild_is_told_so_and_the_others_go_on() {
         let throttle = Throttle::new(1);
         let (wild, calm) = (Principal::user("wild", 1), Principal::user("calm", 1));
-        // The clock goes on meanwhile, so that one or two more may come through.
+        // The bucket refills during the test, so a few more requests may pass.
         assert!((2..100).contains(&admitted(&throttle, &wild, 1000)));
         assert_eq!(admitted(&throttle, &calm, 2), 2);
         assert_eq!(admitted(&throttle, &Principal::Anonymous, 1000), 1000);

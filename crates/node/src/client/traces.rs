@@ -1,6 +1,5 @@
-//! Traces for OpenTelemetry: a span for each request, within the one of the client that asks if it
-//! says which, and in it one for each thing that is waited for. Where nobody collects them there
-//! are none.
+//! OpenTelemetry tracing. Each request gets a span under the client's trace context, with a child
+//! span for each wait. Spans are disabled without a collector.
 
 use http::{HeaderMap, Request, Response};
 use opentelemetry::propagation::{Extractor, TextMapPropagator as _};
@@ -11,10 +10,10 @@ use tracing::field::Empty;
 use tracing::{Instrument as _, Span, trace_span};
 use tracing_opentelemetry::OpenTelemetrySpanExt as _;
 
-/// Where spans go; whoever collects traces takes those of this target.
+/// The `tracing` target of request spans.
 pub const TRACES_TARGET: &str = "althing::traces";
 
-/// The span of a request, which is disabled where nobody collects it. The names are those of
+/// Creates the span of a request, which is disabled without a collector. Field names follow
 /// OpenTelemetry's semantic conventions.
 pub(super) fn span<B>(request: &Request<B>) -> Span {
     let path = request.uri().path();
@@ -30,7 +29,7 @@ pub(super) fn span<B>(request: &Request<B>) -> Span {
     if span.is_disabled() {
         return span;
     }
-    // A client that knows of no trace begins a new one here.
+    // A request without a trace context starts a new trace.
     let parent = TraceContextPropagator::new().extract(&Headers(request.headers()));
     if let Err(error) = span.set_parent(parent) {
         tracing::debug!("cannot attach a request to its parent trace: {error}");
@@ -38,7 +37,7 @@ pub(super) fn span<B>(request: &Request<B>) -> Span {
     span
 }
 
-/// Waits for the answer, and notes how it begins.
+/// Awaits the response head inside `span` and records its status.
 pub(super) async fn follow<E>(
     span: Span,
     answer: impl Future<Output = Result<Response<Body>, E>>,
@@ -59,7 +58,7 @@ pub(super) async fn follow<E>(
     answer
 }
 
-/// Waits for `part` of a request, in a span of this name.
+/// Runs `part` of a request in a child span called `name`.
 pub(super) fn in_span<F: Future>(name: &'static str, part: F) -> impl Future<Output = F::Output> {
     part.instrument(trace_span!(target: TRACES_TARGET, "part", otel.name = name))
 }

@@ -54,7 +54,7 @@ pub(super) fn is_same_origin(headers: &HeaderMap) -> bool {
         && (host == "localhost" || host.parse::<IpAddr>().is_ok())
 }
 
-/// Answers the opening handshake (section 4.2.2).
+/// Responds to the opening handshake (section 4.2.2).
 pub(super) fn handshake(headers: &HeaderMap) -> Response<Body> {
     const GUID: &[u8] = b"258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
     const VERSION: &str = "13";
@@ -127,7 +127,8 @@ fn bearer_token(headers: &HeaderMap) -> Option<HeaderValue> {
     protocols.strip_prefix("Bearer,")?.trim().parse().ok()
 }
 
-/// Relies on the gateway never putting two lines into one body frame.
+/// Sends each response line as one text message. The gateway never puts two lines into one body
+/// frame.
 async fn send_lines<S: Sink<Message> + Unpin>(
     answer: Answer,
     sink: &mut S,

@@ -1,5 +1,4 @@
-//! What every gRPC server is expected to answer, whatever it serves: whether it is well
-//! (`grpc.health.v1`), and what it serves (`grpc.reflection.v1`).
+//! The standard gRPC health (`grpc.health.v1`) and reflection (`grpc.reflection.v1`) services.
 
 use std::time::Duration;
 
@@ -11,13 +10,13 @@ use tonic_health::server::{HealthReporter, health_reporter};
 
 use crate::handle::Handle;
 
-/// Stands for the server as a whole.
+/// The service name that denotes the whole server.
 const ALL: &str = "";
 
-/// How often it is looked whether the server is well.
+/// How often the health status is updated.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// The other routes, and these.
+/// Adds the health and reflection services to `routes`.
 pub(super) fn add_to(routes: Router, handle: &Handle) -> Router {
     let (reporter, health) = health_reporter();
     tokio::spawn(report(reporter, handle.clone()));
@@ -30,13 +29,13 @@ pub(super) fn add_to(routes: Router, handle: &Handle) -> Router {
     Routes::from(routes)
         .add_service(health)
         .add_service(describe().build_v1().expect(readable))
-        // What older clients ask for.
+        // Older clients use the `v1alpha` protocol.
         .add_service(describe().build_v1alpha().expect(readable))
         .into_axum_router()
 }
 
-/// Says that the server is well while it knows a leader and its storage works, until it stops. The
-/// witness serves nobody.
+/// Reports `SERVING` while the node knows a leader and its storage works, until it stops. The
+/// witness always reports `NOT_SERVING`.
 async fn report(reporter: HealthReporter, handle: Handle) {
     let watching = async {
         loop {

@@ -1,3 +1,5 @@
+//! JSON Web Tokens for authentication: key loading, signing and verification.
+
 use std::fmt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -19,28 +21,27 @@ use zeroize::Zeroizing;
 
 use crate::pem::{self, PemError};
 
-/// Signs tokens that prove by themselves who they are for, and checks them (RFC 7519 and 7515).
+/// Issues and verifies JSON Web Tokens (RFC 7519 and 7515).
 ///
-/// Only the one algorithm of the key is taken: what a token says of its own algorithm decides
-/// nothing. The claims are etcd's: `username`, `revision` and `exp`; the revision is that of the
-/// user's password, so that a token ends with the password it was given for, and not with every
-/// change of anybody's rights.
+/// Only the algorithm of the configured key is accepted, whatever the token header specifies. The
+/// claims are etcd's: `username`, `revision` and `exp`. The revision is that of the user's
+/// password, so a password change invalidates a token, but a permission change does not.
 #[derive(Debug)]
 pub(crate) struct Jwt {
     key: JwtKey,
     time: Duration,
 }
 
-/// What a token claims.
+/// The claims of a verified token.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct Claim {
     pub(crate) username: String,
     pub(crate) revision: u64,
-    /// How long it still does.
+    /// Time until the token expires.
     pub(crate) left: Duration,
 }
 
-/// What tokens are signed with.
+/// The key that signs and verifies tokens.
 #[derive(Clone)]
 pub struct JwtKey(Arc<Key>);
 
@@ -51,39 +52,39 @@ enum Key {
     Hs256(hmac::Key),
 }
 
-/// Why a key cannot be used.
+/// An error from loading a JWT signing key.
 #[derive(Debug, thiserror::Error)]
 pub enum JwtError {
-    /// It cannot be read.
+    /// The key file cannot be read.
     #[error("cannot read the key {}: {source}", path.display())]
     Unreadable {
-        /// Where it lies.
+        /// The path of the key file.
         path: PathBuf,
-        /// What the system said.
+        /// The I/O error.
         source: std::io::Error,
     },
-    /// It is none of the method.
+    /// The file does not contain a valid key for the signing method.
     #[error("{} is not a valid {method} key: {why}", path.display())]
     Unusable {
-        /// Where it lies.
+        /// The path of the key file.
         path: PathBuf,
-        /// The method.
+        /// The signing method.
         method: String,
-        /// What is wrong with it.
+        /// The reason why the key was rejected.
         why: String,
     },
-    /// There is no such method here.
+    /// The signing method is not supported.
     #[error("unknown JWT signing method {method}; use EdDSA, ES256, RS256 or HS256")]
     UnknownMethod {
-        /// What was asked for.
+        /// The requested signing method.
         method: String,
     },
 }
 
-/// A secret shorter than this could be guessed, in bytes.
+/// Minimum size of an HS256 secret in bytes. A shorter secret could be guessed.
 const SECRET_SIZE_MIN: usize = 32;
 
-/// Longer tokens are none of ours, in bytes.
+/// Maximum size of a token in bytes.
 const TOKEN_SIZE_MAX: usize = 8 << 10;
 
 impl JwtKey {
@@ -188,7 +189,7 @@ impl Jwt {
         Self { key, time }
     }
 
-    /// A token for a user, at so many seconds since 1970.
+    /// Issues a token for a user. `now` is in Unix seconds.
     pub(crate) fn issue(&self, username: &str, revision: u64, now: u64) -> String {
         let head = json!({ "alg": self.key.method(), "typ": "JWT" });
         let end = now.saturating_add(self.time.as_secs().max(1));
@@ -199,7 +200,7 @@ impl Jwt {
         format!("{text}.{signature}")
     }
 
-    /// What a token claims, if it was signed with this key and still holds.
+    /// Returns the claims of a token if its signature is valid and it has not expired.
     pub(crate) fn check(&self, token: &str, now: u64) -> Option<Claim> {
         if token.len() > TOKEN_SIZE_MAX {
             return None;
@@ -221,7 +222,7 @@ impl Jwt {
         Some(Claim {
             username: claim.get("username")?.as_str()?.to_owned(),
             revision: claim.get("revision")?.as_u64()?,
-            // What it claims beyond a token's time is not believed.
+            // Cap the remaining time at the configured token lifetime.
             left: Duration::from_secs(left).min(self.time),
         })
     }
@@ -254,7 +255,7 @@ mod tests {
 
     const HOUR: Duration = Duration::from_secs(3600);
 
-    /// A key of 2048 bits, made for this test and used nowhere.
+    /// A 2048-bit RSA key that only these tests use.
     const RSA: &str = include_str!("testdata/rsa.pem");
 
     fn read(method: &str, text: &str) -> Result<JwtKey, JwtError> {

@@ -1,8 +1,8 @@
-//! Users: who they are, and what they may do.
+//! Authentication of clients.
 //!
-//! What users, roles and rights there are is part of the keyspace; here is how somebody proves to
-//! be a user (`passwords.rs`), and how it is known afterwards: by a token that the log tells every
-//! node of (`crate::tokens`), or by one that proves itself (`jwt.rs`).
+//! Users, roles and permissions are stored in the keyspace. This module verifies passwords
+//! (`passwords.rs`) and issues tokens. A simple token is replicated through the log
+//! (`crate::tokens`). A JWT is signed and needs no replication (`jwt.rs`).
 
 mod jwt;
 mod passwords;
@@ -20,25 +20,25 @@ use self::passwords::Passwords;
 pub(super) use self::jwt::Jwt;
 pub use self::jwt::{JwtError, JwtKey};
 
-/// How a user is known once it has proved who it is.
+/// The kind of token that a user receives after logging in.
 #[derive(Clone, Debug)]
 pub enum TokenSettings {
-    /// By a token without meaning, that every node is told of.
+    /// An opaque random token, replicated to every node.
     Simple {
-        /// How long it lasts after it was last used. Each node counts for itself.
+        /// Idle time after which the token expires. Each node tracks this separately.
         time: Duration,
     },
-    /// By a signed token (RFC 7519), which lasts as long as it says.
+    /// A signed JSON Web Token (RFC 7519) with a fixed expiry time.
     Jwt {
-        /// What it is signed with, the same on every node.
+        /// The signing key, which must be the same on every node.
         key: JwtKey,
-        /// How long it lasts.
+        /// The lifetime of a token.
         time: Duration,
     },
 }
 
 impl TokenSettings {
-    /// How long a token lasts.
+    /// Returns the lifetime of a token.
     pub const fn time(&self) -> Duration {
         match self {
             Self::Simple { time } | Self::Jwt { time, .. } => *time,
@@ -47,21 +47,21 @@ impl TokenSettings {
 }
 
 impl Default for TokenSettings {
-    /// Five minutes, as in etcd.
+    /// Returns simple tokens with a lifetime of five minutes, as in etcd.
     fn default() -> Self {
         Self::Simple { time: Duration::from_secs(300) }
     }
 }
 
-/// What a new password will be checked against.
+/// Hashes a new password with a random salt.
 ///
 /// # Errors
-/// There is no randomness to salt it with, or the process ends.
+/// Fails if the hashing task panics or the runtime shuts down.
 pub(crate) async fn hash_password(password: Zeroizing<String>) -> Result<PasswordHash, Status> {
     Passwords::default().hash(password).await
 }
 
-/// What it takes to find out who somebody is.
+/// The password verifier and the JWT signer of the Authenticate call.
 pub(super) struct Guard {
     passwords: Passwords,
     jwt: Option<Arc<Jwt>>,
@@ -76,7 +76,7 @@ impl Guard {
         Self { passwords: Passwords::default(), jwt }
     }
 
-    /// Set if users are known by signed tokens.
+    /// Returns the JWT signer, or `None` if simple tokens are configured.
     pub(super) const fn jwt(&self) -> Option<&Arc<Jwt>> {
         self.jwt.as_ref()
     }

@@ -1,3 +1,5 @@
+//! Password hashing and verification, with limits on concurrency.
+
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::net::{IpAddr, Ipv6Addr};
@@ -12,10 +14,10 @@ use tokio::task::spawn_blocking;
 use tonic::Status;
 use zeroize::Zeroizing;
 
-/// Passwords and what they are checked against: Argon2id with 19 MiB and two passes.
+/// Hashes and verifies passwords with Argon2id (19 MiB, two passes).
 ///
-/// A check is meant to cost much, so that few are made at once, away from the threads that serve
-/// and apply, and so few wait that a flood of them keeps neither memory nor processors from others.
+/// Hashing is expensive by design. It runs on a few blocking threads with a bounded queue, so a
+/// flood of logins cannot exhaust memory or CPU.
 #[derive(Clone)]
 pub(super) struct Passwords {
     turns: Arc<Semaphore>,
@@ -23,16 +25,16 @@ pub(super) struct Passwords {
     crowds: Crowds,
 }
 
-/// Those who are there, by their address.
+/// The pending password checks of each client address.
 type Crowds = Arc<Mutex<HashMap<IpAddr, Crowd>>>;
 
 struct Crowd {
     count: usize,
-    /// A few of them at a time stand in line with the others.
+    /// Limits how many checks of this address can enter the shared queue.
     next: Arc<Semaphore>,
 }
 
-/// One of those from an address, until it goes.
+/// Counts one pending check against its address until dropped.
 struct OfCrowd {
     crowds: Crowds,
     address: IpAddr,
@@ -51,18 +53,18 @@ impl Drop for OfCrowd {
     }
 }
 
-/// How many may wait for their turn; others are told to come back. Clients of etcd do not, and all
-/// of them sign in at once where a node was started again.
+/// Maximum number of queued password checks. The limit is high because all clients log in together
+/// after a restart, and etcd clients do not retry a rejected login.
 const WAITING_MAX: usize = 1024;
 
-/// How many of them may come from one address, so that others can sign in beside a flood of it.
+/// Maximum number of pending checks per address, so that one address cannot block all logins.
 const WAITING_EACH_MAX: usize = WAITING_MAX / 4;
 
-/// How many of them stand in line with those of other addresses: who comes after a flood of one
-/// waits no longer than for these.
+/// Maximum number of checks per address in the shared queue. A flood from one address delays other
+/// clients by at most this many checks.
 const NEXT_EACH_MAX: usize = 2;
 
-/// Whom an address belongs to. A machine has as many of version 6 as it likes, in one network.
+/// Maps an IPv6 address to its /64 prefix, because one host can use the whole prefix.
 fn owner(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
@@ -70,14 +72,14 @@ fn owner(address: IpAddr) -> IpAddr {
     }
 }
 
-/// As expensive to check as any other, and of no password: what a user who is not there is checked
-/// against, so that it takes as long to find out.
+/// A dummy hash that matches no password. Unknown users are checked against it, so that timing does
+/// not reveal which users exist.
 const OF_NOBODY: &str = "$argon2id$v=19$m=19456,t=2,p=1$bm9ib2R5IGhhcyB0aGlz\
     $bm9ib2R5IGhhcyB0aGlzIHBhc3N3b3JkIGF0IGFsbCE";
 
 impl Default for Passwords {
     fn default() -> Self {
-        // Half of the processors, for the rest is needed meanwhile.
+        // Leave half of the CPUs for other work.
         let processors = available_parallelism().map_or(1, usize::from);
         let turns = (processors / 2).clamp(1, 4);
         Self {
@@ -89,24 +91,23 @@ impl Default for Passwords {
 }
 
 impl Passwords {
-    /// What a new password will be checked against.
+    /// Hashes a new password with a random salt.
     ///
     /// # Errors
-    /// Too many wait for the same.
+    /// Fails if the queue is full.
     pub(super) async fn hash(&self, password: Zeroizing<String>) -> Result<PasswordHash, Status> {
         self.in_turn(move || {
             let hash = Argon2::default().hash_password(password.as_bytes());
-            // It fails without randomness, or where the parameters contradict themselves.
+            // Hashing fails only without randomness or with invalid parameters.
             hash.map(|hash| PasswordHash::new(hash.to_string())).expect("randomness")
         })
         .await
     }
 
-    /// Whether it is the password, asked from this address. That there is no user takes as long to
-    /// find out.
+    /// Verifies a password against `hash`. An unknown user (`None`) takes equally long.
     ///
     /// # Errors
-    /// Too many wait for the same, in all or from there.
+    /// Fails if the shared queue or the queue of `address` is full.
     pub(super) async fn fits(
         &self,
         password: Zeroizing<String>,
@@ -146,8 +147,8 @@ impl Passwords {
         Ok(OfCrowd { crowds: Arc::clone(&self.crowds), address, next })
     }
 
-    /// Works on a thread where that may take its time, once it is this work's turn. A client that
-    /// goes away meanwhile does not make room for the next before the work is done.
+    /// Waits for a permit and runs `work` on a blocking thread. The permit is held until the work
+    /// finishes, even if the client disconnects.
     async fn in_turn<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,

@@ -1,4 +1,4 @@
-//! The calls of the Auth service.
+//! Handlers of the Auth service.
 
 use std::sync::Arc;
 
@@ -18,8 +18,8 @@ use crate::metrics::Method;
 use crate::tokens::{new_token, wall_clock_seconds};
 
 impl Api {
-    /// Checks a password, whoever asks. What is said of a user that is not there, or has none, is
-    /// the same, and takes as long.
+    /// Verifies a password and issues a token. An unknown user or a user without a password gets
+    /// the same error as a wrong password, after the same time.
     pub(crate) async fn authenticate(
         &self,
         credentials: Credentials,
@@ -58,7 +58,7 @@ impl Api {
         Ok(token)
     }
 
-    /// Makes a change of users and roles on behalf of the caller.
+    /// Proposes a change to users or roles on behalf of the caller.
     async fn change(
         &self,
         caller: &Principal,
@@ -71,8 +71,7 @@ impl Api {
         Ok(Some(self.header(revision, applied.term)))
     }
 
-    /// What a password will be checked against. Who may not set any is told so before it is looked
-    /// at.
+    /// Hashes a new password. Checks the caller's permission first, because hashing is expensive.
     async fn hashed(&self, caller: &Principal, password: String) -> Result<PasswordHash, Status> {
         let password = Zeroizing::new(password);
         self.door.may(caller, AccessRequest::Administer).await?;
@@ -338,7 +337,7 @@ fn grant(permission: authpb::Permission) -> Result<Grant, Rejection> {
     Ok(Grant { key, range_end, access })
 }
 
-/// Each call of the protocol to the call of the API with the same name.
+/// Implements the gRPC trait by forwarding each method to the `Api` handler of the same name.
 macro_rules! calls {
     ($($name:ident($request:ident) -> $response:ident),* $(,)?) => {
         #[tonic::async_trait]

@@ -37,7 +37,8 @@ pub(super) fn repair(block: &[u8]) -> Option<Vec<u8>> {
     }
 }
 
-/// Section 5.1. Three continuation bytes cover every length that fits into a block.
+/// Reads a prefixed integer (section 5.1). Three continuation bytes cover every length that fits
+/// into a block.
 fn read_integer(input: &mut &[u8], prefix_mask: u8) -> Option<usize> {
     let mut value = usize::from(input.split_off_first()? & prefix_mask);
     if value < usize::from(prefix_mask) {
@@ -53,7 +54,7 @@ fn read_integer(input: &mut &[u8], prefix_mask: u8) -> Option<usize> {
     None
 }
 
-/// Section 5.2.
+/// Reads a string literal (section 5.2).
 fn read_string(input: &mut &[u8]) -> Option<Vec<u8>> {
     let is_huffman = input.first()? & 0x80 != 0;
     let length = read_integer(input, 0x7f)?;

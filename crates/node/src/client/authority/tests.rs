@@ -1,3 +1,5 @@
+//! Tests of the `:authority` filter.
+
 use super::*;
 
 fn frame(kind: u8, flags: u8, payload: &[u8]) -> Vec<u8> {

@@ -1,9 +1,8 @@
-//! Watches: any number over one stream.
+//! The Watch service, which multiplexes watches over one stream.
 //!
-//! A stream reads the history for one of its watches at a time, and only when its client has read
-//! what came before: however much happens, and however slowly a client reads, a stream holds one
-//! piece of the history, and what it has not sent stays where it is. A client that is so slow that
-//! its history is compacted away is told so.
+//! A stream reads the history for one watch at a time, and only after the client has read the
+//! previous response. It therefore buffers one batch of events, however slow the client is. If
+//! unread history is compacted, the watch is cancelled with a compaction error.
 
 mod encoding;
 mod watcher;
@@ -33,13 +32,13 @@ use super::{Api, REQUEST_BYTES_MAX, status};
 use crate::metrics::Method;
 use crate::watches::Mailbox;
 
-/// The answers of a watch stream.
+/// The response stream of a Watch call.
 pub(super) type Answers = ReceiverStream<Result<pb::WatchResponse, Status>>;
 
-/// Stands for all watches of a stream.
+/// The watch ID of a response that applies to the whole stream.
 const ALL: i64 = -1;
 
-/// Answers that wait for the client to read them, above which no more requests are taken.
+/// Maximum number of queued responses. At the limit, the stream reads no further requests.
 const READY_MAX: usize = 64;
 
 #[tonic::async_trait]
@@ -56,7 +55,7 @@ impl pb::watch_server::Watch for Api {
 }
 
 impl Api {
-    /// Serves one stream of watches. When `requests` end, the watches go on until the answers are
+    /// Serves a watch stream. If `requests` ends, the watches continue until the response stream is
     /// dropped.
     pub(super) fn watch(
         &self,
@@ -68,22 +67,23 @@ impl Api {
         tokio::spawn(async move {
             let ended = async {
                 let caller = match api.door.identify(&credentials).await {
-                    // Who it is may be known in a moment, and a watch that is refused is for good.
+                    // This error is temporary, so fail the stream. Clients do not retry a cancelled
+                    // watch.
                     Err(status) if status.code() == Code::Unavailable => return Err(status),
                     caller => caller,
                 };
                 let watches = Watching::new(api.clone(), caller);
-                // What is read from the log only now is no news.
+                // Catch up first, so that log replay after a restart is not reported as new events.
                 api.door.caught_up().await.map_err(|status| match credentials.requires_leader {
                     true => status,
-                    // That nobody leads would be the end of its watches for a client that did not
-                    // ask for a leader. It is to come again.
+                    // A client that did not require a leader would abandon its watches after "no
+                    // leader". A timeout makes it reconnect.
                     false => Status::unavailable("etcdserver: request timed out"),
                 })?;
                 api.until_leader_lost(&credentials, pin!(watches.serve(requests, &answers))).await
             };
             if let Err(status) = api.counted(Method::Watch, ended).await {
-                // A client that is gone does not miss it.
+                // The client may have disconnected.
                 let _ = answers.send(Err(status)).await;
             }
         });
@@ -91,21 +91,22 @@ impl Api {
     }
 }
 
-/// The watches of one stream.
+/// The state of one watch stream.
 struct Watching {
     api: Api,
-    /// On whose behalf, or why nobody's: each watch is answered with that, as in etcd.
+    /// The caller, or the authentication error. As in etcd, each create request receives that
+    /// error.
     caller: Result<Principal, Status>,
     mailbox: Arc<Mailbox>,
     watchers: BTreeMap<i64, Watcher>,
-    /// Those that may have something to be told.
+    /// IDs of the watches that may have unsent events.
     behind: BTreeSet<i64>,
-    /// Whose turn it was last; they take turns in the order of their numbers.
+    /// ID of the watch that was read last. Watches are served round-robin in ID order.
     turn: i64,
-    /// To be sent, in this order.
+    /// Responses to send, in order.
     ready: VecDeque<pb::WatchResponse>,
     next_id: i64,
-    /// Progress was asked for and is told as soon as nobody is behind.
+    /// Whether a progress request is pending. It is answered once all watches have caught up.
     owes_progress: bool,
 }
 
@@ -142,7 +143,7 @@ impl Watching {
             if self.ready.is_empty() {
                 self.read_on().await?;
             }
-            // Nothing to send, and more to look at: others get their turn in between.
+            // With nothing to send but more history to scan, yield to other tasks and continue.
             let reads_on = self.ready.is_empty() && !self.behind.is_empty();
             tokio::select! {
                 () = tokio::task::yield_now(), if reads_on => {}
@@ -212,14 +213,14 @@ impl Watching {
         }
     }
 
-    /// Whether the caller may watch that, as far as this node has come.
+    /// Checks the caller's permission to watch the range, against the local state.
     fn may(&self, wants: &Wants) -> Result<(), Status> {
         let caller = self.caller.as_ref().map_err(Status::clone)?;
         self.api.door.look(caller, |view| view.may(AccessRequest::Watch(&wants.range)))
     }
 
     fn begin(&mut self, id: i64, start: i64, wants: Wants) {
-        // Interest first: what is written between the two is then told twice and not never.
+        // Subscribe before reading the revision, so that a write in between is not missed.
         let interest = self.api.door.watches().begin(&wants.range, id, &self.mailbox);
         let revision = self.revision();
         let next = if start == 0 { revision + 1 } else { start.max(0) };
@@ -256,18 +257,19 @@ impl Watching {
         self.next_id - 1
     }
 
-    /// Looks who has something to be told.
+    /// Marks the watches that have notifications in the mailbox as behind.
     fn collect(&mut self) {
         for (id, revision) in self.mailbox.take() {
             let Some(watcher) = self.watchers.get_mut(&id) else { continue };
-            // Who is behind already gets there by itself.
+            // A watch that is already behind must not skip its unread history.
             if self.behind.insert(id) {
                 watcher.skip_to(revision);
             }
         }
     }
 
-    /// Reads on for the next watch that is behind, or tells progress that is owed.
+    /// Responds to a pending progress request if possible, then reads a batch for the next watch
+    /// that is behind.
     async fn read_on(&mut self) -> Result<(), Status> {
         if self.owes_progress && self.behind.is_empty() {
             let noticed = self.api.door.watches().noticed();
@@ -336,7 +338,7 @@ impl Watching {
         self.ready.push_back(canceled);
     }
 
-    /// Tells those that want it, and are not behind, how far they have come.
+    /// Queues progress notifications for the caught-up watches that requested them.
     fn tell_progress(&mut self) {
         let noticed = self.api.door.watches().noticed();
         self.collect();
@@ -345,7 +347,7 @@ impl Watching {
             (is_told && !self.behind.contains(id)).then_some(*id)
         };
         let ids: Vec<i64> = self.watchers.iter().filter_map(wants).collect();
-        // A client that has not read the last ones has no use for these.
+        // Skip this round if the client has not read the earlier responses.
         if self.ready.is_empty() {
             self.ready = ids.into_iter().map(|id| self.answer(id, noticed)).collect();
         }
@@ -369,13 +371,13 @@ impl Drop for Watching {
     }
 }
 
-/// As etcd's client reads the reason for which it may not watch.
+/// Formats a status like a Go gRPC error, which etcd's client expects as the cancel reason.
 fn in_the_words_of_go(status: &Status) -> String {
     format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
 }
 
-/// Splits an answer that is larger than a request may be. An event that is larger by itself stays
-/// whole.
+/// Splits a response that exceeds the request size limit into fragments. A single event is never
+/// split.
 fn split(answer: pb::WatchResponse) -> Vec<pb::WatchResponse> {
     let mut answers = Vec::new();
     let empty = pb::WatchResponse { events: Vec::new(), ..answer.clone() };

@@ -1,3 +1,5 @@
+//! Reads batches of events from the history for one watch.
+
 use althing_etcd_api::etcdserverpb as pb;
 use althing_etcd_api::mvccpb;
 use althing_keyspace::{Event, EventRef, KeyRange, Principal, Rejection};
@@ -8,54 +10,54 @@ use super::super::convert;
 use super::super::door::Door;
 use crate::watches::Interest;
 
-/// One watch of a stream: what it wants, and how far it has been told.
+/// The options and the history position of one watch.
 ///
-/// Nothing is kept for it: what it is told is read from the history when the client is ready to
-/// read on.
+/// A watch buffers no events. They are read from the history when the client is ready for them.
 #[derive(Debug)]
 pub(super) struct Watcher {
     wants: Wants,
-    /// The first revision that it has not been told of.
+    /// The first revision that has not been read for this watch.
     next: i64,
-    /// Ends with it.
+    /// Unsubscribes when the watch is dropped.
     _interest: Interest,
 }
 
-/// What a client wants to be told, and how.
+/// The key range, filters and options of a watch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Wants {
     pub(super) range: KeyRange,
     pub(super) puts: bool,
     pub(super) deletes: bool,
     pub(super) previous: bool,
-    /// Answers that are too large may be split.
+    /// Whether oversized responses may be split into fragments.
     pub(super) fragments: bool,
-    /// Tell now and then that nothing has happened.
+    /// Whether to send periodic progress notifications.
     pub(super) progress: bool,
 }
 
-/// A piece of the history.
+/// The events of consecutive revisions.
 #[derive(Debug, PartialEq)]
 pub(super) struct Piece {
-    /// What the watcher wants of it.
+    /// The events that match the watch.
     pub(super) events: Vec<mvccpb::Event>,
-    /// The last revision of the piece; whole revisions only.
+    /// The last revision of the batch. A batch never splits a revision.
     pub(super) through: i64,
-    /// More has been written since.
+    /// Whether the history continues after `through`.
     pub(super) has_more: bool,
 }
 
-/// A piece is cut at the first revision that ends beyond so many bytes of events,
+/// A batch ends after the revision in which its events reach this many bytes.
 const EVENT_BYTES: usize = 256 << 10;
-/// or beyond so many writes looked at, wanted or not.
+/// A batch also ends after the revision in which this many writes have been scanned, matching or
+/// not.
 const WRITES: usize = 4096;
-/// A piece with more writes is read on another thread. One revision can have millions.
+/// A batch with more writes is read on a blocking thread. One revision can have millions.
 const INLINE_WRITES_MAX: usize = 2 * WRITES;
 
 impl Wants {
-    /// What a request asks for; `None` if no key can be in its range.
+    /// Parses a create request. Returns `None` if its key range is empty.
     pub(super) fn of(request: &pb::WatchCreateRequest) -> Option<Self> {
-        // No key means the least there can be, as in etcd.
+        // As in etcd, an empty key means the smallest key.
         let key = if request.key.is_empty() { &[0][..] } else { request.key.as_ref() };
         let range = KeyRange::new(key.into(), request.range_end.as_ref().into())?;
         let has = |filter: FilterType| request.filters.contains(&filter.into());
@@ -83,22 +85,23 @@ impl Watcher {
         &self.wants
     }
 
-    /// Whether what it wants has begun by `revision`. Until then that is no progress: a client
-    /// would go on from there, and be told of what it did not ask for.
+    /// Whether the watch has started by `revision`. An earlier progress notification would make the
+    /// client resume before its start revision and receive unwanted events.
     pub(super) const fn has_begun(&self, revision: i64) -> bool {
         self.next <= revision + 1
     }
 
-    /// Nothing before `revision` concerns it.
+    /// Skips the revisions before `revision`, which contain no matching keys.
     pub(super) fn skip_to(&mut self, revision: i64) {
         self.next = self.next.max(revision);
     }
 
-    /// Reads on from where it was.
+    /// Reads the next batch and advances the position.
     ///
     /// # Errors
-    /// What it has not been told yet was compacted away, or the caller may not read its keys any
-    /// more. It must end, and say so. The outer error means that the server stops.
+    /// The inner error means that unread history was compacted or the caller lost the read
+    /// permission. The watch must then be cancelled. The outer error means that the server is
+    /// shutting down.
     pub(super) async fn read(
         &mut self,
         door: &Door,
@@ -156,7 +159,7 @@ impl Wants {
     }
 }
 
-/// About what an event takes in an answer, in bytes.
+/// Estimates the encoded size of an event in bytes.
 fn size(event: &Event) -> usize {
     let previous = event.previous.iter();
     let kvs = std::iter::once(&event.kv).chain(previous);
