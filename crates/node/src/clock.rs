@@ -1,8 +1,10 @@
+//! Converts between the system's monotonic clock and the `Time` of the state machines.
+
 use std::time::Instant;
 
 use althing_core::Time;
 
-/// The monotonic clock of this process, as the machines see it.
+/// A monotonic clock that starts at zero when the node starts.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock(Instant);
 
@@ -15,9 +17,9 @@ impl Clock {
         Time::from_nanos(u64::try_from(self.0.elapsed().as_nanos()).unwrap_or(u64::MAX))
     }
 
-    /// When the operating system's clock will show `time`.
+    /// Converts `time` to an `Instant`, at most one year in the future.
     pub(crate) fn instant(self, time: Time) -> Instant {
-        /// Far enough to mean never, near enough for every timer.
+        /// One year stands in for "never" and does not overflow any timer.
         const YEAR_NANOS: u64 = 365 * 24 * 3600 * 1_000_000_000;
         let latest = Time::from_nanos(self.now().nanos() + YEAR_NANOS);
         self.0 + time.min(latest).since(Time::ZERO)

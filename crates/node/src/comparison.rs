@@ -1,30 +1,32 @@
+//! The corruption check: peer messages and the majority vote on state hashes.
+
 use std::collections::BTreeMap;
 
 use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_core::{Index, NodeId};
 
-/// What members say to each other to find out whether they hold the same.
+/// A peer message of the corruption check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ComparisonMessage {
-    /// From the leader, before it sends the entry at `index`: what is the hash of your state right
-    /// after that entry?
+    /// Requests the state hash immediately after the entry at `index`. The leader sends this before
+    /// it replicates that entry.
     Ask { index: Index },
-    /// This one.
+    /// Reports the state hash after the entry at `index`.
     Answer { index: Index, hash: u64 },
 }
 
-/// A leader's question after the state of all members at one place in the log, where it must be the
-/// same on each of them.
+/// One round of the corruption check. It collects the members' state hashes at one log index, which
+/// must all be equal.
 #[derive(Debug)]
 pub(crate) struct Comparison {
     index: Index,
-    /// How many members there are, those that were not asked included.
+    /// Number of members that store keys, including those that received no request.
     members: usize,
     hashes: BTreeMap<NodeId, Option<u64>>,
 }
 
 impl Comparison {
-    /// Of a cluster with so many members, these are asked.
+    /// Starts a round that expects hashes from the `asked` nodes, in a cluster of size `members`.
     pub(crate) fn new(
         index: Index,
         members: usize,
@@ -33,12 +35,12 @@ impl Comparison {
         Self { index, members, hashes: asked.into_iter().map(|node| (node, None)).collect() }
     }
 
-    /// The place in the log.
+    /// Returns the log index at which the states are compared.
     pub(crate) const fn index(&self) -> Index {
         self.index
     }
 
-    /// Takes an answer in, if it is one to this question.
+    /// Records a hash if it belongs to this round.
     pub(crate) fn answer(&mut self, from: NodeId, index: Index, hash: u64) {
         if index == self.index
             && let Some(known) = self.hashes.get_mut(&from)
@@ -47,26 +49,25 @@ impl Comparison {
         }
     }
 
-    /// Whether all have answered that were asked.
+    /// Whether every expected hash has arrived.
     pub(crate) fn is_whole(&self) -> bool {
         self.hashes.values().all(Option::is_some)
     }
 
-    /// Whether the answers differ and more of them would tell who is right.
+    /// Whether the hashes differ, no majority exists yet, and more responses are expected.
     pub(crate) fn is_open(&self) -> bool {
         !self.is_whole() && self.majority().is_none() && !self.deviants().is_empty()
     }
 
-    /// What more than half of all members hold.
+    /// Returns the hash that more than half of all members reported.
     fn majority(&self) -> Option<u64> {
         let mut answers = self.hashes.values().flatten();
         let count = |hash: &u64| self.hashes.values().flatten().filter(|it| *it == hash).count();
         answers.find(|hash| count(hash) * 2 > self.members).copied()
     }
 
-    /// Who holds something else than the others, by the answers so far: who differs from what more
-    /// than half of all members hold, or, where there is no such majority, everybody who answered,
-    /// for it cannot be told who is right.
+    /// Returns the members whose hash differs from the majority. If the hashes differ and no
+    /// majority exists, returns every member that responded.
     pub(crate) fn deviants(&self) -> Vec<NodeId> {
         let answers = || self.hashes.iter().filter_map(|(node, hash)| Some((*node, (*hash)?)));
         let first = answers().next();
@@ -111,7 +112,7 @@ mod tests {
         NodeId::new(number).expect("not zero")
     }
 
-    /// What follows from these hashes of the first nodes of so many.
+    /// Checks the result when the first nodes of the cluster report `hashes`.
     fn assert_deviants(members: u64, hashes: &[u64], expected: &[u64]) {
         let mut comparison = Comparison::new(Index(9), members as usize, (1..=members).map(node));
         for (number, hash) in (1..).zip(hashes) {
@@ -126,7 +127,7 @@ mod tests {
     fn who_differs_from_a_majority_is_named() {
         assert_deviants(3, &[7, 7, 7], &[]);
         assert_deviants(3, &[7, 8, 7], &[2]);
-        // It may well lead.
+        // The corrupt member can be the leader.
         assert_deviants(3, &[8, 7, 7], &[1]);
         assert_deviants(5, &[7, 8, 7, 9, 7], &[2, 4]);
     }
@@ -134,7 +135,7 @@ mod tests {
     #[test]
     fn where_nobody_can_be_believed_everybody_is_named() {
         assert_deviants(2, &[7, 8], &[1, 2]);
-        // The third one was silent.
+        // The third member did not respond.
         assert_deviants(3, &[7, 8], &[1, 2]);
         // Two of three agree.
         assert_deviants(3, &[7, 7], &[]);

@@ -1,24 +1,27 @@
+//! The setting that selects Raft or Multi-Paxos.
+
 use std::fmt;
 use std::str::FromStr;
 
 use althing_consensus::{Message, paxos, raft};
 
-/// How the members of a cluster agree on its log. It is one for all of them, and for good: what one
-/// protocol wrote down means nothing to the other.
+/// The consensus protocol of a cluster. All members must use the same one. It cannot be changed
+/// later, because the stored logs are incompatible.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Consensus {
-    /// Raft: who is to lead must hold everything that was agreed on.
+    /// Raft: only a member with all committed entries can become leader.
     #[default]
     Raft,
-    /// Multi-Paxos: any member may lead, for it learns what was agreed on from a majority.
+    /// Multi-Paxos: any member can become leader, because it recovers the committed entries from a
+    /// quorum.
     Paxos,
 }
 
 impl Consensus {
-    /// Both of them.
+    /// All supported protocols.
     pub const ALL: [Self; 2] = [Self::Raft, Self::Paxos];
 
-    /// Its name, as in settings and in the data folder.
+    /// Returns the name used in the settings and in the data folder.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Raft => "raft",
@@ -26,7 +29,7 @@ impl Consensus {
         }
     }
 
-    /// What its members say to each other, and in which version.
+    /// Returns the name and version of the wire protocol.
     pub(crate) const fn protocol(self) -> &'static str {
         match self {
             Self::Raft => raft::Message::PROTOCOL,
@@ -58,7 +61,7 @@ mod tests {
     fn a_protocol_is_known_by_its_name() {
         for consensus in Consensus::ALL {
             assert_eq!(consensus.name().parse(), Ok(consensus));
-            // The folders of earlier versions are known by the part before the version.
+            // Data folders of earlier builds are matched by the part before the version.
             let (name, _) = consensus.protocol().split_once('/').expect("it has a version");
             assert_eq!(name, consensus.name());
         }

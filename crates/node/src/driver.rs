@@ -1,3 +1,5 @@
+//! The event loop that connects the consensus replica to clients, peers, storage and the keyspace.
+
 mod apply;
 mod comparison;
 mod event;
@@ -33,10 +35,10 @@ use crate::questions::Questions;
 use crate::reads::Reads;
 use crate::snapshots::Job;
 
-/// Carries out what a replica asks for, and applies what it commits.
+/// Runs a consensus replica: feeds it inputs, executes its outputs and applies committed entries.
 ///
-/// Everything that waits is taken in before anything is sent out: requests that came together
-/// share one write to the log, one message to each peer and one wake-up of each thread.
+/// Pending inputs are drained before anything is sent. Concurrent requests therefore share one log
+/// write, one message per peer and one wake-up of each thread.
 pub(crate) struct Driver<R: Replica> {
     replica: R,
     clock: Clock,
@@ -49,30 +51,30 @@ pub(crate) struct Driver<R: Replica> {
     proposals: Proposals,
     reads: Reads,
     leases: Leases,
-    /// About changes of members, asked of the leader.
+    /// Membership changes that were forwarded to the leader and await a response.
     questions: Questions<MemberAnswer>,
     probes: Probes,
-    /// Leader: whether all members hold the same; the last question.
+    /// The current round of the corruption check, if this node started one as leader.
     comparison: Option<Comparison>,
-    /// When that is asked again, and how often.
+    /// When the next corruption check is due.
     compare_at: Time,
     compare_interval: Duration,
-    /// How often it was put off in a row.
+    /// Number of consecutive times that the corruption check was postponed.
     put_off: u32,
-    /// Somebody asked for the hash of the state right after this entry.
+    /// The log index after which to hash the state, and the node that requested the hash.
     hash_after: Option<(Index, NodeId)>,
-    /// Whether a state is being hashed.
+    /// Whether the snapshot thread is computing a state hash.
     is_hashing: bool,
-    /// Who waits for the leadership to be handed over, and to whom.
+    /// Clients that wait for a leadership transfer.
     transfers: Vec<members::Waiting>,
-    /// This node was removed, and ends then.
+    /// When to stop, once this node has been removed from the cluster.
     ends_at: Option<Time>,
-    /// How long it may take to tell the others what they must know of a node that ends.
+    /// How long a removed node keeps running to send its last messages.
     farewell: Duration,
     leader: Option<NodeId>,
-    /// Entries up to here are to be applied.
+    /// The commit index, up to which entries can be applied.
     commit: Index,
-    /// The last entry in the keyspace.
+    /// The last entry applied to the keyspace.
     applied: LogId,
     /// The entry after `applied`, while another thread applies it.
     long_command: Option<LongCommand>,
@@ -80,21 +82,22 @@ pub(crate) struct Driver<R: Replica> {
     delayed_through: Index,
     policy: SnapshotPolicy,
     since_snapshot: SinceSnapshot,
-    /// The snapshot that the keyspace is being replaced by; nothing is applied meanwhile.
+    /// The snapshot that is being installed. No entries are applied meanwhile.
     installing: Option<LogId>,
-    /// Meanwhile it hands the leadership over, but not again before this.
+    /// The earliest time for another leadership transfer during a snapshot installation.
     step_aside_at: Time,
-    /// When it wanted to be woken.
+    /// The scheduled wake-up time, used to detect stalls.
     wake_at: Time,
-    /// When it was last excused for being late.
+    /// When lease expiry was last postponed because of a stall.
     late_at: Time,
-    /// Until then a peer is thought to be reading a snapshot, which a new one would replace.
+    /// Until this time, a peer is assumed to be downloading a snapshot, so new snapshots are
+    /// deferred.
     lending_until: Time,
     expire_at: Time,
     sweep_at: Time,
 }
 
-/// What a driver is made of.
+/// The components and settings of a [`Driver`].
 pub(crate) struct Parts<R> {
     pub(crate) replica: R,
     pub(crate) clock: Clock,
@@ -102,33 +105,33 @@ pub(crate) struct Parts<R> {
     pub(crate) log: Sender<Write>,
     pub(crate) snapshots: Sender<Job>,
     pub(crate) peers: Peers,
-    /// The last entry in the keyspace.
+    /// The last entry applied to the keyspace.
     pub(crate) applied: LogId,
     pub(crate) policy: SnapshotPolicy,
     pub(crate) request_timeout: Duration,
-    /// How often a leader compares what the members hold.
+    /// Interval between corruption checks.
     pub(crate) compare_interval: Duration,
-    /// A read that got no answer is asked again after this long.
+    /// Time after which an unanswered read index request is retried.
     pub(crate) read_retry: Duration,
-    /// Where the numbers of reads start; different in every run.
+    /// The first read ID. It must differ between runs.
     pub(crate) first_read: u64,
-    /// The same for questions about leases.
+    /// The first ID for forwarded requests and probes. It must differ between runs.
     pub(crate) first_question: u64,
 }
 
-/// A peer that asks for a piece of a snapshot is given this long to ask for the next.
+/// How long after a chunk request a peer still counts as downloading the snapshot.
 const LENDING_PATIENCE: Duration = Duration::from_secs(10);
-/// How often what waits is looked through for what has waited too long.
+/// How often pending requests are checked for timeouts.
 const EXPIRE_INTERVAL: Duration = Duration::from_millis(100);
-/// The most inputs of a kind that are taken in before anything is sent out.
+/// Maximum number of inputs per channel to process before outputs are sent.
 const INPUTS_MAX: usize = 4096;
-/// How many changes are swept at a time (about a microsecond each).
+/// Number of compacted changes freed per sweep. Each takes about a microsecond.
 const SWEEP_CHANGES: usize = 2_000;
-/// Whoever wakes so much later than it wanted to has missed something.
+/// A wake-up that is later than this counts as a stall.
 const LATE: Duration = Duration::from_secs(1);
 
-/// While there is more to sweep, the pause is so many times as long as the work: whoever has
-/// deleted and compacted a full store waits for the room.
+/// Ratio of pause to work while more compacted history remains. It is small because the writers of
+/// a full store wait for that space.
 const SWEEP_PAUSE: u32 = 4;
 
 impl<R: Replica> Driver<R> {
@@ -175,7 +178,7 @@ impl<R: Replica> Driver<R> {
         }
     }
 
-    /// Runs until it is dropped.
+    /// Runs the event loop until the future is dropped.
     ///
     /// # Errors
     /// See [`End`].
@@ -184,7 +187,8 @@ impl<R: Replica> Driver<R> {
         let timer = sleep_until(tokio::time::Instant::now());
         tokio::pin!(timer);
         loop {
-            // A timer that fires early does no harm; moving it with every heartbeat would cost.
+            // An early wake-up is harmless, and cheaper than resetting the timer on every
+            // heartbeat.
             let wake_at = self.replica.wake_at().min(self.leases_wake_at());
             let wake_at = wake_at.min(self.expire_at).min(self.sweep_at);
             self.wake_at = wake_at;
@@ -216,7 +220,7 @@ impl<R: Replica> Driver<R> {
         }
     }
 
-    /// Takes in everything else that waits.
+    /// Processes the inputs that are already queued, without waiting.
     fn take_in(&mut self, inboxes: &mut Inboxes<R::Message>) -> Result<(), End> {
         for _ in 0..INPUTS_MAX {
             let Ok(event) = inboxes.events.try_recv() else { break };
@@ -234,7 +238,8 @@ impl<R: Replica> Driver<R> {
     }
 
     fn inbound(&mut self, Inbound { from, word }: Inbound<R::Message>) {
-        // Taken after the word came, as in `step`: it may be a follower's read.
+        // Read the clock after receiving, as in `step`: the message may be a follower's read
+        // request.
         let now = self.clock.now();
         self.peers.heard(from);
         match word {
@@ -267,7 +272,8 @@ impl<R: Replica> Driver<R> {
                 self.proposals.park(now, id, envelope, respond);
             }
             Request::Lease { question, respond } => {
-                // As long as it cannot answer itself, it is as if nobody led.
+                // A leader whose lease timers have not started yet behaves as if there were no
+                // leader.
                 let leader = self.leader.filter(|leader| *leader != self.shared.node);
                 let asked = self.leases.ask(now, question, leader, respond);
                 if let Some((leader, message)) = asked {
@@ -292,15 +298,15 @@ impl<R: Replica> Driver<R> {
                 self.since_snapshot.is_saving = false;
                 match outcome {
                     Ok(()) => self.replica.snapshotted(now, id),
-                    // The log is whole without it; the next one may fare better.
+                    // The log still has all entries, and the next snapshot may succeed.
                     Err(why) => tracing::warn!("cannot save snapshot {id}: {why}"),
                 }
             }
             Event::ChunkLoaded { to, chunk } => self.replica.chunk_loaded(now, to, chunk),
             Event::ChunkStored { id, stored } => {
                 self.replica.chunk_stored(now, id, stored);
-                // One that is whole takes the place of entries that may not have been applied yet:
-                // that has to be known before others are.
+                // A complete snapshot can replace unapplied entries. Process its output before
+                // applying any more entries.
                 self.carry_out_all(now)?;
             }
             Event::Restored { id, outcome } => self.restored(id, *outcome?),
@@ -311,13 +317,13 @@ impl<R: Replica> Driver<R> {
         Ok(())
     }
 
-    /// Lets the replica act on what was taken in, until nothing more follows from it.
+    /// Runs timers, applies entries and executes the replica's outputs until none are left.
     fn step(&mut self) -> Result<(), String> {
-        // A leader judges its lease to read by this time. Every read that is attempted below was
-        // taken out of its queue before, so it was asked before `now`, and what was acknowledged
-        // before it was asked is what this leader knows to be committed: at `now` nobody else led.
-        // How long the process stands still after this line does not matter, since an answer may
-        // show an older moment than that of its arrival, only none before the question.
+        // The leader checks its read lease against this time. Every read attempted below was
+        // dequeued earlier, so it was issued before `now`. If the lease is valid at `now`, no other
+        // leader existed then, and the commit index covers every write acknowledged before the
+        // read. A process pause after this line is harmless: a read may return any state that is
+        // not older than its request.
         let now = self.clock.now();
         if now > self.wake_at + LATE {
             self.postpone_lease_expiry(now);
@@ -332,8 +338,8 @@ impl<R: Replica> Driver<R> {
             self.replica.tick(now);
         }
         loop {
-            // First, for what is applied here may show that proposals are lost and to be submitted
-            // again.
+            // Apply first, because a new leader's opening entry can show that proposals must be
+            // resubmitted.
             self.apply(now);
             let replica = &mut self.replica;
             self.proposals.submit_parked(|id, envelope| replica.propose(now, id, envelope));
@@ -360,7 +366,8 @@ impl<R: Replica> Driver<R> {
         Ok(())
     }
 
-    /// Gives renewals time to arrive after a stall. The rate limit lets leases end under overload.
+    /// Gives renewals time to arrive after a stall. The rate limit lets leases expire under
+    /// overload.
     fn postpone_lease_expiry(&mut self, now: Time) {
         if now >= self.late_at + 10 * LATE {
             self.leases.wait_until(now + LATE);
@@ -368,7 +375,7 @@ impl<R: Replica> Driver<R> {
         }
     }
 
-    /// Carries out all that must happen now; how much that was.
+    /// Drains and executes the replica's outputs. Returns their number.
     fn carry_out_all(&mut self, now: Time) -> Result<usize, String> {
         let mut outputs = std::mem::take(&mut self.outputs);
         self.replica.drain(now, &mut outputs);
@@ -431,7 +438,8 @@ impl<R: Replica> Driver<R> {
         Ok(())
     }
 
-    /// Asks the other members for a sign of life, to see how long it takes, and says what is held.
+    /// Sends each peer a probe, if one is due, to measure the round-trip time and report the local
+    /// log position.
     fn probe(&mut self, now: Time) {
         if !self.probes.is_due(now) {
             return;
@@ -458,7 +466,7 @@ impl<R: Replica> Driver<R> {
         self.shared.metrics.proposals_failed.add(unknown);
     }
 
-    /// Frees some of what compactions left.
+    /// Frees a bounded amount of compacted history.
     fn sweep(&mut self, now: Time) {
         // The result of a long command would replace the swept keyspace.
         let has_more =

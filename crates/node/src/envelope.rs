@@ -1,3 +1,5 @@
+//! The encoding of a client command in a log entry.
+
 use std::sync::Arc;
 
 use althing_consensus::ProposalId;
@@ -5,21 +7,20 @@ use althing_core::NodeId;
 use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_keyspace::Authorized;
 
-/// What an entry of the log carries: a command, and where its client waits.
+/// The payload of a log entry: a command, and the node and proposal that wait for its result.
 ///
-/// Layout: origin (8 bytes), proposal id (8 bytes), little end first, then the encoded command.
+/// Layout: origin (8 bytes), proposal ID (8 bytes), both little-endian, then the encoded command.
 #[derive(Debug)]
 pub(crate) struct Envelope<'a> {
     /// The node whose client proposed it.
     pub(crate) origin: Option<NodeId>,
-    /// How that node knows it.
+    /// The ID of the proposal on the origin node.
     pub(crate) proposal: ProposalId,
-    /// The encoded command.
     pub(crate) command: &'a [u8],
 }
 
 impl<'a> Envelope<'a> {
-    /// Seals a command that somebody may propose.
+    /// Encodes an authorized command as an entry payload.
     pub(crate) fn seal(origin: NodeId, proposal: ProposalId, command: Authorized<'_>) -> Arc<[u8]> {
         let mut bytes = Vec::with_capacity(512);
         let mut writer = Writer(&mut bytes);
@@ -29,7 +30,7 @@ impl<'a> Envelope<'a> {
         bytes.into()
     }
 
-    /// Opens what was sealed.
+    /// Decodes an entry payload.
     pub(crate) fn open(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes);
         let origin = NodeId::new(reader.u64()?);

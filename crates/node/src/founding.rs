@@ -1,4 +1,4 @@
-//! Users from the first moment on.
+//! Enables authentication at the first start, if a root password is configured.
 
 use std::time::Duration;
 
@@ -9,21 +9,21 @@ use zeroize::Zeroizing;
 use crate::client::hash_password;
 use crate::handle::{Handle, RequestError};
 
-/// How often it is looked whether users count by now.
+/// Polling interval while waiting for authentication to be enabled.
 const LOOK_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Adds the user `root` and makes users count, unless they do. Every member does so; whoever comes
-/// second finds it done, and its password is not used.
+/// Adds the user `root` and enables authentication, unless it is already enabled. Every member runs
+/// this, and the password of the first one wins.
 pub(crate) async fn enable_users(password: Zeroizing<String>, handle: Handle) {
-    // What the log holds about users is known once we have read it.
+    // A linearizable read brings the local auth state up to date.
     while handle.linearizable().await.is_err() {
         sleep(LOOK_INTERVAL).await;
     }
-    // The witness knows no users, and serves nobody.
+    // The witness stores no users and serves no clients.
     if handle.has_users() || handle.is_witness() {
         return;
     }
-    // Once: it is meant to cost much.
+    // Hash only once, because hashing is expensive.
     let hash = loop {
         match hash_password(password.clone()).await {
             Ok(hash) => break hash,
@@ -49,7 +49,7 @@ async fn enable(password: PasswordHash, handle: &Handle) -> Result<(), RequestEr
         AuthChange::UserGrantRole { name: root(), role: root() },
     ];
     for step in steps {
-        // What is there already was put there by another member, or by who prepared the cluster.
+        // Another member or an operator may have completed this step already.
         if let Err(error) = handle.propose(&Principal::Anonymous, Command::Auth(step)).await {
             tracing::debug!("skipped a step of the root user setup: {error}");
         }
@@ -59,7 +59,7 @@ async fn enable(password: PasswordHash, handle: &Handle) -> Result<(), RequestEr
     Ok(())
 }
 
-/// Resolves once users count.
+/// Waits until authentication is enabled. Returns immediately on the witness.
 pub(crate) async fn users_count(handle: &Handle) {
     while !handle.has_users() && !handle.is_witness() {
         sleep(LOOK_INTERVAL).await;

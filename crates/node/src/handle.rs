@@ -1,3 +1,5 @@
+//! The in-process API of a running node.
+
 use std::collections::BTreeMap;
 use std::hash::{BuildHasher as _, RandomState};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -18,7 +20,7 @@ use crate::space_alarm::SpaceAlarm;
 use crate::tokens::Tokens;
 use crate::watches::Watches;
 
-/// The door to a running node, for whoever serves its clients. Cheap to clone, usable from every
+/// Submits requests to a running node and reads its state. It is cheap to clone and usable from any
 /// thread.
 #[derive(Clone, Debug)]
 pub struct Handle {
@@ -26,116 +28,117 @@ pub struct Handle {
     requests: mpsc::Sender<Request>,
 }
 
-/// What clients ask of the driver.
+/// A request from a [`Handle`](crate::Handle) to the driver.
 #[derive(Debug)]
 pub(crate) enum Request {
-    /// Put this into the log and say what came of it.
+    /// Replicates a command and responds with its result.
     Propose {
         id: ProposalId,
         envelope: Arc<[u8]>,
         respond: oneshot::Sender<Result<Applied, RequestError>>,
     },
-    /// Ask the leader about a lease.
+    /// Queries or renews a lease on the leader.
     Lease { question: LeaseQuestion, respond: oneshot::Sender<Result<LeaseTime, RequestError>> },
-    /// Say when the keyspace shows everything that was acknowledged before now.
+    /// Responds once the local keyspace contains every write acknowledged before this request.
     Read { respond: oneshot::Sender<Result<(), RequestError>> },
-    /// Ask the leader to change the members.
+    /// Submits a membership change to the leader.
     Members { change: MemberChange, respond: oneshot::Sender<Result<MemberAnswer, RequestError>> },
-    /// Hand the leadership over, to whoever is the nearest where nobody is named.
+    /// Transfers the leadership to `to`, or to the most up-to-date voter if `to` is `None`.
     Transfer { to: Option<NodeId>, respond: oneshot::Sender<Result<(), ChangeError>> },
 }
 
-/// A command that was committed and applied.
+/// The result of a committed and applied command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
-    /// What it did.
+    /// The reply of the keyspace.
     pub reply: Reply,
-    /// The term or round in which it was proposed.
+    /// The term or round in which the command was proposed.
     pub term: u64,
-    /// Its place in the log.
+    /// The log index of the command.
     pub index: Index,
 }
 
-/// Why a request has no answer.
+/// The reason why a request to the node failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestError {
-    /// The command breaks a rule; nothing changed.
+    /// The keyspace rejected the command. Nothing changed.
     #[error(transparent)]
     Rejected(#[from] Rejection),
-    /// Nobody leads; nothing changed.
+    /// There is no leader. Nothing changed.
     #[error("etcdserver: no leader")]
     NoLeader,
-    /// No answer came in time. A command may have been carried out, or may yet be.
+    /// The request timed out. A command may have been applied, or may be applied later.
     #[error("etcdserver: request timed out")]
     TimedOut,
-    /// More requests wait than are allowed to; nothing changed.
+    /// Too many requests are pending. Nothing changed.
     #[error("etcdserver: too many requests")]
     Overloaded,
-    /// The keyspace is as large as it may be; nothing changed.
+    /// The write would exceed the quota. Nothing changed.
     #[error("etcdserver: mvcc: database space exceeded")]
     NoSpace,
-    /// The node stopped. A command may have been carried out.
+    /// The node stopped. A command may have been applied.
     #[error("etcdserver: server stopped")]
     Stopped,
 }
 
-/// A node at one moment.
+/// A point-in-time report of a node's state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// Its cluster.
+    /// The cluster ID.
     pub cluster: ClusterId,
-    /// Itself.
+    /// The member ID of this node.
     pub node: NodeId,
-    /// Its name.
+    /// The member name of this node.
     pub name: String,
-    /// How it agrees with the others.
+    /// The consensus protocol of the cluster.
     pub consensus: Consensus,
-    /// Who leads, as far as it knows.
+    /// The current leader, if this node knows one.
     pub leader: Option<NodeId>,
     /// The current term or round.
     pub term: u64,
-    /// The last place in its log.
+    /// The index of the last entry in the local log.
     pub last_index: Index,
-    /// The last entry that it knows to be committed.
+    /// The index of the last entry known to be committed.
     pub commit: Index,
-    /// The last entry that it applied.
+    /// The index of the last applied entry.
     pub applied: Index,
-    /// About how much memory the keyspace takes, in bytes.
+    /// Approximate memory size of the keyspace, in bytes.
     pub database_bytes: u64,
-    /// How much it may take, in bytes.
+    /// Maximum size of the keyspace, in bytes.
     pub quota_bytes: u64,
-    /// Why the node stopped, if its storage failed.
+    /// The storage error that stopped the node, if any.
     pub storage_failed: Option<String>,
-    /// The cluster's members, in the order of their ids.
+    /// The cluster's members, sorted by ID.
     pub members: Vec<MemberStatus>,
-    /// Whether this node only receives the log, and does not vote.
+    /// Whether this node is a learner, which receives the log but does not vote.
     pub is_learner: bool,
-    /// Whether this node is the witness: it keeps no keys and serves no client.
+    /// Whether this node is the witness, which stores no keys and serves no clients.
     pub is_witness: bool,
-    /// How many of the voters must hold a write.
+    /// Number of voters that must store a write before it commits.
     pub write_quorum: usize,
-    /// How many of the voters elect a leader.
+    /// Number of votes needed to elect a leader.
     pub election_quorum: usize,
 }
 
-/// A member of the cluster, as far as this node knows it.
+/// A cluster member as known to this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberStatus {
-    /// Its id.
+    /// The member ID.
     pub id: NodeId,
-    /// Its name.
+    /// The member name. It is empty until an added member has started.
     pub name: String,
-    /// Where the other members reach it, as URLs.
+    /// The URLs at which peers reach the member.
     pub peer_urls: Vec<String>,
-    /// Where clients reach it, as URLs; empty until it has started once.
+    /// The URLs at which clients reach the member. They are empty until its first start.
     pub client_urls: Vec<String>,
-    /// Whether it only receives the log, and does not vote.
+    /// Whether the member is a learner, which receives the log but does not vote.
     pub is_learner: bool,
-    /// Whether it is told the names of the log's entries only, and keeps no keys.
+    /// Whether the member is the witness, which receives entry IDs without commands and stores no
+    /// keys.
     pub is_witness: bool,
 }
 
-/// What the driver and the handles have in common.
+/// Node state that the driver shares with all handles.
 #[derive(Debug)]
 pub(crate) struct Shared {
     pub(crate) cluster: ClusterId,
@@ -148,24 +151,24 @@ pub(crate) struct Shared {
     pub(crate) storage_failed: OnceLock<String>,
     pub(crate) gauge: Gauge,
     pub(crate) watches: Arc<Watches>,
-    /// By which tokens users are known here.
+    /// The authentication tokens that this node accepts.
     pub(crate) tokens: Tokens,
-    /// Whether users count, as the keyspace last showed it.
+    /// Caches whether authentication is enabled in the keyspace.
     has_users: AtomicBool,
-    /// Whether the keyspace has shown all that was acknowledged before this node started.
+    /// Whether the keyspace contains every write acknowledged before this node started.
     has_caught_up: AtomicBool,
     pub(crate) limits: RequestLimits,
-    /// Turns true when the node stops.
+    /// Becomes `true` when the node starts to shut down.
     pub(crate) stopping: watch::Receiver<bool>,
-    /// Starts anywhere, so that a proposal of this run is never taken for one of an earlier run
-    /// that is still in the log.
+    /// The next proposal ID. It starts at a random value, so that entries of an earlier run are not
+    /// mistaken for proposals of this run.
     next_proposal: AtomicU64,
     hasher: RandomState,
     keyspace: RwLock<Keyspace>,
     roster: watch::Sender<Roster>,
 }
 
-/// The driver's state, as it last showed it.
+/// The consensus status that the driver last published for other threads.
 #[derive(Debug, Default)]
 pub(crate) struct Gauge {
     leader: AtomicU64,
@@ -176,33 +179,33 @@ pub(crate) struct Gauge {
     applied_ballot: Mutex<Ballot>,
 }
 
-/// What a node knows about itself from its settings.
+/// The identity and limits of a node, derived from its settings.
 #[derive(Clone, Debug)]
 pub(crate) struct Facts {
     pub(crate) cluster: ClusterId,
     pub(crate) node: NodeId,
     pub(crate) name: String,
     pub(crate) consensus: Consensus,
-    /// Where the founding members are, by the settings.
+    /// The initial members, as listed in the settings.
     pub(crate) founding: BTreeMap<NodeId, Card>,
     pub(crate) quota_bytes: u64,
     pub(crate) limits: RequestLimits,
 }
 
-/// What a node's settings say about requests.
+/// Time limits for requests, leases and tokens.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RequestLimits {
-    /// How long a request waits for its outcome.
+    /// Maximum time that a request waits for its result.
     pub(crate) timeout: Duration,
-    /// The shortest that a lease may last, in seconds: it must outlive an election.
+    /// Minimum lease TTL in seconds. A lease must outlast an election.
     pub(crate) lease_seconds_min: i64,
-    /// How long a token lasts that is not used.
+    /// Idle time after which a simple token expires.
     pub(crate) token_time: Duration,
 }
 
 impl Gauge {
     pub(crate) fn show(&self, status: &althing_consensus::Status, applied: Index) {
-        // Each number stands for itself; nobody concludes from one to the other.
+        // Relaxed ordering is enough, because readers use each value independently.
         self.leader.store(status.leader.map_or(0, NodeId::number), Ordering::Relaxed);
         self.term.store(status.promise.round, Ordering::Relaxed);
         self.last_index.store(status.last.index.0, Ordering::Relaxed);
@@ -210,20 +213,20 @@ impl Gauge {
         self.applied.store(applied.0, Ordering::Relaxed);
     }
 
-    /// Whether somebody leads, as far as this node knows.
+    /// Whether this node knows a leader.
     pub(crate) fn is_led(&self) -> bool {
         self.leader.load(Ordering::Relaxed) != 0
     }
 
-    /// Shows under which leadership the last applied entry was written. Reads that wait for the
-    /// entry are let go only afterwards.
+    /// Publishes the ballot of the last applied entry. This must happen before reads that wait for
+    /// the entry are released.
     pub(crate) fn show_applied_ballot(&self, ballot: Ballot) {
         *self.applied_ballot.lock().unwrap_or_else(PoisonError::into_inner) = ballot;
     }
 }
 
 impl Shared {
-    /// Whether the keyspace is no older than this run of the node, as far as anybody has asked.
+    /// Whether a linearizable read has succeeded since this node started.
     pub(crate) fn has_caught_up(&self) -> bool {
         self.has_caught_up.load(Ordering::Acquire)
     }
@@ -236,7 +239,7 @@ impl Shared {
     ) -> Self {
         let Facts { cluster, node, name, consensus, founding, quota_bytes, limits } = facts;
         let watches = Arc::new(Watches::default());
-        // Nobody watches yet; what is there already is no news.
+        // No watches exist yet. This only records the current revision as the starting point.
         watches.notice(&keyspace);
         let has_users = AtomicBool::new(keyspace.auth().is_enabled());
         Self {
@@ -262,12 +265,12 @@ impl Shared {
         }
     }
 
-    /// The name of the next proposal of this node.
+    /// Allocates a proposal ID.
     pub(crate) fn next_proposal(&self) -> ProposalId {
         ProposalId(self.next_proposal.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// Takes note of whether users count.
+    /// Caches whether authentication is enabled, and drops all tokens if it is disabled.
     pub(crate) fn show_users(&self, keyspace: &Keyspace) {
         let is_enabled = keyspace.auth().is_enabled();
         self.has_users.store(is_enabled, Ordering::Release);
@@ -276,8 +279,10 @@ impl Shared {
         }
     }
 
-    /// A panic while the keyspace was being changed has ended the driver, and with it every answer
-    /// that could depend on a half-made change; reading on is harmless.
+    /// Locks the keyspace for reading. Commands wait meanwhile, so hold the guard briefly.
+    ///
+    /// Lock poisoning is ignored: a panic during a write stops the driver, and with it every
+    /// response that could depend on the partial write.
     pub(crate) fn keyspace(&self) -> RwLockReadGuard<'_, Keyspace> {
         self.keyspace.read().unwrap_or_else(PoisonError::into_inner)
     }
@@ -286,22 +291,22 @@ impl Shared {
         self.keyspace.write().expect("only the driver writes, and a panic ends it")
     }
 
-    /// Who belongs to the cluster. No guard is held: it is a copy.
+    /// Returns a copy of the current membership view.
     pub(crate) fn roster(&self) -> Roster {
         self.roster.borrow().clone()
     }
 
-    /// Follows it.
+    /// Subscribes to changes of the membership view.
     pub(crate) fn follow_roster(&self) -> watch::Receiver<Roster> {
         self.roster.subscribe()
     }
 
-    /// Another configuration is in force.
+    /// Publishes a new active configuration, which may be uncommitted.
     pub(crate) fn configure(&self, configuration: Arc<Configuration>) {
         self.roster.send_modify(|roster| roster.current = configuration);
     }
 
-    /// A configuration is known to be committed.
+    /// Publishes the configuration that was committed at `index`.
     pub(crate) fn settle(&self, index: Index, configuration: Arc<Configuration>) {
         self.roster.send_modify(|roster| {
             roster.settled = configuration;
@@ -309,8 +314,8 @@ impl Shared {
         });
     }
 
-    /// The members, as the configuration says who and where they are, and they themselves how they
-    /// are called and where their clients find them.
+    /// Lists the members. IDs and peer URLs come from the committed configuration, and names and
+    /// client URLs from the keyspace.
     fn members(&self) -> Vec<MemberStatus> {
         let roster = self.roster();
         let keyspace = self.keyspace();
@@ -340,11 +345,11 @@ impl Handle {
         Self { shared, requests }
     }
 
-    /// Puts a command into the replicated log on behalf of `principal`, waits until it is committed
-    /// and applied here, and returns what it did. While there is no leader, it waits for one.
+    /// Replicates a command on behalf of `principal`, and returns its result once it is applied
+    /// locally. Waits for a leader if there is none.
     ///
     /// # Errors
-    /// See [`RequestError`]; only `TimedOut` and `Stopped` leave the outcome open.
+    /// See [`RequestError`]. Only `TimedOut` and `Stopped` leave the outcome unknown.
     pub async fn propose(
         &self,
         principal: &Principal,
@@ -352,7 +357,7 @@ impl Handle {
     ) -> Result<Applied, RequestError> {
         let authorized = match self.authorized(principal, &command) {
             Err(RequestError::Rejected(_)) => {
-                // It may have become allowed elsewhere a moment ago.
+                // The permission may have just been granted through another node.
                 self.linearizable().await?;
                 self.authorized(principal, &command)?
             }
@@ -360,7 +365,7 @@ impl Handle {
         };
         let id = self.shared.next_proposal();
         let envelope = Envelope::seal(self.shared.node, id, authorized);
-        // It may have to wait, and its envelope holds all of it.
+        // Free the command before waiting, because the envelope contains a copy.
         drop(command);
         if envelope.len() > Entry::PAYLOAD_SIZE_MAX {
             return Err(RequestError::Rejected(Rejection::RequestTooLarge));
@@ -391,8 +396,8 @@ impl Handle {
         self.shared.space_alarm.is_raised()
     }
 
-    /// Returns once the keyspace here is at least as new as every write that was acknowledged,
-    /// anywhere, before the call.
+    /// Waits until the local keyspace contains every write that any node acknowledged before this
+    /// call.
     ///
     /// # Errors
     /// See [`RequestError`].
@@ -400,16 +405,16 @@ impl Handle {
         let (respond, outcome) = oneshot::channel();
         self.ask(Request::Read { respond })?;
         outcome.await.unwrap_or(Err(RequestError::Stopped))?;
-        // Written once: threads that serve clients read it with every request.
+        // Store only once, because client threads read this flag on every request.
         if !self.shared.has_caught_up.load(Ordering::Relaxed) {
             self.shared.has_caught_up.store(true, Ordering::Release);
         }
         Ok(())
     }
 
-    /// Returns once the keyspace here is no older than this run of the node. What the log held at
-    /// its start counts only when the others have said how much of it is committed: until then the
-    /// keyspace shows a past that may be empty, and no read is content with that.
+    /// Waits until the local keyspace contains every write acknowledged before this node started.
+    /// After a restart, the log is replayed only once the commit index is known. Until then the
+    /// keyspace can be old or empty, which is too stale even for serializable reads.
     ///
     /// # Errors
     /// See [`RequestError`].
@@ -420,34 +425,32 @@ impl Handle {
         self.linearizable().await
     }
 
-    /// How long a request waits for its outcome.
+    /// Returns the maximum time that a request waits for its result.
     pub fn request_timeout(&self) -> Duration {
         self.shared.limits.timeout
     }
 
-    /// The shortest that a lease may last, in seconds.
+    /// Returns the minimum lease TTL in seconds.
     pub fn lease_seconds_min(&self) -> i64 {
         self.shared.limits.lease_seconds_min
     }
 
-    /// A number that is different each time, here and, in all likelihood, everywhere.
+    /// Returns a random number that is very likely unique in the cluster.
     pub(crate) fn fresh_number(&self) -> u64 {
         let number = self.shared.next_proposal.fetch_add(1, Ordering::Relaxed);
         self.shared.hasher.hash_one(number)
     }
 
-    /// Returns when the node stops.
+    /// Resolves when the node starts to shut down.
     pub(crate) async fn stopping(&self) {
-        // If the sender is gone, so is the node.
+        // A dropped sender also means that the node has stopped.
         let _ = self.shared.stopping.clone().wait_for(|stopping| *stopping).await;
     }
 
-    /// Who belongs to the cluster, as it is known here and now.
     pub(crate) fn roster(&self) -> Roster {
         self.shared.roster()
     }
 
-    /// Follows who belongs to the cluster.
     pub(crate) fn follow_roster(&self) -> watch::Receiver<Roster> {
         self.shared.follow_roster()
     }
@@ -456,7 +459,7 @@ impl Handle {
         &self.shared.watches
     }
 
-    /// The leadership under which the last applied entry was first proposed.
+    /// Returns the ballot under which the last applied entry was first proposed.
     pub(crate) fn applied_ballot(&self) -> Ballot {
         *self.shared.gauge.applied_ballot.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -468,37 +471,35 @@ impl Handle {
         })
     }
 
-    /// The keyspace as it is here and now, whoever asks. Hold it briefly: commands wait meanwhile.
     pub(crate) fn keyspace(&self) -> RwLockReadGuard<'_, Keyspace> {
         self.shared.keyspace()
     }
 
-    /// Whether users count, as far as this node has come.
+    /// Whether authentication is enabled in the local state.
     pub(crate) fn has_users(&self) -> bool {
         self.shared.has_users.load(Ordering::Acquire)
     }
 
-    /// By which tokens users are known here.
     pub(crate) fn tokens(&self) -> &Tokens {
         &self.shared.tokens
     }
 
-    /// Whether nothing is here yet that a cluster has agreed on or been promised.
+    /// Whether this node has term zero and an empty log.
     pub(crate) fn is_blank(&self) -> bool {
         let gauge = &self.shared.gauge;
         let is_zero = |number: &AtomicU64| number.load(Ordering::Relaxed) == 0;
         is_zero(&gauge.term) && is_zero(&gauge.last_index)
     }
 
-    /// The last place in this node's log, without the rest of [`Self::status`].
+    /// Returns the index of the last entry in the local log.
     pub(crate) fn last_index(&self) -> Index {
         Index(self.shared.gauge.last_index.load(Ordering::Relaxed))
     }
 
-    /// The node at this moment.
+    /// Returns the current status of the node.
     pub fn status(&self) -> Status {
-        // Each guard is let go before the next is taken: a thread that waits for the keyspace while
-        // it holds it waits for ever, once the driver waits in between.
+        // Release each guard before taking the next. A nested read lock deadlocks if the driver
+        // requests the write lock in between.
         let database_bytes = self.shared.keyspace().size_bytes();
         let members = self.shared.members();
         let configuration = self.shared.roster().current;
@@ -517,7 +518,7 @@ impl Handle {
             quota_bytes: self.shared.quota_bytes,
             storage_failed: self.shared.storage_failed.get().cloned(),
             is_learner: !members.iter().any(|member| {
-                // Who has not been told yet of whom the cluster consists does not vote either.
+                // A node that has not received a configuration yet does not vote either.
                 member.id == self.shared.node && !member.is_learner
             }),
             members,
@@ -527,7 +528,7 @@ impl Handle {
         }
     }
 
-    /// Whether this node is the witness, as far as it has been told.
+    /// Whether this node is the witness in the active configuration.
     pub fn is_witness(&self) -> bool {
         self.roster().current.is_witness(self.shared.node)
     }
@@ -537,22 +538,22 @@ impl Handle {
         self.shared.gauge.is_led()
     }
 
-    /// The current term or round, without the rest of [`Self::status`].
+    /// Returns the current term or round. This is cheaper than [`Self::status`].
     pub fn term(&self) -> u64 {
         self.shared.gauge.term.load(Ordering::Relaxed)
     }
 
-    /// This node's cluster.
+    /// Returns the cluster ID.
     pub fn cluster(&self) -> ClusterId {
         self.shared.cluster
     }
 
-    /// This node.
+    /// Returns the member ID of this node.
     pub fn node(&self) -> NodeId {
         self.shared.node
     }
 
-    /// What the node counts about itself.
+    /// Returns the node's metrics.
     pub fn metrics(&self) -> &Metrics {
         &self.shared.metrics
     }

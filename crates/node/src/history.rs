@@ -1,35 +1,36 @@
+//! The retention policy for automatic compaction.
+
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use althing_core::Time;
 
-/// How much of the keys' history is kept without anybody asking; what is older is compacted away.
+/// How much key history automatic compaction keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retention {
-    /// All of it, until somebody compacts it.
+    /// Keeps all history until a client compacts it.
     All,
-    /// What happened within this time, and up to a tenth more.
+    /// Keeps the history of this duration, plus up to a tenth more.
     Time(Duration),
-    /// So many revisions.
+    /// Keeps this number of revisions.
     Revisions(i64),
 }
 
-/// When which revision was the last, as far as that is still of interest: what it takes to say
-/// which revision was the last so long ago.
+/// Samples the revision over time, to find the revision that was current one retention period ago.
 ///
-/// Every node keeps its own, so that it knows the past when it begins to lead.
+/// Followers take samples too, so that a new leader can compact immediately.
 #[derive(Debug)]
 pub(crate) struct Timeline {
     retention: Retention,
-    /// In ascending order of time and revision.
+    /// Pairs of time and revision, in ascending order.
     samples: VecDeque<(Time, i64)>,
 }
 
-/// A sample is taken this often within the time of the retention.
+/// Number of samples per retention period.
 const SAMPLES: u32 = 10;
-/// Where revisions are counted, they are counted this often.
+/// Compaction interval for revision-based retention.
 const REVISIONS_INTERVAL: Duration = Duration::from_secs(60);
-/// At most as often as this.
+/// Minimum interval between samples.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
 impl Timeline {
@@ -37,7 +38,7 @@ impl Timeline {
         Self { retention, samples: VecDeque::new() }
     }
 
-    /// How often [`Self::pass`] wants to be asked; `None` for never.
+    /// Returns how often to call [`Self::pass`], or `None` if automatic compaction is disabled.
     pub(crate) fn interval(&self) -> Option<Duration> {
         match self.retention {
             Retention::All => None,
@@ -46,8 +47,7 @@ impl Timeline {
         }
     }
 
-    /// The revision is `revision` now. Returns the revision up to which history is too old, if one
-    /// is known.
+    /// Records the current revision. Returns the revision to compact up to, if any.
     pub(crate) fn pass(&mut self, now: Time, revision: i64) -> Option<i64> {
         let age = match self.retention {
             Retention::All => return None,
@@ -56,7 +56,7 @@ impl Timeline {
         };
         self.samples.push_back((now, revision));
         let is_old = |sample: &(Time, i64)| now.since(sample.0) >= age;
-        // The youngest of the old ones is what counts, and later ones will be older than it.
+        // Only the newest sample beyond the retention period is still needed.
         let old = self.samples.iter().take_while(|sample| is_old(sample)).count();
         self.samples.drain(..old.saturating_sub(1));
         self.samples.front().filter(|sample| is_old(sample)).map(|(_, revision)| *revision)

@@ -1,3 +1,5 @@
+//! Lease timers on the leader, and forwarding of lease requests to it.
+
 use std::time::Duration;
 
 use althing_core::codec::{DecodeError, Reader, Writer};
@@ -8,59 +10,60 @@ use tokio::sync::oneshot;
 use crate::handle::RequestError;
 use crate::questions::Questions;
 
-/// Questions about the time of leases, and on the leader the clock that answers them.
+/// Handles lease requests in the driver: runs the timers on the leader, and forwards requests on
+/// followers.
 ///
-/// How much time a lease has is not in the log, so it is asked of the leader, from member to
-/// member. An answer carries the leadership it was given under; whether that leadership still
-/// counted is for the one who asked to find out, see
-/// [`Handle::keep_alive`](crate::Handle::keep_alive).
+/// The exact remaining time of a lease is not in the log, so requests go directly to the leader.
+/// Each response carries the leader's ballot. The requester verifies that this leader was still
+/// current: see [`Handle::keep_alive`](crate::Handle::keep_alive).
 #[derive(Debug)]
 pub(crate) struct Leases {
     lessor: LeaseTimers,
-    /// The leadership that the lessor's clock counts under.
+    /// The ballot under which the lease timers were started.
     ballot: Ballot,
-    /// After a refusal, nothing is proposed before this.
+    /// No expiry or checkpoint is proposed before this time.
     pause_until: Time,
     questions: Questions<LeaseTime>,
 }
 
-/// What is asked about a lease.
+/// A request to query or renew a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LeaseQuestion {
     pub(crate) lease: i64,
-    /// Give it all of its time again.
+    /// Whether to reset the lease to its full TTL.
     pub(crate) renews: bool,
 }
 
-/// What the leader knows of a lease's time.
+/// The leader's response to a lease request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LeaseTime {
-    /// What the leadership is named by.
+    /// The ballot of the responding leader.
     pub(crate) ballot: Ballot,
-    /// `None` if there is no such lease, or it is about to end.
+    /// The TTL and remaining time, or `None` if the lease does not exist or is expiring.
     pub(crate) time: Option<LeaseTtl>,
 }
 
-/// What members say to each other about leases.
+/// A peer message about a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LeaseMessage {
-    /// To whom the sender takes for the leader.
+    /// A request to the presumed leader.
     Ask { number: u64, question: LeaseQuestion },
-    /// From the leader; nobody else answers.
+    /// The leader's response. Other nodes ignore requests.
     Answer { number: u64, answer: LeaseTime },
 }
 
-/// What was refused is proposed again after this long.
+/// Delay before proposing again, after a rejected proposal or a full batch.
 const PAUSE: Duration = Duration::from_millis(10);
-/// All inherited leases are due at the same moment. Heartbeats must not wait for all of them.
+/// Maximum lease commands per driver step. A new leader's leases can all be due together, and must
+/// not delay heartbeats.
 const COMMANDS_PER_TURN_MAX: usize = 16;
 
 impl Leases {
-    /// The most questions that wait for their answer at a time.
+    /// Maximum number of forwarded requests that await a response.
     const ASKED_MAX: usize = 32_768;
 
-    /// A question that got no answer for `patience` is given up on. `first` must differ from run to
-    /// run: the answer to a question of an earlier run may still be on its way.
+    /// Creates the lease state. Forwarded requests time out after `patience`. The first request ID
+    /// must differ between runs, because responses for an earlier run can still arrive.
     pub(crate) fn new(patience: Duration, first: u64) -> Self {
         Self {
             lessor: LeaseTimers::default(),
@@ -70,8 +73,8 @@ impl Leases {
         }
     }
 
-    /// Takes in a question of a client of this node: answers it, or returns what to send to the
-    /// leader.
+    /// Handles a request from a local client. Responds directly, or returns the message to forward
+    /// to the leader.
     pub(crate) fn ask(
         &mut self,
         now: Time,
@@ -79,7 +82,7 @@ impl Leases {
         leader: Option<NodeId>,
         respond: oneshot::Sender<Result<LeaseTime, RequestError>>,
     ) -> Option<(NodeId, LeaseMessage)> {
-        // A client that went away does not miss any of these answers.
+        // The client may have disconnected.
         if let Some(answer) = self.answer(now, question) {
             let _ = respond.send(Ok(answer));
             return None;
@@ -92,7 +95,7 @@ impl Leases {
         Some((leader, LeaseMessage::Ask { number, question }))
     }
 
-    /// Takes in what another member says; returns what to answer.
+    /// Handles a peer message and returns the response to send, if any.
     pub(crate) fn receive(&mut self, now: Time, message: LeaseMessage) -> Option<LeaseMessage> {
         match message {
             LeaseMessage::Ask { number, question } => {
@@ -116,37 +119,36 @@ impl Leases {
         Some(LeaseTime { ballot: self.ballot, time })
     }
 
-    /// This node leads under `ballot`, and everything before that is applied.
+    /// Starts the timers once this node leads under `ballot` and has applied all earlier entries.
     pub(crate) fn begin(&mut self, now: Time, ballot: Ballot, keyspace: &Keyspace) {
         self.ballot = ballot;
         self.lessor.begin(now, keyspace.leases());
     }
 
-    /// Another one leads, or nobody. Whoever has asked the one before, or the new one when it could
-    /// not answer yet, is to ask again.
+    /// Stops the timers after a leader change. Fails all forwarded requests, so that their callers
+    /// retry with the new leader.
     pub(crate) fn end(&mut self) {
         self.lessor.end();
         self.questions.expire(Time::NEVER);
     }
 
-    /// A command was applied, which may have begun or ended leases.
+    /// Updates the timers after a command was applied.
     pub(crate) fn applied(&mut self, now: Time, reply: &Reply) {
         self.lessor.applied(now, reply);
     }
 
-    /// The opening entry of a leadership was applied.
+    /// Updates the timers after a new leader's opening entry was applied.
     pub(crate) fn opened(&mut self, now: Time, keyspace: &Keyspace) {
         self.lessor.opened(now, keyspace.leases());
     }
 
-    /// A snapshot replaced entries, which may have included renewals.
+    /// Resets the timers after a snapshot replaced entries, which may have included renewals.
     pub(crate) fn restored(&mut self) {
         self.lessor = LeaseTimers::default();
     }
 
-    /// Proposes what is due, as long as `propose` takes it. It must refuse what it cannot put into
-    /// this node's own log under the ballot given, which is the leadership that the clock counts
-    /// under.
+    /// Proposes due lease commands until `propose` returns `false`. `propose` must reject a command
+    /// that it cannot append to the local log under the given ballot.
     pub(crate) fn propose_due(
         &mut self,
         now: Time,
@@ -165,17 +167,17 @@ impl Leases {
         self.pause_until = now + PAUSE;
     }
 
-    /// Lets no lease end before this.
+    /// Postpones all lease expiries until `time`.
     pub(crate) fn wait_until(&mut self, time: Time) {
         self.pause_until = self.pause_until.max(time);
     }
 
-    /// When [`Self::propose_due`] has something to do.
+    /// Returns when to call [`Self::propose_due`] next.
     pub(crate) fn wake_at(&self) -> Time {
         self.lessor.wake_at().max(self.pause_until)
     }
 
-    /// Gives up on what has waited too long.
+    /// Fails the forwarded requests that have timed out.
     pub(crate) fn expire(&mut self, now: Time) {
         self.questions.expire(now);
     }

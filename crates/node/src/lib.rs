@@ -1,20 +1,19 @@
-//! One Althing server.
+//! The Althing server.
 //!
 //! A [`Node`] drives a [`Replica`](althing_consensus::Replica), a
-//! [`Keyspace`](althing_keyspace::Keyspace) and a [`Store`](althing_storage::Store), and serves
-//! etcd's clients. It is the only crate with an async runtime, sockets and a clock. What it is not:
-//! it decides nothing. Who leads, what is committed and what a command does is decided by the pure
-//! machines below; a node moves bytes and waits.
+//! [`Keyspace`](althing_keyspace::Keyspace) and a [`Store`](althing_storage::Store), and serves the
+//! etcd API. This crate supplies the async runtime, the sockets and the clock. The pure state
+//! machines in those crates decide who leads, what is committed and what a command does.
 //!
 //! # Threads
-//! - **consensus**: a current-thread runtime with the driver and the peers'
-//!   sockets, and with the clients' sockets too unless they have threads of their own. Hopping
-//!   between threads costs more than most of the work, so what can stay on one thread does.
-//! - **log**: writes and syncs, one group commit after the other.
-//! - **snapshots**: writes, reads and sends snapshots, away from the log's path.
+//! - **consensus**: a single-threaded runtime for the driver and the peer connections. It also
+//!   serves clients unless they have separate threads, because a thread switch costs more than most
+//!   requests.
+//! - **log**: writes and syncs the write-ahead log, using group commit.
+//! - **snapshots**: writes and reads snapshots without delaying the log.
 //!
-//! A value's way, of a put on the leader: client socket → [`Handle::propose`] → driver → log thread
-//! and peers at the same time → driver, when a majority holds it → keyspace → client.
+//! The path of a put on the leader: client socket → [`Handle::propose`] → driver → log thread and
+//! peers in parallel → driver, once a quorum has stored it → keyspace → client.
 
 pub mod backup;
 mod chores;

@@ -1,3 +1,5 @@
+//! The thread that writes and syncs the write-ahead log.
+
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, TryRecvError, channel};
 use std::thread;
@@ -10,14 +12,14 @@ use tokio::sync::mpsc;
 use crate::driver::{Alarm, Event};
 use crate::handle::Shared;
 
-/// A write that consensus asked for.
+/// A batch of log records that the replica needs persisted.
 #[derive(Debug)]
 pub(crate) struct Write {
     pub(crate) op: Op,
     pub(crate) records: Vec<Record>,
 }
 
-/// Starts the thread that writes the log. It ends when the sender is dropped, or with an
+/// Starts the log thread. It exits when the sender is dropped, or after reporting an
 /// [`Event::LogFailed`].
 pub(crate) fn start(
     wal: Wal<RealDisk>,
@@ -31,11 +33,11 @@ pub(crate) fn start(
         let ran = log.run(&incoming, &events);
         let spare = log.spare.take();
         if let Err(error) = ran.and_then(|()| log.wal.close()) {
-            // Without a driver nobody is left to care.
+            // The driver may have stopped already.
             let _ = events.send(Event::LogFailed(error.to_string()));
         }
         if let Some(spare) = spare {
-            // It holds the folder too, which the next to open it is to find free.
+            // The preallocation thread also holds the data folder's lock, which a restart needs.
             let _ = spare.join();
         }
     })?;
@@ -45,18 +47,18 @@ pub(crate) fn start(
 struct Log {
     wal: Wal<RealDisk>,
     shared: Arc<Shared>,
-    /// The thread that makes the next segment's file.
+    /// The thread that preallocates the next segment file.
     spare: Option<thread::JoinHandle<Option<Spare>>>,
-    /// After a spare could not be made, so many commits pass before the next try.
+    /// Number of commits left before preallocation is retried.
     pause: u32,
 }
 
-/// How many commits pass after a spare could not be made.
+/// Number of commits to wait after a failed preallocation.
 const PAUSE_COMMITS: u32 = 10_000;
 
 impl Log {
-    /// Group commit without a timer: while one commit is under way the next writes gather, and the
-    /// next commit takes them all.
+    /// Runs group commit without a timer: writes queue up during one sync, and the next sync covers
+    /// them together.
     fn run(
         &mut self,
         incoming: &Receiver<Write>,
@@ -85,7 +87,8 @@ impl Log {
         Ok(())
     }
 
-    /// What can wait until the commit was reported.
+    /// Purges old segments and manages preallocation. This runs after a commit is reported, to keep
+    /// its latency low.
     fn tidy(&mut self, records: &[Record]) -> Result<(), WalError> {
         let begins = records.iter().filter_map(|record| match record {
             Record::Begin(id) => Some(*id),
@@ -107,8 +110,8 @@ impl Log {
         Ok(())
     }
 
-    /// Has the next segment's file made elsewhere. Where that fails, the log makes it itself when
-    /// it comes to it, and fails then.
+    /// Preallocates the next segment on another thread. If that fails, the log later creates the
+    /// segment itself and reports any error then.
     fn make_spare(&mut self) {
         let maker = self.wal.spare_maker();
         let thread = thread::Builder::new().name("althing-spare".to_owned());
@@ -116,7 +119,7 @@ impl Log {
     }
 }
 
-/// About how many bytes the records take.
+/// Estimates the encoded size of the records in bytes.
 fn weight(records: &[Record]) -> usize {
     records
         .iter()

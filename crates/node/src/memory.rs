@@ -1,3 +1,5 @@
+//! Recovers a node's state from its data folder at startup.
+
 use std::time::Duration;
 
 use althing_consensus::RecoveredState;
@@ -11,19 +13,19 @@ use crate::recollection::Recollection;
 use crate::settings::Settings;
 use crate::snapshots;
 
-/// What the data folder gives back.
+/// The state recovered from the data folder.
 pub(crate) struct Memory {
     pub(crate) opened: Opened<RealDisk>,
     pub(crate) restart: RecoveredState,
     pub(crate) keyspace: Keyspace,
-    /// The folder remembers a longer loyalty than the settings ask for.
+    /// Set if the stored lease promise is longer than the current settings require.
     pub(crate) outgrown: Option<OutgrownLoyalty>,
-    /// What the other members have said that they hold.
+    /// The stored log positions of the peers.
     pub(crate) recollection: Recollection,
 }
 
-/// What an earlier run promised to leaders, with other settings, and what is promised now. It is
-/// to be remembered until its time is through.
+/// A lease promise from an earlier run that is longer than the current one. It must stay on disk
+/// until it has expired.
 pub(crate) struct OutgrownLoyalty {
     disk: RealDisk,
     earlier: Duration,
@@ -31,13 +33,13 @@ pub(crate) struct OutgrownLoyalty {
 }
 
 impl OutgrownLoyalty {
-    /// Waits until the earlier promise is over, and forgets it.
+    /// Waits until the earlier promise has expired, then stores the current, shorter one.
     pub(crate) async fn forget(self) {
         tokio::time::sleep(self.earlier).await;
         let Self { disk, present, .. } = self;
         let forget = move || Store::save_lease_promise(&disk, present);
         if let Ok(Err(error)) = tokio::task::spawn_blocking(forget).await {
-            // Then the next start waits as this one did.
+            // This is safe: the next start only waits for the longer promise again.
             tracing::debug!("cannot shorten the stored lease promise: {error}");
         }
     }
@@ -83,8 +85,9 @@ impl Memory {
     }
 }
 
-/// For how long an earlier run may have promised a leader to help nobody else to lead. What this
-/// run will promise is remembered before it can: the next one may have other settings.
+/// Returns how long an earlier run may have promised a leader not to vote for another node. A
+/// longer promise of this run is stored before it is made, because the next run may have different
+/// settings.
 fn lease_promise(
     settings: &Settings,
     disk: &RealDisk,
@@ -100,13 +103,13 @@ fn lease_promise(
     Ok((earlier, outgrown))
 }
 
-/// Whose data folder it is.
+/// Returns the identity that the data folder of this node must have.
 pub(crate) fn identity(settings: &Settings, whose: Membership) -> Identity {
     let Membership { cluster, node } = whose;
     Identity { cluster, node, protocol: settings.consensus.name().to_owned() }
 }
 
-/// Who this node is, if it has a memory of it.
+/// Returns the cluster and member ID of this node, or `None` if the data folder is new.
 pub(crate) fn known_membership(
     settings: &Settings,
     disk: &RealDisk,
@@ -114,18 +117,19 @@ pub(crate) fn known_membership(
     let found = Store::identity(disk).map_err(NodeError::Open)?;
     let Some(Identity { cluster, node, .. }) = found else { return Ok(None) };
     if settings.join.is_empty() {
-        // Whether the folder is of that one is found out when it is opened.
+        // Opening the store later verifies that the folder has this identity.
         let backup = Store::restored_from(disk).map_err(NodeError::Open)?;
         return Ok(Some(settings.membership(backup)));
     }
-    // With whom it founded the cluster stands in its settings, and perhaps nowhere else.
+    // An initial member must not start with `join`: its initial configuration may exist only in its
+    // settings.
     match node == settings.node_id(&settings.name) {
         true => Err(NodeError::Founder(node)),
         false => Ok(Some(Membership { cluster, node })),
     }
 }
 
-/// The members that the cluster was founded with, unless this node joins it.
+/// Returns the initial configuration from the settings. It is empty for a node that joins.
 pub(crate) fn founding(settings: &Settings) -> Configuration {
     let members = settings.members.iter().map(|member| settings.node_id(&member.name));
     Configuration::of(members).with_write_quorum(settings.write_quorum)

@@ -1,8 +1,8 @@
-//! What a server counts about itself.
+//! The counters, gauges and histograms of a server.
 //!
-//! The counters are plain atomics that any thread may move; one movement costs a few nanoseconds
-//! and orders nothing. They become text only when somebody asks for `/metrics`, and what can be
-//! read from the node's status at that moment (who leads, how far the log is) isn't counted here.
+//! Most metrics are relaxed atomics that any thread can update in a few nanoseconds. They are
+//! rendered only when `/metrics` is requested. Values that the node's status provides, such as the
+//! leader and the log indexes, are not stored here.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering::Relaxed};
@@ -12,92 +12,92 @@ use std::time::Duration;
 use althing_core::NodeId;
 use tonic::Code;
 
-/// Everything one server counts.
+/// All metrics of one server.
 #[derive(Debug, Default)]
 pub struct Metrics {
-    /// How often this server saw the leadership go to another node, or to nobody.
+    /// Number of times that a known leader was replaced or lost.
     pub leader_changes_seen: Count,
-    /// Proposals of this server's clients that wait for their outcome.
+    /// Number of local proposals that are waiting for a result.
     pub proposals_pending: Level,
-    /// Proposals of this server's clients that ended without a known outcome.
+    /// Number of local proposals that timed out with an unknown outcome.
     pub proposals_failed: Count,
-    /// How long the log took to make a batch durable.
+    /// Time to write and sync one batch to the write-ahead log.
     pub wal_fsync: Durations,
-    /// How long a proposal of this server's clients took, from its arrival to its outcome.
+    /// Time from the arrival of a local proposal until it is applied.
     pub commit: Durations,
-    /// How long it took to apply a batch of committed entries.
+    /// Time to apply one batch of committed entries.
     pub apply: Durations,
-    /// How long a word took to each other member and back.
+    /// Round-trip time to each peer.
     pub round_trips: RoundTrips,
-    /// Connections that clients hold open.
+    /// Number of open client connections.
     pub client_connections: Level,
-    /// Connections refused, or ended for others, because as many as allowed were open.
+    /// Number of client connections rejected or evicted at the connection limit.
     pub client_connections_refused: Count,
-    /// Connections that ended in the handshake of TLS.
+    /// Number of client TLS handshakes that failed or timed out.
     pub client_handshakes_failed: Count,
-    /// When the certificate for clients ends, in seconds since 1970; 0 without one.
+    /// Expiry of the certificate presented to clients, in Unix seconds; 0 without TLS.
     pub client_certificate_end: Level,
-    /// When the certificate for the other members ends, in seconds since 1970; 0 without one.
+    /// Expiry of the certificate presented to peers, in Unix seconds; 0 without TLS.
     pub peer_certificate_end: Level,
-    /// Streams over which clients watch.
+    /// Number of open watch streams.
     pub watch_streams: Level,
-    /// Watches on all of them.
+    /// Number of active watches on all streams.
     pub watchers: Level,
-    /// Events that watches were told.
+    /// Number of events sent to watches.
     pub watch_events: Count,
-    /// Answered requests of the client API, by method and outcome.
+    /// Number of completed client requests, by method and status code.
     pub requests: Requests,
 }
 
-/// A number that only grows.
+/// A monotonically increasing counter.
 #[derive(Debug, Default)]
 pub struct Count(AtomicU64);
 
 impl Count {
-    /// One more.
+    /// Adds one.
     pub fn increment(&self) {
         self.add(1);
     }
 
-    /// So many more.
+    /// Adds `count`.
     pub fn add(&self, count: u64) {
         self.0.fetch_add(count, Relaxed);
     }
 
-    /// The number now.
+    /// Returns the current value.
     pub fn get(&self) -> u64 {
         self.0.load(Relaxed)
     }
 }
 
-/// A number that goes up and down.
+/// A gauge: a value that can increase and decrease.
 #[derive(Debug, Default)]
 pub struct Level(AtomicI64);
 
 impl Level {
-    /// One more.
+    /// Adds one.
     pub fn increment(&self) {
         self.0.fetch_add(1, Relaxed);
     }
 
-    /// One less.
+    /// Subtracts one.
     pub fn decrement(&self) {
         self.0.fetch_sub(1, Relaxed);
     }
 
-    /// As many as this.
+    /// Sets the value to `count`.
     pub fn set(&self, count: i64) {
         self.0.store(count, Relaxed);
     }
 
-    /// The number now.
+    /// Returns the current value.
     pub fn get(&self) -> i64 {
         self.0.load(Relaxed)
     }
 }
 
-/// How many durations fell between bounds that double: up to 16 microseconds, up to 32, and so on
-/// to 8.4 seconds, and those that were longer still.
+/// A histogram of durations. The bucket bounds double from 16 microseconds to 8.4 seconds, followed
+/// by an unbounded bucket.
 #[derive(Debug, Default)]
 pub struct Durations {
     buckets: [AtomicU64; Self::BUCKETS],
@@ -108,20 +108,20 @@ impl Durations {
     const BUCKETS: usize = 21;
     const FIRST_BOUND_LOG2_MICROSECONDS: u32 = 4;
 
-    /// Counts one duration.
+    /// Records one duration.
     pub fn observe(&self, duration: Duration) {
         let nanoseconds = u64::try_from(duration.as_nanos()).unwrap_or(u64::MAX);
         self.buckets[Self::bucket(nanoseconds)].fetch_add(1, Relaxed);
         self.nanoseconds.fetch_add(nanoseconds, Relaxed);
     }
 
-    /// The sum of all durations in seconds.
+    /// Returns the sum of all durations in seconds.
     pub fn sum(&self) -> f64 {
         Duration::from_nanos(self.nanoseconds.load(Relaxed)).as_secs_f64()
     }
 
-    /// Each bucket's upper bound in seconds and how many durations fell into it and into none
-    /// before; the last bound is infinite.
+    /// Returns the upper bound in seconds and the non-cumulative count of each bucket. The last
+    /// bound is infinite.
     pub fn buckets(&self) -> [(f64, u64); Self::BUCKETS] {
         std::array::from_fn(|bucket| {
             let bound = if bucket + 1 == Self::BUCKETS {
@@ -143,22 +143,22 @@ impl Durations {
     }
 }
 
-/// Durations by the peer they are about.
+/// A histogram of round-trip times for each peer.
 #[derive(Debug, Default)]
 pub struct RoundTrips(Mutex<BTreeMap<NodeId, Durations>>);
 
 impl RoundTrips {
-    /// Counts one duration.
+    /// Records one round trip to `peer`.
     pub fn observe(&self, peer: NodeId, duration: Duration) {
         self.lock().entry(peer).or_default().observe(duration);
     }
 
-    /// Forgets all peers but these.
+    /// Drops the histograms of the peers for which `is_kept` returns `false`.
     pub fn keep(&self, mut is_kept: impl FnMut(NodeId) -> bool) {
         self.lock().retain(|peer, _| is_kept(*peer));
     }
 
-    /// Looks at those of each peer.
+    /// Calls `look` with each peer's histogram, and stops at the first error.
     pub fn look<E>(
         &self,
         mut look: impl FnMut(NodeId, &Durations) -> Result<(), E>,
@@ -171,109 +171,62 @@ impl RoundTrips {
     }
 }
 
-/// A method of the client API that this server answers, in etcd's words.
+/// An RPC method of the client API. The variants have etcd's method names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[expect(missing_docs, reason = "the etcd API documents each method")]
 pub enum Method {
-    /// Read keys.
     Range,
-    /// Write a key.
     Put,
-    /// Delete keys.
     DeleteRange,
-    /// Compare and act.
     Txn,
-    /// Forget history.
     Compact,
-    /// Let a node into the cluster.
     MemberAdd,
-    /// Take a member out of it.
     MemberRemove,
-    /// Say where a member is.
     MemberUpdate,
-    /// Who is in the cluster?
     MemberList,
-    /// Give a learner its vote.
     MemberPromote,
-    /// How is this server?
     Status,
-    /// Which alarms are raised?
     Alarm,
-    /// Give space back.
     Defragment,
-    /// The hash of everything.
     Hash,
-    /// The hash of the keys.
     HashKv,
-    /// A backup.
     Snapshot,
-    /// May the cluster be run by an earlier version?
     Downgrade,
-    /// Let another member lead.
     MoveLeader,
-    /// Tell what happens to keys.
     Watch,
-    /// Begin a lease.
     LeaseGrant,
-    /// End a lease.
     LeaseRevoke,
-    /// Keep leases alive.
     LeaseKeepAlive,
-    /// How long does a lease still have?
     LeaseTimeToLive,
-    /// Which leases are there?
     LeaseLeases,
-    /// Take a lock.
     Lock,
-    /// Give a lock back.
     Unlock,
-    /// Become the leader of an election.
     Campaign,
-    /// Say something as the leader.
     Proclaim,
-    /// Who leads?
     Leader,
-    /// Tell who leads.
     Observe,
-    /// Lead no longer.
     Resign,
-    /// Prove to be a user.
     Authenticate,
-    /// Make users count.
     AuthEnable,
-    /// Let everybody do everything.
     AuthDisable,
-    /// Do users count?
     AuthStatus,
-    /// Add a user.
     UserAdd,
-    /// Which roles does a user have?
     UserGet,
-    /// Which users are there?
     UserList,
-    /// Delete a user.
     UserDelete,
-    /// Give a user another password.
     UserChangePassword,
-    /// Grant a role to a user.
     UserGrantRole,
-    /// Take a role away from a user.
     UserRevokeRole,
-    /// Add a role.
     RoleAdd,
-    /// Which rights does a role have?
     RoleGet,
-    /// Which roles are there?
     RoleList,
-    /// Delete a role.
     RoleDelete,
-    /// Grant a right to a role.
     RoleGrantPermission,
-    /// Take a right away from a role.
     RoleRevokePermission,
 }
 
 impl Method {
-    /// All of them.
+    /// All methods, in declaration order.
     pub const ALL: [Self; 48] = [
         Self::Range,
         Self::Put,
@@ -325,7 +278,7 @@ impl Method {
         Self::RoleRevokePermission,
     ];
 
-    /// The gRPC service it belongs to.
+    /// Returns the full name of the method's gRPC service.
     pub const fn service(self) -> &'static str {
         match self {
             Self::Range | Self::Put | Self::DeleteRange | Self::Txn | Self::Compact => {
@@ -374,7 +327,7 @@ impl Method {
         }
     }
 
-    /// Its name within the service.
+    /// Returns the method name without the service.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Range => "Range",
@@ -429,7 +382,7 @@ impl Method {
     }
 }
 
-/// Answered requests, by method and gRPC status code.
+/// Counts completed requests by method and gRPC status code.
 #[derive(Debug)]
 pub struct Requests([[AtomicU64; Self::CODES]; Method::ALL.len()]);
 
@@ -443,12 +396,12 @@ impl Requests {
     /// gRPC has the codes 0 to 16.
     const CODES: usize = 17;
 
-    /// Counts one request.
+    /// Counts one completed request.
     pub fn answered(&self, method: Method, code: Code) {
         self.0[method as usize][code as usize].fetch_add(1, Relaxed);
     }
 
-    /// How many requests of the method ended with the code.
+    /// Returns the number of `method` requests that completed with `code`.
     pub fn get(&self, method: Method, code: Code) -> u64 {
         self.0[method as usize][code as usize].load(Relaxed)
     }

@@ -1,3 +1,5 @@
+//! Starts and stops a node, and wires its threads together.
+
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::io;
 use std::net::{SocketAddr, TcpListener};
@@ -33,17 +35,17 @@ use crate::settings::{Settings, SettingsError};
 use crate::tls::{Tls, TlsError};
 use crate::{log_thread, snapshots};
 
-/// The sockets of a node, bound already, so that whoever binds them can say what is wrong with an
-/// address.
+/// The listening sockets of a node. The caller binds them, so that it can report address errors
+/// itself.
 #[derive(Debug)]
 pub struct Listeners {
-    /// For clients.
+    /// The socket for client connections.
     pub client: TcpListener,
-    /// For the other members.
+    /// The socket for peer connections.
     pub peer: TcpListener,
 }
 
-/// A running node. Dropping it stops it.
+/// A running node. Dropping it stops the node.
 #[derive(Debug)]
 pub struct Node {
     handle: Handle,
@@ -53,61 +55,61 @@ pub struct Node {
     thread: Option<thread::JoinHandle<()>>,
 }
 
-/// Why a node did not start, or stopped.
+/// The reason why a node failed to start, or stopped.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeError {
-    /// The settings contradict themselves.
+    /// The settings are invalid.
     #[error(transparent)]
     Settings(#[from] SettingsError),
-    /// A certificate, a key or an authority cannot be used.
+    /// A TLS certificate, key or CA file is invalid or unreadable.
     #[error(transparent)]
     Tls(#[from] TlsError),
-    /// The data folder cannot be used.
+    /// The data folder cannot be opened.
     #[error("{0}")]
     Open(OpenError),
-    /// The newest snapshot cannot be used.
+    /// The newest snapshot cannot be loaded.
     #[error("{0}")]
     Snapshot(String),
-    /// The operating system refused a thread or a socket.
+    /// The operating system failed to provide a thread or a socket.
     #[error("cannot start: {0}")]
     Start(#[from] io::Error),
-    /// The log could not be written. What was acknowledged is safe; the node must be started again
-    /// once the disk is well.
+    /// Writing the log failed. Acknowledged writes are safe. Restart the node once the disk is
+    /// repaired.
     #[error("storage failure: {0}")]
     StorageFailed(String),
-    /// The cluster removed this node, and goes on without it.
+    /// This node was removed from the cluster.
     #[error("this member was permanently removed from the cluster")]
     Removed,
-    /// The others know that this member had more of the log than its folder has.
+    /// A peer knows that this member once had a longer log than its data folder contains.
     #[error(
         "log rollback detected: this member once held the log up to index {held}, but its data \
          folder ends at {last}; the folder is an old copy, or the disk lost synced writes"
     )]
     Forgot {
-        /// What it held for good.
+        /// The last committed index that this member had stored durably.
         held: Index,
-        /// Where its log ends.
+        /// The last index of the local log.
         last: Index,
     },
-    /// The member that this node would be has been there before: its data is elsewhere, or lost.
+    /// The member that this node would join as has started before, with a different data folder.
     #[error("member {0} has started before, and its data is not in this data folder")]
     StartedBefore(NodeId),
-    /// The cluster lives, and knows this founding member; what that promised is not here, and the
-    /// node must not promise anything else.
+    /// This initial member has started before, but its data folder is empty. Starting again could
+    /// break its earlier votes.
     #[error(
         "member {0} has started before, but the data folder is empty: its votes and log are lost"
     )]
     DataLost(NodeId),
-    /// The folder is that of a founding member, and the settings say that it joins.
+    /// The data folder belongs to an initial member, but the settings tell the node to join.
     #[error(
         "the data folder belongs to {0}, an initial member of its cluster, but the settings \
          tell it to join"
     )]
     Founder(NodeId),
-    /// The cluster that the node should join agrees in another way.
+    /// The cluster uses a different consensus protocol or protocol version.
     #[error(transparent)]
     OtherProtocol(OtherProtocol),
-    /// A thread of the node panicked: a bug.
+    /// A thread of the node panicked, which is a bug.
     #[error("the node thread panicked; this is a bug")]
     Panicked,
 }
@@ -122,19 +124,20 @@ impl From<End> for NodeError {
     }
 }
 
-/// How many clients may wait to be accepted. With the 128 of the standard library a crowd that
-/// comes at once waits for a second: that is when the system asks again for who was turned away.
+/// The listen backlog for clients. With the default of 128, a burst of connections waits a second
+/// for SYN retransmission.
 const BACKLOG: i32 = 4096;
-/// The capacity of the channel from clients to the driver; one more is told to come back.
+/// Capacity of the channel from clients to the driver. Further requests fail as overloaded.
 const REQUESTS_MAX: usize = 16_384;
-/// The capacity of the channel from peers to the driver; then their sockets wait.
+/// Capacity of the channel from peers to the driver. When it is full, peer sockets are not read.
 const RECEIVED_MAX: usize = 1024;
 
 impl Node {
-    /// Starts a node: opens its data, recovers, joins its peers and serves clients.
+    /// Starts a node: opens and recovers its data folder, connects to its peers and serves clients.
     ///
     /// # Errors
-    /// The settings, the data folder or the operating system refuse.
+    /// Fails if the settings or the data folder are unusable, the cluster rejects the node, or a
+    /// thread or socket cannot be set up.
     pub fn start(settings: Settings, listeners: Listeners) -> Result<Self, NodeError> {
         settings.check()?;
         let client_address = listeners.client.local_addr()?;
@@ -176,31 +179,31 @@ impl Node {
         let name = format!("althing-{}", run.settings.name);
         let thread = thread::Builder::new().name(name).spawn(move || {
             let outcome = runtime.block_on(run.run());
-            // Nobody may be waiting for it.
+            // The `Node` may have been dropped.
             let _ = end.send(outcome);
         })?;
         Ok(Self { handle, client_address, stop, ended, thread: Some(thread) })
     }
 
-    /// The door for clients within the process.
+    /// Returns the in-process API of this node.
     pub const fn handle(&self) -> &Handle {
         &self.handle
     }
 
-    /// Where it serves clients.
+    /// Returns the address of the client listener.
     pub const fn client_address(&self) -> SocketAddr {
         self.client_address
     }
 
-    /// Waits until the node ends by itself.
+    /// Waits until the node stops.
     ///
     /// # Errors
-    /// Why it did.
+    /// Returns the failure that stopped the node.
     pub async fn ended(&mut self) -> Result<(), NodeError> {
         (&mut self.ended).await.unwrap_or(Err(NodeError::Panicked))
     }
 
-    /// Stops the node: clients' requests in flight may end, the log is closed.
+    /// Stops the node. Waits for requests in flight and closes the log.
     pub fn stop(self) {
         drop(self);
     }
@@ -210,7 +213,7 @@ impl Drop for Node {
     fn drop(&mut self) {
         self.stop.send_replace(true);
         if let Some(thread) = self.thread.take() {
-            // A panic in there has been told already, by `ended` and on stderr.
+            // A panic has already been reported through `ended` and on stderr.
             let _ = thread.join();
         }
     }
@@ -220,15 +223,15 @@ fn runtime() -> io::Result<Runtime> {
     tokio::runtime::Builder::new_current_thread().enable_all().build()
 }
 
-/// Waits for what is asked of others before a node starts. Whoever starts it may do so within a
-/// runtime, in whose threads there can be no other.
+/// Blocks on a future in a temporary runtime. It uses a new thread, because the caller may already
+/// be inside a runtime.
 fn wait_for<T: Send>(asking: impl Future<Output = T> + Send) -> io::Result<T> {
     let ask = || runtime().map(|runtime| runtime.block_on(asking));
     let asked = thread::scope(|scope| scope.spawn(ask).join());
     asked.map_err(|_| io::Error::other("the bootstrap thread panicked"))?
 }
 
-/// Makes sure that this node founds its cluster, together with the others.
+/// Checks with the other initial members that this node may bootstrap the cluster.
 async fn found(
     settings: &Settings,
     tls: &Tls,
@@ -252,7 +255,7 @@ async fn found(
     Ok(membership)
 }
 
-/// Asks a running cluster who this node is.
+/// Requests this node's cluster and member ID from a running cluster.
 async fn join(settings: &Settings, tls: &Tls) -> Result<Membership, NodeError> {
     let joining = Joining {
         members: &settings.join,
@@ -268,7 +271,7 @@ async fn join(settings: &Settings, tls: &Tls) -> Result<Membership, NodeError> {
     Ok(admitted)
 }
 
-/// Everything that the node's thread takes with it.
+/// The state that moves to the consensus thread.
 struct Run {
     settings: Settings,
     listeners: Listeners,
@@ -284,7 +287,7 @@ struct Run {
 }
 
 impl Run {
-    /// Runs by the protocol of the settings: which one that is, nothing below knows.
+    /// Runs the node with the configured protocol. All code below this point is generic over it.
     async fn run(self) -> Result<(), NodeError> {
         match self.settings.consensus {
             Consensus::Raft => self.run_by::<RaftRules>().await,
@@ -355,7 +358,7 @@ impl Run {
             Err(end) => tell(end, &shared),
         }
         drop(serving);
-        // The driver is gone, and with it the senders: both threads finish their work and end.
+        // The driver and its senders are dropped, so both threads finish their work and exit.
         for thread in [log_thread, snapshot_thread] {
             ended(thread).await?;
         }
@@ -363,16 +366,16 @@ impl Run {
     }
 }
 
-/// Waits until the node is told to stop, and then for its clients. They go first: what they have
-/// asked for takes the cluster, and so does leaving a line. Where nobody has led for `patience`,
-/// nothing of that can be done.
+/// Waits for the stop signal, then for the clients to finish. The driver keeps running meanwhile,
+/// because requests and lock cleanup need consensus. Returns early if there has been no leader for
+/// `patience`.
 async fn parting(
     mut stopped: watch::Receiver<bool>,
     serving: &mut Serving,
     shared: &Shared,
     patience: Duration,
 ) {
-    // If the sender is gone, so is the node.
+    // A dropped sender also means that the node should stop.
     let _ = stopped.wait_for(|stop| *stop).await;
     let nobody_leads = async {
         let mut led = Instant::now();
@@ -393,7 +396,7 @@ async fn parting(
 
 fn tell(end: &End, shared: &Shared) {
     if let End::StorageFailed(why) = end {
-        // The first failure is the one to tell.
+        // Keep the first failure.
         let _ = shared.storage_failed.set(why.clone());
         tracing::error!("storage failure: {why}");
     }
@@ -404,7 +407,7 @@ async fn ended(thread: thread::JoinHandle<()>) -> Result<(), NodeError> {
     if matches!(joined, Ok(Ok(()))) { Ok(()) } else { Err(NodeError::Panicked) }
 }
 
-/// Makes known what this node remembers of itself and of who the members are.
+/// Publishes the recovered consensus status and membership.
 fn show_memory<P: Protocol>(shared: &Shared, replica: &Machine<P>, applied: Index) {
     let status = replica.status();
     shared.gauge.show(&status, applied);
@@ -431,7 +434,7 @@ fn snapshot_policy(settings: &Settings) -> SnapshotPolicy {
     }
 }
 
-/// Random enough for election timeouts, salts and ids.
+/// Returns a non-cryptographic random number for election timeouts, salts and IDs.
 pub(crate) fn random() -> u64 {
     RandomState::new().build_hasher().finish()
 }

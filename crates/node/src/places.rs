@@ -1,3 +1,5 @@
+//! Limits the number of connections by evicting idle ones.
+
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -5,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
-/// The places that connections take. When all are taken, whoever comes gets the place of the
-/// connection that has been silent longest, and of those that never asked for anything before those
-/// that did: a crowd of idle connections must not keep others out.
+/// A fixed number of connection slots. If all are taken, a new connection evicts the one that has
+/// been idle longest. Connections that never sent a request are evicted first, so idle connections
+/// cannot lock out active clients.
 pub(crate) struct Places {
     max: usize,
     opened: Instant,
@@ -20,7 +22,7 @@ struct Taken {
     places: BTreeMap<u64, Arc<Seat>>,
 }
 
-/// A connection's place; given back when dropped.
+/// The slot of one connection. Dropping it frees the slot.
 pub(crate) struct Place {
     places: Arc<Places>,
     number: u64,
@@ -28,23 +30,24 @@ pub(crate) struct Place {
 }
 
 struct Seat {
-    /// When the connection was last heard, in milliseconds since the places were opened.
+    /// Time of the last received bytes, in milliseconds since the limiter was created.
     heard: AtomicU64,
     has_asked: AtomicBool,
     leave: Notify,
 }
 
 impl Places {
-    /// Whoever was heard so lately keeps its place: otherwise a crowd that arrives at once would
-    /// push out those who came just before it.
+    /// Minimum idle time before eviction. Without it, a burst of connections would evict those that
+    /// arrived just before.
     const SILENCE_MIN: Duration = Duration::from_secs(1);
 
-    /// So many places.
+    /// Creates a limiter with `max` slots.
     pub(crate) fn new(max: usize) -> Arc<Self> {
         Arc::new(Self { max, opened: Instant::now(), taken: Mutex::default() })
     }
 
-    /// A place, if there is one or somebody can be asked to leave.
+    /// Takes a slot, evicting an idle connection if necessary. Returns `None` if none can be
+    /// evicted.
     pub(crate) fn take(self: &Arc<Self>) -> Option<Place> {
         let now = self.now();
         let mut taken = self.lock();
@@ -76,7 +79,7 @@ impl Places {
 }
 
 impl Taken {
-    /// Of those that were heard no later than this.
+    /// Returns the connection to evict among those that have been idle since `before` or earlier.
     fn most_silent(&self, before: u64) -> Option<u64> {
         let claim = |seat: &Seat| (seat.has_asked.load(Ordering::Relaxed), seat.heard());
         let silent = self.places.iter().filter(|(_, seat)| seat.heard() <= before);
@@ -91,17 +94,17 @@ impl Seat {
 }
 
 impl Place {
-    /// The connection said something.
+    /// Records that the connection received bytes.
     pub(crate) fn heard(&self) {
         self.seat.heard.store(self.places.now(), Ordering::Relaxed);
     }
 
-    /// The connection asked for something.
+    /// Records that the connection sent a request.
     pub(crate) fn asked(&self) {
         self.seat.has_asked.store(true, Ordering::Relaxed);
     }
 
-    /// Resolves when the place is needed for somebody else.
+    /// Resolves when the connection is evicted.
     pub(crate) async fn must_be_left(&self) {
         self.seat.leave.notified().await;
     }
@@ -117,7 +120,7 @@ impl Drop for Place {
 mod tests {
     use super::*;
 
-    /// Places as if they had been opened so long ago.
+    /// Creates a limiter whose clock started `age` ago.
     fn places(max: usize, age: Duration) -> Arc<Places> {
         let opened = Instant::now().checked_sub(age).expect("the machine has run for a while");
         Arc::new(Places { max, opened, taken: Mutex::default() })

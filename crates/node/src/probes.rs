@@ -1,44 +1,47 @@
+//! Periodic peer probes that measure round-trip times and report log positions.
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_core::{Index, NodeId, Time};
 
-/// What members say to each other to learn how long a word takes there and back, their drivers'
-/// turns included, and how much of the log the other one holds.
+/// A peer message that measures the round-trip time, including the delay in both drivers. It also
+/// reports the sender's log position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Probe {
-    /// Answer this at once. The sender's log ends at `last`, and up to `held` it is there for good:
-    /// committed, and durable.
+    /// Requests an immediate response. The sender's log ends at `last`, and is committed and
+    /// durable up to `held`.
     Ask { number: u64, held: Index, last: Index },
-    /// At once.
+    /// The response to the probe with this number.
     Answer { number: u64 },
 }
 
-/// The probes of this node that were not answered yet.
+/// Schedules probes and matches their responses.
 #[derive(Debug, Default)]
 pub(crate) struct Probes {
     due: Time,
     number: u64,
-    /// The last one to each peer, and when it was sent.
+    /// The number and send time of the outstanding probe for each peer.
     asked: BTreeMap<NodeId, (u64, Time)>,
 }
 
 impl Probes {
-    /// How often each peer is asked.
+    /// Interval between probes.
     const INTERVAL: Duration = Duration::from_secs(1);
 
-    /// The first probe's number; it must differ from run to run.
+    /// Creates the schedule. The starting number `first` must differ between runs.
     pub(crate) fn new(first: u64) -> Self {
         Self { number: first, ..Self::default() }
     }
 
-    /// Whether it is time to ask again.
+    /// Whether the next round of probes is due.
     pub(crate) fn is_due(&self, now: Time) -> bool {
         now >= self.due
     }
 
-    /// What to send to these peers. A question of the last time that has no answer is given up on.
+    /// Starts a new round and returns the probes to send. Unanswered probes of the previous round
+    /// are discarded.
     pub(crate) fn ask(
         &mut self,
         now: Time,
@@ -52,7 +55,7 @@ impl Probes {
         self.asked.keys().map(|peer| (*peer, Probe::Ask { number, held, last })).collect()
     }
 
-    /// How long it took there and back, if this answers the last question.
+    /// Returns the round-trip time if the response matches the outstanding probe.
     pub(crate) fn answered(&mut self, now: Time, from: NodeId, number: u64) -> Option<Duration> {
         let (_, since) = self.asked.remove(&from).filter(|(asked, _)| *asked == number)?;
         Some(now.since(since))

@@ -1,3 +1,5 @@
+//! Tracks local proposals until they are applied, and resubmits lost ones.
+
 use std::collections::{HashMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,24 +10,24 @@ use tokio::sync::oneshot;
 
 use crate::handle::{Applied, RequestError};
 
-/// The proposals of this node's clients that have no outcome yet.
+/// The proposals of local clients that have no result yet.
 ///
-/// A proposal is *submitted* under a leadership or *parked* until there is one. When the opening
-/// entry of a later leadership is applied, whatever was submitted under an earlier one and has not
-/// been applied never will be, and it is parked again: clients don't notice that a leader died,
-/// but for the time it takes. Nothing is ever submitted twice while it could still be committed.
+/// A proposal is either *submitted* under a ballot or *parked* until there is a leader. Once the
+/// opening entry of a later leader is applied, an unapplied proposal of an earlier ballot can never
+/// commit, so it is parked again. Clients therefore see a leader failure only as a delay. A
+/// proposal is never resubmitted while it could still commit.
 ///
 /// # Invariants
-/// - Every waiting proposal is in `waiting`, and its deadline in `deadlines`.
-/// - `parked` names only proposals that are not submitted anywhere.
+/// - Every pending proposal is in `waiting`, and its deadline is in `deadlines`.
+/// - `parked` contains only proposals that are not submitted.
 #[derive(Debug)]
 pub(crate) struct Proposals {
     timeout: Duration,
     waiting: HashMap<ProposalId, Waiting>,
-    /// What they hold.
+    /// Total size of the pending envelopes in bytes.
     bytes: usize,
     parked: VecDeque<ProposalId>,
-    /// In order, for the timeout is the same for all.
+    /// Sorted by deadline, because all proposals have the same timeout.
     deadlines: VecDeque<(Time, ProposalId)>,
 }
 
@@ -35,14 +37,15 @@ struct Waiting {
     respond: oneshot::Sender<Result<Applied, RequestError>>,
     since: Time,
     submitted: Option<Ballot>,
-    /// Whether it may have been committed without this node noticing.
+    /// Whether the proposal may have committed without this node seeing it.
     is_in_doubt: bool,
 }
 
 impl Proposals {
-    /// The most proposals that wait at a time.
+    /// Maximum number of pending proposals.
     const WAITING_MAX: usize = 32_768;
-    /// The most bytes that they hold together: without a leader each waits for as long as it may.
+    /// Maximum total size of pending proposals in bytes. Without a leader, each one stays until its
+    /// timeout.
     const BYTES_MAX: usize = 256 << 20;
 
     pub(crate) fn new(timeout: Duration) -> Self {
@@ -55,12 +58,12 @@ impl Proposals {
         }
     }
 
-    /// How many wait.
+    /// Returns the number of pending proposals.
     pub(crate) fn len(&self) -> usize {
         self.waiting.len()
     }
 
-    /// Takes one in, parked.
+    /// Adds a parked proposal, or fails it as overloaded if a limit is reached.
     pub(crate) fn park(
         &mut self,
         now: Time,
@@ -70,7 +73,7 @@ impl Proposals {
     ) {
         let bytes = self.bytes + envelope.len();
         if self.waiting.len() >= Self::WAITING_MAX || bytes > Self::BYTES_MAX {
-            // A client that went away does not miss the answer.
+            // The client may have disconnected.
             let _ = respond.send(Err(RequestError::Overloaded));
             return;
         }
@@ -82,7 +85,7 @@ impl Proposals {
         self.deadlines.push_back((now + self.timeout, id));
     }
 
-    /// Submits what is parked with `propose`, until it is refused.
+    /// Submits parked proposals through `propose`, until no leader accepts them.
     pub(crate) fn submit_parked(
         &mut self,
         mut propose: impl FnMut(ProposalId, Arc<[u8]>) -> Result<Ballot, ProposeError>,
@@ -101,11 +104,12 @@ impl Proposals {
         }
     }
 
-    /// The leader did not take it; it is in no log.
+    /// Handles a proposal that the leader rejected without appending it.
     pub(crate) fn refused(&mut self, id: ProposalId, reason: ProposeError) {
         match reason {
             ProposeError::Overloaded => self.answer(id, Err(RequestError::Overloaded)),
-            // The leader remembers the name, and does not take it any more if it leads on.
+            // The leader deduplicates by proposal ID, so it would ignore a retry if it stays the
+            // leader.
             ProposeError::Transferring => self.answer(id, Err(RequestError::NoLeader)),
             ProposeError::NoLeader => {
                 if let Some(waiting) = self.waiting.get_mut(&id) {
@@ -116,7 +120,8 @@ impl Proposals {
         }
     }
 
-    /// The opening entry of `ballot` was applied: what was submitted earlier is lost.
+    /// Parks the proposals that were lost with earlier leaders, after the opening entry of `ballot`
+    /// is applied.
     pub(crate) fn opened(&mut self, ballot: Ballot) {
         let mut lost: Vec<(Time, ProposalId)> = Vec::new();
         for (id, waiting) in &mut self.waiting {
@@ -130,15 +135,15 @@ impl Proposals {
         self.parked.extend(lost.into_iter().map(|(_, id)| id));
     }
 
-    /// A snapshot was installed: entries were passed over unseen, and what was submitted may have
-    /// been among them.
+    /// Marks submitted proposals as in doubt after entries were skipped, for example by a snapshot.
+    /// They may have been among those entries.
     pub(crate) fn passed_over(&mut self) {
         for waiting in self.waiting.values_mut() {
             waiting.is_in_doubt = waiting.submitted.is_some();
         }
     }
 
-    /// It was committed and applied.
+    /// Removes a proposal and sends its result to the client.
     pub(crate) fn answer(&mut self, id: ProposalId, outcome: Result<Applied, RequestError>) {
         if let Some(waiting) = self.waiting.remove(&id) {
             self.bytes -= waiting.envelope.len();
@@ -146,12 +151,12 @@ impl Proposals {
         }
     }
 
-    /// How long it has waited.
+    /// Returns how long the proposal has been pending, or `None` if it is not pending.
     pub(crate) fn age(&self, now: Time, id: ProposalId) -> Option<Duration> {
         self.waiting.get(&id).map(|waiting| now.since(waiting.since))
     }
 
-    /// Gives up on what has waited too long; returns how many were left without a known outcome.
+    /// Fails the proposals that have timed out. Returns how many of them have an unknown outcome.
     pub(crate) fn expire(&mut self, now: Time) -> u64 {
         let mut unknown = 0;
         while let Some((_, id)) = self.deadlines.pop_front_if(|(deadline, _)| *deadline <= now) {

@@ -1,3 +1,5 @@
+//! Matches responses to the requests that were forwarded to the leader.
+
 use std::collections::{HashMap, VecDeque};
 use std::time::Duration;
 
@@ -6,34 +8,34 @@ use tokio::sync::oneshot;
 
 use crate::handle::RequestError;
 
-/// Questions of this node's clients that went to another member and have no answer yet.
+/// Requests of local clients that were forwarded to another member and await a response.
 #[derive(Debug)]
 pub(crate) struct Questions<A> {
     asked_max: usize,
     patience: Duration,
     next: u64,
     asked: HashMap<u64, oneshot::Sender<Result<A, RequestError>>>,
-    /// In order, for the patience is the same for all.
+    /// Sorted by deadline, because all requests have the same timeout.
     deadlines: VecDeque<(Time, u64)>,
 }
 
 impl<A> Questions<A> {
-    /// At most `asked_max` wait for their answer at a time. A question that got none for `patience`
-    /// is given up on. `first` must differ from run to
-    /// run: the answer to a question of an earlier run may still be on its way.
+    /// Creates a table for at most `asked_max` requests, which time out after `patience`. The first
+    /// request ID must differ between runs, because responses for an earlier run can still arrive.
     pub(crate) fn new(asked_max: usize, patience: Duration, first: u64) -> Self {
         let (asked, deadlines) = (HashMap::new(), VecDeque::new());
         Self { asked_max, patience, next: first, asked, deadlines }
     }
 
-    /// Takes a question in; its number, unless too many wait.
+    /// Registers a request and returns its ID. Fails the request and returns `None` if the table is
+    /// full.
     pub(crate) fn ask(
         &mut self,
         now: Time,
         respond: oneshot::Sender<Result<A, RequestError>>,
     ) -> Option<u64> {
         if self.asked.len() >= self.asked_max {
-            // A client that went away does not miss the answer.
+            // The client may have disconnected.
             let _ = respond.send(Err(RequestError::Overloaded));
             return None;
         }
@@ -43,14 +45,14 @@ impl<A> Questions<A> {
         Some(self.next)
     }
 
-    /// Hands an answer to who asked.
+    /// Delivers a response to the waiting client.
     pub(crate) fn answer(&mut self, number: u64, answer: A) {
         if let Some(respond) = self.asked.remove(&number) {
             let _ = respond.send(Ok(answer));
         }
     }
 
-    /// Gives up on what has waited too long.
+    /// Fails the requests that have timed out.
     pub(crate) fn expire(&mut self, now: Time) {
         while let Some((_, number)) = self.deadlines.pop_front_if(|(deadline, _)| *deadline <= now)
         {

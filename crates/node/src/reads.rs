@@ -1,3 +1,5 @@
+//! Batches linearizable reads and releases them at their read index.
+
 use std::collections::{BTreeMap, HashMap};
 use std::time::Duration;
 
@@ -7,20 +9,20 @@ use tokio::sync::oneshot;
 
 use crate::handle::RequestError;
 
-/// The reads of this node's clients that may not look at the keyspace yet.
+/// The linearizable reads of local clients that are not yet safe to serve.
 ///
-/// Reads that arrive together share one *attempt*: the question to consensus how far the keyspace
-/// must have come. An attempt that gets no answer is made again under a new id, never under the old
-/// one: an answer to the old question may be older than the reads that have joined since.
+/// Reads that arrive together share one *attempt*, which is a read index request to the replica. An
+/// unanswered attempt is retried under a new ID. A response to the old ID could be older than the
+/// reads that have joined since.
 #[derive(Debug)]
 pub(crate) struct Reads {
     timeout: Duration,
     retry: Duration,
     next: u64,
-    /// Not asked for yet.
+    /// Reads that are not part of an attempt yet.
     arrived: Vec<Waiting>,
     asked: HashMap<ReadId, Attempt>,
-    /// Answered: they wait until the keyspace has come to the index.
+    /// Reads that wait for the keyspace to reach their read index.
     ready: BTreeMap<Index, Vec<Waiting>>,
 }
 
@@ -37,11 +39,11 @@ struct Attempt {
 }
 
 impl Reads {
-    /// The most reads that wait for their attempt at a time.
+    /// Maximum number of reads that wait for an attempt.
     const ARRIVED_MAX: usize = 32_768;
 
-    /// `first` must differ from run to run: the answer to a question of an earlier run may still be
-    /// on its way.
+    /// Creates an empty queue. The starting ID `first` must differ between runs, because responses
+    /// for an earlier run can still arrive.
     pub(crate) fn new(timeout: Duration, retry: Duration, first: u64) -> Self {
         Self {
             timeout,
@@ -53,17 +55,18 @@ impl Reads {
         }
     }
 
-    /// Takes a read in.
+    /// Queues a read, or fails it as overloaded.
     pub(crate) fn arrive(&mut self, now: Time, respond: oneshot::Sender<Result<(), RequestError>>) {
         if self.arrived.len() >= Self::ARRIVED_MAX {
-            // A client that went away does not miss the answer.
+            // The client may have disconnected.
             let _ = respond.send(Err(RequestError::Overloaded));
             return;
         }
         self.arrived.push(Waiting { deadline: now + self.timeout, respond });
     }
 
-    /// The attempt that consensus is to be asked now, if any. Without a leader nobody is asked.
+    /// Groups the queued reads into a new attempt and returns its ID. Returns `None` without reads
+    /// or without a leader.
     pub(crate) fn attempt(&mut self, now: Time, has_leader: bool) -> Option<ReadId> {
         if self.arrived.is_empty() || !has_leader {
             return None;
@@ -75,28 +78,28 @@ impl Reads {
         Some(id)
     }
 
-    /// Consensus answered: the keyspace must come to `index`.
+    /// Records the read index of an attempt.
     pub(crate) fn answered(&mut self, id: ReadId, index: Index) {
         if let Some(attempt) = self.asked.remove(&id) {
             self.ready.entry(index).or_default().extend(attempt.waiting);
         }
     }
 
-    /// Consensus has no answer: the reads join the next attempt.
+    /// Moves the reads of a failed attempt to the next attempt.
     pub(crate) fn refused(&mut self, id: ReadId) {
         if let Some(attempt) = self.asked.remove(&id) {
             self.arrived.extend(attempt.waiting);
         }
     }
 
-    /// Another leader: what the old one was asked is asked again.
+    /// Retries all open attempts after a leader change.
     pub(crate) fn leader_changed(&mut self) {
         for (_, attempt) in std::mem::take(&mut self.asked) {
             self.arrived.extend(attempt.waiting);
         }
     }
 
-    /// The keyspace has come to `index`.
+    /// Releases the reads whose read index is at most the applied `index`.
     pub(crate) fn applied(&mut self, index: Index) {
         while let Some(entry) = self.ready.first_entry() {
             if *entry.key() > index {
@@ -108,8 +111,8 @@ impl Reads {
         }
     }
 
-    /// Gives up on what has waited too long, and asks again what got no answer.
-    /// Reads that only wait for the keyspace get `extra_wait` more.
+    /// Fails timed-out reads and retries unanswered attempts. Reads that only wait for the keyspace
+    /// get `extra_wait` more.
     pub(crate) fn expire(&mut self, now: Time, extra_wait: Duration) {
         let late = |attempt: &Attempt| now.since(attempt.at) >= self.retry;
         let mut unanswered: Vec<ReadId> =

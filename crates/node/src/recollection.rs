@@ -1,3 +1,5 @@
+//! Remembers the peers' log positions to detect a data folder that was rolled back.
+
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -7,8 +9,8 @@ use tokio::time::sleep;
 
 use crate::handle::Handle;
 
-/// What this node remembers of the others: how much of the log each has said that it holds. The
-/// driver hears it, the door for peers checks it, and the disk keeps it across a restart.
+/// The highest durable and committed log index known for each peer. Probes and replication update
+/// it, the peer handshake checks it, and it is persisted across restarts.
 #[derive(Debug)]
 pub(crate) struct Recollection {
     disk: RealDisk,
@@ -18,17 +20,17 @@ pub(crate) struct Recollection {
 #[derive(Debug)]
 struct Known {
     peer_positions: PeerPositions,
-    /// There are news that the disk does not have.
+    /// Whether there are changes that are not on disk yet.
     is_news: bool,
 }
 
 impl Recollection {
-    /// How often news go to the disk: two syncs each time. What is lost with the process matters
-    /// only if the member that said it loses its folder before it says so again.
+    /// Interval between saves, each of which costs two syncs. An update lost in a crash matters
+    /// only if that peer is rolled back before it reports again.
     const KEEP_INTERVAL: Duration = Duration::from_secs(10);
 
-    /// Remembers what the disk has. A damaged file is no reason not to start: without it nobody is
-    /// refused who should not be.
+    /// Loads the stored positions. A damaged file is ignored, because missing positions never
+    /// reject a healthy peer.
     pub(crate) fn of(disk: RealDisk) -> Self {
         let peer_positions = Store::peer_positions(&disk).unwrap_or_else(|error| {
             tracing::warn!("ignoring the stored log positions of the peers: {error}");
@@ -37,18 +39,18 @@ impl Recollection {
         Self { disk, known: Mutex::new(Known { peer_positions, is_news: false }) }
     }
 
-    /// `member` says that it holds the log up to `held`.
+    /// Records that `member` holds the log up to `held`.
     pub(crate) fn record(&self, member: NodeId, held: Index) {
         let mut known = self.lock();
         known.is_news |= known.peer_positions.record(member, held);
     }
 
-    /// Up to where `member` once held the log, if a log that ends at `last` is not all of it.
+    /// Returns the recorded position of `member` if its log now ends earlier, at `last`.
     pub(crate) fn rolled_back_from(&self, member: NodeId, last: Index) -> Option<Index> {
         self.lock().peer_positions.rolled_back_from(member, last)
     }
 
-    /// Writes news to the disk, now and then, for ever.
+    /// Saves changed positions periodically, until dropped.
     pub(crate) async fn keep(self: Arc<Self>, handle: Handle) {
         loop {
             sleep(Self::KEEP_INTERVAL).await;

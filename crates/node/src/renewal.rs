@@ -1,5 +1,5 @@
-//! What clients ask about the time of leases. The leader's clock has the answer; whether that
-//! leader still led is found out here.
+//! Lease renewals and TTL queries. The leader's timers provide the response, and this module
+//! verifies that the leader was still current.
 
 use std::time::Duration;
 
@@ -10,24 +10,24 @@ use tokio::time::{Instant, sleep};
 use crate::handle::{Handle, Request, RequestError};
 use crate::leases::{LeaseQuestion, LeaseTime};
 
-/// A question that the present leader could not answer is put again after this long.
+/// Delay before retrying a request that the leader could not serve.
 const PAUSE: Duration = Duration::from_millis(20);
-/// So long any answer may be on its way.
+/// Response latency that is not subtracted from the reported TTL.
 const MOMENT: Duration = Duration::from_secs(1);
 
 impl Handle {
-    /// Gives a lease all of its time again, counted from a moment after the call. Returns what is
-    /// left of that time in seconds, or `None` if there is no such lease.
+    /// Resets a lease to its full TTL, counted from a moment after this call starts. Returns the
+    /// remaining seconds, or `None` if the lease does not exist.
     ///
     /// # Errors
-    /// See [`RequestError`]; the lease may have been kept alive all the same.
+    /// See [`RequestError`]. The lease may have been renewed despite the error.
     pub async fn keep_alive(&self, lease: i64) -> Result<Option<i64>, RequestError> {
         let question = LeaseQuestion { lease, renews: true };
         let Some(time) = self.settled(question).await? else { return Ok(None) };
         Ok(Some(time.remaining))
     }
 
-    /// How much time a lease has, or `None` if there is no such lease.
+    /// Returns the TTL and remaining time of a lease, or `None` if it does not exist.
     ///
     /// # Errors
     /// See [`RequestError`].
@@ -35,7 +35,7 @@ impl Handle {
         self.settled(LeaseQuestion { lease, renews: false }).await
     }
 
-    /// Asks until there is an answer that counts.
+    /// Retries the request until a response is verified or the request times out.
     async fn settled(&self, question: LeaseQuestion) -> Result<Option<LeaseTtl>, RequestError> {
         let deadline = Instant::now() + self.request_timeout();
         loop {
@@ -45,7 +45,7 @@ impl Handle {
                     Some(settled) => return Ok(settled.map(|time| aged(time, asked.elapsed()))),
                     None => RequestError::TimedOut,
                 },
-                // Both pass: somebody will lead, or has begun to.
+                // Both errors are temporary during a leader change.
                 Err(error @ (RequestError::NoLeader | RequestError::TimedOut)) => error,
                 Err(error) => return Err(error),
             };
@@ -56,11 +56,11 @@ impl Handle {
         }
     }
 
-    /// What an answer is worth; `None` if the question must be put again.
+    /// Verifies the leader's response. Returns `None` if the request must be retried.
     ///
-    /// The answer came before the read that is confirmed here. If the keyspace, once it is as new
-    /// as that read demands, holds nothing of a later leadership, then none had begun when the
-    /// answer was given, and one that begins later gives each lease at least what the log knows of.
+    /// This performs a linearizable read after the response has arrived. If the keyspace then
+    /// contains no entry of a later leader, none had taken over at the time of the response. A
+    /// leader that takes over later gives each lease at least the time recorded in the log.
     async fn judge(
         &self,
         question: LeaseQuestion,
@@ -77,10 +77,10 @@ impl Handle {
         }
         let is_there = self.keyspace().lease(lease).is_some();
         if answer.time.is_none() && is_there {
-            // The leader has not come so far yet, or the lease's end is on its way.
+            // The leader has not applied the grant yet, or the expiry is not committed yet.
             return Ok(None);
         }
-        // It may have ended since the leader answered.
+        // The lease may have expired or been revoked since the leader responded.
         Ok(Some(answer.time.filter(|_| is_there)))
     }
 
@@ -91,8 +91,8 @@ impl Handle {
     }
 }
 
-/// What a lease's time is when the answer took so long: clients count from when they hear it. At
-/// least a second is left of one that lives, since none would mean that it does not.
+/// Subtracts the response latency from the remaining time, because clients count from when they
+/// receive it. A live lease keeps at least one second, because zero means expired.
 fn aged(time: LeaseTtl, age: Duration) -> LeaseTtl {
     let past = i64::try_from(age.saturating_sub(MOMENT).as_secs()).unwrap_or(i64::MAX);
     let remaining = (time.remaining - past).max(time.remaining.min(1));
@@ -112,17 +112,17 @@ mod tests {
     use crate::consensus::Consensus;
     use crate::handle::{Applied, Facts, RequestLimits, Shared};
 
-    /// What the leader under a ballot says of the lease, if it is asked.
+    /// Returns the response of the leader with this ballot.
     type Word = fn(ballot: Ballot) -> LeaseTime;
 
-    /// The ballot of a node in round 3; those of two nodes differ in nothing else.
+    /// Returns the ballot of `node` in round 3.
     fn ballot(node: u64) -> Ballot {
         Ballot::new(3, NodeId::new(node).expect("not zero"))
     }
 
-    /// Keeps a lease alive in such a keyspace with a driver that has `word` from node 1, which led,
-    /// and from node 2, which leads next, once it was asked for the first time; what became of it,
-    /// and what the driver was asked.
+    /// Renews a lease against a fake driver. Node 1 responds to the first request, and its
+    /// successor, node 2, to later ones. Returns the result and the requests that the driver
+    /// received.
     async fn keep_alive(
         keyspace: Keyspace,
         word: Word,
@@ -154,7 +154,7 @@ mod tests {
                         let _ = respond.send(Ok(word(leading)));
                         leading = ballot(2);
                     }
-                    // What is read is as new as the next leadership.
+                    // The read already sees an entry of the next leader.
                     Request::Read { respond } => {
                         asked.push("read");
                         shared.gauge.show_applied_ballot(ballot(2));
@@ -207,7 +207,7 @@ mod tests {
         };
         let (outcome, asked) = keep_alive(with_lease(), word).await;
         assert_eq!((outcome, asked), (Ok(Some(9)), vec!["lease", "note", "read"]));
-        // It has ended since the leader answered.
+        // The lease has expired since the leader responded.
         let (outcome, _) = keep_alive(Keyspace::new(), word).await;
         assert_eq!(outcome, Ok(None));
     }

@@ -1,4 +1,5 @@
-//! A backup of what the folder of a stopped node holds, for when too few are left to run.
+//! Creates a backup from the data folder of a stopped node, for recovery after the loss of a
+//! quorum.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -12,19 +13,19 @@ use crate::envelope::Envelope;
 use crate::node::random;
 use crate::snapshots;
 
-/// Why there is no backup of a folder.
+/// An error from creating an offline backup.
 #[derive(Debug, thiserror::Error)]
 pub enum SalvageError {
-    /// The folder is not that of a node.
+    /// The path is not the data folder of a node.
     #[error("not the data folder of a node")]
     NoMemory,
-    /// A node runs on it, or it is damaged.
+    /// The data folder is in use or damaged.
     #[error("{0}")]
     Open(OpenError),
     /// The node's newest snapshot cannot be read.
     #[error("{0}")]
     Snapshot(String),
-    /// The node is the witness.
+    /// The data folder belongs to the witness, which stores no keys.
     #[error("the data folder belongs to the witness, which stores no keys")]
     Witness,
     /// The backup cannot be written.
@@ -32,11 +33,11 @@ pub enum SalvageError {
     Write(#[from] io::Error),
 }
 
-/// Writes a backup of all that the log in `folder` says.
+/// Replays the whole log in `folder` and writes the resulting state as a backup.
 ///
-/// A node that runs shows only what it knows to be committed, and one that has just started knows
-/// of nothing. Here everything counts: what this node had been told is there, and at the end there
-/// may be writes that nobody was told of, or that the others have replaced.
+/// A running node exposes only entries that it knows to be committed. This function applies every
+/// entry in the log. The backup can therefore end with writes that were never acknowledged, or that
+/// the cluster has overwritten.
 ///
 /// # Errors
 /// See [`SalvageError`].
@@ -53,7 +54,7 @@ pub fn salvage(folder: &Path, target: &mut impl Write) -> Result<BackupSummary, 
     Ok(BackupSummary::of(&keyspace, bytes))
 }
 
-/// The state after the last entry of the log.
+/// Returns the state after the last log entry.
 fn replay(opened: Opened<RealDisk>) -> Result<Keyspace, SalvageError> {
     let mut keyspace = Keyspace::new();
     if let Some(id) = opened.snapshot {
@@ -73,7 +74,7 @@ fn replay(opened: Opened<RealDisk>) -> Result<Keyspace, SalvageError> {
             Payload::Withheld => return Err(SalvageError::Witness),
             Payload::Noop | Payload::Configuration(_) => keyspace.skip_entry(index),
             Payload::Command(bytes) => match Envelope::open(bytes) {
-                // What was refused is so again.
+                // Rejected commands are rejected again, as on the running node.
                 Ok(envelope) => drop(keyspace.apply_without_reads(index, envelope.command)),
                 Err(_) => keyspace.skip_entry(index),
             },

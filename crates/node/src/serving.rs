@@ -1,3 +1,5 @@
+//! Runs the client server on the consensus thread or on a separate runtime.
+
 use std::net::TcpListener;
 use std::sync::Arc;
 
@@ -9,19 +11,19 @@ use crate::handle::Handle;
 use crate::settings::Settings;
 use crate::tls::{ClientTls, Current};
 
-/// Where clients are served.
+/// The running client server task.
 pub(crate) enum Serving {
-    /// On the consensus thread.
+    /// The server runs on the consensus thread.
     Here(tokio::task::JoinHandle<()>),
-    /// On threads of its own.
+    /// The server runs on a separate multi-threaded runtime.
     Elsewhere(Option<tokio::runtime::Runtime>, tokio::task::JoinHandle<()>),
 }
 
 impl Serving {
-    /// Starts to serve them, until `stopped` says true.
+    /// Starts to serve clients until `stopped` becomes `true`.
     ///
     /// # Errors
-    /// The operating system has no threads left.
+    /// Fails if the runtime's threads cannot be created.
     pub(crate) fn start(
         settings: &Settings,
         listener: TcpListener,
@@ -42,14 +44,14 @@ impl Serving {
                 }
             };
             if needs_users {
-                // Nobody gets in while everybody could do everything.
+                // Accept no clients before authentication is enabled.
                 tokio::select! {
                     () = founding::users_count(&handle) => {}
                     _ = stopped.wait_for(|stop| *stop) => return,
                 }
             }
             let shutdown = async move {
-                // If the sender is gone, so is the node.
+                // A dropped sender also means that the node has stopped.
                 let _ = stopped.wait_for(|stop| *stop).await;
             };
             let services = Services::new(handle, &limits, &tokens).with_allowed_origins(origins);
@@ -67,12 +69,12 @@ impl Serving {
         Ok(Self::Elsewhere(Some(runtime), task))
     }
 
-    /// Waits until the last client is gone.
+    /// Waits until the server task has finished.
     pub(crate) async fn ended(&mut self) {
         match self {
-            // One that was waited for must not be again.
+            // A finished task must not be awaited again.
             Self::Here(task) | Self::Elsewhere(_, task) if !task.is_finished() => {
-                // A panic in there has been told on stderr.
+                // A panic has already been printed to stderr.
                 let _ = task.await;
             }
             Self::Here(_) | Self::Elsewhere(..) => {}

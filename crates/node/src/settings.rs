@@ -1,3 +1,5 @@
+//! The settings of a node, their validation, and the IDs derived from them.
+
 use std::collections::BTreeMap;
 use std::num::NonZero;
 use std::path::PathBuf;
@@ -16,129 +18,131 @@ use crate::members::Card;
 use crate::peers::Membership;
 use crate::tls::TlsFiles;
 
-/// Everything a node is told when it starts.
+/// The configuration of a node.
 #[derive(Clone, Debug)]
 pub struct Settings {
-    /// Its name, one of `members`.
+    /// The member name of this node. Unless the node joins, it must appear in `members`.
     pub name: String,
-    /// The folder that holds its log and snapshots. Created if it is not there.
+    /// The data folder for the log and snapshots. It is created if it does not exist.
     pub data: PathBuf,
-    /// The URLs at which clients reach it, told to whoever asks for the members.
+    /// The client URLs to advertise in the member list.
     pub advertise_client: Vec<String>,
-    /// All members that the cluster is founded with, this one included. Where they are counts until
-    /// the cluster's own word is another.
+    /// The initial cluster, including this node. Addresses in the replicated configuration later
+    /// take precedence.
     pub members: Vec<MemberAddress>,
-    /// Where members of a running cluster listen for their peers, as `host:port`: the node joins
-    /// that one, if it does not belong to it already, and `members` is empty. It must have been
-    /// added to the cluster, or be added soon. Default: none, the cluster is founded.
+    /// Peer addresses of a running cluster to join, as `host:port`. `members` must then be empty. A
+    /// new node waits until it has been added to that cluster. Default: empty, which bootstraps a
+    /// new cluster.
     pub join: Vec<String>,
-    /// Where its peers find a node that joins, as `host:port`.
+    /// The peer address that a joining node advertises, as `host:port`.
     pub advertise_peer: String,
-    /// Tells clusters apart whose members have the same names.
+    /// Distinguishes clusters whose members have the same names.
     pub cluster_token: String,
-    /// How the members agree, which is the same for all of them. Default: by Raft.
+    /// The consensus protocol, which must be the same on all members. Default: Raft.
     pub consensus: Consensus,
-    /// How many voters must hold a write before it counts, which is the same for all members and
-    /// for good; the fewer they are, the more it takes to elect a leader. Not for a node that
-    /// joins: it is told. Default `None`: a majority.
+    /// Number of voters that must store a write before it commits. A smaller write quorum needs a
+    /// larger election quorum. It must be the same on all initial members and cannot be changed. A
+    /// joining node learns it from the cluster. Default `None`: a majority.
     pub write_quorum: Option<NonZero<u8>>,
-    /// How long a follower waits for its leader, up to twice as long. Default 1 s.
+    /// Minimum time without a leader before a follower starts an election. The actual timeout is
+    /// random, up to twice as long. Default 1 s.
     pub election_timeout: Duration,
-    /// How often a leader speaks at least. Default 100 ms; at most a fifth of the election timeout.
+    /// Interval between the leader's heartbeats, at most a fifth of the election timeout. Default
+    /// 100 ms.
     pub heartbeat_interval: Duration,
-    /// Lets a leader answer reads by lease, which it holds as long as enough members that have this
-    /// too heard it lately: the greatest drift of any member's clock that it counts on, in
-    /// millionths. Stale reads are possible if a clock runs faster or slower than that while its
-    /// member lives, as when a machine is suspended. Default `None`: each read is confirmed by a
-    /// round of messages.
+    /// Enables lease reads. The value is the maximum clock drift of any member, in parts per
+    /// million. The leader holds its lease while enough members with this setting have recently
+    /// received its heartbeats. Stale reads are possible beyond that drift, for example if a
+    /// machine is suspended. Default `None`: a round of messages confirms each read.
     pub lease_drift: Option<u32>,
-    /// How large the keyspace may be, in bytes of memory. Default 2 GiB.
+    /// Maximum memory size of the keyspace in bytes. Default 2 GiB.
     pub quota_bytes: u64,
-    /// How much of the keys' history is kept. Default: an hour.
+    /// How much key history automatic compaction keeps. Default: one hour.
     pub retention: Retention,
-    /// A snapshot is taken after this many entries. Default 1,000,000.
+    /// Number of applied entries that triggers a snapshot. Default 1,000,000.
     pub snapshot_entries: u64,
-    /// A snapshot is taken after this many bytes of entries, if the keyspace holds no more, and in
-    /// any case after eight times as many. Default 64 MiB.
+    /// Applied bytes that trigger a snapshot. For a larger keyspace, the threshold is the keyspace
+    /// size, up to eight times this value. Default 64 MiB.
     pub snapshot_bytes: u64,
-    /// How often the leader looks whether all members hold the same, if there was a write since.
+    /// Interval of the corruption check, which compares the members' state hashes after a write.
     /// Default 10 min.
     pub corrupt_check_time: Duration,
-    /// How long a request waits for its outcome. Default 4.5 s: clients commonly give up after
-    /// five, and would not hear what was wrong.
+    /// Maximum time that a request waits for its result. Default 4.5 s, so that clients with the
+    /// common 5 s timeout still receive the error.
     pub request_timeout: Duration,
-    /// Threads for clients' sockets. With zero they share the consensus thread, which costs the
-    /// least; one or more keep heavy reads away from it. Default 0. Under TLS there is always one,
-    /// since a handshake takes longer than a heartbeat may wait.
+    /// Number of threads for client connections. Zero uses the consensus thread, which is cheapest.
+    /// Separate threads keep heavy reads away from consensus. TLS always uses at least one, because
+    /// handshakes would delay heartbeats. Default 0.
     pub client_threads: usize,
-    /// How a user is known once it has proved who it is. Default: by tokens that last five minutes
-    /// after their last use.
+    /// The kind of authentication token. Default: simple tokens that expire after five idle
+    /// minutes.
     pub tokens: TokenSettings,
-    /// TLS for clients. Default: none.
+    /// TLS files for client connections. Default: no TLS.
     pub client_tls: Option<TlsFiles>,
-    /// Makes users count from the first moment on: unless they do already, a user `root` with this
-    /// password is added when the cluster first comes together, and clients are served from then
-    /// on. Default: none, and everybody may do everything until users are enabled.
+    /// Enables authentication from the first start. Unless it is already enabled, the node adds the
+    /// user `root` with this password before it serves clients. Default `None`: all clients have
+    /// full access until authentication is enabled.
     pub root_password: Option<Zeroizing<String>>,
-    /// TLS between members, who must all have it or none of them; its authorities must be named,
-    /// and whoever has a certificate of theirs may speak as any member. Default: none.
+    /// TLS files for peer connections. All members or none must use TLS, and a CA is required. Any
+    /// holder of a member certificate from that CA can act as any member. Default: no TLS.
     pub peer_tls: Option<TlsFiles>,
-    /// What clients may take at most.
+    /// Resource limits and timeouts for clients.
     pub limits: Limits,
     /// The browser origins that may call the client API. Default: none.
     pub allowed_origins: AllowedOrigins,
 }
 
-/// A member's name, and where its peers reach it.
+/// The name and peer address of an initial member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MemberAddress {
-    /// Its name, unique in the cluster.
+    /// The member name, unique in the cluster.
     pub name: String,
-    /// `host:port` of its peer socket.
+    /// The peer address, as `host:port`.
     pub peer: String,
 }
 
-/// Why settings cannot be used. The node did not start and touched nothing.
+/// A validation error in the settings. The node did not start and changed nothing.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SettingsError {
-    /// This node is not among the members.
+    /// The initial cluster does not contain this node.
     #[error("the initial cluster has no member named {name:?}; its members are {members}")]
     NotAMember {
-        /// The name.
+        /// The name of this node.
         name: String,
-        /// The members' names.
+        /// The names in the initial cluster, separated by commas.
         members: String,
     },
-    /// A name stands for two members.
+    /// Two initial members have the same name.
     #[error("the initial cluster lists {name:?} twice")]
     NamedTwice {
-        /// The name.
+        /// The duplicate name.
         name: String,
     },
-    /// It cannot both found a cluster and join one.
+    /// A joining node has bootstrap settings, or has no advertised peer address.
     #[error(
         "a node that joins a cluster needs an advertised peer address, and must not set an \
          initial cluster or a write quorum"
     )]
     JoinsAndFounds,
-    /// More voters should hold a write than there are, or only one of several.
+    /// The write quorum is too small or too large for the initial cluster.
     #[error(
         "invalid write quorum of {wanted} for {members} members: it must be at least 2, and \
          less than all members if there are 3 or more"
     )]
     QuorumTooFar {
-        /// The write quorum.
+        /// The configured write quorum.
         wanted: u8,
-        /// How many members the cluster is founded with.
+        /// The number of initial members.
         members: usize,
     },
-    /// A name or an address would not fit into what members know of each other.
+    /// A member name or peer URL exceeds the size limit.
     #[error("a name or an address in the initial cluster is longer than {max} bytes")]
     TooLong {
-        /// The most.
+        /// The limit in bytes.
         max: usize,
     },
-    /// Leaders would be deposed between two heartbeats.
+    /// The election timeout is shorter than five heartbeat intervals, which would cause needless
+    /// elections.
     #[error(
         "the election timeout of {election:?} is shorter than five heartbeat intervals of \
          {heartbeat:?}"
@@ -152,7 +156,7 @@ pub enum SettingsError {
 }
 
 impl Settings {
-    /// The settings of a member, all else as by default.
+    /// Creates the settings of an initial member, with defaults for all other fields.
     pub fn new(
         name: impl Into<String>,
         data: impl Into<PathBuf>,
@@ -187,7 +191,7 @@ impl Settings {
         }
     }
 
-    /// Checks what can be checked without touching anything.
+    /// Validates the settings without any I/O.
     ///
     /// # Errors
     /// See [`SettingsError`].
@@ -225,7 +229,7 @@ impl Settings {
         self.check_write_quorum()
     }
 
-    /// Whether a cluster of so many members can be founded with this write quorum.
+    /// Whether `write_quorum` is valid for an initial cluster of size `members`.
     pub const fn is_valid_write_quorum(members: usize, write_quorum: NonZero<u8>) -> bool {
         Voters::is_valid_write_quorum(members, write_quorum)
     }
@@ -238,10 +242,9 @@ impl Settings {
         }
     }
 
-    /// The id of the cluster that these members found. It follows from the token, the members'
-    /// names and the write quorum, so that addresses may change and all members agree without
-    /// talking; and that members which do not agree on the quorum belong to different clusters, for
-    /// together they would lose writes.
+    /// Derives the cluster ID from the token, the member names and the write quorum. All members
+    /// compute it independently, and address changes do not affect it. Members with different write
+    /// quorums get different IDs, because together they could lose writes.
     pub fn cluster_id(&self) -> ClusterId {
         let mut names: Vec<&str> = self.members.iter().map(|member| member.name.as_str()).collect();
         names.sort_unstable();
@@ -251,15 +254,15 @@ impl Settings {
         ClusterId(fingerprint(&names))
     }
 
-    /// The id of the member of this name.
+    /// Derives the member ID of the initial member called `name`.
     pub fn node_id(&self, name: &str) -> NodeId {
         let number = fingerprint(&[&self.cluster_token, name]);
         NodeId::new(number).unwrap_or(const { NodeId::new(u64::MAX).expect("not zero") })
     }
 
-    /// Who this node is, if it founds the cluster: on nothing, or on a backup, which makes it
-    /// another cluster. Whoever was made from a backup is a stranger to those that were not,
-    /// though all else is the same: together they would take two logs for one.
+    /// Returns the cluster and member ID of an initial member. The hash of a restored `backup`
+    /// changes the cluster ID. Otherwise, restored and unrestored members could mistake their
+    /// different logs for the same one.
     pub(crate) fn membership(&self, backup: Option<u64>) -> Membership {
         let founded = self.cluster_id();
         let cluster = backup.map_or(founded, |backup| {
@@ -268,13 +271,13 @@ impl Settings {
         Membership { cluster, node: self.node_id(&self.name) }
     }
 
-    /// Where peers find a member.
+    /// Returns the peer URL of an initial member.
     pub(crate) fn peer_url(&self, member: &MemberAddress) -> String {
         let scheme = if self.peer_tls.is_some() { "https" } else { "http" };
         format!("{scheme}://{}", member.peer)
     }
 
-    /// Where the founding members are.
+    /// Returns the metadata of the initial members by ID.
     fn founding_cards(&self) -> BTreeMap<NodeId, Card> {
         let card = |member: &MemberAddress| Card {
             name: member.name.clone(),
@@ -285,7 +288,7 @@ impl Settings {
         members.map(|member| (self.node_id(&member.name), card(member))).collect()
     }
 
-    /// Where its peers find this node, as `host:port`.
+    /// Returns the peer addresses of this node, as `host:port`.
     pub(crate) fn own_addresses(&self) -> Arc<[String]> {
         let own = self.members.iter().find(|member| member.name == self.name);
         let address = own.map_or(&self.advertise_peer, |member| &member.peer);
@@ -293,7 +296,7 @@ impl Settings {
     }
 
     pub(crate) fn facts(&self, Membership { cluster, node }: Membership) -> Facts {
-        // etcd's bound: an election and a half, in whole seconds.
+        // As in etcd, the minimum lease TTL is 1.5 election timeouts, rounded up to seconds.
         let seconds_min = (self.election_timeout * 3 / 2).as_secs_f64().ceil();
         Facts {
             cluster,
@@ -320,7 +323,7 @@ impl Settings {
     }
 }
 
-/// FNV-1a with 64 bits over the parts and their lengths (Fowler, Noll, Vo).
+/// Hashes the parts and their lengths with 64-bit FNV-1a (Fowler, Noll, Vo).
 fn fingerprint(parts: &[&str]) -> u64 {
     let mut hash = 0xcbf2_9ce4_8422_2325_u64;
     for part in parts {

@@ -1,3 +1,5 @@
+//! The thread that saves, loads, transfers and hashes snapshots.
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::mpsc::{Receiver, Sender, channel};
@@ -14,32 +16,31 @@ use tokio::sync::mpsc;
 
 use crate::driver::{Alarm, Event};
 
-/// How much of a snapshot travels in one message, in bytes: much, since one goes with each round
-/// trip, and not so much that heartbeats come late behind it.
+/// Size of a snapshot chunk in bytes. It is large because each round trip carries one chunk, but
+/// small enough not to delay heartbeats.
 const CHUNK_BYTES: usize = 2 << 20;
 
-/// A peer that read from a snapshot is given this long to go on.
+/// How long an old snapshot is kept after a peer last read from it.
 const LENT_PATIENCE: Duration = Duration::from_secs(30);
 
 /// Work for the snapshot thread.
 #[derive(Debug)]
 pub(crate) enum Job {
-    /// Write the state after `id`, when these were the members.
+    /// Saves the state and the configuration as of entry `id`.
     Save { id: LogId, configuration: Arc<Configuration>, snapshot: Snapshot },
-    /// Read a piece for a peer; for the witness a head without a state.
+    /// Reads a chunk for a peer. The witness gets only the header.
     Load { to: NodeId, id: LogId, offset: u64, header_only: bool },
-    /// Store a piece from a peer.
+    /// Stores a chunk received from a peer.
     Store(Chunk),
-    /// Build the keyspace from a stored snapshot.
+    /// Builds a keyspace from a stored snapshot.
     Restore { id: LogId },
-    /// Hash the state after the entry at `index`, for the member that asked.
+    /// Hashes the state at `index` for the corruption check of member `to`.
     Hash { index: Index, to: NodeId, snapshot: Snapshot },
-    /// Free what was replaced; a large keyspace takes a while.
+    /// Drops a replaced keyspace, which is too slow for the consensus thread.
     Discard(Box<Keyspace>),
 }
 
-/// Starts the thread that handles snapshots, away from the log's path. It ends when the sender is
-/// dropped.
+/// Starts the snapshot thread. It exits when the sender is dropped.
 pub(crate) fn start(
     store: SnapshotStore<RealDisk>,
     (newest, founding): (Option<LogId>, Configuration),
@@ -67,7 +68,7 @@ pub(crate) fn start(
 /// Reads a stored snapshot into a keyspace.
 ///
 /// # Errors
-/// The file is damaged, or is not the state that its name says.
+/// Fails if the file is damaged or does not contain the state at `id`.
 pub(crate) fn restore(store: &SnapshotStore<RealDisk>, id: LogId) -> Result<Keyspace, String> {
     let told = |error: SnapshotError| error.to_string();
     let mut restore = Restore::new();
@@ -76,7 +77,7 @@ pub(crate) fn restore(store: &SnapshotStore<RealDisk>, id: LogId) -> Result<Keys
         restore.feed(block).map_err(|error| format!("snapshot {id}: {error}"))?;
     }
     if restore.is_blank() {
-        // This node is the witness.
+        // The snapshots of the witness contain no state.
         let mut blank = Keyspace::new();
         blank.skip_entry(id.index);
         return Ok(blank);
@@ -91,16 +92,15 @@ pub(crate) fn restore(store: &SnapshotStore<RealDisk>, id: LogId) -> Result<Keys
 struct Snapshots {
     store: SnapshotStore<RealDisk>,
     newest: Option<LogId>,
-    /// The members as of a snapshot that does not name them: of a program that could not change
-    /// them.
+    /// The configuration for old snapshots that contain none. They predate membership changes.
     founding: Configuration,
-    /// The snapshot that a peer last read from, and when.
+    /// The snapshot that a peer last read from, and the time of that read.
     lent: Option<(LogId, Instant)>,
-    /// Nobody needs what is not finished yet.
+    /// Set at shutdown to abandon unfinished jobs.
     stopping: Arc<AtomicBool>,
 }
 
-/// Why a snapshot was not saved. The log is whole without it.
+/// The reason why a snapshot was not saved. The log still has all entries.
 enum NotSaved {
     Stopped,
     Failed(SnapshotError),
@@ -205,15 +205,16 @@ impl Snapshots {
         })
     }
 
-    /// Keeps the newest two, and what a peer is reading.
+    /// Records a new snapshot. Deletes all but the newest two and the one that a peer is
+    /// downloading.
     fn keep(&mut self, id: LogId) {
         if let Some(previous) = self.newest.replace(id) {
             self.remove_before(previous);
         }
     }
 
-    /// Makes room for one more. Only a peer could need the one before the newest, and a disk that
-    /// has no room for a third would never get a newer one.
+    /// Deletes the second newest snapshot before a new one is written, unless a peer is downloading
+    /// it. Otherwise, a disk with room for only two could never store a newer one.
     fn make_room(&mut self) {
         if let Some(newest) = self.newest {
             self.remove_before(newest);

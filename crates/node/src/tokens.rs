@@ -1,3 +1,5 @@
+//! The in-memory table of valid authentication tokens.
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -7,26 +9,25 @@ use althing_keyspace::{Principal, SignIn};
 use ring::digest::{SHA256, digest};
 use ring::rand::{SecureRandom as _, SystemRandom};
 
-/// By which tokens users are known on this node.
+/// Maps the tokens that this node accepts to their users.
 ///
-/// That a token was given out is told to every node through the log; how long it has not been used
-/// is known to each for itself, as in etcd. Only what a token is recognised by is kept, here and in
-/// the log: neither tells the token. A node that starts from a snapshot knows none from before, and
-/// clients sign in again.
+/// Simple tokens are replicated through the log, but each node tracks their idle time separately,
+/// as in etcd. The table and the log contain only token digests. Tokens are not part of snapshots,
+/// so clients must log in again on a node that starts from one.
 pub(crate) struct Tokens {
     time: Duration,
     table: Mutex<Table>,
 }
 
-/// What a token is recognised by.
+/// The SHA-256 of a token.
 pub(crate) type TokenDigest = [u8; 32];
 
 #[derive(Default)]
 struct Table {
     known: BTreeMap<TokenDigest, Known>,
-    /// When each ends.
+    /// All tokens, sorted by expiry.
     ends: BTreeSet<(Instant, TokenDigest)>,
-    /// The same of each user.
+    /// The tokens of each user, sorted by expiry.
     users: BTreeMap<Arc<str>, BTreeSet<(Instant, TokenDigest)>>,
 }
 
@@ -34,18 +35,18 @@ struct Known {
     name: Arc<str>,
     since: u64,
     end: Instant,
-    /// Whether it lasts longer if it is used.
+    /// Whether using the token extends its expiry.
     is_renewed: bool,
 }
 
-/// The most tokens at a time; beyond that the one ends that would end first.
+/// Maximum number of tokens. At the limit, the token that expires first is evicted.
 const TOKENS_MAX: usize = 65_536;
-/// The most tokens of one user, likewise: nobody can push the tokens of others out.
+/// Maximum number of tokens per user, so that one user cannot evict the tokens of others.
 const TOKENS_OF_USER_MAX: usize = 1024;
-/// A token that was used is not moved again for so long.
+/// Minimum interval between expiry extensions of one token.
 const RENEWAL_PAUSE: Duration = Duration::from_secs(1);
 
-/// A token that nobody has guessed, and what it is recognised by.
+/// Generates a random token and returns it with its digest.
 pub(crate) fn new_token() -> (String, TokenDigest) {
     let mut bytes = [0; 32];
     SystemRandom::new().fill(&mut bytes).expect("the system has random bytes");
@@ -59,20 +60,19 @@ pub(crate) fn recognise(token: &str) -> TokenDigest {
     digest.as_ref().try_into().expect("SHA-256 has 32 bytes")
 }
 
-/// The time by the clock on the wall, in seconds since 1970.
+/// Returns the current Unix time in seconds.
 pub(crate) fn wall_clock_seconds() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |time| time.as_secs())
 }
 
 impl Tokens {
-    /// A token that is not used for `time` ends.
+    /// Creates a table whose simple tokens expire after being idle for `time`.
     pub(crate) fn new(time: Duration) -> Self {
         Self { time, table: Mutex::default() }
     }
 
-    /// The log tells of a token. One from long ago, which a node meets that reads its log again,
-    /// has no time left. For one that `is_news` it does not count if the clocks of members differ a
-    /// little.
+    /// Adds a token from the log, unless it has expired, as old tokens have during log replay. If
+    /// `is_news` is set, the age calculation tolerates ten minutes of clock skew between members.
     pub(crate) fn signed_in(&self, sign_in: &SignIn, is_news: bool) {
         const DIFFERENCE_SECONDS_MAX: u64 = 600;
         let age = wall_clock_seconds().saturating_sub(sign_in.issued_seconds);
@@ -84,7 +84,7 @@ impl Tokens {
         }
     }
 
-    /// A token that proves by itself who it is for was checked, and does until `end`.
+    /// Caches a verified JWT until it expires at `end`.
     pub(crate) fn checked(&self, token: TokenDigest, name: Arc<str>, since: u64, end: Instant) {
         self.know(token, name, since, end, false);
     }
@@ -103,7 +103,7 @@ impl Tokens {
         table.begin(token, Known { name, since, end, is_renewed });
     }
 
-    /// Who is known by the token.
+    /// Returns the user of a token, and extends the expiry of a simple token.
     pub(crate) fn find(&self, token: &TokenDigest) -> Option<Principal> {
         let now = Instant::now();
         let mut table = self.table();
@@ -117,7 +117,7 @@ impl Tokens {
         Some(principal)
     }
 
-    /// Nobody is known any more.
+    /// Invalidates all tokens.
     pub(crate) fn forget(&self) {
         *self.table() = Table::default();
     }
@@ -146,7 +146,7 @@ impl Table {
         Some(known)
     }
 
-    /// Ends what has had its time.
+    /// Removes the expired tokens.
     fn expire(&mut self, now: Instant) {
         while let Some((_, token)) = self.ends.first().filter(|(end, _)| *end <= now).copied() {
             self.end(&token);
@@ -154,7 +154,7 @@ impl Table {
     }
 }
 
-/// What is known by whom stays here.
+/// Omits token digests and user names.
 impl fmt::Debug for Tokens {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Tokens").field("time", &self.time).finish_non_exhaustive()

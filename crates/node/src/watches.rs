@@ -1,3 +1,5 @@
+//! Notifies watches of writes to their key ranges.
+
 use std::collections::{BTreeMap, HashSet};
 use std::ops::Range;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -6,12 +8,11 @@ use althing_keyspace::{Key, KeyRange, Keyspace};
 use interavl::IntervalTree;
 use tokio::sync::Notify;
 
-/// Who wants to know what happens to which keys.
+/// The registry of watched key ranges.
 ///
-/// Nothing that happens is kept here, only that it did: for each watch that has something to be
-/// told, the first revision it may not know. The events themselves are read from the keyspace's
-/// history when the watcher is ready for them, so a watcher that does not read costs no memory; if
-/// the history it has not read is compacted, it finds that out when it reads.
+/// The registry stores no events. It only notifies each affected watch of the first revision that
+/// it may have missed. The watch reads the events from the keyspace history when its client is
+/// ready, so a slow client costs no memory. It detects a compaction when it reads.
 #[derive(Debug, Default)]
 pub(crate) struct Watches {
     table: Mutex<Table>,
@@ -19,11 +20,11 @@ pub(crate) struct Watches {
 
 #[derive(Debug, Default)]
 struct Table {
-    /// The watches of each range.
+    /// The subscribers of each key range.
     interests: IntervalTree<Edge, Vec<Interested>>,
-    /// What was written up to here has been told on.
+    /// Subscribers have been notified of all writes up to this revision.
     noticed: i64,
-    /// The revision of users and roles at that time.
+    /// The auth revision at the last notification.
     auth: Option<u64>,
 }
 
@@ -33,15 +34,15 @@ struct Interested {
     watch: i64,
 }
 
-/// Where one watcher learns which of its watches have something to be told.
+/// Collects the notifications for the watches of one stream.
 #[derive(Debug, Default)]
 pub(crate) struct Mailbox {
-    /// For each such watch, the first revision it may not know.
+    /// Maps each notified watch ID to the first revision that it may have missed.
     waiting: Mutex<BTreeMap<i64, i64>>,
     filled: Notify,
 }
 
-/// A watch that is being kept; dropping it ends it.
+/// The registration of a watch. Dropping it unsubscribes.
 #[derive(Debug)]
 pub(crate) struct Interest {
     watches: Arc<Watches>,
@@ -49,18 +50,18 @@ pub(crate) struct Interest {
     interested: Interested,
 }
 
-/// A place before or after a key, for the ends of ranges.
+/// A bound of a key range in the interval tree.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Edge {
-    /// Whether it is after the key, and thereby before every greater one.
+    /// The position just before the key (`false`) or just after it (`true`).
     At(Key, bool),
-    /// After all keys.
+    /// The position after all keys.
     Last,
 }
 
 impl Watches {
-    /// Begins a watch. What is written from now on, and after the revision that the keyspace is at,
-    /// will be told to `mailbox` under the number `watch`.
+    /// Subscribes to future writes in `range`. Notifications arrive in `mailbox` under the ID
+    /// `watch`.
     pub(crate) fn begin(
         self: &Arc<Self>,
         range: &KeyRange,
@@ -80,25 +81,26 @@ impl Watches {
         Interest { watches: Arc::clone(self), range, interested }
     }
 
-    /// Tells on what was written since the last time. `keyspace` goes on only after this returns.
+    /// Notifies subscribers of the writes since the last call. The caller holds the keyspace lock
+    /// until this returns.
     pub(crate) fn notice(&self, keyspace: &Keyspace) {
         let mut table = self.table();
         let since = table.noticed + 1;
         table.noticed = keyspace.revision();
         let auth = keyspace.auth().revision();
         if table.auth.replace(auth).is_some_and(|before| before != auth) {
-            // Each has to find out whether it may still be told anything.
+            // Permissions may have changed, so every watch must check them again.
             return table.tell_all(since);
         }
         if since > table.noticed || table.interests.iter().next().is_none() {
             return;
         }
         let Ok(happened) = keyspace.events_since(since) else {
-            // It cannot be known any more whom it concerns.
+            // The history was compacted, so the affected watches are unknown.
             return table.tell_all(since);
         };
-        // Once is enough: nobody can read on before this returns. Thousands may watch a range in
-        // which thousands of keys end at once.
+        // Notify each range only once: no watch can read before this returns, and thousands of
+        // watches can cover thousands of deleted keys.
         let mut told = HashSet::new();
         for happened in happened {
             let key = happened.key();
@@ -125,7 +127,7 @@ impl Watches {
         }
     }
 
-    /// What was written up to this revision has been told on.
+    /// Returns the revision up to which subscribers have been notified.
     pub(crate) fn noticed(&self) -> i64 {
         self.table().noticed
     }
@@ -153,12 +155,12 @@ impl Interested {
 }
 
 impl Mailbox {
-    /// Waits until there is something in it.
+    /// Waits for a notification.
     pub(crate) async fn filled(&self) {
         self.filled.notified().await;
     }
 
-    /// Takes out what is in it: watches, and for each the first revision it may not know.
+    /// Removes all notifications. Returns the first possibly missed revision for each watch ID.
     pub(crate) fn take(&self) -> BTreeMap<i64, i64> {
         std::mem::take(&mut *self.waiting())
     }
@@ -260,7 +262,7 @@ mod tests {
         write(&mut keyspace, "a");
         watches.notice(&keyspace);
         let _kept = watches.begin(&range("x", ""), 7, &mailbox);
-        // One batch, in the middle of which the driver tells on.
+        // The driver notifies watches in the middle of a batch, before it applies a compaction.
         write(&mut keyspace, "a");
         write(&mut keyspace, "a");
         let revision = keyspace.revision();

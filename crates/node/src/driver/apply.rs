@@ -1,4 +1,4 @@
-//! What is committed goes into the keyspace, and what follows from it to those who wait.
+//! Applies committed entries to the keyspace and notifies waiting clients.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,9 +14,9 @@ use crate::handle::{Applied, RequestError, Shared};
 use crate::leases::Leases;
 use crate::proposals::Proposals;
 
-/// About how many bytes of entries are applied before the driver looks at its inputs again.
+/// Approximate number of entry bytes to apply before the driver checks its inputs again.
 const APPLY_BYTES: usize = 1 << 20;
-/// The same limit as a time, because a small entry can delete thousands of keys.
+/// Maximum time for one batch, because a small entry can delete thousands of keys.
 const APPLY_TIME: Duration = Duration::from_millis(20);
 
 impl<R: Replica> Driver<R> {
@@ -24,7 +24,7 @@ impl<R: Replica> Driver<R> {
         self.installing.is_none() && self.long_command.is_none() && self.commit > self.applied.index
     }
 
-    /// Applies some of what is committed.
+    /// Applies one bounded batch of committed entries.
     pub(super) fn apply(&mut self, now: Time) {
         if !self.can_apply() {
             return;
@@ -49,7 +49,8 @@ impl<R: Replica> Driver<R> {
                 }
                 Payload::Withheld => {
                     keyspace.skip_entry(entry.id.index);
-                    // It may be of this node, from before it knew that it is the witness.
+                    // The entry may be a local proposal from before this node learned that it is
+                    // the witness.
                     self.proposals.passed_over();
                 }
                 Payload::Command(bytes) => {
@@ -87,7 +88,8 @@ impl<R: Replica> Driver<R> {
         self.show_applied();
     }
 
-    /// Begins to keep the time of leases if the leadership that `ballot` opened is ours and lasts.
+    /// Starts the lease timers if this node is still the leader under `ballot`, and stops them
+    /// otherwise.
     fn lead_leases(&mut self, now: Time, ballot: Ballot, keyspace: &Keyspace) {
         let status = self.replica.status();
         if status.leader == Some(self.shared.node) && status.promise == ballot {
@@ -97,8 +99,8 @@ impl<R: Replica> Driver<R> {
         }
     }
 
-    /// Proposes what the time of leases demands, into this node's own log only: what another leader
-    /// would put into its log may be wrong by that leader's clock.
+    /// Proposes due lease expiries and checkpoints. They are never forwarded, because they may be
+    /// wrong according to another leader's timers.
     pub(super) fn propose_due(&mut self, now: Time) {
         if self.leases_wake_at() > now {
             return;
@@ -123,7 +125,7 @@ impl<R: Replica> Driver<R> {
     }
 }
 
-/// Applies one command and answers its client, if that client is ours. A long command is only
+/// Applies one command and responds to its client, if the client is local. A long command is only
 /// started, and is returned.
 fn apply_command(
     keyspace: &mut Keyspace,
@@ -135,13 +137,13 @@ fn apply_command(
 ) -> Option<LongCommand> {
     let index = entry.id.index;
     let Ok(Envelope { origin, proposal, command }) = Envelope::open(bytes) else {
-        // No node writes such an entry; the same on every node, it changes nothing.
+        // No node writes a malformed entry. All nodes skip it, so their states stay equal.
         keyspace.skip_entry(index);
         return None;
     };
     if Command::is_compaction(command) {
-        // What it lets be forgotten is told on before: afterwards it could not be known whom it
-        // concerns.
+        // Notify watches before the compaction deletes the history that shows which of them are
+        // affected.
         shared.watches.notice(keyspace);
     }
     let is_heard = origin == Some(shared.node) && proposals.age(now, proposal).is_some();

@@ -1,10 +1,9 @@
-//! What the driver does to find out whether all members hold the same: `crate::comparison` says
-//! what they tell each other.
+//! Runs the periodic corruption check. `crate::corruption_check` defines its messages.
 //!
-//! The leader asks before it sends the entry after which the states are to be compared, on the same
-//! connection, so that everybody knows of it when the entry comes. A state is a pointer at that
-//! moment, and is hashed by the thread of the snapshots. Who is silent is waited for, and after a
-//! few times left out.
+//! The leader sends the hash request before the entry that it refers to, on the same connection.
+//! Each member therefore knows the request when it applies the entry. It takes a cheap snapshot at
+//! that point, and the snapshot thread hashes it. Unresponsive members are left out after a few
+//! rounds.
 
 use althing_consensus::Replica;
 use althing_core::{Index, NodeId, Time};
@@ -15,12 +14,12 @@ use crate::comparison::{Comparison, ComparisonMessage};
 use crate::envelope::Envelope;
 use crate::snapshots::Job;
 
-/// How often members that cannot be asked, or do not answer, are waited for until the others are
-/// judged without them.
+/// Maximum number of times that a check is postponed for unreachable or unresponsive members.
 const PUT_OFF_MAX: u32 = 3;
 
 impl<R: Replica> Driver<R> {
-    /// Leader: asks all members for their hash at the next entry, when it is time to.
+    /// Starts a corruption check at the next log index, if this node is the leader and a check is
+    /// due.
     pub(super) fn compare(&mut self, now: Time) {
         if now < self.compare_at {
             return;
@@ -29,7 +28,7 @@ impl<R: Replica> Driver<R> {
         let status = self.replica.status();
         let leads = status.leader == Some(self.shared.node);
         if leads && self.comparison.as_ref().is_some_and(|it| it.index() > self.applied.index) {
-            // Nothing was written since.
+            // Nothing was written since the last check started.
             return;
         }
         self.conclude();
@@ -38,7 +37,7 @@ impl<R: Replica> Driver<R> {
             return;
         }
         let index = status.last.index.next();
-        // The witness holds nothing to compare.
+        // The witness has no state to compare.
         let members = &status.configuration;
         let peers = self.peers.reached().filter(|peer| !members.is_witness(*peer));
         let peers: Vec<NodeId> = peers.collect();
@@ -62,17 +61,16 @@ impl<R: Replica> Driver<R> {
         }
     }
 
-    /// The state right after the entry that a leader asked about. Where it is asked for more often
-    /// than it can be hashed, some questions have no answer.
+    /// Hashes the state on the snapshot thread. Drops the request if another hash is still running.
     pub(super) fn hash(&mut self, (index, to): (Index, NodeId), snapshot: Snapshot) {
         if std::mem::replace(&mut self.is_hashing, true) {
             return;
         }
-        // Without that thread the node ends, which others find out.
+        // If the snapshot thread is gone, the node is already stopping.
         let _ = self.snapshots.send(Job::Hash { index, to, snapshot });
     }
 
-    /// It was hashed.
+    /// Delivers a finished hash to the node that requested it.
     pub(super) fn hashed(&mut self, index: Index, to: NodeId, hash: u64) {
         self.is_hashing = false;
         if to == self.shared.node {
@@ -92,13 +90,13 @@ impl<R: Replica> Driver<R> {
         }
     }
 
-    /// Whether it can wait until more members can be asked.
+    /// Counts a postponement and returns whether it is within the limit.
     fn may_put_off(&mut self) -> bool {
         self.put_off += 1;
         self.put_off <= PUT_OFF_MAX
     }
 
-    /// Raises an alarm for every member that holds something else.
+    /// Raises a CORRUPT alarm for every member whose hash differs.
     fn conclude(&mut self) {
         let Some(comparison) = &self.comparison else { return };
         if comparison.is_open() && self.put_off < PUT_OFF_MAX {
@@ -124,7 +122,8 @@ impl<R: Replica> Driver<R> {
                 let authorized = authorized.expect("a server may raise an alarm");
                 Envelope::seal(self.shared.node, id, authorized)
             };
-            // What is lost with a leadership is found again by the next one.
+            // If the proposal is lost in a leader change, the next leader's check finds the
+            // mismatch again.
             let _ = self.replica.propose(self.clock.now(), id, envelope);
         }
     }

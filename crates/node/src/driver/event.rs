@@ -1,3 +1,5 @@
+//! The driver's input channels, internal events and stop reasons.
+
 use althing_consensus::{Chunk, ChunkOutcome};
 use althing_core::{Index, LogId, NodeId, Op};
 use althing_keyspace::Keyspace;
@@ -6,35 +8,36 @@ use tokio::sync::mpsc;
 use crate::handle::Request;
 use crate::peers::Inbound;
 
-/// What the node's other threads report.
+/// A report to the driver from another thread or task of this node.
 #[derive(Debug)]
 pub(crate) enum Event {
     /// The log is durable up to this write.
     Persisted(Op),
-    /// The log cannot be written any more. The node stops.
+    /// Writing the log failed. The node stops.
     LogFailed(String),
-    /// A snapshot was written, or not.
+    /// Writing a snapshot finished or failed.
     SnapshotSaved { id: LogId, outcome: Result<(), String> },
-    /// A piece of a snapshot was read for a peer; `None` if that snapshot is gone.
+    /// A snapshot chunk was read for a peer. `None` means that the snapshot is unavailable.
     ChunkLoaded { to: NodeId, chunk: Option<Chunk> },
-    /// A piece of a snapshot from a peer was stored, or was not usable.
+    /// A snapshot chunk from a peer was stored or rejected.
     ChunkStored { id: LogId, stored: ChunkOutcome },
-    /// A stored snapshot became a keyspace.
+    /// Loading a stored snapshot into a keyspace finished or failed.
     Restored { id: LogId, outcome: Result<Box<Keyspace>, String> },
-    /// The state right after an entry was hashed, as this member asked.
+    /// The state hash that member `to` requested is ready.
     Hashed { index: Index, to: NodeId, hash: u64 },
-    /// Another member says that this one was removed.
+    /// A peer reports that this node was removed from the cluster.
     ToldRemoved { by: NodeId },
-    /// Another member says that this one once held the log up to `held`. It ends at `last`.
+    /// A peer reports that this node once held the log up to `held`, but the local log ends at
+    /// `last`.
     ToldForgotten { held: Index, last: Index },
 }
 
-/// Why a driver ends that was not told to.
+/// The reason why the driver stopped without a shutdown request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum End {
-    /// The storage failed; the node must not go on.
+    /// The storage failed, so the node must not continue.
     StorageFailed(String),
-    /// The cluster goes on without this node.
+    /// This node was removed from the cluster.
     Removed,
     /// This node once held the log up to `held`, and started with one that ends at `last`.
     Forgot { held: Index, last: Index },
@@ -46,7 +49,7 @@ impl From<String> for End {
     }
 }
 
-/// Held by a thread of the node, it tells the driver if the thread panics.
+/// Reports a panic of its thread to the driver when dropped.
 pub(crate) struct Alarm {
     pub(crate) thread: &'static str,
     pub(crate) events: mpsc::UnboundedSender<Event>,
@@ -55,14 +58,14 @@ pub(crate) struct Alarm {
 impl Drop for Alarm {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            // Without a driver nobody is left to care.
+            // The driver may have stopped already.
             let why = format!("the {} thread panicked; this is a bug", self.thread);
             let _ = self.events.send(Event::LogFailed(why));
         }
     }
 }
 
-/// Where the driver's inputs come from.
+/// The driver's input channels.
 #[derive(Debug)]
 pub(crate) struct Inboxes<M> {
     pub(crate) events: mpsc::UnboundedReceiver<Event>,

@@ -96,7 +96,7 @@ impl<R: Replica> Driver<R> {
         if now > started + LATE {
             self.postpone_lease_expiry(now);
         }
-        // Consecutive long commands must not keep leases alive forever.
+        // Consecutive long commands must not keep leases alive indefinitely.
         self.propose_due(now);
     }
 

@@ -1,4 +1,4 @@
-//! What the driver does about the members: whom it dials, whom it asks, and when it ends.
+//! The driver's handling of membership changes, leadership transfers and its own removal.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,28 +13,28 @@ use crate::members::{
     ChangeError, MemberAnswer, MemberChange, MemberError, MemberMessage, Verdict,
 };
 
-/// A client that waits for the leadership to be handed over.
+/// A client that waits for a leadership transfer.
 #[derive(Debug)]
 pub(super) struct Waiting {
     to: NodeId,
     respond: oneshot::Sender<Result<(), ChangeError>>,
 }
 
-/// Who is to vote gets its vote when its log lacks no more entries than this: then its first vote
-/// is not waited for longer than anybody's.
+/// Maximum lag in entries for the automatic promotion of a learner. A learner this close does not
+/// delay commits when it becomes a voter.
 const NEAR: u64 = 4096;
-/// The most clients that wait for a handover.
+/// Maximum number of clients that wait for a leadership transfer.
 const TRANSFERS_MAX: usize = 64;
 
 impl<R: Replica> Driver<R> {
-    /// A client asks for a change: it is answered here, or by the leader.
+    /// Handles a client's membership change, or forwards it to the leader.
     pub(super) fn ask_for_members(
         &mut self,
         now: Time,
         change: MemberChange,
         respond: oneshot::Sender<Result<MemberAnswer, RequestError>>,
     ) {
-        // A client that went away does not miss any of these answers.
+        // The client may have disconnected.
         if let Some(answer) = self.judge(now, &change) {
             let _ = respond.send(Ok(answer));
             return;
@@ -50,7 +50,7 @@ impl<R: Replica> Driver<R> {
 
     pub(super) fn hear_of_members(&mut self, now: Time, from: NodeId, message: MemberMessage) {
         match message {
-            // A stranger was let in for what it knows, not for what it wants.
+            // Unknown peers may replicate to this node, but may not request membership changes.
             MemberMessage::Ask { .. } if !self.shared.roster().knows(from) => {}
             MemberMessage::Ask { number, change } => {
                 if let Some(answer) = self.judge(now, &change) {
@@ -61,7 +61,7 @@ impl<R: Replica> Driver<R> {
         }
     }
 
-    /// What comes of a change; `None` if this node does not lead.
+    /// Validates and proposes a membership change. Returns `None` if this node is not the leader.
     fn judge(&mut self, now: Time, change: &MemberChange) -> Option<MemberAnswer> {
         let status = self.replica.status();
         if status.leader != Some(self.shared.node) {
@@ -80,10 +80,11 @@ impl<R: Replica> Driver<R> {
             Ok(plan) => plan,
             Err(why) => return answer(Verdict::Refused(why)),
         };
-        // Whoever would decide from then on must be there to do it.
+        // The new voters must be able to form a quorum.
         if next.is_joint() && !self.reaches_enough(&next) {
             let why = match change {
-                // It is the one that is missed: for want of it nothing is wrong with the others.
+                // The learner itself is unreachable, so report that instead of an unhealthy
+                // cluster.
                 MemberChange::Promote { node } if !self.peers.is_connected(*node) => {
                     MemberError::NotReady
                 }
@@ -111,14 +112,14 @@ impl<R: Replica> Driver<R> {
         }
     }
 
-    /// Whether this leader reaches as many of those who are to vote as it takes to go on, and to
-    /// elect another.
+    /// Whether the reachable voters of `next` form both a write quorum and an election quorum.
     fn reaches_enough(&self, next: &Configuration) -> bool {
         let reaches = |node| node == self.shared.node || self.peers.is_connected(node);
         next.voters().is_phase_one(&reaches) && next.voters().is_phase_two(&reaches)
     }
 
-    /// Leader: gives their votes to those that were added to vote and have caught up.
+    /// Promotes a learner that is marked for automatic promotion and has caught up. Only the leader
+    /// does this.
     pub(super) fn promote(&mut self, now: Time) {
         let roster = self.shared.roster();
         let is_learner = |node| roster.current.is_learner(node);
@@ -138,13 +139,13 @@ impl<R: Replica> Driver<R> {
             let answer = self.judge(now, &MemberChange::Promote { node });
             if answer.is_some_and(|answer| answer.verdict == Verdict::Begun) {
                 tracing::info!("promoting learner {node} to voter: it has caught up");
-                // One change at a time.
+                // Only one membership change can be in progress.
                 return;
             }
         }
     }
 
-    /// A client wants the leadership to go to another member.
+    /// Starts a leadership transfer to `to`, or to the best successor if `to` is `None`.
     pub(super) fn hand_over(
         &mut self,
         now: Time,
@@ -152,7 +153,7 @@ impl<R: Replica> Driver<R> {
         respond: oneshot::Sender<Result<(), ChangeError>>,
     ) {
         let Some(to) = to.or_else(|| self.successor()) else {
-            // A client that went away does not miss any of these answers.
+            // The client may have disconnected.
             let _ = respond.send(Err(ChangeError::BadTransferee));
             return;
         };
@@ -178,7 +179,7 @@ impl<R: Replica> Driver<R> {
         }
     }
 
-    /// On a leader: who can be reached, could lead in its place, and lacks the least of its log.
+    /// Returns the reachable voter with the most up-to-date log, excluding the witness.
     fn successor(&self) -> Option<NodeId> {
         let Status { configuration, matched, .. } = self.replica.status();
         let reached: Vec<NodeId> = self.peers.reached().collect();
@@ -191,8 +192,8 @@ impl<R: Replica> Driver<R> {
         others.max_by_key(|(_, matched)| *matched).map(|(node, _)| node)
     }
 
-    /// A leader whose keyspace is still being read from a snapshot answers nobody; another one
-    /// could. If that gives it back, it is no better off, and this one keeps it for a while.
+    /// Transfers the leadership away while this node installs a snapshot and cannot serve requests.
+    /// The pause prevents two nodes in that state from passing the leadership back and forth.
     pub(super) fn step_aside(&mut self, now: Time) {
         const PAUSE: Duration = Duration::from_secs(10);
         if self.installing.is_some()
@@ -218,7 +219,7 @@ impl<R: Replica> Driver<R> {
         }
     }
 
-    /// Another configuration is in force.
+    /// Publishes a new active configuration and updates the peer connections.
     pub(super) fn configured(&mut self, configuration: Arc<Configuration>) {
         tracing::info!("cluster membership is now {configuration}");
         self.shared.configure(configuration);
@@ -231,8 +232,8 @@ impl<R: Replica> Driver<R> {
         self.shared.metrics.round_trips.keep(|peer| roster.current.contains(peer));
     }
 
-    /// This node was removed, as it found out itself or was told. What it owes the others leaves
-    /// first: it may have led, and then it names who leads next.
+    /// Schedules the shutdown of this node after its removal. The delay lets pending messages go
+    /// out, such as a former leader's handover to its successor.
     pub(super) fn is_removed(&mut self, now: Time, told_by: Option<NodeId>) {
         if self.ends_at.is_some() {
             return;

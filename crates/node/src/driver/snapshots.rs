@@ -1,4 +1,4 @@
-//! When the keyspace goes into a snapshot, and when a snapshot takes its place.
+//! Decides when to save a snapshot, and installs snapshots from the leader.
 
 use std::sync::Arc;
 
@@ -9,19 +9,20 @@ use althing_keyspace::Keyspace;
 use super::Driver;
 use crate::snapshots::Job;
 
-/// When snapshots are taken.
+/// The thresholds that trigger a snapshot.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct SnapshotPolicy {
-    /// After this many entries,
+    /// Number of applied entries that triggers a snapshot.
     pub(crate) entries: u64,
-    /// or after this many bytes of entries and at least as many as the keyspace holds, so that
-    /// writing snapshots costs no more than writing the log,
+    /// Minimum applied bytes that trigger a snapshot. The threshold grows with the keyspace size,
+    /// so that snapshots cost no more I/O than the log.
     pub(crate) bytes: u64,
-    /// but after this many bytes in any case, for the log is held in memory.
+    /// Applied bytes that trigger a snapshot regardless of the keyspace size, because the log is
+    /// held in memory.
     pub(crate) bytes_max: u64,
 }
 
-/// What was applied since the last snapshot.
+/// Counts the entries and bytes applied since the last snapshot.
 #[derive(Debug, Default)]
 pub(super) struct SinceSnapshot {
     pub(super) entries: u64,
@@ -41,7 +42,7 @@ impl<R: Replica> Driver<R> {
         self.snapshots.send(job).map_err(|_| "the snapshot thread has stopped".to_owned())
     }
 
-    /// Starts to write a snapshot when it is time. The keyspace goes on meanwhile.
+    /// Starts saving a snapshot in the background if one is due.
     pub(super) fn save_snapshot(&mut self, now: Time) -> Result<(), String> {
         let since = &mut self.since_snapshot;
         let SnapshotPolicy { entries, bytes, bytes_max } = self.policy;
@@ -50,7 +51,8 @@ impl<R: Replica> Driver<R> {
         }
         let held = self.shared.keyspace().size_bytes();
         let is_due = since.entries >= entries || since.bytes >= held.clamp(bytes, bytes_max);
-        // The log keeps about as much behind the next one: what follows the lent one has to fit.
+        // Defer while a peer downloads a snapshot, but not for too long: the log retained behind
+        // the next snapshot must still cover the entries after the downloaded one.
         let is_lending = now < self.lending_until && since.bytes < bytes_max / 4 * 3;
         if !is_due || is_lending || self.installing.is_some() {
             return Ok(());
@@ -64,7 +66,7 @@ impl<R: Replica> Driver<R> {
         self.snapshot_job(Job::Save { id: self.applied, configuration, snapshot })
     }
 
-    /// A snapshot from the leader takes the keyspace's place.
+    /// Replaces the keyspace with a snapshot from the leader.
     pub(super) fn restored(&mut self, id: LogId, keyspace: Keyspace) {
         if self.installing != Some(id) {
             return;
@@ -82,7 +84,7 @@ impl<R: Replica> Driver<R> {
         if let Some(configuration) = self.replica.configuration_at(id.index) {
             self.shared.settle(id.index, Arc::clone(configuration));
         }
-        // If nobody is there to do it elsewhere, it is freed here.
+        // If the snapshot thread is gone, the old keyspace is freed here.
         let _ = self.snapshots.send(Job::Discard(Box::new(replaced)));
         self.show_applied();
         tracing::info!("installed snapshot {id} from the leader");

@@ -1,4 +1,4 @@
-//! The driver with a scripted replica.
+//! Tests of the driver with a scripted replica.
 
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
@@ -26,7 +26,7 @@ fn id(index: u64) -> LogId {
     LogId { ballot: Ballot::unvoted(1), index: Index(index) }
 }
 
-/// A follower that knows of more commits than a driver applies at a time.
+/// A follower with more committed entries than the driver applies in one batch.
 struct Late {
     begin: LogId,
     entries: Vec<Entry>,

@@ -1,37 +1,39 @@
+//! The per-member metadata in the configuration, and validation of peer URLs.
+
 use std::sync::Arc;
 
 use althing_core::Configuration;
 use althing_core::codec::{DecodeError, Reader, Writer};
 
-/// What a member's card in the configuration says: where the other members find it.
+/// The metadata that the configuration stores for a member, mainly its peer URLs.
 ///
-/// A group is founded with empty cards: each node has the addresses from its settings, which may
-/// differ. The first change of members puts the leader's into the log, for a new member has no
-/// others; from then on they are what counts.
+/// A cluster is bootstrapped with empty metadata, and each node uses the addresses from its
+/// settings. The first membership change writes the leader's addresses to the log, because a new
+/// member has no other source. From then on, the log takes precedence.
 ///
-/// What clients need to know of a member, its own name and its client URLs, is not in here but in
-/// the keyspace: it says so itself whenever it starts, which must not be a change of members.
+/// A member's published name and client URLs are stored in the keyspace instead. It can update them
+/// at every start, which must not require a membership change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Card {
-    /// The name that it was founded with. Empty for one that was added later.
+    /// The name in the initial cluster. It is empty for members that were added later.
     pub(crate) name: String,
-    /// Where its peers find it, as URLs.
+    /// The URLs at which peers reach the member.
     pub(crate) peer_urls: Vec<String>,
-    /// It is to vote as soon as it has caught up.
+    /// Whether the leader promotes this learner automatically once it has caught up.
     pub(crate) will_vote: bool,
 }
 
 impl Card {
     const VERSION: u8 = 1;
-    /// The most URLs of a member.
+    /// Maximum number of peer URLs per member.
     pub(crate) const URLS_MAX: usize = 8;
-    /// The longest URL or name, in bytes.
+    /// Maximum size of a URL or name in bytes.
     pub(crate) const TEXT_SIZE_MAX: usize = 300;
 
-    /// The bytes of the card.
+    /// Encodes the metadata for the configuration.
     ///
     /// # Panics
-    /// It is over a bound.
+    /// Panics if the encoding exceeds the size limit.
     pub(crate) fn encode(&self) -> Arc<[u8]> {
         let mut bytes = vec![Self::VERSION];
         let mut writer = Writer(&mut bytes);
@@ -42,10 +44,10 @@ impl Card {
         bytes.into()
     }
 
-    /// What the bytes say; `None` for an empty card.
+    /// Decodes the metadata. Returns `None` for the empty metadata of an initial member.
     ///
     /// # Errors
-    /// No program of this version wrote them.
+    /// Fails if the bytes are malformed or have an unknown version.
     pub(crate) fn decode(bytes: &[u8]) -> Result<Option<Self>, DecodeError> {
         if bytes.is_empty() {
             return Ok(None);
@@ -62,18 +64,18 @@ impl Card {
         Ok(Some(Self { name, peer_urls, will_vote }))
     }
 
-    /// Where to dial, as `host:port`.
+    /// Returns the peer URLs as `host:port` addresses.
     pub(crate) fn addresses(&self) -> Vec<String> {
         self.peer_urls.iter().map(|url| address(url).to_owned()).collect()
     }
 }
 
-/// The `host:port` of a URL.
+/// Returns the `host:port` part of a URL.
 pub(crate) fn address(url: &str) -> &str {
     url.split_once("://").map_or(url, |(_, rest)| rest).trim_end_matches('/')
 }
 
-/// Whether peers could be found there: `http` or `https`, a host and a port, and nothing else.
+/// Whether `url` consists of exactly `http` or `https`, a host and a port.
 pub(crate) fn is_peer_url(url: &str) -> bool {
     let Some((scheme, rest)) = url.split_once("://") else { return false };
     let rest = rest.strip_suffix('/').unwrap_or(rest);
@@ -86,7 +88,7 @@ pub(crate) fn is_peer_url(url: &str) -> bool {
     matches!(scheme, "http" | "https") && is_host && is_port && url.len() <= Card::TEXT_SIZE_MAX
 }
 
-/// Appends a few short texts.
+/// Encodes a short list of strings.
 pub(crate) fn encode_texts(texts: &[String], writer: &mut Writer<'_>) {
     writer.u8(u8::try_from(texts.len()).expect("bounded"));
     for text in texts {
@@ -94,10 +96,10 @@ pub(crate) fn encode_texts(texts: &[String], writer: &mut Writer<'_>) {
     }
 }
 
-/// Reads a few short texts.
+/// Decodes a short list of strings.
 ///
 /// # Errors
-/// They are more, or longer, than a card may hold.
+/// Fails if the list or one of its strings exceeds the limits for peer URLs.
 pub(crate) fn decode_texts(reader: &mut Reader<'_>) -> Result<Vec<String>, DecodeError> {
     let length = usize::from(reader.u8()?);
     if length > Card::URLS_MAX {

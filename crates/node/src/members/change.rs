@@ -1,3 +1,5 @@
+//! Membership changes: validation, translation to configuration steps, and wire encoding.
+
 use std::collections::BTreeMap;
 
 use althing_core::codec::{DecodeError, Reader, Writer};
@@ -6,48 +8,47 @@ use althing_core::{Change, Configuration, InvalidChange, NodeId, Quorum as _};
 use super::card::{Card, decode_texts, encode_texts};
 use super::roster::Roster;
 
-/// A change of the members, as one operator asks for it. Asking again for what was done already
-/// does no harm.
+/// A membership change that an operator requests. Repeating a completed change is harmless.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum MemberChange {
-    /// A node joins, at first without a vote. Its id is new.
+    /// Adds a learner with a new member ID.
     Add { node: NodeId, peer_urls: Vec<String>, will_vote: bool, is_witness: bool },
-    /// A member leaves for good.
+    /// Removes a member permanently.
     Remove { node: NodeId },
-    /// A learner gets its vote.
+    /// Promotes a learner to voter.
     Promote { node: NodeId },
-    /// A member's peers find it elsewhere.
+    /// Replaces the peer URLs of a member.
     Move { node: NodeId, peer_urls: Vec<String> },
 }
 
-/// Why the members are not changed.
+/// The reason why a membership change was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MemberError {
-    /// There is no such member, or not any more.
+    /// The member does not exist or was removed.
     #[error("etcdserver: member not found")]
     NotFound,
-    /// Another member is there already.
+    /// Another member already uses one of the peer URLs.
     #[error("etcdserver: Peer URLs already exists")]
     PeerUrlsExist,
-    /// What should get a vote has one.
+    /// The member to promote is already a voter.
     #[error("etcdserver: can only promote a learner member")]
     NotALearner,
-    /// What should get a vote lacks too much of the log.
+    /// The learner to promote is unreachable or too far behind the leader.
     #[error("etcdserver: can only promote a learner member which is in sync with leader")]
     NotReady,
-    /// There would be more members than a configuration can hold.
+    /// The configuration has reached its limit of members or of removed IDs.
     #[error("etcdserver: too many learner members in cluster")]
     TooMany,
-    /// Nobody would be left to vote.
+    /// The change would leave no voters.
     #[error("etcdserver: re-configuration failed due to not enough started members")]
     NotEnoughStarted,
-    /// Of those who would vote, the leader reaches no majority.
+    /// The leader cannot reach a quorum of the resulting voters.
     #[error("etcdserver: unhealthy cluster")]
     Unhealthy,
-    /// There is a witness already.
+    /// The cluster already has a witness.
     #[error("etcdserver: there is a witness already")]
     SecondWitness,
-    /// With one other voter a witness would only be one more that must not fail.
+    /// A witness needs two other voters. With only one, it would add a point of failure.
     #[error("etcdserver: a witness needs two other voters")]
     WitnessTooEarly,
 }
@@ -103,13 +104,13 @@ impl MemberChange {
         }
     }
 
-    /// Whether it has been made.
+    /// Whether `configuration` already reflects this change.
     pub(crate) fn is_made(&self, roster: &Roster, configuration: &Configuration) -> bool {
         if configuration.is_joint() {
             return false;
         }
         match self {
-            // One that came and went again came all the same.
+            // The addition also succeeded if the member has been removed since.
             Self::Add { node, .. } => {
                 configuration.contains(*node) || configuration.was_removed(*node)
             }
@@ -122,7 +123,8 @@ impl MemberChange {
         }
     }
 
-    /// The steps that it takes from `configuration`, which is not joint, and what they lead to.
+    /// Returns the configuration steps for this change and the resulting configuration.
+    /// `configuration` must not be joint.
     pub(crate) fn plan(
         &self,
         roster: &Roster,
@@ -207,7 +209,7 @@ impl MemberChange {
     }
 }
 
-/// Writes the cards that the founding left empty, but for that of `changing`.
+/// Returns steps that store the missing metadata of all initial members except `changing`.
 fn fill_in(
     configuration: &Configuration,
     cards: &BTreeMap<NodeId, Card>,
@@ -308,7 +310,7 @@ mod tests {
         let card = &roster.cards(&next)[&node(2)];
         assert_eq!((card.name.as_str(), &card.peer_urls), ("n2", &url(9)));
         assert!(change.is_made(&roster, &next));
-        // Whoever was told by the settings where all of them are now needs nobody to tell it.
+        // The addresses from the settings are a fallback, in case all members have moved.
         let roster = Roster { current: Arc::new(next), ..roster };
         let addresses = |number| url(number).iter().map(|it| address(it).to_owned()).collect();
         let wanted: Vec<String> =

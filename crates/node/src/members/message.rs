@@ -1,33 +1,35 @@
+//! The peer messages that forward a membership change to the leader.
+
 use althing_core::Ballot;
 use althing_core::codec::{DecodeError, Reader, Writer};
 
 use super::change::{MemberChange, MemberError};
 
-/// What members say to each other about a change of members.
+/// A peer message about a membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum MemberMessage {
-    /// To whom the sender takes for the leader.
+    /// A request to the presumed leader.
     Ask { number: u64, change: MemberChange },
-    /// From the leader; nobody else answers.
+    /// The leader's response. Other nodes ignore requests.
     Answer { number: u64, answer: MemberAnswer },
 }
 
-/// What a leader says to a change.
+/// The leader's response to a membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct MemberAnswer {
-    /// What the leadership is named by.
+    /// The ballot of the responding leader.
     pub(crate) ballot: Ballot,
     pub(crate) verdict: Verdict,
 }
 
-/// What comes of a change, as far as the leader can tell at once.
+/// The leader's immediate decision on a membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// It is in the leader's log. Whether it stays there is for the one who asked to find out.
+    /// The change is in the leader's log. The requester must wait for it to commit.
     Begun,
-    /// Nothing can be begun now; ask again.
+    /// The leader cannot start a change now. The requester should retry.
     Later,
-    /// It is not to be made.
+    /// The change is invalid or unsafe.
     Refused(MemberError),
 }
 

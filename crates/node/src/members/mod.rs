@@ -1,14 +1,13 @@
-//! Who belongs to the cluster, and how that is changed at an operator's wish.
+//! Cluster membership, and the operations that change it.
 //!
-//! The truth is the configuration in the log, of which
-//! `crates/consensus/src/replication/membership.rs` tells the rules. A change is asked of the
-//! leader, from member to member and beside the log; its answer only says that the change is in its
-//! log. That it was made shows in the committed configuration, here as anywhere,
-//! and until it does it is asked for again: every change can be asked for twice.
+//! The configuration in the log is authoritative, and `althing-consensus` defines its rules. A node
+//! forwards a change directly to the leader. The response only confirms that the change is in the
+//! leader's log. The node retries until the committed configuration reflects the change, which is
+//! safe because changes are idempotent.
 //!
-//! A new member never counts at once, for it holds nothing: it joins as a learner, and if it is to
-//! vote the leader sees to that once it has caught up. So a cluster of one can grow without
-//! standing still, also when the new member never comes.
+//! A new member has no data, so it always joins as a learner. If it should vote, the leader
+//! promotes it once it has caught up. A single-node cluster therefore stays available while it
+//! grows, even if the new member never starts.
 
 mod card;
 mod change;
@@ -29,37 +28,36 @@ pub(crate) use roster::Roster;
 
 use crate::handle::{Handle, Request, RequestError};
 
-/// The most questions about members that wait for their answer at a time.
+/// Maximum number of forwarded membership changes that await a response.
 pub(crate) const MEMBER_QUESTIONS_MAX: usize = 1024;
-/// A change that could not be begun is asked for again after this long.
+/// Delay before retrying a change that the leader could not start.
 const PAUSE: Duration = Duration::from_millis(20);
-/// One that was begun and does not show is asked for again after this long.
+/// Maximum time to wait for a proposed change to commit before it is sent again.
 const DOUBT: Duration = Duration::from_secs(1);
 
-/// Why a change of the members, or of the leader, was not made, or may not have been.
+/// An error from a membership change or a leadership transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ChangeError {
-    /// The change makes no sense, or is not safe now. Nothing changed.
+    /// The change is invalid or currently unsafe. Nothing changed.
     #[error(transparent)]
     Refused(#[from] MemberError),
-    /// There is no answer. Only if nobody led or too much was asked did nothing change.
+    /// The request failed. Only `NoLeader` and `Overloaded` mean that nothing changed.
     #[error(transparent)]
     Request(#[from] RequestError),
-    /// Only the leader can hand its leadership over. Nothing changed.
+    /// Only the leader can transfer the leadership. Nothing changed.
     #[error("etcdserver: not leader")]
     NotLeader,
-    /// It is no voter, so it cannot lead. Nothing changed.
+    /// The target is not a voter that can lead. Nothing changed.
     #[error("etcdserver: bad leader transferee")]
     BadTransferee,
-    /// The other did not come up to date or was not elected in time; this node may lead on.
+    /// The target did not catch up or win the election in time. This node may still be the leader.
     #[error("etcdserver: request timed out, leader transfer took too long")]
     TransferTookTooLong,
 }
 
 impl Handle {
-    /// Adds a member that its peers find at these URLs, and returns its id. It joins as a learner;
-    /// unless it is to remain one, it gets its vote by itself once it has caught up. A witness
-    /// votes and is told the names of the entries only.
+    /// Adds a member with these peer URLs and returns its ID. The member joins as a learner. Unless
+    /// it should remain one, the leader promotes it once it has caught up.
     ///
     /// # Errors
     /// See [`ChangeError`].
@@ -71,7 +69,7 @@ impl Handle {
     ) -> Result<NodeId, ChangeError> {
         let node = loop {
             let known = self.roster();
-            // What was an id once never is one again.
+            // Member IDs are never reused.
             match NodeId::new(self.fresh_number()) {
                 Some(node) if !known.knows(node) && !known.has_removed(node) => break node,
                 _ => {}
@@ -81,7 +79,7 @@ impl Handle {
         self.change_members(change).await.map(|()| node)
     }
 
-    /// Removes a member, for good.
+    /// Removes a member permanently.
     ///
     /// # Errors
     /// See [`ChangeError`].
@@ -89,7 +87,7 @@ impl Handle {
         self.change_members(MemberChange::Remove { node }).await
     }
 
-    /// Gives a learner its vote, if it has caught up.
+    /// Promotes a learner to voter, if it has caught up.
     ///
     /// # Errors
     /// See [`ChangeError`].
@@ -97,7 +95,7 @@ impl Handle {
         self.change_members(MemberChange::Promote { node }).await
     }
 
-    /// Tells the others where they find a member.
+    /// Replaces the peer URLs of a member.
     ///
     /// # Errors
     /// See [`ChangeError`].
@@ -109,7 +107,7 @@ impl Handle {
         self.change_members(MemberChange::Move { node, peer_urls }).await
     }
 
-    /// Hands the leadership, which this node must have, over to another member.
+    /// Transfers the leadership from this node to another member.
     ///
     /// # Errors
     /// See [`ChangeError`].
@@ -117,8 +115,8 @@ impl Handle {
         self.transfer(Some(to)).await
     }
 
-    /// Hands the leadership, which this node must have, over to whoever can take it the soonest:
-    /// before it stops.
+    /// Transfers the leadership from this node to the most up-to-date voter, typically before a
+    /// shutdown.
     ///
     /// # Errors
     /// See [`ChangeError`].
@@ -152,15 +150,15 @@ impl Handle {
                 }
                 Ok(MemberAnswer { verdict: Verdict::Later, .. }) => RequestError::TimedOut,
                 Ok(MemberAnswer { ballot, verdict: Verdict::Refused(why) }) => {
-                    // As with leases: if nothing of a later leadership is known after a read that
-                    // began when the answer was there, the answer was that of the leader.
+                    // Trust the rejection only if a later linearizable read shows no newer leader.
+                    // Lease responses are verified in the same way.
                     self.linearizable().await?;
                     if self.applied_ballot() <= ballot {
                         return Err(why.into());
                     }
                     RequestError::TimedOut
                 }
-                // Both pass: somebody will lead, or has begun to.
+                // Both errors are temporary during a leader change.
                 Err(error @ (RequestError::NoLeader | RequestError::TimedOut)) => error,
                 Err(error) => return Err(error.into()),
             };

@@ -1,3 +1,5 @@
+//! A node's local view of the cluster membership.
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -5,28 +7,28 @@ use althing_core::{Configuration, Index, NodeId, Quorum as _};
 
 use super::card::Card;
 
-/// Who belongs to the cluster, as this node knows it.
+/// The active and the committed configuration, as known to this node.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Roster {
-    /// The configuration in force, which may be taken back.
+    /// The active configuration. It may be uncommitted, and can then be rolled back.
     pub(crate) current: Arc<Configuration>,
-    /// The last one that is known to be committed.
+    /// The last configuration known to be committed.
     pub(crate) settled: Arc<Configuration>,
-    /// Its place in the log; zero for the founding one.
+    /// The log index of the committed configuration, or zero for the initial one.
     pub(crate) settled_at: Index,
-    /// The founding members' cards, from the settings.
+    /// The metadata of the initial members, from the settings.
     pub(crate) founding: Arc<BTreeMap<NodeId, Card>>,
 }
 
 impl Roster {
-    /// The members of a configuration with what is known of where they are.
+    /// Returns the metadata of every member of `configuration`.
     pub(crate) fn cards(&self, configuration: &Configuration) -> BTreeMap<NodeId, Card> {
         let card = |(node, bytes): (NodeId, &Arc<[u8]>)| (node, self.card(node, bytes));
         configuration.members().map(card).collect()
     }
 
-    /// Where to look for each member, in this order: where the cluster says, and where the settings
-    /// say. If all have moved at the same time, nobody can tell the cluster before they meet.
+    /// Returns the addresses to dial for each member: first those from the configuration, then
+    /// those from the settings. The fallback lets members reconnect after all of them have moved.
     pub(crate) fn addresses(&self) -> BTreeMap<NodeId, Vec<String>> {
         let addresses = |(node, card): (NodeId, Card)| {
             let mut addresses = card.addresses();
@@ -42,25 +44,25 @@ impl Roster {
             Ok(Some(card)) => card,
             Ok(None) => self.founding.get(&node).cloned().unwrap_or_default(),
             Err(error) => {
-                // Of a later program; the member itself will say where it is.
+                // A newer version wrote this entry. The member reports its address in the
+                // handshake.
                 tracing::warn!("cannot decode the addresses of member {node}: {error}");
                 Card::default()
             }
         }
     }
 
-    /// Whether `node` is a member as far as anybody can tell here: by what is in force, or by what
-    /// is committed.
+    /// Whether `node` is a member of the active or the committed configuration.
     pub(crate) fn knows(&self, node: NodeId) -> bool {
         self.current.contains(node) || self.settled.contains(node)
     }
 
-    /// Whether no change of members can be made without `node`, because nobody else votes.
+    /// Whether `node` is the only voter, so that no membership change can commit without it.
     pub(crate) fn votes_alone(&self, node: NodeId) -> bool {
         !self.current.is_joint() && self.current.voters().nodes() == [node]
     }
 
-    /// Whether it is for good that `node` is no member any more.
+    /// Whether the removal of `node` is committed.
     pub(crate) fn has_removed(&self, node: NodeId) -> bool {
         self.settled.was_removed(node)
     }

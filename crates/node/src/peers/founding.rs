@@ -1,18 +1,19 @@
-//! How a founding member with an empty folder makes sure that it founds the cluster, and has not
-//! lost what it promised to a cluster that lives.
+//! The bootstrap check. An initial member with an empty data folder verifies that the cluster is
+//! new, and that it has not lost its data.
 //!
-//! It asks all other founding members at once, again and again, and waits until it knows. It
-//! refuses if somebody knows that it has started before, or that it was removed. It begins if a
-//! member has confirmed with the leader that it never started; or, where nobody holds anything of
-//! the cluster, if a majority of the founding members, itself included, holds nothing. As long as
-//! they wait the founding members answer each other, so that all can begin at once.
+//! The member polls all other initial members until it can decide. It refuses to start if any peer
+//! reports that it has started before or was removed. It starts if a peer confirms with the leader
+//! that it has never started. It also starts if no responding peer has cluster data and a majority
+//! of the initial members, including itself, is empty. Waiting members respond to each other, so
+//! all of them can start together.
 //!
-//! # Not noticed
-//! - The loss of most folders at once, and that of a cluster of one: nobody is left to tell.
-//! - The loss of one folder while another founding member has never started and the rest cannot be
-//!   reached: these two look as if they founded the cluster.
-//! - The loss of a folder before its member first told the cluster where its clients find it, a
-//!   moment after the first start, if those that it spoke to have started again since.
+//! # Undetected data loss
+//! - The loss of most data folders together, or of a single-node cluster: no peer remembers the
+//!   member.
+//! - The loss of one data folder while another initial member has never started and the rest are
+//!   unreachable: these two look like a new cluster.
+//! - The loss of a data folder just after the first start, before the member published its client
+//!   URLs, if the peers that it contacted have restarted since.
 
 use std::collections::BTreeMap;
 use std::net;
@@ -31,34 +32,34 @@ use super::handshake::{Answer, Founder, Greeting, Opinion, OtherProtocol};
 use super::inbound::{accept_under, reply};
 use super::outbound::{consult, prepare};
 
-/// A member that is about to found its cluster.
+/// The bootstrap check of one initial member.
 pub(crate) struct Founding {
     pub(crate) founder: Founder,
-    /// Where the other founding members listen for their peers, as `host:port`.
+    /// The peer addresses of the other initial members, as `host:port`.
     pub(crate) others: Vec<String>,
     pub(crate) tls: Tls,
 }
 
-/// Why a member must not found the cluster.
+/// The reason why a member must not bootstrap the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum NotFounding {
-    /// It has started before, with data that is not here.
+    /// The member has started before, and its data is missing.
     StartedBefore,
-    /// It was a member and never will be again.
+    /// The member was removed from the cluster.
     Removed,
-    /// Too many of the others speak another consensus protocol, or another version of it.
+    /// Too many peers use a different consensus protocol or protocol version.
     OtherProtocol(OtherProtocol),
 }
 
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// How long a question of another founding member may take to come.
+/// Maximum time to serve the bootstrap request of another member.
 const QUESTION_TIMEOUT: Duration = Duration::from_secs(2);
-/// How many of them are answered at a time.
+/// Maximum number of bootstrap requests served concurrently.
 const QUESTIONS_MAX: usize = 64;
 
 impl Founding {
-    /// Asks until it is known whether to begin, and answers the others meanwhile.
+    /// Polls the peers until the check is decided, and serves their requests meanwhile.
     pub(crate) async fn ask(self, listener: net::TcpListener) -> std::io::Result<Founded> {
         if self.others.is_empty() {
             return Ok(Ok(()));
@@ -88,7 +89,7 @@ impl Founding {
             for (address, answer) in questions.join_all().await {
                 let why = self.hindrance(&answer);
                 opinions.extend(answer);
-                // Once, not all the time.
+                // Log each reason only once per peer.
                 if let Some(why) = why.filter(|why| told.get(&address) != Some(why)) {
                     tracing::info!("waiting to bootstrap the cluster: {address}: {why}");
                     told.insert(address, why);
@@ -102,7 +103,7 @@ impl Founding {
         }
     }
 
-    /// What there is to tell of an answer that does not help.
+    /// Returns the reason to log if a response does not help to decide.
     fn hindrance(&self, answer: &Result<Opinion, String>) -> Option<String> {
         match answer {
             Ok(Opinion::Unknown) => Some(
@@ -128,7 +129,7 @@ impl Founding {
         OtherProtocol { ours: self.founder.protocol.clone(), theirs: theirs.to_owned() }
     }
 
-    /// What follows from these opinions of as many of the others; `None` if that is not known yet.
+    /// Decides the check from one round of responses. Returns `None` if they are inconclusive.
     fn weigh(&self, opinions: &[Opinion]) -> Option<Founded> {
         let founders = self.others.len() + 1;
         let majority = founders / 2 + 1;
@@ -165,7 +166,7 @@ impl Founding {
                 sleep(PAUSE_MIN).await;
                 continue;
             };
-            // Who finds no place asks again.
+            // At the limit, drop the connection. The peer retries.
             let Ok(place) = Arc::clone(&places).try_acquire_owned() else { continue };
             let this = Arc::clone(&self);
             questions.spawn(async move {
@@ -178,7 +179,7 @@ impl Founding {
         }
     }
 
-    /// Answers another founding member; whoever wants something else comes again.
+    /// Responds to a bootstrap request. Other requests are dropped, and their senders retry.
     async fn answer(&self, stream: TcpStream) -> Result<(), FrameError> {
         prepare(&stream)?;
         let (reader, mut writer) = split(accept_under(&self.tls, stream).await?);
@@ -203,7 +204,7 @@ impl Founding {
     }
 }
 
-/// Whether a member founds the cluster.
+/// The result of the bootstrap check.
 pub(crate) type Founded = Result<(), NotFounding>;
 
 #[cfg(test)]

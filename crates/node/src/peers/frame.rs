@@ -1,3 +1,5 @@
+//! Length-prefixed, checksummed framing for peer connections.
+
 use std::fmt;
 use std::io;
 
@@ -5,27 +7,27 @@ use althing_core::codec::DecodeError;
 use tokio::io::{AsyncRead, AsyncReadExt};
 use tokio::time::error::Elapsed;
 
-/// The unit that travels between peers.
+/// Writes frames for a peer connection.
 ///
-/// Layout: the payload's length (4 bytes), CRC32C over the length and the payload (4 bytes), the
-/// payload; little end first.
+/// Layout: payload length (4 bytes), CRC32C of the length and the payload (4 bytes), payload.
+/// Integers are little-endian.
 pub(super) struct Frame;
 
-/// The largest payload, in bytes: above the largest message that consensus makes.
+/// Maximum payload size in bytes. It exceeds the largest consensus message.
 pub(super) const PAYLOAD_SIZE_MAX: usize = 32 << 20;
 
 const HEADER_SIZE: usize = 8;
 
-/// Why a frame cannot be had from a peer. The connection is of no more use.
+/// An error from reading a frame. The connection must be closed afterwards.
 #[derive(Debug)]
 pub(super) enum FrameError {
-    /// The connection failed or ended.
+    /// The connection failed or was closed.
     Connection(io::Error),
-    /// A length over the limit: not a peer of ours, or out of step.
+    /// The length exceeds the limit. The sender is not a peer, or the stream is out of sync.
     TooLong(usize),
     /// The checksum does not match.
     Damaged,
-    /// The payload is no message.
+    /// The payload is not a valid message.
     Malformed(DecodeError),
 }
 
@@ -61,7 +63,7 @@ impl From<DecodeError> for FrameError {
 }
 
 impl Frame {
-    /// Appends a frame whose payload `write` appends.
+    /// Appends a frame to `buffer`. `write` appends the payload.
     pub(super) fn write(buffer: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>)) {
         let start = buffer.len();
         buffer.extend_from_slice(&[0; HEADER_SIZE]);
@@ -79,28 +81,29 @@ fn checksum(length: [u8; 4], payload: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&length), payload)
 }
 
-/// Takes frames off a connection.
+/// Reads and verifies frames from a connection.
 pub(super) struct FrameReader<R> {
     stream: R,
     buffer: Vec<u8>,
-    /// Bytes before this have been taken.
+    /// Number of bytes at the start of `buffer` that are already consumed.
     taken: usize,
 }
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
-    /// How much is asked of the connection at a time, in bytes.
+    /// Buffer space to reserve for each read, in bytes.
     const READ_SIZE: usize = 64 << 10;
 
     pub(super) fn new(stream: R) -> Self {
         Self { stream, buffer: Vec::with_capacity(Self::READ_SIZE), taken: 0 }
     }
 
-    /// The connection itself.
+    /// Returns the underlying stream.
     pub(super) const fn stream(&mut self) -> &mut R {
         &mut self.stream
     }
 
-    /// The next payload. Memory is taken as bytes arrive, never on the word of a length alone.
+    /// Returns the next payload. The buffer grows only as bytes arrive, never because of a length
+    /// field.
     pub(super) async fn next(&mut self) -> Result<&[u8], FrameError> {
         let length = loop {
             if let Some(length) = self.whole_frame()? {
@@ -120,7 +123,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
         Ok(&self.buffer[start..self.taken])
     }
 
-    /// The length of the next payload, if all of it is here and it checks.
+    /// Returns the length of the next payload if its frame is complete and its checksum matches.
     fn whole_frame(&self) -> Result<Option<usize>, FrameError> {
         let frame = &self.buffer[self.taken..];
         let Some((length, rest)) = frame.split_first_chunk::<4>() else { return Ok(None) };

@@ -1,3 +1,5 @@
+//! The handshake messages of peer connections, and their wire encoding.
+
 use std::fmt;
 
 use althing_core::codec::{DecodeError, Reader, Writer};
@@ -7,55 +9,54 @@ use crate::members::{Card, decode_texts, encode_texts};
 
 /// The first bytes of every connection between peers.
 const MAGIC: &[u8; 8] = b"althing\n";
-/// The version of the handshake, of the frames and of what is in them beside consensus. Members of
-/// two versions do not speak with each other, and need not understand more than that.
+/// The version of the handshake, the framing and all non-consensus messages. Nodes of different
+/// versions reject each other.
 const VERSION: u32 = 5;
-/// What every answer to a greeting that was not understood begins with, in every version.
+/// The tag of a protocol mismatch response. It is the same in every version and response type.
 const OTHER_PROTOCOL: u8 = 4;
-/// The longest name of a protocol, in bytes.
+/// Maximum size of a protocol name in bytes.
 const PROTOCOL_SIZE_MAX: usize = 64;
 
-/// What the side that dialled says first.
+/// The first message on a peer connection, sent by the dialing node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Greeting {
-    /// It wants to speak as a member.
+    /// A member opens a connection for its messages.
     Hello(Hello),
-    /// It wants to know which member it is.
+    /// A joining node requests its member ID.
     Inquiry(Inquiry),
-    /// It is a founding member that holds nothing, and wants to know whether it is to found the
-    /// cluster.
+    /// An initial member with an empty data folder checks whether it may bootstrap the cluster.
     Founder(Founder),
-    /// It is of another version, and nothing more of it is understood.
+    /// The sender uses a different version, so the rest of the message cannot be decoded.
     Foreign,
 }
 
-/// The greeting of a member.
+/// The handshake request of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Hello {
     pub(super) cluster: ClusterId,
     pub(super) from: NodeId,
-    /// Whom it believes to have reached.
+    /// The member that the sender intends to reach.
     pub(super) to: NodeId,
     /// The consensus protocol, with the version of its messages.
     pub(super) protocol: String,
-    /// Up to where it knows who the members are.
+    /// The log index of the sender's last committed configuration.
     pub(super) settled_at: Index,
-    /// Where its log ends.
+    /// The last index of the sender's log.
     pub(super) last: Index,
-    /// Where it is found, as `host:port`.
+    /// The sender's peer addresses, as `host:port`.
     pub(super) addresses: Vec<String>,
 }
 
-/// The question of a node that was added to the cluster and knows nothing yet.
+/// The request of a joining node for its cluster and member ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Inquiry {
     /// The consensus protocol, with the version of its messages.
     pub(crate) protocol: String,
-    /// Where the member is to be found, as `host:port`.
+    /// The joining node's peer address, as `host:port`.
     pub(crate) address: String,
 }
 
-/// The question of a founding member that holds nothing.
+/// The request of an initial member with an empty data folder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Founder {
     pub(crate) cluster: ClusterId,
@@ -64,60 +65,61 @@ pub(crate) struct Founder {
     pub(crate) protocol: String,
 }
 
-/// What the other side answers to a [`Hello`].
+/// The response to a [`Hello`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
-    /// Speak.
+    /// The connection is accepted.
     Welcome,
-    /// The caller is of another cluster.
+    /// The responder belongs to this other cluster.
     OtherCluster(ClusterId),
-    /// The caller wanted somebody else.
+    /// The responder is this member, not the one that the caller intended to reach.
     OtherNode(NodeId),
     /// The caller is not a member.
     NotAMember,
-    /// The caller speaks another consensus protocol, or another version of it, than this one.
+    /// The responder uses this other consensus protocol or protocol version.
     OtherProtocol(String),
-    /// The caller was a member and never will be again.
+    /// The caller was removed from the cluster.
     Removed,
-    /// The caller once held the log up to here, and has less of it now.
+    /// The caller once held the log up to `held`, but now has a shorter log.
     Forgot { held: Index },
 }
 
-/// What the other side answers to an [`Inquiry`].
+/// The response to an [`Inquiry`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Admission {
-    /// This is who the caller is.
+    /// The cluster and member ID of the caller.
     Member { cluster: ClusterId, node: NodeId },
-    /// No member is to be found there.
+    /// No member has the caller's address.
     NotAMember,
-    /// That member has been there before, with data of its own.
+    /// The member with that address has started before, with a different data folder.
     StartedBefore(NodeId),
-    /// It cannot be told now.
+    /// The responder cannot reach a quorum now.
     Unknown,
-    /// The caller speaks another consensus protocol, or another version of it, than this one.
+    /// The responder uses this other consensus protocol or protocol version.
     OtherProtocol(String),
 }
 
-/// What the other side answers to a [`Founder`].
+/// The response to a [`Founder`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Opinion {
-    /// Nothing of the cluster is here either.
+    /// The responder has no cluster data either.
     Nothing,
-    /// The cluster lives, and has just confirmed that the caller was never part of it.
+    /// The cluster is running, and a linearizable read confirms that the caller has never started.
     NeverStarted,
-    /// The caller was part of the cluster, with data of its own.
+    /// The caller has started before, or the cluster was restored from a backup that the caller
+    /// lacks.
     StartedBefore,
-    /// The caller was a member and never will be again.
+    /// The caller was removed from the cluster.
     Removed,
-    /// Something of the cluster is here, and more cannot be told now.
+    /// The responder has cluster data, but cannot confirm the caller's history now.
     Unknown,
-    /// The caller is of another cluster.
+    /// The responder belongs to this other cluster.
     OtherCluster(ClusterId),
-    /// The caller speaks another consensus protocol, or another version of it, than this one.
+    /// The responder uses this other consensus protocol or protocol version.
     OtherProtocol(String),
 }
 
-/// Two nodes cannot agree on anything, for they do not agree on how to.
+/// The error for two nodes with different consensus protocols or protocol versions.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "consensus protocol mismatch: this node uses {ours} and the peer uses {theirs}; start all \
@@ -126,12 +128,13 @@ pub(super) enum Opinion {
 pub struct OtherProtocol {
     /// The protocol of this node, with the version of its messages.
     pub ours: String,
-    /// That of the other.
+    /// The protocol of the peer, with the version of its messages.
     pub theirs: String,
 }
 
 impl Answer {
-    /// The answer to a greeting of another version. It reads the same whatever was asked.
+    /// Builds the response to a handshake of a different version. It decodes as any of the response
+    /// types.
     pub(super) fn to_foreigner(protocol: &str) -> Self {
         Self::OtherProtocol(format!("{protocol} in version {VERSION} of what members say"))
     }

@@ -1,3 +1,5 @@
+//! Accepts peer connections, checks their handshakes and forwards their messages to the driver.
+
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -24,48 +26,48 @@ use crate::probes::Probe;
 use crate::recollection::Recollection;
 use crate::tls::{Stream, is_of_a_server};
 
-/// How long a stranger may take to greet.
+/// Maximum time for a new connection to complete TLS and send its handshake.
 const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the leader may take to confirm that a member never started.
+/// Maximum time for the linearizable read that confirms that a member has never started.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(1);
-/// Connections that are served at a time, greeted or not: one from each of as many members as there
-/// can be, and as many again for those that are on their way in or out. Beyond them strangers make
-/// room first.
+/// Maximum number of inbound peer connections: one per possible member, and as many again for
+/// connections that are opening or closing. Connections without a handshake are evicted first.
 const CONNECTIONS_MAX: usize = 128;
 
-/// What came from a peer.
+/// An event from a peer, with its sender.
 #[derive(Debug)]
 pub(crate) struct Inbound<M> {
     pub(crate) from: NodeId,
     pub(crate) word: Word<M>,
 }
 
-/// What a peer has to say.
+/// An event on an inbound peer connection.
 #[derive(Debug)]
 pub(crate) enum Word<M> {
-    /// It was let in, and says where it is found, which it may know better than we do.
+    /// The peer connected and reported its addresses. They may be newer than the local
+    /// configuration.
     Hello { addresses: Vec<String>, knows_better: bool },
-    /// It says this.
+    /// The peer sent a message.
     Parcel(Parcel<M>),
 }
 
-/// Whoever opens the door to peers, and what it needs for that.
+/// Accepts and serves inbound peer connections.
 pub(super) struct Reception<M> {
     pub(super) membership: Membership,
     pub(super) founded: ClusterId,
     pub(super) tls: Tls,
     pub(super) roster: watch::Receiver<Roster>,
-    /// For the questions of those who join.
+    /// Used to serve join and bootstrap requests.
     pub(super) handle: Handle,
     pub(super) received: mpsc::Sender<Inbound<M>>,
-    /// What the others have said that they hold.
+    /// The log positions that the peers have reported.
     pub(super) recollection: Arc<Recollection>,
-    /// The members that were let in since this node has started.
+    /// The members that have connected since this node started.
     pub(super) met: Mutex<BTreeSet<NodeId>>,
 }
 
 impl<M: Message> Reception<M> {
-    /// Accepts peers and hands on what they say, until dropped.
+    /// Accepts peers and forwards their messages to the driver, until dropped.
     pub(super) async fn accept(self, listener: TcpListener) {
         let this = Arc::new(self);
         let places = Places::new(CONNECTIONS_MAX);
@@ -135,10 +137,10 @@ impl<M: Message> Reception<M> {
                     self.met.lock().unwrap_or_else(PoisonError::into_inner).insert(from);
                 }
             }
-            // It will not ask for long.
+            // The removed peer shuts down after this response, so there is nothing to log.
             Answer::Removed => return Ok(()),
-            // What it says does not count. But it is asked who we are: if it knows more of us than
-            // we do, we are the one that has forgotten.
+            // Reject the peer's messages, but dial it back. If it knows a longer log of this node,
+            // its handshake response reveals that this node was rolled back.
             Answer::NotAMember => {
                 let word = Word::Hello { addresses: hello.addresses, knows_better };
                 let _ = self.received.send(Inbound { from, word }).await;
@@ -164,7 +166,7 @@ impl<M: Message> Reception<M> {
         let removed = roster.wait_for(|roster| roster.has_removed(from));
         tokio::select! {
             ended = self.hand_on(from, &mut reader, place) => ended,
-            // It dials again, and is told then.
+            // The removed peer reconnects and learns of its removal in the handshake.
             _ = removed => Ok(()),
         }
     }
@@ -180,7 +182,8 @@ impl<M: Message> Reception<M> {
             place.heard();
             if let Parcel::Probe(Probe::Ask { held, last, .. }) = parcel {
                 if self.recollection.rolled_back_from(from, last).is_some() {
-                    // Or this is an old word that came late: it greets anew, and is judged by that.
+                    // The probe may only be delayed. Close the connection, and let the next
+                    // handshake decide.
                     return Ok(());
                 }
                 self.recollection.record(from, held);
@@ -192,11 +195,11 @@ impl<M: Message> Reception<M> {
         }
     }
 
-    /// What is known here of a founding member that holds nothing. Before a leader confirms
-    /// anything only bad news are certain.
+    /// Responds to a bootstrap request. Local state is enough to reject the member, but only a
+    /// linearizable read can confirm that it has never started.
     async fn opinion(&self, founder: &Founder) -> Opinion {
         if founder.cluster == self.founded && self.founded != self.membership.cluster {
-            // It would begin with nothing where the others began with a backup.
+            // This cluster was restored from a backup, and the caller would start without it.
             return Opinion::StartedBefore;
         }
         if founder.cluster != self.membership.cluster {
@@ -220,7 +223,8 @@ impl<M: Message> Reception<M> {
         }
     }
 
-    /// What speaks against it that a member has no past, as far as is known here.
+    /// Returns a rejection if the local state shows that the member has started before or was
+    /// removed.
     fn past_of(&self, node: NodeId) -> Option<Opinion> {
         if self.roster.borrow().has_removed(node) {
             return Some(Opinion::Removed);
@@ -228,13 +232,13 @@ impl<M: Message> Reception<M> {
         self.has_started(node).then_some(Opinion::StartedBefore)
     }
 
-    /// Whether a member has spoken to this node, or has said where its clients find it.
+    /// Whether the member has connected to this node or has published its client URLs.
     fn has_started(&self, node: NodeId) -> bool {
         self.met.lock().unwrap_or_else(PoisonError::into_inner).contains(&node)
             || self.handle.keyspace().members().contains_key(&node)
     }
 
-    /// Tells a node that was added who it is, as the cluster has it by now.
+    /// Responds to a join request by looking up its address after a linearizable read.
     async fn admit(&self, inquiry: &Inquiry) -> Admission {
         if inquiry.protocol != M::PROTOCOL {
             return Admission::OtherProtocol(M::PROTOCOL.to_owned());
@@ -273,12 +277,13 @@ pub(super) async fn reply(
     Ok(writer.flush().await?)
 }
 
-/// Whether a caller is let in, and whether it may know better than we do where it is found.
+/// Decides whether to accept a peer. Also returns whether its addresses may be newer than the local
+/// ones.
 ///
-/// Who is unknown here and was not removed is a member all the same, a leader even, that was added
-/// while we were away; whatever it knows is settled, for it may have started a moment ago. Without
-/// its word we would never learn of it, and it may need our vote. But nobody is added without the
-/// one who votes alone.
+/// An unknown peer that was not removed is accepted. It may have been added while this node was
+/// down, and may even be the leader or need this node's vote. Its configuration index proves
+/// nothing, because it may have just restarted. The exception is a node that is the only voter,
+/// because no member can be added without it.
 fn consider(membership: Membership, roster: &Roster, hello: &Hello) -> (Answer, bool) {
     let knows_better = !roster.knows(hello.from) || hello.settled_at > roster.settled_at;
     let answer = if hello.cluster != membership.cluster {

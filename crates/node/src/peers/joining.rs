@@ -1,3 +1,5 @@
+//! How a newly added node obtains its member ID from a running cluster.
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -8,33 +10,33 @@ use super::handshake::{Admission, Inquiry, OtherProtocol};
 use super::outbound::inquire;
 use super::{Membership, Tls};
 
-/// How a node that was added to a running cluster finds out who it is.
+/// The procedure by which a node joins a running cluster.
 ///
-/// It asks the members that it was told of, one after the other and again and again: which member
-/// is to be found at this address? They ask the cluster before they answer. A cluster that has not
-/// added it yet is waited for, since an operator may well start the machine first.
+/// The node polls the configured members for the member ID that belongs to its peer address. They
+/// respond after a linearizable read. If the node has not been added yet, it keeps polling, because
+/// an operator may start it first.
 pub(crate) struct Joining<'a> {
-    /// Where members listen for their peers, as `host:port`; at least one.
+    /// The peer addresses of existing members, as `host:port`. There is at least one.
     pub(crate) members: &'a [String],
-    /// Where our peers are to find us.
+    /// The advertised peer address of this node.
     pub(crate) address: &'a str,
     pub(crate) protocol: &'static str,
     pub(crate) tls: &'a Tls,
 }
 
-/// Why a node cannot join.
+/// The reason why a node cannot join.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum NotAdmitted {
-    /// That member has been there before, with data that is not here.
+    /// The member with this address has started before, with a different data folder.
     StartedBefore(NodeId),
-    /// The cluster speaks another consensus protocol, or another version of it.
+    /// The cluster uses a different consensus protocol or protocol version.
     OtherProtocol(OtherProtocol),
 }
 
 const PAUSE: Duration = Duration::from_millis(500);
 
 impl Joining<'_> {
-    /// Asks until there is an answer.
+    /// Polls the members until one accepts or definitely rejects this node.
     pub(crate) async fn ask(&self) -> Result<Membership, NotAdmitted> {
         let mut told: BTreeMap<&str, String> = BTreeMap::new();
         loop {
@@ -64,7 +66,7 @@ impl Joining<'_> {
                     }
                     Err(why) => format!("waiting for the cluster: cannot reach {member}: {why}"),
                 };
-                // Once, not twice a second.
+                // Log each reason only once per member.
                 if told.get(member.as_str()) != Some(&why) {
                     tracing::info!("{why}");
                     told.insert(member, why);

@@ -1,13 +1,13 @@
-//! How members talk to each other: TCP, one connection each way for every pair, frames of our own.
+//! The peer transport: framed TCP, with one connection per direction between each pair of members.
 //!
-//! Every member dials every other and only speaks on the connections that it dialled. A connection
-//! begins with a handshake in which each side learns that the other is of the same cluster and
-//! speaks the same protocol; after that it carries messages. What cannot be sent is dropped:
-//! consensus repeats what matters.
+//! Every member dials every other member and sends only on the connections that it dialed. A
+//! handshake verifies the cluster ID and the protocol. Messages that cannot be sent are dropped,
+//! because consensus retransmits.
 //!
-//! Who is dialled follows the configuration in force. Beside the members there are **guests**: who
-//! was a member a moment ago, for it may have to be told that it is none any more, and who was let
-//! in though it is not known here, for it may know of later changes and must be answered.
+//! The active configuration determines which peers are dialed. A node also dials **guests**, which
+//! are not in that configuration. A recently removed member is a guest, because it may need to
+//! learn of its removal. An unknown peer that connected is a guest, because it may know a newer
+//! configuration and needs responses.
 
 mod founding;
 mod frame;
@@ -46,34 +46,34 @@ use crate::probes::Probe;
 use crate::recollection::Recollection;
 use crate::tls::{Current, PeerTls};
 
-/// What connections between members are under, if anything.
+/// The TLS configuration for peer connections, or `None` for plain TCP.
 pub(crate) type Tls = Option<Arc<Current<PeerTls>>>;
 
-/// Who we are to our peers.
+/// The cluster and member ID of this node.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Membership {
     pub(crate) cluster: ClusterId,
     pub(crate) node: NodeId,
 }
 
-/// What connections to peers need to know.
+/// The node state that peer connections need.
 #[derive(Debug)]
 pub(crate) struct Surroundings {
     pub(crate) membership: Membership,
-    /// What the cluster would be if its founding members had begun with nothing, where it is not
-    /// that one: they began with a backup.
+    /// The cluster ID derived from the settings alone. It differs from the actual ID if the cluster
+    /// was restored from a backup.
     pub(crate) founded: ClusterId,
     pub(crate) tls: Tls,
     pub(crate) roster: watch::Receiver<Roster>,
-    /// Where our peers find us, as `host:port`.
+    /// The peer addresses of this node, as `host:port`.
     pub(crate) own: Arc<[String]>,
     pub(crate) handle: Handle,
     pub(crate) recollection: Arc<Recollection>,
-    /// Told if a peer says that we must not go on.
+    /// Notifies the driver if a peer reports that this node was removed or rolled back.
     pub(crate) events: mpsc::UnboundedSender<Event>,
 }
 
-/// The other members, as the driver sees them.
+/// The driver's connections to all peers.
 #[derive(Debug)]
 pub(crate) struct Peers {
     surroundings: Surroundings,
@@ -82,7 +82,7 @@ pub(crate) struct Peers {
     tasks: JoinSet<()>,
 }
 
-/// What leads to one peer.
+/// The send queue and the dialing task for one peer.
 #[derive(Debug)]
 struct Line {
     queue: Arc<Queue>,
@@ -97,10 +97,11 @@ impl Drop for Line {
 }
 
 impl Peers {
-    /// The most guests that are dialled.
+    /// Maximum number of non-members to dial.
     const GUESTS_MAX: usize = 64;
 
-    /// Starts to accept peers; nobody is dialled yet. Ends when dropped.
+    /// Starts to accept peer connections, but dials no peer yet. Dropping the result closes all
+    /// connections.
     pub(crate) fn start<M: Message>(
         surroundings: Surroundings,
         listener: TcpListener,
@@ -121,8 +122,7 @@ impl Peers {
         Self { surroundings, protocol: M::PROTOCOL, lines: BTreeMap::new(), tasks }
     }
 
-    /// Dials these members at these addresses from now on. Those that are none any more become
-    /// guests.
+    /// Sets the members to dial and their addresses. Former members become guests.
     pub(crate) fn follow(&mut self, members: BTreeMap<NodeId, Vec<String>>) {
         for (peer, line) in &self.lines {
             if !members.contains_key(peer) {
@@ -137,8 +137,8 @@ impl Peers {
         }
     }
 
-    /// A peer was let in, and says where it is found; if it `knows_better`, it is looked for there
-    /// first.
+    /// Merges the addresses from a peer's handshake into the known ones, and dials the peer. They
+    /// are tried first if `knows_better` is set.
     pub(crate) fn greeted(&mut self, peer: NodeId, said: Vec<String>, knows_better: bool) {
         let known = self.lines.get(&peer).filter(|line| !line.task.is_finished());
         let (known, is_member) = match known {
@@ -158,8 +158,7 @@ impl Peers {
         self.dial(peer, Whereabouts { addresses, is_member });
     }
 
-    /// A peer has spoken: if we had given up on dialling it, we try again, since it may wait for an
-    /// answer.
+    /// Resumes dialing a peer that has sent a message, because it may be waiting for a response.
     pub(crate) fn heard(&mut self, peer: NodeId) {
         if let Some(line) = self.lines.get(&peer).filter(|line| line.task.is_finished()) {
             let whereabouts = line.whereabouts.borrow().clone();
@@ -199,7 +198,8 @@ impl Peers {
     }
 
     fn has_room_for_a_guest(&mut self) -> bool {
-        // Where those are found that we gave up on is worth knowing if they speak again.
+        // Keep stopped connections for as long as possible: their addresses are needed if the peer
+        // sends again.
         if self.lines.len() > 2 * Self::GUESTS_MAX {
             self.lines.retain(|_, line| !line.task.is_finished());
         }
@@ -208,46 +208,47 @@ impl Peers {
         self.lines.values().filter(is_guest).count() < Self::GUESTS_MAX
     }
 
-    /// Whether this peer can be reached, as far as is known.
+    /// Whether the outbound connection to `peer` is established.
     pub(crate) fn is_connected(&self, peer: NodeId) -> bool {
         self.lines.get(&peer).is_some_and(|line| line.queue.is_connected())
     }
 
-    /// The members that can be reached, as far as is known.
+    /// Returns the members with an established outbound connection.
     pub(crate) fn reached(&self) -> impl Iterator<Item = NodeId> {
         let is_reached =
             |line: &Line| line.queue.is_connected() && line.whereabouts.borrow().is_member;
         self.lines.iter().filter(move |(_, line)| is_reached(line)).map(|(peer, _)| *peer)
     }
 
-    /// Remembers what a leader knows of the others' logs, before they say so.
+    /// Records the peers' log positions from the leader's match indexes, without waiting for their
+    /// probes.
     pub(crate) fn recollect(&self, status: &Status) {
         for (member, matched) in &status.matched {
             self.surroundings.recollection.record(*member, status.commit.min(*matched));
         }
     }
 
-    /// Queues a message. It leaves with the next [`Self::flush`].
+    /// Queues a consensus message for the next [`Self::flush`].
     pub(crate) fn push<M: Message>(&self, to: NodeId, message: &M) {
         self.push_frame(to, |writer| Parcel::encode_consensus(message, writer));
     }
 
-    /// As [`Self::push`], about leases.
+    /// Queues a lease message for the next [`Self::flush`].
     pub(crate) fn push_lease(&self, to: NodeId, message: &LeaseMessage) {
         self.push_frame(to, |writer| parcel::encode_lease(message, writer));
     }
 
-    /// As [`Self::push`], about a change of members.
+    /// Queues a membership message for the next [`Self::flush`].
     pub(crate) fn push_members(&self, to: NodeId, message: &MemberMessage) {
         self.push_frame(to, |writer| parcel::encode_members(message, writer));
     }
 
-    /// As [`Self::push`], to learn how far away the peer is.
+    /// Queues a probe for the next [`Self::flush`].
     pub(crate) fn push_probe(&self, to: NodeId, probe: Probe) {
         self.push_frame(to, |writer| parcel::encode_probe(probe, writer));
     }
 
-    /// As [`Self::push`], to find out whether the peer holds the same.
+    /// Queues a corruption check message for the next [`Self::flush`].
     pub(crate) fn push_comparison(&self, to: NodeId, message: ComparisonMessage) {
         self.push_frame(to, |writer| parcel::encode_comparison(message, writer));
     }
@@ -258,7 +259,7 @@ impl Peers {
         }
     }
 
-    /// Lets go what was queued.
+    /// Wakes the sender tasks that have queued messages.
     pub(crate) fn flush(&self) {
         for line in self.lines.values() {
             line.queue.flush();

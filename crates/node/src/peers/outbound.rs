@@ -1,3 +1,5 @@
+//! Dials peers, reconnects with backoff and sends queued frames.
+
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -24,13 +26,14 @@ use crate::handle::Handle;
 use crate::members::Roster;
 use crate::tls::Stream;
 
-/// How long a peer may take to accept a connection and to answer the greeting.
+/// Maximum time to connect to a peer and complete the handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a peer may take to say who we are, for which it asks the cluster.
+/// Timeout of a join request, which includes a linearizable read on the peer.
 const INQUIRY_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a peer may take to say what it knows of a founding member: it may ask its leader.
+/// Timeout of a bootstrap request, which can include a linearizable read on the peer.
 const CONSULTATION_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long unacknowledged bytes may stay in the network before the connection is given up.
+/// Maximum time that sent bytes may stay unacknowledged before the connection is closed. It is also
+/// the TCP keepalive idle time.
 const SILENCE_MAX: Duration = Duration::from_secs(5);
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
@@ -44,11 +47,11 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    /// The most bytes that wait. Windows keep consensus far below; a peer that does not read at all
-    /// costs no more than this.
+    /// Maximum number of queued bytes. Consensus flow control stays far below it, so it only limits
+    /// a peer that stops reading.
     const BYTES_MAX: usize = 64 << 20;
 
-    /// Appends a frame, unless the peer cannot be reached or does not read.
+    /// Appends a frame, unless the peer is disconnected or the queue is full.
     pub(super) fn push(&self, write: impl FnOnce(&mut Vec<u8>)) {
         if !self.is_connected.load(Ordering::Relaxed) {
             return;
@@ -69,7 +72,7 @@ impl Queue {
         self.frames.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Whether the peer can be reached, as far as is known.
+    /// Whether the outbound connection is established.
     pub(super) fn is_connected(&self) -> bool {
         self.is_connected.load(Ordering::Relaxed)
     }
@@ -84,16 +87,16 @@ impl Queue {
     }
 }
 
-/// Where a peer is dialled, and for how long.
+/// The addresses of a peer, and whether to keep dialing it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Whereabouts {
-    /// As `host:port`, the likeliest first.
+    /// The addresses as `host:port`, the most likely one first.
     pub(super) addresses: Vec<String>,
-    /// Whether it is a member. Who is not, or not any more, is given up on when it is gone.
+    /// Whether the peer is a member. Dialing a non-member stops after a few failures.
     pub(super) is_member: bool,
 }
 
-/// What is spoken to one peer, and on whose behalf.
+/// The task that maintains the outbound connection to one peer.
 pub(super) struct Speaker {
     pub(super) membership: Membership,
     pub(super) peer: NodeId,
@@ -103,17 +106,17 @@ pub(super) struct Speaker {
     pub(super) whereabouts: watch::Receiver<Whereabouts>,
     pub(super) roster: watch::Receiver<Roster>,
     pub(super) handle: Handle,
-    /// Where we are found ourselves.
+    /// The peer addresses of this node.
     pub(super) own: Arc<[String]>,
-    /// Told if the peer says that we must not go on.
+    /// Notifies the driver if the peer reports that this node was removed or rolled back.
     pub(super) events: mpsc::UnboundedSender<Event>,
 }
 
 impl Speaker {
-    /// How often who is no member is dialled in vain.
+    /// Maximum number of consecutive failed attempts to dial a non-member.
     const TRIES_MAX: usize = 5;
 
-    /// Dials the peer, again and again, and sends it what is queued.
+    /// Connects to the peer, sends the queued frames, and reconnects after failures.
     pub(super) async fn keep_speaking(mut self) {
         let mut backoff = BACKOFF_MIN;
         let mut told = BTreeMap::new();
@@ -123,8 +126,8 @@ impl Speaker {
             if !is_member && failures >= Self::TRIES_MAX {
                 return;
             }
-            // A member should be at the first, which has most of the turns: another may be long
-            // gone, and dialling it takes its time.
+            // For a member, try the first address on every second attempt. The others may be
+            // obsolete and slow to fail.
             let turn = match (is_member, failures % 2) {
                 (false, _) => failures,
                 (true, 0) => 0,
@@ -144,7 +147,7 @@ impl Speaker {
                     }
                     Err(why) => {
                         failures += 1;
-                        // Once, not once a second.
+                        // Log each error only once per address.
                         if told.get(address) != Some(&why) {
                             tracing::info!("cannot reach {} at {address}: {why}", self.peer);
                             told.insert(address.clone(), why);
@@ -190,7 +193,7 @@ impl Speaker {
                         Answer::Forgot { held } => Some(Event::ToldForgotten { held, last }),
                         _ => None,
                     };
-                    // Without a driver nobody is left to care.
+                    // The driver may have stopped already.
                     let _ = told.map(|event| self.events.send(event));
                     Err(self.explain(refusal))
                 }
@@ -213,7 +216,7 @@ impl Speaker {
     }
 }
 
-/// Asks whoever listens at `address` which member we are.
+/// Sends a join request to `address` and returns the response.
 pub(super) async fn inquire(
     tls: &Tls,
     address: &str,
@@ -225,7 +228,7 @@ pub(super) async fn inquire(
         .unwrap_or_else(|_| Err("timed out waiting for a response".to_owned()))
 }
 
-/// Asks whoever listens at `address` what it knows of a founding member that holds nothing.
+/// Sends a bootstrap request to `address` and returns the response.
 pub(super) async fn consult(tls: &Tls, address: &str, founder: Founder) -> Result<Opinion, String> {
     let question = ask(tls, address, Greeting::Founder(founder), Opinion::decode);
     timeout(CONSULTATION_TIMEOUT, question)
@@ -273,7 +276,7 @@ async fn dial_under(tls: &Tls, address: &str, stream: TcpStream) -> Result<Strea
     Ok(Either::Right(Box::new(stream.into())))
 }
 
-/// A peer that vanished without a word is noticed within seconds.
+/// Sets TCP options that disable Nagle's algorithm and detect a dead peer within seconds.
 pub(super) fn prepare(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
@@ -284,7 +287,7 @@ pub(super) fn prepare(stream: &TcpStream) -> io::Result<()> {
     Ok(())
 }
 
-/// Sends until the connection ends; returns why it did.
+/// Sends queued frames until the connection closes, and returns the reason.
 async fn speak(
     mut reader: FrameReader<ReadHalf<Stream>>,
     mut writer: WriteHalf<Stream>,
@@ -303,7 +306,7 @@ async fn speak(
         if let Err(error) = writer.write_all(&sending).await {
             return error.to_string();
         }
-        // Under TLS a write fills records; the last of them leaves with this.
+        // TLS buffers the last partial record until it is flushed.
         if let Err(error) = writer.flush().await {
             return error.to_string();
         }
@@ -313,7 +316,8 @@ async fn speak(
 }
 
 impl FrameReader<ReadHalf<Stream>> {
-    /// Waits until the peer, which has nothing to say on this connection, closes it.
+    /// Waits until the peer closes the connection. The peer sends nothing on it after the
+    /// handshake.
     async fn ended(&mut self) -> String {
         let mut nothing = [0; 1];
         match self.stream().read(&mut nothing).await {

@@ -1,3 +1,5 @@
+//! The messages that peers exchange after the handshake.
+
 use althing_consensus::Message;
 use althing_core::codec::{DecodeError, Reader, Writer};
 
@@ -6,20 +8,20 @@ use crate::leases::LeaseMessage;
 use crate::members::MemberMessage;
 use crate::probes::Probe;
 
-/// What a frame between peers holds.
+/// The payload of a frame on an established peer connection.
 ///
 /// Layout: a tag (1 byte), then the message.
 #[derive(Debug)]
 pub(crate) enum Parcel<M> {
-    /// From replica to replica.
+    /// A Raft or Multi-Paxos message.
     Consensus(M),
-    /// From node to node, about the time of leases, which is not in the log.
+    /// A forwarded lease request or its response.
     Lease(LeaseMessage),
-    /// From node to node, about a change of members that is not in the log yet.
+    /// A forwarded membership change or its response.
     Members(MemberMessage),
-    /// From node to node, to learn how far away the other is.
+    /// A round-trip time probe or its response.
     Probe(Probe),
-    /// From node to node, to find out whether both hold the same.
+    /// A state hash request or response of the corruption check.
     Comparison(ComparisonMessage),
 }
 

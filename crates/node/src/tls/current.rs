@@ -1,3 +1,5 @@
+//! Reloads TLS files when they change, and warns before a certificate expires.
+
 use std::fmt;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, RwLock};
@@ -11,29 +13,29 @@ use super::TlsFiles;
 use super::material::{Material, TlsError};
 use crate::tokens::wall_clock_seconds;
 
-/// How often the files are looked at.
+/// How often the TLS files are checked for changes.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// How long before a certificate ends the log says so, in seconds.
+/// How long before a certificate expires the warnings start, in seconds.
 const NOTICE: i64 = 14 * DAY;
 const DAY: i64 = 86_400;
 
-/// TLS made from files, as they were when last they were right.
+/// A TLS configuration built from the last valid version of its files.
 pub(crate) struct Current<T> {
     files: TlsFiles,
     last: Mutex<Material>,
     made: RwLock<Arc<T>>,
-    /// When the certificate in use ends, in seconds since 1970; 0 where that is not known.
+    /// Expiry of the active certificate in Unix seconds, or 0 if unknown.
     end: AtomicI64,
 }
 
-/// What TLS is made into for one kind of connection.
+/// A TLS configuration for one kind of connection that can be built from PEM files.
 pub(crate) trait Made: Sized + Send + Sync + 'static {
-    /// Makes it.
+    /// Builds the configuration from the file contents.
     fn make(material: &Material) -> Result<Self, TlsError>;
 }
 
-/// Accepts clients.
+/// The TLS acceptor for client connections.
 #[derive(Clone)]
 pub(crate) struct ClientTls(pub(crate) TlsAcceptor);
 
@@ -44,7 +46,7 @@ impl Made for ClientTls {
     }
 }
 
-/// Accepts and dials peers, who show each other certificates.
+/// The acceptor and connector for mutual TLS between peers.
 #[derive(Clone)]
 pub(crate) struct PeerTls {
     pub(crate) acceptor: TlsAcceptor,
@@ -60,7 +62,7 @@ impl Made for PeerTls {
 }
 
 impl<T: Made> Current<T> {
-    /// Reads the files for the first time.
+    /// Loads the initial configuration.
     pub(crate) fn open(files: TlsFiles) -> Result<Arc<Self>, TlsError> {
         let material = Material::read(&files)?;
         let made = RwLock::new(Arc::new(T::make(&material)?));
@@ -68,16 +70,16 @@ impl<T: Made> Current<T> {
         Ok(Arc::new(Self { files, last: Mutex::new(material), made, end }))
     }
 
-    /// What new connections use.
+    /// Returns the configuration for new connections.
     pub(crate) fn get(&self) -> Arc<T> {
         Arc::clone(&self.made.read().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Looks whether the files have changed, and follows them if they are right. `false`: they are
-    /// as they were when they were looked at last.
+    /// Reloads the configuration if the files have changed and are valid. Returns `false` if they
+    /// are unchanged since the last check.
     ///
-    /// Sessions that were resumable are not under what is made anew, so that whoever lost the trust
-    /// of the new files has to show a certificate again.
+    /// A reload invalidates resumable sessions, so a client that is no longer trusted must present
+    /// its certificate again.
     pub(super) fn look(&self) -> Result<bool, TlsError> {
         let material = Material::read(&self.files)?;
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
@@ -91,20 +93,20 @@ impl<T: Made> Current<T> {
         Ok(true)
     }
 
-    /// When the certificate in use ends, in seconds since 1970; 0 where that is not known. The
-    /// files may hold another one already, which nobody can use.
+    /// Returns the expiry of the active certificate in Unix seconds, or 0 if unknown. The files may
+    /// already contain a different, unusable certificate.
     pub(super) fn not_after(&self) -> i64 {
         self.end.load(Ordering::Relaxed)
     }
 
-    /// Follows the files for as long as it is polled, and tells when their certificate ends.
+    /// Checks the files periodically, and passes the certificate's expiry to `tell_end` each time.
     pub(crate) async fn follow(self: Arc<Self>, tell_end: impl Fn(i64) + Send) {
         let mut told = String::new();
         let mut warned = String::new();
         loop {
             let end = self.not_after();
             tell_end(end);
-            // Once for each day that is left.
+            // The text changes once a day, so there is one warning per day.
             let warning = ending(end, wall_clock_seconds().cast_signed()).unwrap_or_default();
             if warning != warned {
                 warned = warning;
@@ -114,7 +116,7 @@ impl<T: Made> Current<T> {
             }
             sleep(LOOK_INTERVAL).await;
             let current = Arc::clone(&self);
-            // The disk may be slow, and this thread has better to do.
+            // Keep slow disk reads off the consensus thread.
             let Ok(looked) = tokio::task::spawn_blocking(move || current.look()).await else {
                 return;
             };
@@ -124,7 +126,7 @@ impl<T: Made> Current<T> {
                     told.clear();
                     tracing::info!("reloaded certificate {}", self.files.certificate.display());
                 }
-                // A certificate without its key may be one that is being replaced right now.
+                // Log each error once. The files may be in the middle of a replacement.
                 Err(error) if error.to_string() == told => {}
                 Err(error) => {
                     told = error.to_string();
@@ -137,7 +139,8 @@ impl<T: Made> Current<T> {
     }
 }
 
-/// What is to be said of a certificate that ends at `end`, if anything; both in seconds since 1970.
+/// Returns a warning if the certificate has expired or expires soon. Both arguments are Unix
+/// seconds.
 pub(super) fn ending(end: i64, now: i64) -> Option<String> {
     let left = end - now;
     let renew = "replace the file, which is reloaded without a restart";

@@ -1,3 +1,5 @@
+//! Reads PEM files and builds rustls configurations from them.
+
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -14,61 +16,61 @@ use super::TlsFiles;
 use super::revocation::RevocationCheck;
 use crate::pem::{self, PemError};
 
-/// Why files are no use for TLS.
+/// An error from loading TLS files.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     /// A file cannot be read.
     #[error("cannot read {path}: {error}", path = path.display())]
     Read {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// Why.
+        /// The I/O error.
         error: std::io::Error,
     },
-    /// A file holds nothing of what it should, or something that is no PEM.
+    /// A file is not valid PEM or lacks the expected section.
     #[error("{path} contains no {expected} in PEM format{detail}", path = path.display())]
     NotPem {
-        /// The file.
+        /// The path of the file.
         path: PathBuf,
-        /// What it should hold.
+        /// The expected kind of section, such as "private key".
         expected: &'static str,
-        /// What was wrong, after a colon, where more is known than that nothing was found.
+        /// The parse error with a leading colon, or empty if the section is only missing.
         detail: String,
     },
-    /// An authority's certificate cannot serve as one.
+    /// A certificate cannot be used as a trust anchor.
     #[error("{path} contains an invalid CA certificate: {error}",
             path = path.display())]
     Authority {
-        /// The file.
+        /// The path of the CA file.
         path: PathBuf,
-        /// Why.
+        /// The reason why rustls rejected the certificate.
         error: rustls::Error,
     },
-    /// The list of revoked certificates cannot be used.
+    /// The certificate revocation list is invalid.
     #[error("{path} contains an invalid revocation list: {error}", path = path.display())]
     Revoked {
-        /// The file.
+        /// The path of the revocation list.
         path: PathBuf,
-        /// Why.
+        /// The parse error.
         error: VerifierBuilderError,
     },
-    /// The certificate and the key do not go together, or are of a kind that is not supported.
+    /// The certificate does not match the key, or their type is unsupported.
     #[error("{certificate} and {key} cannot be used together: {error}",
             certificate = certificate.display(), key = key.display())]
     Identity {
-        /// The certificate's file.
+        /// The path of the certificate.
         certificate: PathBuf,
-        /// The key's file.
+        /// The path of the key.
         key: PathBuf,
-        /// Why.
+        /// The reason why rustls rejected the pair.
         error: rustls::Error,
     },
-    /// Peers without an authority could be anybody.
+    /// Peer TLS has no CA file, so peers could not be authenticated.
     #[error("peer TLS requires a CA certificate")]
     NoAuthorities,
 }
 
-/// What the files hold at one moment.
+/// The contents of the TLS files at one point in time.
 #[derive(PartialEq, Eq)]
 pub(crate) struct Material {
     files: TlsFiles,
@@ -79,7 +81,6 @@ pub(crate) struct Material {
 }
 
 impl Material {
-    /// Reads the files.
     pub(super) fn read(files: &TlsFiles) -> Result<Self, TlsError> {
         Ok(Self {
             certificate: read(&files.certificate)?,
@@ -90,7 +91,7 @@ impl Material {
         })
     }
 
-    /// How connections are accepted: from anybody, or only with a certificate of the authorities.
+    /// Builds the server configuration. It requires client certificates if a CA file is set.
     pub(super) fn server(&self, protocols: &[&[u8]]) -> Result<ServerConfig, TlsError> {
         let builder = ServerConfig::builder_with_provider(provider());
         let builder = builder.with_safe_default_protocol_versions().expect("ring has them all");
@@ -111,8 +112,8 @@ impl Material {
         Ok(config)
     }
 
-    /// How connections are made: to whoever has a certificate of the authorities for the name that
-    /// was dialled, showing our own.
+    /// Builds the configuration for dialing peers. It verifies the peer's name against the CAs and
+    /// presents this node's certificate.
     pub(super) fn client(&self) -> Result<ClientConfig, TlsError> {
         let (Some(pem), Some(path)) = (&self.authorities, &self.files.authorities) else {
             return Err(TlsError::NoAuthorities);
@@ -130,8 +131,7 @@ impl Material {
             .map_err(|error| self.mismatch(error))
     }
 
-    /// When the certificate ends, in seconds since 1970; `None` if it does not say so in words that
-    /// we know.
+    /// Returns the certificate's expiry in Unix seconds, or `None` if it cannot be parsed.
     pub(super) fn not_after(&self) -> Option<i64> {
         let chain = self.chain().ok()?;
         let (_, certificate) = X509Certificate::from_der(chain.first()?).ok()?;
@@ -195,7 +195,7 @@ fn certificates(pem: &[u8], path: &Path) -> Result<Vec<CertificateDer<'static>>,
     all(pem, path, "certificate")
 }
 
-/// Every object of its kind in the file; at least one.
+/// Parses all PEM sections of type `T`. Fails if there are none.
 fn all<T: PemObject>(pem: &[u8], path: &Path, expected: &'static str) -> Result<Vec<T>, TlsError> {
     pem::sections(pem).map_err(|error| not_pem(path, expected, error))
 }

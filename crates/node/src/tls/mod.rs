@@ -1,7 +1,7 @@
-//! TLS for clients and peers: the files it is made of, read again while the node runs.
+//! TLS for client and peer connections, with automatic reloading of the files.
 //!
-//! Files can be replaced under a running node, as programs that renew certificates do. Each
-//! connection uses what was current when it began.
+//! Certificate renewal tools can replace the files while the node runs. Each connection keeps the
+//! configuration that it started with.
 
 mod current;
 mod material;
@@ -25,25 +25,24 @@ pub use material::TlsError;
 use crate::handle::Shared;
 use crate::settings::Settings;
 
-/// A connection, in plain or under TLS.
+/// A plain or TLS connection.
 pub(crate) type Stream = Either<TcpStream, Box<TlsStream<TcpStream>>>;
 
-/// Where the parts of a side's TLS lie: PEM files, all of them.
+/// The paths of the PEM files for client or peer TLS.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TlsFiles {
-    /// The certificate to show, then those between it and the authority.
+    /// The certificate chain to present, with the leaf certificate first.
     pub certificate: PathBuf,
-    /// Its private key: PKCS#8, PKCS#1 or SEC1.
+    /// The private key, in PKCS#8, PKCS#1 or SEC1 format.
     pub key: PathBuf,
-    /// The authorities of which the other side must show a certificate. Without them anybody may
-    /// connect; peers cannot be without.
+    /// The CA certificates that verify the other side. Without them, clients need no certificate.
+    /// Peer TLS requires them.
     pub authorities: Option<PathBuf>,
-    /// Certificates that their authorities took back (CRLs), of which one shown is refused.
+    /// Certificate revocation lists (CRLs). Listed certificates are rejected.
     pub revoked: Option<PathBuf>,
 }
 
-/// The common name of the certificate that the other side has shown, which was checked; `None`
-/// where it showed none, or one that names nobody.
+/// Returns the common name of the other side's verified certificate, if it has one.
 pub(crate) fn name_in_certificate(stream: &Stream) -> Option<String> {
     let Either::Right(stream) = stream else { return None };
     let (_, connection) = stream.get_ref();
@@ -53,9 +52,9 @@ pub(crate) fn name_in_certificate(stream: &Stream) -> Option<String> {
     (!name.is_empty()).then(|| name.to_owned())
 }
 
-/// Whether the certificate that the other side has shown may be a server's, as every member's is:
-/// one authority may vouch for clients too. A certificate that says nothing of its use may be
-/// anything.
+/// Whether the other side's certificate allows server authentication, as every member's does. This
+/// keeps clients of the same CA from acting as peers. A certificate without extended key usage
+/// allows every use.
 pub(crate) fn is_of_a_server(stream: &Stream) -> bool {
     let Either::Right(stream) = stream else { return true };
     let (_, connection) = stream.get_ref();
@@ -68,14 +67,14 @@ pub(crate) fn is_of_a_server(stream: &Stream) -> bool {
     }
 }
 
-/// What connections are under.
+/// The client and peer TLS configurations of a node. `None` means plain TCP.
 pub(crate) struct Tls {
     pub(crate) client: Option<Arc<Current<ClientTls>>>,
     pub(crate) peer: Option<Arc<Current<PeerTls>>>,
 }
 
 impl Tls {
-    /// Reads all files for the first time.
+    /// Loads all configured TLS files.
     pub(crate) fn open(settings: &Settings) -> Result<Self, TlsError> {
         Ok(Self {
             client: settings.client_tls.clone().map(Current::open).transpose()?,
@@ -83,7 +82,7 @@ impl Tls {
         })
     }
 
-    /// Follows the files until what it returns is dropped.
+    /// Spawns the tasks that reload the files. Dropping the set aborts them.
     pub(crate) fn follow(&self, shared: &Arc<Shared>) -> JoinSet<()> {
         let mut following = JoinSet::new();
         if let Some(client) = &self.client {

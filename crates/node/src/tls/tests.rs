@@ -1,3 +1,5 @@
+//! Tests of TLS handshakes, reloading, revocation and error messages.
+
 use std::fs;
 use std::path::Path;
 
@@ -23,12 +25,12 @@ fn authority() -> Authority {
     Authority::self_signed(params, KeyPair::generate().expect("randomness")).expect("it signs")
 }
 
-/// Writes the files of a member that `authority` vouches for.
+/// Writes the TLS files of a member with a certificate signed by `authority`.
 fn files(folder: &Path, authority: &Authority) -> TlsFiles {
     files_for(folder, authority, &[])
 }
 
-/// The same with a certificate that is for these uses alone, if any are named.
+/// Works like [`files`], but restricts the certificate to `uses` if that is not empty.
 fn files_for(folder: &Path, authority: &Authority, uses: &[ExtendedKeyUsagePurpose]) -> TlsFiles {
     let files = TlsFiles {
         certificate: folder.join("node.crt"),
@@ -69,7 +71,7 @@ fn folder() -> TempDir {
     tempfile::tempdir().expect("a temporary folder")
 }
 
-/// Whether `dialler` and `acceptor` come to speak under TLS.
+/// Whether `dialler` and `acceptor` can complete a TLS handshake and exchange data.
 async fn agree(dialler: &Current<PeerTls>, acceptor: &Current<PeerTls>) -> bool {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("it is bound");
@@ -104,14 +106,14 @@ async fn members_of_one_authority_agree_and_a_stranger_finds_nobody() {
     assert!(!agree(&stranger, &one).await);
     assert!(!agree(&one, &stranger).await);
 
-    // Even a stranger that trusts everybody is not trusted.
+    // A node with a foreign certificate is rejected even if it trusts both CAs.
     let both = strange.path().join("ca.crt");
     fs::write(&both, theirs.pem() + &ours.pem()).expect("writable");
     assert!(stranger.look().expect("right files"));
     assert!(!agree(&stranger, &one).await);
 }
 
-/// One authority may vouch for clients and members alike.
+/// The same CA may sign both client and member certificates.
 #[tokio::test]
 async fn the_certificate_of_a_client_is_not_that_of_a_member() {
     use ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};

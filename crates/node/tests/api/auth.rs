@@ -1,4 +1,4 @@
-//! How users are known, for how long, and what becomes of what they began.
+//! Tests of tokens, their expiry, and the effect of permission changes on open streams.
 
 use std::io::Write as _;
 use std::time::Duration;
@@ -32,7 +32,8 @@ impl Server {
         AuthClient::new(self.channel().await)
     }
 
-    /// Lets users count: root, and ann, who may read `a`; each has their name as the password.
+    /// Enables authentication with the users root and ann. ann may read `a`. Each password equals
+    /// the user name.
     async fn with_users(&self) {
         let mut auth = self.auth().await;
         for name in ["root", "ann"] {
@@ -95,7 +96,7 @@ async fn a_token_that_is_not_used_ends() {
     server.with_users().await;
     let ann = server.sign_in("ann", "ann").await.expect("it is the password");
     crate::until("it has had its time", async || {
-        // To ask is to use it.
+        // Each request extends the token, so stay idle between attempts.
         tokio::time::sleep(2 * time).await;
         server.reads_as(&ann).await == Err(Code::Unauthenticated)
     })
@@ -151,7 +152,7 @@ async fn a_watch_ends_when_its_user_loses_the_right() {
     let revoke = pb::AuthRoleRevokePermissionRequest { role, key, range_end: "".into() };
     let mut auth = server.auth().await;
     auth.role_revoke_permission(by(&root, revoke)).await.expect("it is there");
-    // Before anything is written: it is told at once, and nothing more.
+    // The watch is cancelled immediately, without another write.
     let ended = soon("the end", answers.message()).await.expect("it goes on").expect("an answer");
     assert!(ended.canceled && ended.events.is_empty(), "{ended:?}");
     assert!(ended.cancel_reason.contains("permission denied"), "{ended:?}");

@@ -1,4 +1,4 @@
-//! The same over JSON, where a stream is a line for each answer.
+//! Tests of the JSON gateway, whose streams have one response per line.
 
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
@@ -6,7 +6,7 @@ use tokio::net::TcpStream;
 
 use crate::{Server, exchange, soon};
 
-/// An answer to a POST, whose body is read line by line.
+/// The response to a POST request, read line by line.
 pub(crate) struct Lines(BufReader<TcpStream>);
 
 impl Lines {
@@ -21,7 +21,7 @@ impl Lines {
         Self(BufReader::new(stream))
     }
 
-    /// The next line that is a JSON object; `None` at the end.
+    /// Returns the next line that is a JSON object, or `None` at the end.
     async fn next(&mut self) -> Option<Value> {
         soon("a line", async {
             loop {
@@ -42,7 +42,7 @@ impl Lines {
     }
 }
 
-/// The first line of the answer to a put with these fields in its head.
+/// Sends a put with these extra headers and returns the status line.
 async fn put_with(server: &Server, fields: &str) -> String {
     let mut stream = TcpStream::connect(server.address()).await.expect("the node listens");
     let body = r#"{"key":"YQ=="}"#;

@@ -1,4 +1,4 @@
-//! History that is too old goes by itself.
+//! Tests of automatic compaction.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use tonic::Code;
 
 use crate::{Server, until};
 
-/// Whether the first revision can still be read.
+/// Whether revision 2 is still readable.
 async fn remembers(server: &Server) -> bool {
     let request = pb::RangeRequest { key: "a".into(), revision: 2, ..Default::default() };
     match server.kv().await.range(request).await {
@@ -39,7 +39,7 @@ async fn all_of_it_is_kept_for_who_wants_that() {
         server.put("a", "1").await;
         server.put("a", "2").await;
     }
-    // The other one's forgetting shows that there was time to forget.
+    // The compaction on the other server shows that enough time has passed.
     until("the other one's forgetting", async || !remembers(&other).await).await;
     assert!(remembers(&server).await);
 }

@@ -1,4 +1,4 @@
-//! Leases against a clock.
+//! Tests of lease expiry, renewal and revocation.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ async fn time_to_live(server: &Server, id: i64) -> pb::LeaseTimeToLiveResponse {
     server.lease().await.lease_time_to_live(request).await.expect("it is known").into_inner()
 }
 
-/// Keeps leases alive over one stream; the time that each was answered with.
+/// Renews the leases over one stream and returns each ID with its reported TTL.
 async fn keep_alive(server: &Server, ids: &[i64]) -> Vec<(i64, i64)> {
     let (requests, stream) = mpsc::channel(ids.len().max(1));
     for id in ids {
@@ -51,9 +51,9 @@ async fn a_lease_that_is_kept_alive_lives() {
     let (kept, left) = (server.grant(3).await, server.grant(3).await);
     server.put_tied("kept", "", kept).await;
     server.put_tied("left", "", left).await;
-    // The other one's end shows that there was time to die.
+    // The expiry of the other lease shows that enough time has passed.
     until("the end of the other lease", async || {
-        // What is late tells of less time.
+        // A delayed response reports a shorter TTL.
         let answers = keep_alive(&server, &[kept]).await;
         assert!(matches!(answers[..], [(id, 1..=3)] if id == kept), "{answers:?}");
         !server.exists("left").await
@@ -127,7 +127,7 @@ async fn a_restart_ends_no_lease_early() {
     let asked = Instant::now();
     let id = server.grant(4).await;
     server.put_tied("a", "", id).await;
-    // Half of its time is gone, and noted: that is what the next leadership will know.
+    // After half of the TTL, the leader has checkpointed the remaining time for its successor.
     tokio::time::sleep_until((asked + Duration::from_millis(2_050)).into()).await;
     let server = server.restart().await;
     until("the end of the lease", async || !server.exists("a").await).await;

@@ -1,4 +1,4 @@
-//! Locks and elections.
+//! Tests of the Lock and Election services.
 
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ async fn give_back(server: &Server, key: &str) {
     client.unlock(request).await.expect("it is done");
 }
 
-/// The revision that created a key: the fencing token of whoever holds the lock by it.
+/// Returns the create revision of a lock key, which is the holder's fencing token.
 async fn token(server: &Server, key: &str) -> i64 {
     let request = etcdserverpb::RangeRequest { key: key.to_owned().into(), ..Default::default() };
     let found = server.kv().await.range(request).await.expect("it is read").into_inner();
@@ -30,7 +30,7 @@ async fn token(server: &Server, key: &str) -> i64 {
 }
 
 impl Server {
-    /// How often a key was written since it is there.
+    /// Returns the version of a key, or zero if it does not exist.
     async fn written(&self, key: &str) -> i64 {
         let request =
             etcdserverpb::RangeRequest { key: key.to_owned().into(), ..Default::default() };
@@ -65,7 +65,7 @@ async fn first_come_first_served_with_growing_tokens() {
             tell.send((number, token(&server_, &key).await)).expect("the test listens");
             give_back(&server_, &key).await;
         }));
-        // Nobody gets there before the one before stands in line, or has come and gone.
+        // Start the next client only after this one has entered the queue or finished.
         let stands = format!("l/{lease:x}");
         until("its place", async || {
             server.exists(&stands).await || taken.last().is_some_and(|task| task.is_finished())
@@ -171,7 +171,7 @@ async fn who_gives_up_at_any_moment_leaves_nobody_standing_in_line() {
         let waited = tokio::time::timeout(patience, take(&server, "l", lease)).await;
         assert!(waited.is_err(), "it is held by another");
     }
-    // Each may have stood there for a moment.
+    // Cancelled requests can stay in the queue briefly.
     waiting(&server, "l", 1).await;
     assert!(server.exists(&key).await);
 }

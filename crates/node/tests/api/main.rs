@@ -1,4 +1,4 @@
-//! Watches, leases, locks and elections over real sockets, against a node with a real log.
+//! Tests of the client API over real sockets, against a node with a real log.
 
 mod auth;
 mod gateway;
@@ -21,10 +21,10 @@ use pb::lease_client::LeaseClient;
 use tempfile::TempDir;
 use tonic::transport::Channel;
 
-/// Longer than anything takes that works.
+/// Timeout for operations that are expected to succeed.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A node that is a cluster by itself.
+/// A single-node cluster.
 struct Server {
     node: Node,
     settings: Settings,
@@ -49,7 +49,7 @@ impl Server {
         }
         settings.election_timeout = Duration::from_millis(100);
         settings.heartbeat_interval = Duration::from_millis(20);
-        // The end of a test blocks the runtime that would close its connections.
+        // Dropping the node blocks the runtime that would close the test's connections.
         settings.limits.shutdown_grace = Duration::from_millis(50);
         change(&mut settings);
         let node = Node::start(settings.clone(), listeners).expect("nothing is in its way");
@@ -58,7 +58,7 @@ impl Server {
         server
     }
 
-    /// Stops it and starts it again on what it has left behind.
+    /// Restarts the node with the same data folder and addresses.
     async fn restart(self) -> Self {
         let Self { node, settings, peer, data } = self;
         let client = node.client_address();
@@ -86,7 +86,7 @@ impl Server {
         LeaseClient::new(self.channel().await)
     }
 
-    /// The revision of the write.
+    /// Writes a key and returns the revision of the write.
     async fn put(&self, key: &str, value: &str) -> i64 {
         self.put_tied(key, value, 0).await
     }
@@ -129,7 +129,7 @@ impl Server {
         self.kv().await.range(request).await.expect("it is read").into_inner().count == 1
     }
 
-    /// A number of `/metrics`; zero if it is not there.
+    /// Returns the value of a metric, or zero if it is absent.
     async fn metric(&self, name: &str) -> f64 {
         let page = get(&self.address(), "/metrics").await;
         let line = page.lines().find_map(|line| line.strip_prefix(&format!("{name} ")));
@@ -137,7 +137,7 @@ impl Server {
     }
 }
 
-/// Asks for a page and returns the whole answer.
+/// Sends a GET request and returns the whole response.
 async fn get(address: &str, path: &str) -> String {
     exchange(address, &format!("GET {path}"), "").await
 }
@@ -153,13 +153,13 @@ async fn exchange(address: &str, target: &str, headers: &str) -> String {
     answer
 }
 
-/// Waits for what must come.
+/// Awaits `future`, and panics if it times out.
 async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
     let outcome = tokio::time::timeout(PATIENCE, future).await;
     outcome.unwrap_or_else(|_| panic!("waited {PATIENCE:?} for {what}"))
 }
 
-/// Looks again until it is so.
+/// Polls the condition until it is true, and panics if that times out.
 async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
     soon(what, async {
         while !is_so().await {

@@ -1,4 +1,4 @@
-//! The quota and its alarm.
+//! Tests of the quota and the NOSPACE alarm.
 
 use althing_etcd_api::etcdserverpb as pb;
 use pb::alarm_request::AlarmAction;

@@ -1,4 +1,4 @@
-//! What watches are told, and what they cost.
+//! Tests of watch events, progress notifications and limits.
 
 use std::net::TcpListener;
 use std::time::Duration;
@@ -44,7 +44,7 @@ impl Stream {
         self.requests.send(request).await.expect("the stream is open");
     }
 
-    /// Begins a watch and returns its number and the revision that it began at.
+    /// Creates a watch and returns its ID and the revision in the response.
     async fn create(&mut self, request: pb::WatchCreateRequest) -> (i64, i64) {
         self.ask(RequestUnion::CreateRequest(request)).await;
         let answer = self.next().await;
@@ -61,7 +61,7 @@ impl Stream {
         Ok(answer.expect("the stream goes on"))
     }
 
-    /// The next `count` events of a watch, in words.
+    /// Returns the next `count` events, formatted as text.
     async fn told(&mut self, count: usize) -> Vec<String> {
         let mut told = Vec::new();
         while told.len() < count {
@@ -161,7 +161,7 @@ async fn all_events_of_a_revision_come_in_one_answer() {
     assert_eq!(answer.events.len(), 300);
     assert_eq!(answer.header.expect("a header").revision, revision);
 
-    // The past comes in pieces, none of which cuts a revision.
+    // History arrives in several batches, none of which splits a revision.
     let mut past = Stream::open(&server).await;
     past.create(pb::WatchCreateRequest { prev_kv: true, ..watch("k", "l", 2) }).await;
     let (mut puts, mut deletes, mut answers) = (0, 0, 0);
@@ -285,7 +285,7 @@ async fn a_watch_of_the_future_makes_no_progress_before_it_has_begun() {
     for revision in 3..=4 {
         assert_eq!(server.put("b", "somebody else's").await, revision);
     }
-    // Both that it asked for now and those that come by themselves.
+    // Expect both the requested and the periodic progress notification.
     let (mut asked, mut by_itself) = (false, false);
     while !(asked && by_itself) {
         let answer = stream.next().await;
@@ -321,7 +321,7 @@ async fn a_watcher_that_does_not_read_is_not_waited_for_and_misses_nothing() {
     let mut slow = Stream::open(&server).await;
     slow.create(watch("k", "", 0)).await;
     let value = "x".repeat(100_000);
-    // Far more than the windows and buffers in between hold.
+    // The total is far larger than the flow-control windows and socket buffers.
     let first = server.put("k", &value).await;
     for _ in 1..200 {
         server.put("k", &value).await;
@@ -368,7 +368,7 @@ async fn a_stream_that_needs_a_leader_ends_without_one() {
         name: (*name).to_owned(),
         peer: peer.local_addr().expect("it is bound").to_string(),
     });
-    // Together, for one alone founds nothing.
+    // Start both nodes together, because one alone cannot bootstrap the cluster.
     let [a, b] = peers.map(|(name, peer)| {
         let data = tempfile::TempDir::new().expect("there is room for a folder");
         let mut settings = Settings::new(name, data.path(), members.to_vec());

@@ -1,4 +1,4 @@
-//! The gateway's streams over a WebSocket.
+//! Tests of the gateway's streams over a WebSocket.
 
 use futures_util::{SinkExt as _, StreamExt as _};
 use serde_json::{Value, json};

@@ -1,4 +1,4 @@
-//! Whether the server is well, and what it serves, for clients that know nothing else of it.
+//! Tests of the gRPC health and reflection services.
 
 use std::net::TcpListener;
 
@@ -38,7 +38,7 @@ async fn the_server_says_that_it_is_well_until_it_stops() {
     stopping.await.expect("it stops");
 }
 
-/// Kubernetes asks over gRPC and cannot show a certificate.
+/// Kubernetes probes use gRPC and cannot present a client certificate.
 #[tokio::test]
 async fn monitoring_is_told_so_at_a_port_of_its_own() {
     let server = Server::start().await;
@@ -81,7 +81,7 @@ async fn the_server_says_what_it_serves() {
 async fn who_stops_it_finds_its_folder_free() {
     let mut server = Server::start().await;
     for _ in 0..20 {
-        // Whatever the first writes set in motion, stopping waits for it.
+        // Stopping must wait for background work that the first writes start.
         server = server.restart().await;
         server.put("written", "").await;
     }

@@ -1,4 +1,4 @@
-//! Any call, from its JSON form, either way.
+//! Sends any API call, given as JSON, over gRPC or the gateway.
 
 use althing_etcd_api::{FittedCodec, etcdserverpb as pb, v3electionpb, v3lockpb};
 use http::uri::PathAndQuery;
@@ -10,15 +10,15 @@ use tonic::client::Grpc;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-/// How a call is made.
+/// The transport of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Way {
     Grpc,
     Json,
 }
 
-/// The first message that a call is answered with, as JSON. On the wire a call with one answer is a
-/// stream of one.
+/// Returns the first response of a call as JSON. On the wire, a unary call is a stream of one
+/// message.
 async fn first<Q, A>(
     channel: Channel,
     path: String,
@@ -118,7 +118,7 @@ pub(crate) async fn grpc(
     }
 }
 
-/// Makes a call through the gateway; the first line of the answer's body.
+/// Makes a call through the gateway and returns the first line of the response body.
 pub(crate) async fn json(
     address: &str,
     path: &str,
@@ -137,7 +137,7 @@ pub(crate) async fn json(
     let mut line = String::new();
     while !line.starts_with('{') {
         line.clear();
-        // An answer of known length has no end of a line.
+        // A unary response has no trailing newline.
         if reader.read_line(&mut line).await.expect("it can be read") == 0 {
             reader.read_to_string(&mut line).await.expect("it can be read");
             break;

@@ -1,30 +1,30 @@
-//! What can be asked for, and whether the user ann may.
+//! The requests of the authorization test, and whether the user ann may make each one.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde_json::{Value, json};
 
-/// One thing to ask for.
+/// One request to test.
 pub(crate) struct Case {
-    /// The service and the call.
+    /// The service and method, such as `KV.Put`.
     pub(crate) call: &'static str,
-    /// Its path in the gateway, if it has one.
+    /// The gateway path, if the call has one.
     pub(crate) path: Option<&'static str>,
-    /// What is asked for.
+    /// The description of the request for the generated page.
     pub(crate) asked: String,
-    /// Where the operation stands, of those that can stand in several places.
+    /// The position of the operation: standalone, or a branch and depth of a transaction.
     pub(crate) place: String,
     pub(crate) body: Value,
-    /// Whether ann may.
+    /// Whether the user ann is permitted to make the request.
     pub(crate) ann: bool,
 }
 
-/// Bytes as the gateway writes them.
+/// Encodes text as Base64, like the gateway's byte fields.
 pub(crate) fn bytes(text: &str) -> String {
     STANDARD.encode(text)
 }
 
-/// All of it.
+/// Returns all test cases.
 pub(crate) fn cases() -> Vec<Case> {
     let mut cases = Vec::new();
     for (operation, asked, body, ann) in operations() {
@@ -60,7 +60,7 @@ pub(crate) fn cases() -> Vec<Case> {
     cases
 }
 
-/// An operation that can stand alone, and in transactions to any depth.
+/// Adds cases for an operation alone and in both branches of nested transactions.
 fn in_every_place(
     cases: &mut Vec<Case>,
     (call, path, name): (&'static str, &'static str, &str),

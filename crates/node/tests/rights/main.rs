@@ -1,8 +1,8 @@
-//! Who may do what: every call, and every operation at every place where it can stand, asked for by
-//! nobody, by a user with a few rights, and by root, over gRPC and as JSON.
+//! Tests the authorization of every call, as an anonymous client, a restricted user and root, over
+//! gRPC and JSON.
 //!
-//! `docs/authorization.md` is what this test says; after a wanted change run it with
-//! `UPDATE_DOCUMENTS=1`.
+//! This test generates `docs/server/authorization.md`. Run it with `UPDATE_GOLDENFILES=1` after an
+//! intended change.
 
 mod call;
 mod cases;
@@ -17,22 +17,22 @@ use call::Way;
 use cases::{Case, cases};
 use server::Server;
 
-/// Longer than anything takes that works.
+/// Timeout for operations that are expected to succeed.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Who asks.
+/// The identity that a request is sent with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Who {
-    /// Without a token.
+    /// A client without a token.
     Nobody,
-    /// The user ann: reads `read`, writes `write`, both in `both/`.
+    /// The user ann, who may read `read`, write `write`, and read and write the prefix `both/`.
     Ann,
-    /// The user with the role root.
+    /// A user with the role root.
     Root,
 }
 
 impl Case {
-    /// Whether this one may.
+    /// Whether `who` is expected to be permitted.
     fn may(&self, who: Who) -> bool {
         match who {
             Who::Nobody => ["Auth.Authenticate", "Cluster.MemberList"].contains(&self.call),
@@ -42,10 +42,11 @@ impl Case {
     }
 }
 
-/// Whether that is an answer, or an error of another kind than a want of rights.
+/// Whether the call passed authorization. It may still have failed for another reason.
 fn was_admitted(call: &str, answer: &Result<String, Status>) -> bool {
     match answer {
-        // Others may be renewed over the same stream: this one is as good as gone, and has no time.
+        // A denied renewal is reported as a missing TTL, so that the stream stays open for other
+        // leases.
         Ok(text) if call == "Lease.LeaseKeepAlive" => text.contains("\"TTL\""),
         Ok(text) => !text.contains("permission denied") && !text.contains("user name is empty"),
         Err(status) => {

@@ -1,4 +1,4 @@
-//! The page that says who may do what.
+//! Generates the authorization page of the manual.
 
 use std::path::Path;
 
@@ -27,7 +27,7 @@ was changed, or who was added anew, signs in again. A watch whose user loses the
 |---|---|---:|---|---|---|
 ";
 
-/// Holds the page against the cases, or writes it.
+/// Compares the page with the cases, or rewrites it if `UPDATE_GOLDENFILES` is set.
 pub(crate) fn check(cases: &[Case]) {
     let mut page = INTRODUCTION.to_owned();
     let mut rest = cases;

@@ -1,4 +1,4 @@
-//! A node on which users count.
+//! A test node with authentication enabled.
 
 use std::net::TcpListener;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::Who;
 use crate::call::{Way, grpc, json as post};
 use crate::cases::{Case, bytes};
 
-/// The node, and what its users are known by.
+/// The node and the tokens of its users.
 pub(crate) struct Server {
     _node: Node,
     _data: TempDir,
@@ -61,7 +61,7 @@ impl Server {
         self.enable_again().await;
     }
 
-    /// Lets users count, and signs them in.
+    /// Enables authentication and logs in both users.
     pub(crate) async fn enable_again(&mut self) {
         (self.root, self.ann) = (String::new(), String::new());
         self.done("Auth.AuthEnable", json!({})).await;
@@ -76,11 +76,12 @@ impl Server {
         answer["token"].as_str().expect("a token").to_owned()
     }
 
-    /// Whatever is missing: leases 1 to 3, with keys that ann may and may not write, and a leader.
+    /// Creates any missing fixtures: leases 1 to 3, keys that ann may and may not write, and
+    /// election leaders.
     pub(crate) async fn prepare(&self) {
         for id in ["1", "2", "3"] {
             let body = json!({ "ID": id, "TTL": "1000" }).to_string();
-            // It may be there.
+            // The lease may exist already.
             let _ = grpc(self.channel.clone(), "Lease.LeaseGrant", &self.root, &body).await;
         }
         for (key, lease) in
@@ -91,20 +92,20 @@ impl Server {
         }
     }
 
-    /// Gives up whatever was taken with lease 3, so that nobody waits for it.
+    /// Revokes lease 3, so that its locks do not block later cases.
     pub(crate) async fn tidy(&self) {
         let body = json!({ "ID": "3" }).to_string();
-        // Nothing may be there, and who counts may have changed.
+        // The lease may be gone, or the case may have invalidated the root token.
         let _ = grpc(self.channel.clone(), "Lease.LeaseRevoke", &self.root, &body).await;
     }
 
-    /// Does as root what must work.
+    /// Makes a call as root and panics if it fails.
     async fn done(&self, call: &str, body: Value) -> String {
         let answer = grpc(self.channel.clone(), call, &self.root, &body.to_string()).await;
         answer.unwrap_or_else(|status| panic!("{call}: {status}"))
     }
 
-    /// Asks on behalf of somebody.
+    /// Sends the request of a case with the given identity.
     pub(crate) async fn ask(&self, case: &Case, way: Way, who: Who) -> Result<String, Status> {
         let token = match who {
             Who::Nobody => "",
