@@ -1,4 +1,4 @@
-# From the checkout: docker build -f ops/Dockerfile -t althing .
+# Build from the repository root: docker build -f ops/Dockerfile -t althing .
 # To try it: docker run -p 127.0.0.1:2379:2379 -e ALTHING_LISTEN_CLIENT=0.0.0.0:2379 \
 #   -e ALTHING_ADVERTISE_CLIENT=127.0.0.1:2379 -e ALTHING_INSECURE=true althing
 FROM rust:1.95-bookworm AS build
@@ -15,7 +15,6 @@ USER althing
 WORKDIR /var/lib/althing
 VOLUME /var/lib/althing
 EXPOSE 2379 2380
-# Clients and nodes of other containers are other machines: a node that listens to them needs TLS, or
-# to be told --insecure.
+# To serve other containers, the node must listen beyond loopback. That requires TLS or --insecure.
 ENTRYPOINT ["/usr/bin/althing"]
 CMD ["serve", "--data", "/var/lib/althing/data"]
