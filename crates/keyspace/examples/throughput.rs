@@ -1,4 +1,4 @@
-//! What one apply costs: nanoseconds for each kind of command and memory for each key.
+//! Benchmark of the keyspace: nanoseconds per command and memory per key.
 //!
 //! `cargo run --release --package althing-keyspace --example throughput [KEYS]`
 
@@ -31,7 +31,7 @@ fn main() {
     let taken = resident_bytes().saturating_sub(before);
     let accounted = keyspace.size_bytes();
     println!(
-        "memory: {} bytes per key taken, {} accounted for",
+        "memory: {} bytes per key resident, {} accounted for",
         taken / keys as u64,
         accounted / keys as u64
     );
@@ -42,13 +42,13 @@ fn main() {
     apply_all(&mut keyspace, "txn, compare and put", order.iter().map(|number| txn(*number)));
 
     let snapshot = keyspace.snapshot();
-    apply_all(&mut keyspace, "put, under a snapshot", order.iter().map(|number| put(*number)));
+    apply_all(&mut keyspace, "put, with a snapshot", order.iter().map(|number| put(*number)));
     drop(snapshot);
 
     let start = Instant::now();
     let compact = Command::Compact { revision: keyspace.revision() };
     let index = keyspace.applied().next();
-    keyspace.apply_command(index, compact).expect("the present can be compacted to");
+    keyspace.apply_command(index, compact).expect("the current revision is compactable");
     println!("{:<24}{:>8.0} us", "compact", start.elapsed().as_secs_f64() * 1e6);
     measure("sweep, each change", 4 * keys, || while keyspace.sweep(1000) {});
     stream(&keyspace, keys);
@@ -82,7 +82,7 @@ fn txn(number: usize) -> Command {
     })
 }
 
-/// Encodes a batch, then measures applying it, so that only the applying is counted.
+/// Applies the commands in batches. Measures only the applying, not the encoding.
 fn apply_all(keyspace: &mut Keyspace, what: &str, mut commands: impl Iterator<Item = Command>) {
     const BATCH: usize = 10_000;
     let mut batch: Vec<Vec<u8>> = Vec::new();
@@ -113,19 +113,19 @@ fn get_all(keyspace: &Keyspace, what: &str, order: &[usize]) {
     let ranges: Vec<Range> = order.iter().rev().map(|at| Range::key(key(*at).as_slice())).collect();
     measure(what, ranges.len(), || {
         for range in &ranges {
-            assert_eq!(keyspace.range(range).expect("the present is readable").count, 1);
+            assert_eq!(keyspace.range(range).expect("the read is valid").count, 1);
         }
     });
 }
 
 fn list(keyspace: &Keyspace) {
-    let count = keyspace.range(&Range::all()).expect("the present is readable").count;
+    let count = keyspace.range(&Range::all()).expect("the read is valid").count;
     measure("list all, each key", count as usize, || {
-        keyspace.range(&Range::all()).expect("the present is readable")
+        keyspace.range(&Range::all()).expect("the read is valid")
     });
     let page = Range { limit: 500, ..Range::all() };
-    measure("count beside a page", count as usize, || {
-        keyspace.range(&page).expect("the present is readable")
+    measure("list a page, each key", count as usize, || {
+        keyspace.range(&page).expect("the read is valid")
     });
 }
 
@@ -158,8 +158,8 @@ fn report(what: &str, seconds: f64, count: usize) {
     println!("{what:<24}{:>8.0} ns", seconds * 1e9 / count as f64);
 }
 
-/// Measures the time this thread spent on a processor, where the system tells (Linux), so that a
-/// busy machine does not spoil the figures; otherwise the time that passed.
+/// Measures this thread's CPU time on Linux, so that other load does not distort the results. Falls
+/// back to wall-clock time.
 struct Stopwatch {
     wall: Instant,
     on_processor: Option<u64>,
@@ -183,7 +183,7 @@ fn on_processor_nanos() -> Option<u64> {
     text.split(' ').next()?.parse().ok()
 }
 
-/// What the system has given this process, where it tells; otherwise zero.
+/// Returns the resident memory of this process in bytes, or zero if it is unavailable.
 fn resident_bytes() -> u64 {
     let pages = std::fs::read_to_string("/proc/self/statm")
         .ok()

@@ -1,27 +1,30 @@
+//! Alarms (no space, corruption) and the commands that they block.
+
 use std::collections::BTreeSet;
 
 use crate::digest::Digest;
 use crate::keyspace::Keyspace;
 use crate::{Command, Operation, Rejection, Reply};
 
-/// The most alarms that can be raised at a time: more than clusters have members.
+/// Maximum number of active alarms. No cluster has this many members.
 pub(crate) const ALARMS_MAX: usize = 256;
 
-/// What is wrong with a member.
+/// The problem that an alarm reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum AlarmKind {
-    /// It has no room: while it is raised nothing can be put, and no lease begun.
+    /// A member is out of space. Puts and lease grants are rejected while the alarm is active.
     NoSpace = 1,
-    /// What it holds is not what the others hold: while it is raised nothing can be written.
+    /// A member's data differs from the others'. Client writes are rejected while the alarm is
+    /// active.
     Corrupt = 2,
 }
 
-/// An alarm that somebody raised. It stays until somebody clears it.
+/// An alarm about one member. It stays active until a command clears it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Alarm {
-    /// What is wrong.
+    /// The reported problem.
     pub kind: AlarmKind,
-    /// With which member: any number.
+    /// The ID of the affected member. It is not checked against the membership.
     pub member: u64,
 }
 
@@ -36,12 +39,12 @@ impl AlarmKind {
 }
 
 impl Keyspace {
-    /// The alarms that are raised, in ascending order.
+    /// Returns the active alarms in ascending order.
     pub const fn alarms(&self) -> &BTreeSet<Alarm> {
         &self.state.alarms
     }
 
-    /// Whether an alarm of this kind is raised.
+    /// Returns whether an alarm of this kind is active.
     pub fn has_alarm(&self, kind: AlarmKind) -> bool {
         self.state.alarms.iter().any(|alarm| alarm.kind == kind)
     }
@@ -63,7 +66,7 @@ impl Keyspace {
         Ok(Reply::Alarm { is_changed, revision: self.revision() })
     }
 
-    /// Whether alarms let the command through.
+    /// Rejects the command if an active alarm blocks it.
     pub(crate) fn heed_alarms(&self, command: &Command) -> Result<(), Rejection> {
         if self.state.alarms.is_empty() {
             return Ok(());
@@ -77,7 +80,7 @@ impl Keyspace {
             Command::DeleteRange(_) | Command::Compact { .. } | Command::LeaseRevoke { .. } => {
                 (false, true)
             }
-            // What a cluster needs to go on, and what clears an alarm.
+            // The cluster needs these commands to keep running and to clear alarms.
             Command::PublishMember(_)
             | Command::LeaseExpire { .. }
             | Command::LeaseCheckpoint { .. }

@@ -10,7 +10,7 @@ impl Keyspace {
     /// Returns `None` and changes nothing if the command can visit more than `keys_max` keys.
     ///
     /// # Panics
-    /// As [`Self::apply`].
+    /// `index` is not greater than the last applied index.
     pub fn apply_bounded(
         &mut self,
         index: Index,

@@ -1,14 +1,15 @@
+//! Keys and values: byte strings that are cheap to clone.
+
 use std::borrow::Borrow;
 use std::cmp::Ordering;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-/// A key: any bytes, ordered as bytes.
+/// A key: arbitrary bytes in lexicographic order.
 ///
-/// A short one, up to [`Key::INLINE_SIZE_MAX`], is kept in place: a search compares keys at every
-/// step, and following a pointer at every step is what a large tree would otherwise spend most of
-/// its time on. A longer one is shared, so that a clone costs a counter.
+/// Keys of up to [`Key::INLINE_SIZE_MAX`] bytes are stored inline, because a search in a large tree
+/// would otherwise spend most of its time following pointers. Longer keys are reference-counted.
 #[derive(Clone)]
 pub struct Key(Bytes);
 
@@ -22,15 +23,15 @@ enum Bytes {
     Shared(Arc<[u8]>),
 }
 
-/// A value: any bytes. Shared, so that a reply does not copy what the store holds.
+/// A value: arbitrary bytes. Reference-counted, so a reply does not copy the stored data.
 #[derive(Clone, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Value(Arc<[u8]>);
 
 impl Key {
-    /// The longest key that is kept in place, in bytes.
+    /// Maximum size of an inline key in bytes.
     pub const INLINE_SIZE_MAX: usize = 30;
 
-    /// The bytes.
+    /// Returns the key's bytes.
     pub fn as_bytes(&self) -> &[u8] {
         match &self.0 {
             Bytes::Inline { length, bytes } => &bytes[..usize::from(*length)],
@@ -38,17 +39,17 @@ impl Key {
         }
     }
 
-    /// How many bytes it has.
+    /// Returns the length in bytes.
     pub fn len(&self) -> usize {
         self.as_bytes().len()
     }
 
-    /// Whether it has none, which no stored key is.
+    /// Returns whether the key is empty. Stored keys are never empty.
     pub fn is_empty(&self) -> bool {
         self.as_bytes().is_empty()
     }
 
-    /// How many bytes it keeps elsewhere.
+    /// Returns the number of bytes on the heap.
     pub(crate) fn shared_size(&self) -> usize {
         match &self.0 {
             Bytes::Inline { .. } => 0,
@@ -95,9 +96,9 @@ impl Ord for Key {
                 Bytes::Inline { length, bytes },
                 Bytes::Inline { length: other_length, bytes: other },
             ) => {
-                // As two numbers each: faster than asking for a comparison of unknown length. Bytes
-                // of zero after a shorter key compare as what they are, nothing, or as equal to a
-                // longer key's own zeros, and then the length decides.
+                // Comparing two integers is faster than a variable-length comparison. The zero
+                // padding of a shorter key can equal real zeros of a longer key, and the length
+                // breaks that tie.
                 let (head, tail) = numbers(bytes);
                 let (other_head, other_tail) = numbers(other);
                 (head, tail, length).cmp(&(other_head, other_tail, other_length))
@@ -110,7 +111,7 @@ impl Ord for Key {
 fn numbers(bytes: &[u8; Key::INLINE_SIZE_MAX]) -> (u128, u128) {
     let mut tail = [0; 16];
     tail[..Key::INLINE_SIZE_MAX - 16].copy_from_slice(&bytes[16..]);
-    let head = bytes.first_chunk().expect("it is longer than sixteen bytes");
+    let head = bytes.first_chunk().expect("the inline buffer is longer than 16 bytes");
     (u128::from_be_bytes(*head), u128::from_be_bytes(tail))
 }
 
@@ -121,17 +122,17 @@ impl Hash for Key {
 }
 
 impl Value {
-    /// The bytes.
+    /// Returns the value's bytes.
     pub fn as_bytes(&self) -> &[u8] {
         &self.0
     }
 
-    /// How many bytes it has.
+    /// Returns the length in bytes.
     pub fn len(&self) -> usize {
         self.0.len()
     }
 
-    /// Whether it has none.
+    /// Returns whether the value is empty.
     pub fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -149,9 +150,10 @@ impl Borrow<[u8]> for Key {
     }
 }
 
-/// The end of the range that holds exactly the keys that begin with `prefix`: the prefix with its
-/// last byte below 255 raised by one and what follows cut. Where there is none (an empty prefix, or
-/// only bytes of 255) the range goes on to the last key, which is written as a single zero byte.
+/// Returns the exclusive end of the range of keys that start with `prefix`.
+///
+/// Increments the last byte below 255 and drops the bytes after it. If there is no such byte,
+/// returns a single zero byte, which means an unbounded range.
 pub fn prefix_end(prefix: &[u8]) -> Key {
     match prefix.iter().rposition(|byte| *byte < u8::MAX) {
         Some(last) => {

@@ -1,9 +1,11 @@
+//! The index from revision to written keys, used by watches and compaction.
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::Key;
 
-/// One write: when, and to which key. What was written stands in the key's history.
+/// The revision and key of one write. The value is in the key's history.
 #[derive(Clone, Debug)]
 pub(crate) struct Change {
     pub(crate) revision: i64,
@@ -11,18 +13,18 @@ pub(crate) struct Change {
     pub(crate) key: Key,
 }
 
-/// The index from revision to keys: every write since the last one that was swept away, in order.
+/// All writes that have not been swept yet, in revision order.
 ///
-/// It makes compaction cost what was written since the last one, however many keys there are: what
-/// a write superseded is found from the write. A watch walks it from its start revision on; entries
-/// leave only once their revision lies before the compacted one.
+/// Compaction finds superseded versions from these writes, so its cost depends on the writes since
+/// the last compaction and not on the number of keys. A watch iterates from its start revision. A
+/// change is removed only after its revision is below the compacted revision.
 ///
-/// Kept in blocks, so that it grows without ever moving what it holds. Clones share the blocks.
+/// The changes are stored in blocks, so growth never moves them. Clones share the blocks.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Changes {
     /// No block is empty, and all but the first and the last are full.
     blocks: VecDeque<Arc<VecDeque<Change>>>,
-    /// How many of the oldest were handed out by [`Self::next_of`].
+    /// Number of oldest changes that [`Self::next_of`] has already returned.
     seen: usize,
 }
 
@@ -42,7 +44,7 @@ impl Changes {
         }
     }
 
-    /// Takes the latest change back.
+    /// Removes and returns the newest change.
     pub(crate) fn pop_latest(&mut self) -> Option<Change> {
         let block = self.blocks.back_mut()?;
         let change = Arc::make_mut(block).pop_back();
@@ -52,7 +54,7 @@ impl Changes {
         change
     }
 
-    /// Takes the oldest change, if it is from before `revision`.
+    /// Removes and returns the oldest change if its revision is below `revision`.
     pub(crate) fn pop_before(&mut self, revision: i64) -> Option<Change> {
         let block = self.blocks.front_mut()?;
         if block.front()?.revision >= revision {
@@ -66,21 +68,22 @@ impl Changes {
         change
     }
 
-    /// The next change of `revision`, which is the oldest that is held; each only once.
+    /// Returns each change of `revision` once, without removing it. `revision` must be the oldest
+    /// stored revision.
     pub(crate) fn next_of(&mut self, revision: i64) -> Option<Change> {
         let change = self.get(self.seen).filter(|change| change.revision == revision)?.clone();
         self.seen += 1;
         Some(change)
     }
 
-    /// Whether [`Self::pop_before`] or [`Self::next_of`] has something of this revision.
+    /// Returns whether sweeping up to `revision` has changes left to visit.
     pub(crate) fn has_garbage(&self, revision: i64) -> bool {
         let oldest = self.blocks.front().and_then(|block| block.front());
         oldest.is_some_and(|change| change.revision < revision)
             || self.get(self.seen).is_some_and(|change| change.revision <= revision)
     }
 
-    /// Every change of `revision` and later, in order.
+    /// Returns all changes from `revision` on, in order.
     pub(crate) fn since(&self, revision: i64) -> impl Iterator<Item = &Change> {
         let is_before = |change: &Change| change.revision < revision;
         let skipped = self.blocks.partition_point(|block| block.back().is_some_and(is_before));

@@ -1,4 +1,4 @@
-//! What the log can tell a keyspace to do.
+//! The commands that log entries carry.
 
 mod codec;
 
@@ -8,67 +8,66 @@ use althing_core::NodeId;
 
 use crate::{Alarm, AuthChange, Key, Range, SignIn, Value};
 
-/// The most operations that one branch of a transaction may hold, and the most comparisons; what an
-/// outer transaction uses up is taken from the transactions inside it. etcd's `--max-txn-ops`.
+/// Maximum number of comparisons, and of operations per branch, in a transaction (etcd's
+/// `--max-txn-ops`). Nested transactions share the limit with the outer ones.
 pub const OPERATIONS_MAX: usize = 128;
 
-/// How deep transactions may stand inside one another, the outermost included. It follows from
-/// [`OPERATIONS_MAX`]: each level but the innermost spends at least one operation.
+/// Maximum nesting depth of transactions, including the outermost. It follows from
+/// [`OPERATIONS_MAX`], because every level except the innermost uses at least one operation.
 pub const NESTING_MAX: usize = OPERATIONS_MAX + 1;
 
-/// A change of the keyspace.
+/// A change to the keyspace, replicated through the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     /// Writes one key.
     Put(Put),
     /// Deletes a key or a range of keys.
     DeleteRange(DeleteRange),
-    /// Compares, then does one of two lists of operations, all of it at one revision.
+    /// Evaluates comparisons and runs one of two branches, atomically at one revision.
     Txn(Txn),
-    /// Forgets versions that were superseded at or before a revision.
+    /// Discards the versions that were superseded at or before a revision.
     Compact {
         /// The oldest revision that stays readable.
         revision: i64,
     },
-    /// Tells the cluster how a member is called and where clients find it.
+    /// Publishes a member's name and URLs to the cluster.
     PublishMember(Member),
-    /// Begins a lease.
+    /// Creates a lease.
     LeaseGrant {
-        /// Its number; not zero.
+        /// The lease ID. Must not be zero.
         id: i64,
-        /// How long it lasts if nobody keeps it alive, in seconds; less than 1 counts as 1, more
-        /// than [`LEASE_SECONDS_MAX`](crate::LEASE_SECONDS_MAX) is refused.
+        /// The TTL in seconds. Values below 1 become 1, and values above
+        /// [`LEASE_SECONDS_MAX`](crate::LEASE_SECONDS_MAX) are rejected.
         ttl: i64,
     },
-    /// Ends a lease because its holder says so, and deletes its keys, all at one revision.
+    /// Revokes a lease at a client's request and deletes its keys at one revision.
     LeaseRevoke {
-        /// Its number.
+        /// The lease ID.
         id: i64,
     },
-    /// Ends leases whose time is over by the clock of the leader, each at a revision of its own.
-    /// Those that have ended meanwhile are passed over. Only a [`LeaseTimers`](crate::LeaseTimers)
-    /// asks this.
+    /// Removes leases that expired by the leader's clock, each at a separate revision. Skips leases
+    /// that no longer exist. Only [`LeaseTimers`](crate::LeaseTimers)
+    /// issues this command.
     LeaseExpire {
-        /// Their numbers; at most [`LEASES_MAX`](crate::LEASES_MAX).
+        /// The lease IDs, at most [`LEASES_MAX`](crate::LEASES_MAX).
         ids: Vec<i64>,
     },
-    /// Notes how much time leases still have, so that the next leader knows. Those that have ended
-    /// meanwhile are passed over.
+    /// Checkpoints the remaining TTL of leases for the next leader. Skips leases that no longer
+    /// exist.
     LeaseCheckpoint {
-        /// Each lease's number and what it still has, in seconds; at most
-        /// [`LEASES_MAX`](crate::LEASES_MAX).
+        /// Pairs of lease ID and remaining seconds, at most [`LEASES_MAX`](crate::LEASES_MAX).
         remaining: Vec<(i64, i64)>,
     },
     /// Changes users and roles.
     Auth(AuthChange),
-    /// Notes that somebody has proved to be a user. Changes nothing: which tokens there are is
-    /// known to each server for itself. Only a server asks this, once it has checked the password.
+    /// Announces a token after a server has checked a user's password. The keyspace does not
+    /// change, because each server keeps its own token table. Only servers issue this command.
     SignIn(SignIn),
-    /// Raises an alarm, or clears it; what is raised already is raised still.
+    /// Raises or clears an alarm. Idempotent.
     Alarm {
-        /// The alarm.
+        /// The alarm to raise or clear.
         alarm: Alarm,
-        /// Whether it is to be raised.
+        /// `true` raises the alarm, `false` clears it.
         is_raised: bool,
     },
 }
@@ -76,22 +75,22 @@ pub enum Command {
 /// Writes one key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Put {
-    /// The key; not empty.
+    /// The key. Must not be empty.
     pub key: Key,
-    /// The value; empty if `ignore_value` is set.
+    /// The value. Must be empty if `ignore_value` is set.
     pub value: Value,
-    /// The lease that the key shall die with; zero for none.
+    /// The ID of the lease to attach the key to, or zero for none.
     pub lease: i64,
-    /// Keep the present value. The key must exist.
+    /// Keeps the current value. The key must exist.
     pub ignore_value: bool,
-    /// Keep the present lease. The key must exist.
+    /// Keeps the current lease. The key must exist.
     pub ignore_lease: bool,
-    /// Answer with what the key was before.
+    /// Returns the previous key-value pair in the reply.
     pub prev_kv: bool,
 }
 
 impl Put {
-    /// Writes `value` to `key`.
+    /// Creates a put without a lease or options.
     pub fn new(key: impl Into<Key>, value: impl Into<Value>) -> Self {
         Self { key: key.into(), value: value.into(), ..Self::default() }
     }
@@ -100,43 +99,43 @@ impl Put {
 /// Deletes a key or a range of keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeleteRange {
-    /// The key, or the first key of the range; not empty.
+    /// The key, or the first key of the range. Must not be empty.
     pub key: Key,
-    /// As [`Range::range_end`].
+    /// The exclusive end of the range. See [`Range::range_end`].
     pub range_end: Key,
-    /// Answer with what was deleted.
+    /// Returns the deleted key-value pairs in the reply.
     pub prev_kv: bool,
 }
 
 impl DeleteRange {
-    /// Deletes one key.
+    /// Creates a delete of a single key.
     pub fn key(key: impl Into<Key>) -> Self {
         Self { key: key.into(), ..Self::default() }
     }
 }
 
-/// Compares, then does one of two lists of operations.
+/// A transaction: comparisons that select one of two branches of operations.
 ///
-/// All comparisons, those of transactions inside this one too, look at the state before the first
-/// write. Operations are done in their order and see the writes before them.
+/// All comparisons, including those of nested transactions, see the state before the first write.
+/// Operations run in order and see earlier writes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Txn {
-    /// What must hold, all of it.
+    /// The conditions, combined with AND.
     pub compare: Vec<Compare>,
-    /// Done if every comparison holds.
+    /// The operations that run if all comparisons hold.
     pub success: Vec<Operation>,
-    /// Done otherwise.
+    /// The operations that run if a comparison fails.
     pub failure: Vec<Operation>,
 }
 
 impl Txn {
-    /// Whether it can only read, so that it needs no place in the log. A transaction inside counts
-    /// as a write, whatever it holds, as in etcd.
+    /// Returns whether the transaction only reads and can bypass the log. As in etcd, a nested
+    /// transaction always counts as a write.
     pub fn is_read_only(&self) -> bool {
         self.operations().all(|operation| matches!(operation, Operation::Range(_)))
     }
 
-    /// Whether every read in it is content with this node's own state.
+    /// Returns whether all of its reads are serializable, that is, may use the node's local state.
     pub fn is_serializable(&self) -> bool {
         self.operations().all(|operation| match operation {
             Operation::Range(range) => range.serializable,
@@ -152,46 +151,46 @@ impl Txn {
 /// One operation of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// Reads.
+    /// Reads a key or a range of keys.
     Range(Range),
     /// Writes one key.
     Put(Put),
     /// Deletes a key or a range of keys.
     DeleteRange(DeleteRange),
-    /// Another transaction, at the same revision.
+    /// Runs a nested transaction at the same revision.
     Txn(Txn),
 }
 
 /// A comparison of one key, or of every key in a range.
 ///
-/// Where there is no key, the revisions, the version and the lease are zero, and a comparison of
-/// the value fails, whatever it asks.
+/// For a missing key, the revisions, the version and the lease are zero, and every value comparison
+/// fails.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Compare {
-    /// The key, or the first key of the range; not empty.
+    /// The key, or the first key of the range. Must not be empty.
     pub key: Key,
-    /// As [`Range::range_end`].
+    /// The exclusive end of the range. See [`Range::range_end`].
     pub range_end: Key,
-    /// How what is found must relate to what is given.
+    /// The comparison operator.
     pub result: CompareResult,
-    /// What is compared, and with what.
+    /// The field to compare, with the operand.
     pub target: CompareTarget,
 }
 
-/// How what is found must relate to what is given.
+/// The operator of a comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CompareResult {
-    /// The same.
+    /// The stored field equals the operand.
     Equal,
-    /// What is found is greater.
+    /// The stored field is greater than the operand.
     Greater,
-    /// What is found is less.
+    /// The stored field is less than the operand.
     Less,
-    /// Not the same.
+    /// The stored field differs from the operand.
     NotEqual,
 }
 
-/// What is compared, and with what.
+/// The field that a comparison reads, with the operand to compare it to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CompareTarget {
     /// The number of writes since the key was created.
@@ -206,15 +205,15 @@ pub enum CompareTarget {
     Lease(i64),
 }
 
-/// How a member of the cluster is called and where it is found.
+/// The published name and URLs of a cluster member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Who it is.
+    /// The member ID.
     pub id: NodeId,
-    /// Its name, for people.
+    /// The human-readable name.
     pub name: String,
-    /// Where other members reach it.
+    /// The URLs for peer connections.
     pub peer_urls: Vec<String>,
-    /// Where clients reach it.
+    /// The URLs for client connections.
     pub client_urls: Vec<String>,
 }

@@ -1,22 +1,25 @@
+//! Compaction, and the incremental sweep that frees compacted versions.
+
 use crate::changes::Change;
 use crate::history::Superseded;
 use crate::keyspace::{CHANGE_SIZE, Keyspace, key_size, version_size};
 use crate::planted::{Bug, has};
 use crate::{Rejection, Reply};
 
-/// How many changes a compaction sweeps at once: enough that a small one is over when it is
-/// answered, few enough that a large one holds nobody up.
+/// Number of changes that a compaction sweeps immediately. A small compaction finishes before its
+/// reply, and a large one does not block other commands.
 const SWEPT_AT_ONCE: usize = 1024;
 
-/// How many changes each later command sweeps: more than most add, so that the backlog shrinks even
-/// under writes and even if nobody calls [`Keyspace::sweep`].
+/// Number of changes that each later command sweeps. Most commands add fewer, so the backlog
+/// shrinks under writes even without calls to [`Keyspace::sweep`].
 const SWEPT_WITH_COMMAND: usize = 4;
 
 impl Keyspace {
-    /// Makes every revision before `revision` unreadable, at once, and what only they could see
-    /// garbage: of each key, all versions up to `revision` but the newest, and that one too if it
-    /// is a tombstone of an earlier revision. One of that very revision stays until the next
-    /// compaction, because a watch may still ask for what happened then.
+    /// Makes all revisions before `revision` unreadable immediately.
+    ///
+    /// Of each key's versions up to `revision`, all but the newest become garbage. So does the
+    /// newest if it is a tombstone of an earlier revision. A tombstone at `revision` itself stays
+    /// until the next compaction, because a watch may still start there.
     pub(crate) fn compact(&mut self, revision: i64) -> Result<Reply, Rejection> {
         if revision <= self.state.compacted {
             return Err(Rejection::Compacted);
@@ -30,13 +33,12 @@ impl Keyspace {
         Ok(Reply::Compact { revision: self.revision() })
     }
 
-    /// Frees garbage that compaction left, looking at no more than `changes_max` changes (about a
-    /// microsecond each); returns whether there is more.
+    /// Frees compacted versions, visiting at most `changes_max` changes (about a microsecond each).
+    /// Returns whether garbage remains.
     ///
-    /// When and whether this is called changes nothing that can be read, hashed or put in a
-    /// snapshot; only [`Self::size_bytes`] shrinks. A compaction frees a little by itself, and so
-    /// does each command after it; a server calls this when it is idle, so that memory comes back
-    /// without writes.
+    /// Sweeping does not affect reads, hashes or snapshots. It only reduces [`Self::size_bytes`]. A
+    /// compaction and each later command sweep a little. A server also calls this when idle, so
+    /// that memory is freed without writes.
     pub fn sweep(&mut self, changes_max: usize) -> bool {
         let compacted = self.state.compacted;
         for _ in 0..changes_max {
@@ -58,7 +60,7 @@ impl Keyspace {
         }
     }
 
-    /// Drops what this change superseded, and the change itself if it was a delete.
+    /// Drops the versions that this change superseded, and its tombstone if it was a delete.
     fn sweep_change(&mut self, change: &Change) {
         let at = (change.revision, change.sub);
         self.sweep_versions(change, Superseded::ByOrDelete(at));
@@ -70,12 +72,13 @@ impl Keyspace {
     }
 
     fn sweep_versions(&mut self, change: &Change, superseded: Superseded) {
-        // Most changes superseded nothing, and looking first does not copy what a snapshot shares.
+        // Most changes supersede nothing. Checking first avoids copying data shared with a
+        // snapshot.
         let Some(history) = self.state.keys.get(&change.key) else { return };
         if !history.has_superseded(superseded) {
             return;
         }
-        let history = self.state.keys.get_mut(&change.key).expect("it was found a moment ago");
+        let history = self.state.keys.get_mut(&change.key).expect("the key was found above");
         while let Some(version) = history.pop_superseded(superseded) {
             self.size -= version_size(&version);
         }

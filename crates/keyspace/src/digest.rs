@@ -1,5 +1,7 @@
-/// A running 64-bit hash: the same values in the same order give the same number on every machine.
-/// It finds accidents, not attacks.
+//! The hash that nodes use to compare their states.
+
+/// An incremental 64-bit hash that is identical on all platforms. It detects accidental differences
+/// and is not cryptographic.
 ///
 /// Each step multiplies to 128 bits and folds the halves, after wyhash (Wang Yi).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,7 +15,7 @@ impl Digest {
         Self(SECOND)
     }
 
-    /// Goes on from an earlier [`Self::value`].
+    /// Continues from an earlier [`Self::value`].
     pub(crate) const fn resume(value: u64) -> Self {
         Self(value)
     }
@@ -30,7 +32,7 @@ impl Digest {
         self.word(number.cast_unsigned());
     }
 
-    /// Mixes in the length and the bytes, so that no two sequences of slices run together.
+    /// Hashes the length and then the bytes, so that the boundaries between slices matter.
     pub(crate) fn bytes(&mut self, bytes: &[u8]) {
         self.word(bytes.len() as u64);
         let (pairs, rest) = bytes.as_chunks::<16>();
@@ -54,6 +56,6 @@ fn halves(pair: &[u8; 16]) -> [u64; 2] {
 
 const fn fold(left: u64, right: u64) -> u64 {
     let product = left as u128 * right as u128;
-    // The sum, unlike the xor of the halves alone, keeps a zero factor from erasing the other.
+    // Adding `left` keeps a zero factor from erasing the hash so far.
     (product as u64 ^ (product >> 64) as u64).wrapping_add(left.rotate_left(32))
 }

@@ -1,3 +1,5 @@
+//! Watch events, read from the key history.
+
 use crate::changes::Change;
 use crate::history::{History, Version};
 use crate::keyspace::Keyspace;
@@ -5,57 +7,57 @@ use crate::planted::{Bug, has};
 use crate::range::{bounds, key_value};
 use crate::{Key, KeyValue, Rejection, Value};
 
-/// One thing that happened to one key.
+/// A watch event: a put or a delete of one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    /// Whether the key was deleted; written otherwise.
+    /// `true` for a delete, `false` for a put.
     pub is_delete: bool,
-    /// The key as it was written; of a deleted one only the key and the revision.
+    /// The written key-value pair. For a delete, only the key and the revision are set.
     pub kv: KeyValue,
-    /// The key as it was before, if that was asked for, it existed, and it is still known.
+    /// The previous key-value pair, if it was requested, existed and is not compacted.
     pub previous: Option<KeyValue>,
 }
 
-/// A write that has not been looked at more closely yet.
+/// A reference to one write. Its revision and key are available without building the [`Event`].
 #[derive(Clone, Copy, Debug)]
 pub struct EventRef<'a> {
     keyspace: &'a Keyspace,
     change: &'a Change,
 }
 
-/// A key or a range of keys, as a watch or a permission names it.
+/// A key or a non-empty key range of a watch or a permission.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct KeyRange {
     key: Key,
-    /// Empty for the one key, a single zero byte for no end.
+    /// The exclusive end. Empty means the single key, and one zero byte means unbounded.
     range_end: Key,
 }
 
 impl KeyRange {
-    /// The range of these two, which mean what they mean in a [`Range`](crate::Range); `None` if no
-    /// key can be in it.
+    /// Creates a range from bounds as in [`Range`](crate::Range). Returns `None` if the range is
+    /// empty.
     pub fn new(key: Key, range_end: Key) -> Option<Self> {
         let is_single = range_end.is_empty();
         let has_room = is_single || bounds(key.as_bytes(), range_end.as_bytes()).is_some();
         has_room.then_some(Self { key, range_end })
     }
 
-    /// The only key in it, if it is of one key.
+    /// Returns the key if this is a single-key range.
     pub fn single(&self) -> Option<&Key> {
         self.range_end.is_empty().then_some(&self.key)
     }
 
-    /// The first key that can be in it.
+    /// Returns the inclusive start.
     pub const fn start(&self) -> &Key {
         &self.key
     }
 
-    /// The first key after it; `None` if it goes on to the last key. Not of a [`Self::single`] one.
+    /// Returns the exclusive end, or `None` if unbounded. Meaningless for a [`Self::single`] key.
     pub fn end(&self) -> Option<&Key> {
         (self.range_end.as_bytes() != [0]).then_some(&self.range_end)
     }
 
-    /// Whether `key` is in it.
+    /// Returns whether the range contains `key`.
     pub fn contains(&self, key: &Key) -> bool {
         match self.single() {
             Some(single) => single == key,
@@ -65,10 +67,10 @@ impl KeyRange {
 }
 
 impl Keyspace {
-    /// Everything that was written at `revision` or later, in the order in which it was written.
+    /// Returns all writes from `revision` on, in order.
     ///
     /// # Errors
-    /// [`Rejection::Compacted`]: what happened then is not known any more.
+    /// [`Rejection::Compacted`] if `revision` is below the compacted revision.
     pub fn events_since(
         &self,
         revision: i64,
@@ -82,17 +84,18 @@ impl Keyspace {
 }
 
 impl EventRef<'_> {
-    /// When.
+    /// Returns the revision of the write.
     pub const fn revision(&self) -> i64 {
         self.change.revision
     }
 
-    /// To which key.
+    /// Returns the written key.
     pub const fn key(&self) -> &Key {
         &self.change.key
     }
 
-    /// What. `None` of a write that a later one of the same, now compacted revision has replaced.
+    /// Builds the event. Returns `None` if a later write of the same revision replaced this one and
+    /// compaction has dropped it.
     pub fn event(&self, with_previous: bool) -> Option<Event> {
         let Change { revision, sub, key } = self.change;
         let (key, history) = self.keyspace.state.keys.get_key_value(key)?;
@@ -113,7 +116,7 @@ impl EventRef<'_> {
         Some(Event { is_delete: version.is_tombstone(), kv, previous })
     }
 
-    /// What the key was at the revision before.
+    /// Returns the key's version at the previous revision, unless that is compacted.
     fn previous<'a>(&self, history: &'a History) -> Option<&'a Version> {
         let before = self.change.revision - 1;
         (before >= self.keyspace.state.compacted).then(|| history.at(before)).flatten()

@@ -1,9 +1,11 @@
+//! The version history (MVCC) of a single key.
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use crate::Value;
 
-/// What one write left of a key.
+/// One version of a key: the result of a put, or the tombstone of a delete.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Version {
     /// The revision of the write.
@@ -12,11 +14,11 @@ pub(crate) struct Version {
     pub(crate) create_revision: i64,
     /// Writes since the key was created; zero in a tombstone.
     pub(crate) version: i64,
-    /// The lease; zero for none.
+    /// The ID of the attached lease, or zero for none.
     pub(crate) lease: i64,
-    /// The value; `None` in a tombstone, which a delete leaves.
+    /// The value, or `None` in a tombstone.
     pub(crate) value: Option<Value>,
-    /// The place of the write among the writes of its revision, from zero.
+    /// The sub-revision: the zero-based position among the writes of the same revision.
     pub(crate) sub: u32,
 }
 
@@ -33,7 +35,7 @@ impl Version {
         (!self.is_tombstone()).then_some(self)
     }
 
-    /// When it was written.
+    /// Returns the revision and sub-revision of the write.
     pub(crate) const fn at(&self) -> (i64, u32) {
         (self.mod_revision, self.sub)
     }
@@ -45,7 +47,7 @@ impl Version {
 /// always one.
 #[derive(Clone, Debug)]
 pub(crate) struct History {
-    /// Apart from the others, because most reads want it, and most keys have no other.
+    /// Stored separately, because most reads need it and most keys have no other version.
     latest: Version,
     older: Option<Arc<Older>>,
 }
@@ -58,22 +60,22 @@ enum Older {
     Many(Blocks),
 }
 
-/// Superseded versions, in blocks, so that a snapshot that shares them makes the next write copy
-/// one block and not all of a busy key's past.
+/// Superseded versions in blocks. If a snapshot shares them, the next write copies one block
+/// instead of the whole history.
 #[derive(Clone, Debug)]
 struct Blocks {
-    /// Never empty, and no block is.
+    /// Never empty, and contains no empty block.
     blocks: VecDeque<Arc<VecDeque<Version>>>,
 }
 
 const BLOCK_VERSIONS_MAX: usize = 64;
 
-/// What is superseded, seen from a write of the same key.
+/// Selects the versions that a write makes obsolete.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Superseded {
-    /// Every version before the write at this place.
+    /// All versions before the write at this revision and sub-revision.
     By((i64, u32)),
-    /// The same, and the write's own version if it was a delete.
+    /// Like `By`, plus the write's own version if it is a tombstone.
     ByOrDelete((i64, u32)),
 }
 
@@ -86,7 +88,7 @@ impl History {
         &self.latest
     }
 
-    /// The key as it stood at `revision`; `None` if it did not exist then.
+    /// Returns the version visible at `revision`, or `None` if the key did not exist then.
     pub(crate) fn at(&self, revision: i64) -> Option<&Version> {
         if self.latest.mod_revision <= revision {
             return self.latest.live();
@@ -95,7 +97,7 @@ impl History {
     }
 
     pub(crate) fn push(&mut self, version: Version) {
-        debug_assert!(version.at() > self.latest.at(), "versions are written in their order");
+        debug_assert!(version.at() > self.latest.at(), "versions are pushed in ascending order");
         let superseded = std::mem::replace(&mut self.latest, version);
         match &mut self.older {
             Some(older) => Arc::make_mut(older).push(superseded),
@@ -103,8 +105,8 @@ impl History {
         }
     }
 
-    /// Takes the latest version back; returns it, or `None` if it was the only one, in which case
-    /// the key must go.
+    /// Removes and returns the latest version. Returns `None` if it is the only one, and the caller
+    /// must then remove the key.
     pub(crate) fn pop_latest(&mut self) -> Option<Version> {
         let older = Arc::make_mut(self.older.as_mut()?);
         let (version, is_empty) = older.pop(Blocks::pop_back);
@@ -114,7 +116,7 @@ impl History {
         Some(std::mem::replace(&mut self.latest, version))
     }
 
-    /// What the write at `at`, which is one of this key's, left of the key.
+    /// Returns the version written at exactly this revision and sub-revision.
     pub(crate) fn written(&self, at: (i64, u32)) -> Option<&Version> {
         if self.latest.at() == at {
             return Some(&self.latest);
@@ -122,7 +124,7 @@ impl History {
         self.older.as_ref()?.written(at)
     }
 
-    /// Whether [`Self::pop_superseded`] would drop something.
+    /// Returns whether [`Self::pop_superseded`] would drop a version.
     pub(crate) fn has_superseded(&self, by: Superseded) -> bool {
         let Some(older) = &self.older else { return false };
         let oldest = older.oldest();
@@ -148,14 +150,14 @@ impl History {
         Some(version)
     }
 
-    /// Whether nothing is left but a tombstone written at or before `at`.
+    /// Returns whether only a tombstone written at or before `at` remains.
     pub(crate) fn is_dead(&self, at: (i64, u32)) -> bool {
         self.older.is_none() && self.latest.is_tombstone() && self.latest.at() <= at
     }
 
-    /// Every version that a compaction at `compacted` leaves visible, oldest first: what can be
-    /// read, and a delete at that very revision, which a watch can still ask for. The same before
-    /// and after the superseded ones were swept away.
+    /// Returns the versions that survive a compaction at `compacted`, oldest first. They include a
+    /// tombstone at exactly that revision, which a watch can still read. Sweeping does not change
+    /// the result.
     pub(crate) fn visible(&self, compacted: i64) -> impl Iterator<Item = &Version> {
         let mut versions = self.versions().peekable();
         std::iter::from_fn(move || {
@@ -214,7 +216,7 @@ impl Older {
         }
     }
 
-    /// Takes the version at one end. If the flag is set, the caller must drop `self`.
+    /// Removes the version at one end. If the returned flag is set, the caller must drop `self`.
     fn pop(&mut self, end: fn(&mut Blocks) -> (Version, bool)) -> (Version, bool) {
         match self {
             Self::One(only) => (only.clone(), true),
@@ -250,7 +252,7 @@ impl Blocks {
         }
     }
 
-    /// The last version, and whether it was the only one.
+    /// Removes the newest version. The flag is set if none remains.
     fn pop_back(&mut self) -> (Version, bool) {
         let block = Arc::make_mut(self.blocks.back_mut().expect("there is always a block"));
         let version = block.pop_back().expect("no block is empty");
@@ -260,7 +262,7 @@ impl Blocks {
         (version, self.blocks.is_empty())
     }
 
-    /// The first version, and whether it was the only one.
+    /// Removes the oldest version. The flag is set if none remains.
     fn pop_front(&mut self) -> (Version, bool) {
         let block = Arc::make_mut(self.blocks.front_mut().expect("there is always a block"));
         let version = block.pop_front().expect("no block is empty");

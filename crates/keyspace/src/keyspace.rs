@@ -1,3 +1,5 @@
+//! The state machine: applies commands and tracks size and hashes.
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -16,38 +18,38 @@ use crate::{
     AuthState, Authorized, Command, Key, Member, Operation, Rejection, Reply, Value, validate,
 };
 
-/// The members that made themselves known, by their number.
+/// The members that have published their name and URLs, by member ID.
 pub type Members = BTreeMap<NodeId, Member>;
 
-/// The replicated state machine: every key at every revision that was not compacted away.
+/// The replicated state machine: all keys at all revisions since the last compaction.
 ///
 /// **Invariants**
-/// - The revision is 1 when empty, and one greater after each command that wrote something.
-/// - The compacted revision is not greater; no reply tells what stood before it.
-/// - Every write of a greater revision than the compacted one stands in a history and in `changes`;
-///   earlier ones stand in `changes` only while they wait to be swept.
+/// - The revision starts at 1 and increases by one with each command that writes a key.
+/// - The compacted revision never exceeds it, and no reply exposes an earlier state.
+/// - Every write after the compacted revision is in a key's history and in `changes`. Earlier
+///   writes stay in `changes` only until they are swept.
 ///
 /// A clone is cheap: it shares the data, and each side copies what it changes.
 #[derive(Clone, Debug)]
 pub struct Keyspace {
-    /// All that can be read.
+    /// The readable state.
     pub(crate) state: Snapshot,
-    /// When what was written: the order that histories, which go by key, do not show.
+    /// The writes in revision order. The histories in `state` are ordered by key.
     pub(crate) changes: Changes,
-    /// How many keys exist now.
+    /// Number of keys that currently exist.
     pub(crate) live: usize,
     /// See [`Self::size_bytes`].
     pub(crate) size: u64,
 }
 
-/// What a key costs beside its bytes: its place in a tree whose nodes are two thirds full.
+/// Memory overhead of a key in bytes: its slot in a tree whose nodes are two thirds full.
 const KEY_SIZE: u64 = (size_of::<(Key, History)>() as u64) * 3 / 2;
-/// What a change costs in the index from revision to keys.
+/// Memory used by one entry of the revision index, in bytes.
 pub(crate) const CHANGE_SIZE: u64 = size_of::<Change>() as u64;
-/// What a shared run of bytes costs beside the bytes: two counters and the allocator's own.
+/// Overhead of an `Arc` allocation in bytes: two counters and allocator metadata.
 const SHARED_SIZE: u64 = 24;
 
-/// What etcd adds to every write when it looks at its quota, in bytes.
+/// The bytes that etcd adds to each write in its quota check.
 const QUOTA_OVERHEAD: u64 = 256;
 
 impl Default for Keyspace {
@@ -57,7 +59,7 @@ impl Default for Keyspace {
 }
 
 impl Keyspace {
-    /// The empty keyspace, at revision 1.
+    /// Creates an empty keyspace at revision 1.
     pub fn new() -> Self {
         Self {
             state: Snapshot {
@@ -77,27 +79,26 @@ impl Keyspace {
         }
     }
 
-    /// Applies the committed entry at `index`. A rejection is an answer like any other: every node
-    /// gives the same, and nothing has changed but the applied index.
+    /// Applies the committed entry at `index`. Rejections are deterministic, and change only the
+    /// applied index.
     ///
     /// # Errors
-    /// The command is malformed, or whoever gave it may not do it as things are now, or it breaks a
-    /// rule of its own, or does not fit the state.
+    /// The command is malformed, unauthorized, invalid, or not applicable to the current state.
     ///
     /// # Panics
-    /// `index` is not after the last one applied: the caller feeds the log in its order.
+    /// `index` is not greater than the last applied index.
     pub fn apply(&mut self, index: Index, command: &[u8]) -> Result<Reply, Rejection> {
         self.apply_with(index, command, Room::default())
     }
 
-    /// As [`Self::apply`], where nobody waits for the answer: what a transaction reads is left out
-    /// of it.
+    /// Like [`Self::apply`], but skips the reads of a transaction. Use it if no client waits for
+    /// the reply.
     ///
     /// # Errors
-    /// As [`Self::apply`].
+    /// See [`Self::apply`].
     ///
     /// # Panics
-    /// As [`Self::apply`].
+    /// See [`Self::apply`].
     pub fn apply_without_reads(
         &mut self,
         index: Index,
@@ -112,26 +113,26 @@ impl Keyspace {
         self.execute(command, room)
     }
 
-    /// As [`Self::apply`], with a command that was read already, whoever gave it.
+    /// Like [`Self::apply`], but takes a decoded command and does not check permissions.
     ///
     /// # Errors
-    /// As [`Self::apply`].
+    /// See [`Self::apply`].
     ///
     /// # Panics
-    /// As [`Self::apply`].
+    /// See [`Self::apply`].
     pub fn apply_command(&mut self, index: Index, command: Command) -> Result<Reply, Rejection> {
         self.skip_entry(index);
         self.execute(command, Room::default())
     }
 
-    /// Takes note of the committed entry at `index`, which holds no command.
+    /// Advances the applied index past a committed entry that holds no command.
     ///
     /// # Panics
-    /// `index` is not after the last one applied.
+    /// `index` is not greater than the last applied index.
     pub fn skip_entry(&mut self, index: Index) {
         assert!(
             index > self.state.applied,
-            "entry {index} comes after {} was applied",
+            "entry {index} applied out of order: the applied index is {}",
             self.state.applied
         );
         self.state.applied = index;
@@ -163,61 +164,63 @@ impl Keyspace {
         }
     }
 
-    /// The index of the last entry applied.
+    /// Returns the index of the last applied entry.
     pub const fn applied(&self) -> Index {
         self.state.applied
     }
 
-    /// The revision of the last write; 1 before the first.
+    /// Returns the revision of the last write, or 1 before the first.
     pub const fn revision(&self) -> i64 {
         self.state.revision
     }
 
-    /// The revision of the last compaction, the oldest that can be read; zero before the first.
+    /// Returns the compacted revision, which is the oldest readable one, or zero before the first
+    /// compaction.
     pub fn compacted_revision(&self) -> i64 {
         self.state.compacted.max(0)
     }
 
-    /// How many keys exist at the present revision.
+    /// Returns the number of keys at the current revision.
     pub const fn key_count(&self) -> usize {
         self.live
     }
 
-    /// The members that made themselves known.
+    /// Returns the members that have published their name and URLs.
     pub const fn members(&self) -> &Members {
         &self.state.members
     }
 
-    /// About how much memory the keys, their history and the index by revision take, in bytes. It
-    /// depends on how much garbage was swept yet, so nodes may differ in it.
+    /// Returns the approximate memory use of keys, history and revision index in bytes. It depends
+    /// on the progress of sweeping, so it can differ between nodes.
     pub const fn size_bytes(&self) -> u64 {
         self.size
     }
 
-    /// Whether `command` could take the store over `quota` bytes, counted as etcd counts: deletes
-    /// and compactions never do, a transaction costs its dearer branch. The server asks before it
-    /// proposes and answers [`Rejection::NoSpace`]; applying never asks, because nodes may differ
-    /// in size and must not differ in their answers.
+    /// Returns whether `command` could take the store over `quota` bytes.
+    ///
+    /// As in etcd, deletes and compactions are free and a transaction costs its more expensive
+    /// branch. The server checks this before proposing and responds with [`Rejection::NoSpace`].
+    /// Applying never checks it, because sizes differ between nodes and replies must not.
     pub fn would_exceed(&self, command: &Command, quota: u64) -> bool {
         let cost = command.quota_cost();
         cost > 0 && self.size + cost > quota
     }
 
-    /// A hash that runs along with every change of the state: two nodes that applied the same
-    /// entries have the same one, and it costs nothing to ask. A rejected command leaves it alone.
+    /// Returns the running hash of all state changes, in constant time. Nodes that applied the same
+    /// entries have the same hash. Rejected commands do not change it.
     pub const fn applied_hash(&self) -> u64 {
         self.state.applied_hash
     }
 
-    /// A hash over the whole state as it can be read: the revision, the compacted revision, the
-    /// applied index, the members, the leases, every key and every version. It reads all of memory,
-    /// so it finds what [`Self::applied_hash`] cannot, damage that came later.
+    /// Hashes the whole readable state: revision, compacted revision, applied index, members,
+    /// leases, keys and versions. It reads all data, so unlike [`Self::applied_hash`] it detects
+    /// corruption that happened after a write.
     pub fn hash(&self) -> u64 {
         self.state.hash()
     }
 
-    /// The state as it is now, in constant time but for the members. It can be written out on
-    /// another thread while this goes on; what changes meanwhile is copied when it changes.
+    /// Returns a copy-on-write snapshot, which another thread can write out while commands
+    /// continue. Takes constant time, apart from copying the members.
     pub fn snapshot(&self) -> Snapshot {
         self.state.clone()
     }
@@ -229,8 +232,8 @@ impl Keyspace {
         self.state.applied_hash = digest.value();
     }
 
-    /// Writes `version` as the latest of `key`. Its creation and number are those of a new key; if
-    /// the key exists, they are corrected to go on from what is there.
+    /// Stores `version` as the latest version of `key`. The caller fills it in as for a new key. If
+    /// the key exists, the create revision and version number are corrected here.
     pub(crate) fn write(&mut self, key: Key, mut version: Version) {
         let mut digest = Digest::resume(self.state.applied_hash);
         digest.bytes(key.as_bytes());
@@ -249,7 +252,7 @@ impl Keyspace {
                         version.create_revision = latest.create_revision;
                         version.version = latest.version + 1;
                     }
-                    (false, true) => unreachable!("only what exists is deleted"),
+                    (false, true) => unreachable!("only existing keys are deleted"),
                     (false, false) => self.live -= 1,
                 }
                 version_digest(&mut digest, &version);
@@ -257,7 +260,7 @@ impl Keyspace {
                 stored.clone()
             }
             None => {
-                assert!(is_put, "only what exists is deleted");
+                assert!(is_put, "only existing keys are deleted");
                 self.live += 1;
                 self.size += key_size(&key);
                 version_digest(&mut digest, &version);
@@ -270,11 +273,11 @@ impl Keyspace {
         self.changes.push(Change { revision, sub, key });
     }
 
-    /// Takes the last write back, as if it had never been.
+    /// Rolls back the last write.
     pub(crate) fn unwrite(&mut self) {
         let change = self.changes.pop_latest().expect("every write left a change");
         let key = &change.key;
-        let history = self.state.keys.get_mut(key).expect("a key that was just written is there");
+        let history = self.state.keys.get_mut(key).expect("the key was just written");
         self.size -= CHANGE_SIZE;
         let was_live = !history.latest().is_tombstone();
         let tied = history.latest().lease;

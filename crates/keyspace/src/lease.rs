@@ -1,18 +1,20 @@
+//! The replicated state of one lease.
+
 use imbl::{OrdMap, OrdSet};
 
 use crate::Key;
 use crate::digest::Digest;
 
-/// The longest a lease may last, in seconds: etcd's bound, about 285 years.
+/// Maximum lease TTL in seconds. This is etcd's limit, about 285 years.
 pub const LEASE_SECONDS_MAX: i64 = 9_000_000_000;
 
-/// How many leases one command may end, or note the time of.
+/// Maximum number of leases in one expire or checkpoint command.
 pub const LEASES_MAX: usize = 1024;
 
-/// A lease: the keys that are tied to it are deleted when it ends.
+/// A lease. Its attached keys are deleted when it expires or is revoked.
 ///
-/// What stands here is the same on every node, so it says nothing about clocks: how much time has
-/// passed is known to the leader's [`LeaseTimers`](crate::LeaseTimers) alone.
+/// This state is replicated and contains no clock readings. Only the leader's
+/// [`LeaseTimers`](crate::LeaseTimers) tracks elapsed time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Lease {
     ttl: i64,
@@ -20,36 +22,36 @@ pub struct Lease {
     keys: OrdSet<Key>,
 }
 
-/// All leases, by their number.
+/// All leases by ID.
 pub(crate) type Leases = OrdMap<i64, Lease>;
 
-/// What a lease costs in memory beside its keys, in bytes.
+/// Memory used by a lease without its keys, in bytes.
 pub(crate) const LEASE_SIZE: u64 = (size_of::<(i64, Lease)>() as u64) * 3 / 2;
-/// What a key costs that is tied to a lease, beside the bytes that it shares with the store.
+/// Memory used per attached key in bytes, excluding the key bytes shared with the store.
 pub(crate) const TIED_SIZE: u64 = (size_of::<Key>() as u64) * 3 / 2;
 
 impl Lease {
-    /// A lease of `ttl` seconds that has all of its time.
+    /// Creates a lease. `ttl` and `remaining` are in seconds.
     pub(crate) const fn new(ttl: i64, remaining: i64, keys: OrdSet<Key>) -> Self {
         Self { ttl, remaining, keys }
     }
 
-    /// How long it lasts if nobody keeps it alive, in seconds; at least 1.
+    /// Returns the granted TTL in seconds, at least 1.
     pub const fn ttl(&self) -> i64 {
         self.ttl
     }
 
-    /// What a leader last noted as the time it still had, in seconds; the whole of it if none did.
+    /// Returns the remaining seconds at the last checkpoint, or the full TTL if there was none.
     pub const fn remaining(&self) -> i64 {
         self.remaining
     }
 
-    /// The keys that are tied to it, in ascending order.
+    /// Returns the attached keys in ascending order.
     pub fn keys(&self) -> impl ExactSizeIterator<Item = &Key> {
         self.keys.iter()
     }
 
-    /// The first of its keys and the last.
+    /// Returns the smallest and the largest attached key.
     pub(crate) fn ends(&self) -> Option<(&Key, &Key)> {
         Some((self.keys.get_min()?, self.keys.get_max()?))
     }
@@ -70,7 +72,7 @@ impl Lease {
         self.keys
     }
 
-    /// The keys are left out: they follow from what the keys say of themselves.
+    /// Hashes the lease without its keys, because each key's version already includes its lease ID.
     pub(crate) fn digest(&self, id: i64, digest: &mut Digest) {
         digest.number(id);
         digest.number(self.ttl);

@@ -1,3 +1,5 @@
+//! Applies the lease commands: grant, revoke, expire and checkpoint.
+
 use imbl::OrdSet;
 
 use crate::keyspace::Keyspace;
@@ -7,12 +9,12 @@ use crate::txn::Transaction;
 use crate::{Key, Rejection, Reply};
 
 impl Keyspace {
-    /// The lease of this number.
+    /// Looks up a lease by ID.
     pub fn lease(&self, id: i64) -> Option<&Lease> {
         self.state.leases.get(&id)
     }
 
-    /// All leases with their numbers, in ascending order.
+    /// Returns all leases in ascending order of ID.
     pub fn leases(&self) -> impl ExactSizeIterator<Item = (i64, &Lease)> {
         self.state.leases.iter().map(|(id, lease)| (*id, lease))
     }
@@ -54,13 +56,13 @@ impl Keyspace {
         Reply::LeaseCheckpoint { remaining }
     }
 
-    /// Adds a lease that is not there and that no key is tied to.
+    /// Inserts a new lease without attached keys. The ID must be unused.
     pub(crate) fn begin_lease(&mut self, id: i64, ttl: i64, remaining: i64) {
         self.size += LEASE_SIZE;
         self.state.leases.insert(id, Lease::new(ttl, remaining, OrdSet::new()));
     }
 
-    /// Takes the lease away and deletes its keys; whether it was there.
+    /// Removes the lease and deletes its keys. Returns whether it existed.
     fn end_lease(&mut self, id: i64) -> bool {
         let Some(lease) = self.state.leases.remove(&id) else { return false };
         self.size -= LEASE_SIZE;
@@ -76,8 +78,8 @@ impl Keyspace {
         true
     }
 
-    /// Moves `key` from the lease it was tied to before to the one it is tied to now; zero is none.
-    /// A lease that has just ended has let go of its keys already.
+    /// Moves `key` from lease `before` to lease `now`. Zero means no lease. Lease `before` may
+    /// already be removed.
     pub(crate) fn tie(&mut self, key: &Key, before: i64, now: i64) {
         if before == now {
             return;

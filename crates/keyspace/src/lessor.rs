@@ -1,3 +1,5 @@
+//! The leader's lease timers, which decide when leases expire.
+
 mod idle;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -10,70 +12,69 @@ use crate::lease::LEASES_MAX;
 use crate::planted::{Bug, has};
 use crate::{Command, Lease, Reply};
 
-/// The clock of the leases, which only the leader runs.
+/// Tracks lease deadlines on the leader.
 ///
-/// The log says which leases there are; how much of its time each has used up is known to the
-/// leader alone, by its own monotonic clock, and costs the log nothing while leases are kept alive.
-/// When a lease is over, that becomes a command in the log, and only then is it over.
+/// The log records which leases exist. Only the leader tracks their elapsed time, with its
+/// monotonic clock, so keep-alives normally need no log entry. A lease expires only when the
+/// leader's expire command is applied.
 ///
-/// **Why no lease ends early.** A new leader begins once everything before its leadership is
-/// applied, and gives each lease all the time that the log knows it to have, from then on. What an
-/// earlier leader granted began earlier. It deducts only time in which the log proves that there
-/// was no renewal. So no lease ends early, as long as what a lease was given is in the log or stems
-/// from the present leader. [`LeaseTtl::needs_checkpoint`] ensures the first. The caller ensures
-/// the second: an answer is valid only if the leader that gave it still led when the question was
-/// put.
+/// **Why no lease expires early.** A new leader starts its timers after it has applied all entries
+/// of earlier leaders. It gives each lease the full remaining time recorded in the log, counted
+/// from that moment, which is later than any earlier leader's grant or renewal. It deducts only
+/// time in which the log proves that there was no renewal. So no lease expires early if every
+/// renewal is either covered by the log or made by the current leader.
+/// [`LeaseTtl::needs_checkpoint`] ensures the first. The caller ensures the second: a response is
+/// valid only if its leader was still the leader when the request arrived.
 ///
-/// **How late one may end.** The time that a lease has used up is noted in the log each time that
-/// half of what was last noted is gone, so a change of leaders at most doubles what was left.
-/// A new leader also notes each inherited lease after 1, 2, 4, ... seconds until its first renewal.
-/// `lessor/idle.rs` adds up leaderships that are shorter than a second. An abandoned lease
-/// therefore ends however often the leader changes.
+/// **How late a lease can expire.** The leader checkpoints a lease whenever half of the last
+/// checkpointed time has passed, so a leader change at most doubles the remaining time. A new
+/// leader also checkpoints each inherited lease after 1, 2, 4, ... seconds until its first renewal.
+/// `lease_timers/idle.rs` adds up leaderships that are shorter than a second. An abandoned lease
+/// therefore expires however often the leader changes.
 ///
-/// What it is not: it decides nothing about keys, and nothing that it says counts before it is
-/// committed.
+/// The timers never change keys. Their commands take effect only after they are committed.
 #[derive(Debug, Default)]
 pub struct LeaseTimers {
     is_leading: bool,
     leases: BTreeMap<i64, Clock>,
-    /// When something is to be done about a lease; one entry at most for each.
+    /// The time of each lease's next checkpoint or expiry. At most one entry per lease.
     due: BTreeSet<(Time, i64)>,
     /// When the marker of this leadership is due, until it is proposed. See [`IdleTimes`].
     marker_at: Option<Time>,
     idle: IdleTimes,
 }
 
-/// Less is not noted, in seconds.
+/// Minimum remaining time that is checkpointed, in seconds.
 const NOTED_SECONDS_MIN: i64 = 1;
 
 #[derive(Clone, Copy, Debug)]
 struct Clock {
     ttl: i64,
     deadline: Time,
-    /// What the log knows it to have, in seconds.
+    /// The remaining seconds of the latest checkpoint, proposed or applied.
     noted: i64,
-    /// How many notes of ours that say less are on their way into the log.
+    /// Number of this leader's checkpoints below the full TTL that are proposed but not applied.
     noting: u32,
-    /// Its end is on its way into the log.
+    /// Whether the lease's expiry is proposed.
     is_ending: bool,
     /// The seconds that the lease had when this leadership began, until a renewal is in the log.
     inherited: Option<i64>,
 }
 
-/// How much time a lease has.
+/// The granted and the remaining TTL of a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaseTtl {
-    /// The whole of it, in seconds.
+    /// The granted TTL in seconds.
     pub ttl: i64,
-    /// What is left, in seconds, rounded down.
+    /// The remaining time in seconds, rounded down.
     pub remaining: i64,
-    /// The log knows of less than the lease was given. [`Command::LeaseCheckpoint`] with its whole
-    /// time must be applied before anybody is told that it was kept alive.
+    /// Set if the log may record less than the full TTL. The caller must apply a
+    /// [`Command::LeaseCheckpoint`] with the full TTL before it acknowledges the keep-alive.
     pub needs_checkpoint: bool,
 }
 
 impl LeaseTimers {
-    /// A leadership begins: everything before it is applied.
+    /// Starts the timers on a new leader. All entries of earlier leaders must be applied.
     pub fn begin<'a>(&mut self, now: Time, leases: impl Iterator<Item = (i64, &'a Lease)>) {
         self.end();
         self.is_leading = true;
@@ -83,13 +84,13 @@ impl LeaseTimers {
         }
     }
 
-    /// The leadership is over; another one's clock counts.
+    /// Stops the timers because this node is no longer the leader.
     pub fn end(&mut self) {
         *self = Self { idle: std::mem::take(&mut self.idle), ..Self::default() };
     }
 
-    /// Records that the opening entry of any leadership was applied. Every member calls this, and
-    /// passes every later reply to [`Self::applied`]. Installing a snapshot requires a new lessor.
+    /// Records that the first entry of any leadership was applied. Every member calls this, and
+    /// passes every later reply to [`Self::applied`]. Installing a snapshot requires new timers.
     pub fn opened<'a>(&mut self, now: Time, leases: impl Iterator<Item = (i64, &'a Lease)>) {
         self.idle.opened(now, leases.map(|(id, _)| id));
     }
@@ -115,12 +116,12 @@ impl LeaseTimers {
         }
     }
 
-    /// Whether this clock counts.
+    /// Returns whether the timers are running, which they do only on the leader.
     pub const fn is_leading(&self) -> bool {
         self.is_leading
     }
 
-    /// A lease was granted.
+    /// Starts the timer of a newly granted lease. Does nothing on a follower.
     pub fn granted(&mut self, now: Time, id: i64, ttl: i64) {
         if self.is_leading {
             self.ended(id);
@@ -128,11 +129,11 @@ impl LeaseTimers {
         }
     }
 
-    /// A note about a lease was applied.
+    /// Records an applied checkpoint.
     pub fn noted(&mut self, id: i64, seconds: i64) {
         self.idle.forget(id);
         self.advance(id, |clock| {
-            // Only who keeps a lease alive notes the whole of its time; notes of ours say less.
+            // Only a keep-alive checkpoints the full TTL. The timers' checkpoints are lower.
             if seconds < clock.ttl {
                 clock.noting = clock.noting.saturating_sub(1);
             } else {
@@ -142,7 +143,7 @@ impl LeaseTimers {
         });
     }
 
-    /// A lease has ended.
+    /// Removes the timer of an expired or revoked lease.
     pub fn ended(&mut self, id: i64) {
         self.idle.forget(id);
         if let Some(clock) = self.leases.remove(&id) {
@@ -150,8 +151,8 @@ impl LeaseTimers {
         }
     }
 
-    /// Gives a lease all of its time again; `None` if there is none of this number, or its end is
-    /// on its way.
+    /// Resets a lease to its full TTL. Returns `None` if the lease is unknown or its expiry is
+    /// already proposed.
     pub fn renew(&mut self, now: Time, id: i64) -> Option<LeaseTtl> {
         let clock = self.leases.get_mut(&id).filter(|clock| !clock.is_ending)?;
         self.due.remove(&(clock.next(), id));
@@ -162,14 +163,14 @@ impl LeaseTimers {
         Some(LeaseTtl { ttl: clock.ttl, remaining: clock.ttl, needs_checkpoint })
     }
 
-    /// How much time a lease has; `None` as in [`Self::renew`].
+    /// Returns the TTL of a lease, or `None` in the same cases as [`Self::renew`].
     pub fn time(&self, now: Time, id: i64) -> Option<LeaseTtl> {
         let clock = self.leases.get(&id).filter(|clock| !clock.is_ending)?;
         Some(LeaseTtl { ttl: clock.ttl, remaining: clock.remaining(now), needs_checkpoint: false })
     }
 
-    /// What must be proposed now, if anything: that leases end, or how much time they have. Call
-    /// [`Self::proposed`] with it once it is in the leader's own log, and then ask again.
+    /// Returns the expire or checkpoint command that is due, if any. After appending it to the
+    /// leader's log, call [`Self::proposed`] and then this method again.
     pub fn due(&self, now: Time) -> Option<Command> {
         if self.marker_at.is_some() {
             return Some(Command::LeaseCheckpoint { remaining: Vec::new() });
@@ -181,15 +182,15 @@ impl LeaseTimers {
         if !ids.is_empty() {
             return Some(Command::LeaseExpire { ids });
         }
-        // Rounded up: the next leader may begin at once, and must not end it early. At least a
-        // second has passed since the last note, so this one is smaller.
+        // Rounded up, because the next leader may start immediately and must not expire the lease
+        // early. At least a second has passed since the last checkpoint, so this one is smaller.
         let note = |id: i64| (id, self.leases[&id].remaining_at_most(now));
         let remaining: Vec<(i64, i64)> = due.map(note).collect();
         (!remaining.is_empty()).then_some(Command::LeaseCheckpoint { remaining })
     }
 
-    /// What [`Self::due`] gave is in the leader's log under its leadership. It is committed, or the
-    /// leadership ends.
+    /// Records that the leader appended the command from [`Self::due`] to its log. Either the
+    /// command commits or the leadership ends.
     pub fn proposed(&mut self, command: &Command) {
         match command {
             Command::LeaseExpire { ids } => {
@@ -210,7 +211,7 @@ impl LeaseTimers {
         }
     }
 
-    /// When [`Self::due`] has something, unless a lease is renewed or granted before.
+    /// Returns when [`Self::due`] next has a command, unless a lease is renewed or granted first.
     pub fn wake_at(&self) -> Time {
         self.marker_at.or_else(|| self.due.first().map(|(at, _)| *at)).unwrap_or(Time::NEVER)
     }
@@ -236,7 +237,7 @@ impl LeaseTimers {
 }
 
 impl Clock {
-    /// When something is to be done about it.
+    /// Returns the time of the lease's next checkpoint or its expiry.
     fn next(&self) -> Time {
         let doubling = self.inherited.map_or(0, |start| self.noted - (start - self.noted).max(1));
         let left = doubling.max(self.noted / 2);

@@ -1,10 +1,10 @@
-//! The replicated state machine: keys with many versions, revisions, transactions and compaction,
-//! with the semantics of etcd v3 (3.4).
+//! The replicated state machine: a multi-version key-value store with revisions, transactions and
+//! compaction. It follows the semantics of etcd v3 (3.4).
 //!
-//! A [`Keyspace`] is a function of the log: [`Keyspace::apply`] takes the entry at the next index
-//! and returns a reply, and every node that applied the same entries holds the same state, which
-//! [`Keyspace::hash`] lets them compare. It has no clock, no thread and no file. What it is not: it
-//! speaks no wire protocol (the server translates) and decides no order (consensus does).
+//! A [`Keyspace`] is a deterministic function of the log. [`Keyspace::apply`] takes the next entry
+//! and returns a reply. Nodes that applied the same entries hold the same state, which they can
+//! compare with [`Keyspace::hash`]. The crate uses no clock, thread or file. The server translates
+//! the wire protocol, and consensus orders the commands.
 //!
 //! ```
 //! use althing_core::Index;
@@ -20,16 +20,17 @@
 //! assert_eq!(found.kvs[0].value.as_bytes(), b"hello");
 //! ```
 //!
-//! How the server uses it: [`validate()`] and [`Keyspace::would_exceed`] before a command is
-//! proposed, [`Keyspace::apply`] for every committed command and [`Keyspace::skip_entry`] for
-//! committed entries that carry none, [`Keyspace::range`] and [`Keyspace::read_txn`] for reads,
-//! [`Keyspace::sweep`] when it has nothing better to do, and [`Keyspace::snapshot`] with
-//! [`Snapshot::write`] on another thread while writes go on.
+//! A server calls:
+//! - [`validate()`] and [`Keyspace::would_exceed`] before it proposes a command,
+//! - [`Keyspace::apply`] for each committed command, and [`Keyspace::skip_entry`] for other
+//!   entries,
+//! - [`Keyspace::range`] and [`Keyspace::read_txn`] for reads,
+//! - [`Keyspace::sweep`] when it is idle,
+//! - [`Keyspace::snapshot`], and then [`Snapshot::write`] on another thread while writes continue.
 //!
-//! [`Keyspace::events_since`] is what watches are made of, and a [`LeaseTimers`], which the leader
-//! runs, is the clock of the leases. Users and their rights are part of the state: a server
-//! proposes an [`Authorized`] command, which only [`Keyspace::authorize`] makes, and answers reads
-//! from a [`View`].
+//! Watches read [`Keyspace::events_since`]. The leader runs [`LeaseTimers`] to expire leases. Users
+//! and permissions are part of the state: a server proposes an [`Authorized`] command, which only
+//! [`Keyspace::authorize`] creates, and serves reads from a [`View`].
 
 mod alarms;
 mod auth;

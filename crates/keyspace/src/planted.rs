@@ -1,34 +1,35 @@
-//! Defects put in on purpose, to prove that the checkers of the simulator find them.
+//! Planted bugs, which prove that the simulator's checkers detect real defects.
 //!
-//! Without the crate's feature `planted-bugs` none has any effect.
+//! They have no effect without the feature `planted-bugs`. Each one is a separate statement that
+//! calls `planted`. Deleting that statement leaves the correct code.
 
 #[cfg(feature = "planted-bugs")]
 use std::cell::Cell;
 
-/// Defects that can be planted into the state machine.
+/// A bug that can be planted in the state machine.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
-    /// A write does not make a revision.
+    /// A write does not increment the revision.
     FreezesRevision,
-    /// A delete says what it deleted, and leaves it.
+    /// A delete reports keys as deleted but keeps them.
     DeletesNothing,
-    /// A transaction takes its first branch, whatever it compares.
+    /// A transaction always takes its success branch.
     ComparesNothing,
-    /// Nothing compares equal to what is not there.
+    /// Every comparison on a missing key fails.
     MissesAbsence,
     /// A compaction drops keys that exist.
     SweepsTheLiving,
-    /// A snapshot forgets when a key was created.
+    /// A snapshot stores the modification revision in place of the create revision.
     SnapshotsForgetCreation,
-    /// A watch is not told of the revision that it begins with.
+    /// A watch skips the events of its start revision.
     WatchesSkip,
-    /// A watch is not told that history was compacted away under it.
+    /// A watch that starts before the compacted revision gets no error.
     WatchesMissCompaction,
-    /// The clock gives a lease half of its time.
+    /// A lease expires after half of its TTL.
     ExpiresEarly,
-    /// A lease is called kept alive though the log knows of less.
+    /// A keep-alive is acknowledged although the log records a lower remaining TTL.
     SkipsNotes,
-    /// The keys of a lease outlive it.
+    /// The keys of a lease are not deleted when it ends.
     KeepsLeasedKeys,
 }
 
@@ -37,19 +38,19 @@ thread_local! {
     static PLANTED: Cell<Option<Bug>> = const { Cell::new(None) };
 }
 
-/// Plants this defect, or none, for all that this thread does from now on.
+/// Plants a bug for the current thread. `None` removes it.
 #[cfg(feature = "planted-bugs")]
 pub fn plant(bug: Option<Bug>) {
     PLANTED.set(bug);
 }
 
-/// Whether this defect is planted.
+/// Returns whether this bug is planted on the current thread.
 #[cfg(feature = "planted-bugs")]
 pub(crate) fn has(bug: Bug) -> bool {
     PLANTED.get() == Some(bug)
 }
 
-/// Whether this defect is planted: never.
+/// Returns `false`, because this build cannot plant bugs.
 #[cfg(not(feature = "planted-bugs"))]
 pub(crate) const fn has(_bug: Bug) -> bool {
     false

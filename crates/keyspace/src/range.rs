@@ -1,3 +1,5 @@
+//! Range reads with filters, sorting and limits.
+
 use std::cmp::Ordering;
 use std::ops::Bound;
 
@@ -8,50 +10,50 @@ use crate::{Key, KeyValue, RangeReply, Rejection, Snapshot, Value, prefix_end};
 /// A read of a key or a range of keys.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Range {
-    /// The key, or the first key of the range; not empty.
+    /// The key, or the first key of the range. Must not be empty.
     pub key: Key,
-    /// Empty for the one key; a single zero byte for every key from `key` on; otherwise the first
-    /// key after the range. [`prefix_end`] gives the end of a prefix.
+    /// The exclusive end of the range. Empty means the single key, and one zero byte means all keys
+    /// from `key` on. [`prefix_end`] computes the end for a prefix.
     pub range_end: Key,
-    /// The most keys to answer with; zero or less for all.
+    /// Maximum number of keys in the reply. Zero or less means no limit.
     pub limit: i64,
-    /// The revision to read at; zero or less for the present.
+    /// The revision to read at. Zero or less means the current revision.
     pub revision: i64,
-    /// The order of the answer.
+    /// The sort direction of the reply.
     pub sort_order: SortOrder,
-    /// What the order goes by. With another target than the key, no order means ascending, but, as
-    /// in etcd, the limit then cuts before the sort unless there is a filter.
+    /// The field to sort by. For a field other than the key, `SortOrder::None` means ascending. As
+    /// in etcd, the limit then applies before sorting unless there is a filter.
     pub sort_target: SortTarget,
-    /// Whether the node may answer from its own state without asking the cluster. The keyspace
-    /// carries this for the server and does not look at it.
+    /// Whether the node may serve the read from its local state, which can be stale. Only the
+    /// server uses this flag.
     pub serializable: bool,
-    /// Leave the values out.
+    /// Omits the values from the reply.
     pub keys_only: bool,
-    /// Answer with the count alone.
+    /// Returns only the count.
     pub count_only: bool,
-    /// Leave out keys last written before this revision; zero for none.
+    /// Omits keys last written before this revision. Zero disables the filter.
     pub min_mod_revision: i64,
-    /// Leave out keys last written after this revision; zero for none.
+    /// Omits keys last written after this revision. Zero disables the filter.
     pub max_mod_revision: i64,
-    /// Leave out keys created before this revision; zero for none.
+    /// Omits keys created before this revision. Zero disables the filter.
     pub min_create_revision: i64,
-    /// Leave out keys created after this revision; zero for none.
+    /// Omits keys created after this revision. Zero disables the filter.
     pub max_create_revision: i64,
 }
 
-/// The order of an answer. Keys that the target does not tell apart stay in ascending order.
+/// The sort direction of a range reply. Ties stay in ascending key order.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SortOrder {
-    /// As the sort target has it.
+    /// Unspecified. See [`Range::sort_target`].
     #[default]
     None,
-    /// Least first.
+    /// Smallest first.
     Ascend,
-    /// Greatest first.
+    /// Largest first.
     Descend,
 }
 
-/// What an answer is ordered by.
+/// The field that a range reply is sorted by.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SortTarget {
     /// The key.
@@ -68,12 +70,12 @@ pub enum SortTarget {
 }
 
 impl Range {
-    /// Reads one key.
+    /// Creates a read of a single key.
     pub fn key(key: impl Into<Key>) -> Self {
         Self { key: key.into(), ..Self::default() }
     }
 
-    /// Reads every key that begins with `prefix`.
+    /// Creates a read of all keys that start with `prefix`.
     pub fn prefix(prefix: impl Into<Key>) -> Self {
         let mut key = prefix.into();
         let range_end = prefix_end(key.as_bytes());
@@ -83,7 +85,7 @@ impl Range {
         Self { key, range_end, ..Self::default() }
     }
 
-    /// Reads every key.
+    /// Creates a read of all keys.
     pub fn all() -> Self {
         Self::prefix("")
     }
@@ -103,8 +105,8 @@ impl Range {
             && within(version.create_revision, self.min_create_revision, self.max_create_revision)
     }
 
-    /// How many matches to keep while walking the keys: one over the limit, to know of more. All of
-    /// them where they must be sorted first.
+    /// Returns how many matches the scan must collect: the limit plus one, to detect more results,
+    /// or all if they must be sorted first.
     fn keep(&self) -> usize {
         let in_walking_order = match (self.sort_target, self.sort_order) {
             (SortTarget::Key, _) => true,
@@ -133,11 +135,11 @@ impl Range {
     }
 }
 
-/// Where a walk over the keys begins and ends.
+/// The start and end of a key scan.
 pub(crate) type KeyBounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
 
-/// The keys from `key` to `range_end`, as the map's bounds; `None` if there can be none.
-/// Not for a `range_end` that is empty, which means the one key.
+/// Converts a key range to map bounds. Returns `None` if the range is empty. The caller must handle
+/// an empty `range_end`, which means a single key.
 pub(crate) fn bounds<'a>(key: &'a [u8], range_end: &'a [u8]) -> Option<KeyBounds<'a>> {
     if range_end == [0] {
         return Some((Bound::Included(key), Bound::Unbounded));
@@ -146,15 +148,15 @@ pub(crate) fn bounds<'a>(key: &'a [u8], range_end: &'a [u8]) -> Option<KeyBounds
 }
 
 impl Keyspace {
-    /// Reads. The reply shares its keys and values with the store.
+    /// Reads a key range. The reply shares its keys and values with the store.
     ///
     /// # Errors
-    /// The key is empty, or the revision is in the future or was compacted away.
+    /// The key is empty, or the revision is compacted or in the future.
     pub fn range(&self, request: &Range) -> Result<RangeReply, Rejection> {
         self.state.range(request)
     }
 
-    /// How many keys a read from `key` to `range_end` goes through, counted up to `max`.
+    /// Returns how many keys a scan from `key` to `range_end` visits, counting up to `max`.
     pub fn count_keys(&self, key: &Key, range_end: &Key, max: usize) -> usize {
         if range_end.is_empty() {
             return max.min(1);
@@ -165,18 +167,18 @@ impl Keyspace {
 }
 
 impl Snapshot {
-    /// As [`Keyspace::range`], at the snapshot's moment. A server that must not be held up reads
-    /// long ranges from a snapshot on another thread.
+    /// Like [`Keyspace::range`], but reads the snapshot. A server reads large ranges this way on
+    /// another thread, so that they do not block it.
     ///
     /// # Errors
-    /// As [`Keyspace::range`].
+    /// See [`Keyspace::range`].
     pub fn range(&self, request: &Range) -> Result<RangeReply, Rejection> {
         crate::validate_range(request)?;
         self.range_at(request, self.revision)
     }
 
-    /// Reads with `current` as the present, which inside a transaction that has written is the
-    /// revision it is writing.
+    /// Reads with `current` as the current revision. In a transaction that has written, this is the
+    /// revision being written.
     pub(crate) fn range_at(&self, request: &Range, current: i64) -> Result<RangeReply, Rejection> {
         let revision = self.readable(request.revision, current)?;
         if request.range_end.is_empty() {
@@ -230,7 +232,7 @@ impl Snapshot {
         }
     }
 
-    /// The revision that a read of `revision` reads at.
+    /// Resolves a requested revision, and rejects it if it is compacted or in the future.
     pub(crate) fn readable(&self, revision: i64, current: i64) -> Result<i64, Rejection> {
         if revision > current {
             return Err(Rejection::FutureRevision);
@@ -243,8 +245,7 @@ impl Snapshot {
     }
 }
 
-/// Sorts what the walk did not, cuts at the limit, and leaves out the values last, because they may
-/// have been sorted by.
+/// Sorts the reply and applies the limit. Drops the values last, because they can be the sort key.
 fn finish(request: &Range, reply: &mut RangeReply) {
     if request.sort_target != SortTarget::Key {
         reply.kvs.sort_by(|left, right| request.compare(left, right));

@@ -1,11 +1,13 @@
+//! The errors with which the keyspace rejects a request.
+
 use std::fmt;
 
 use althing_core::codec::DecodeError;
 
-/// Why a request is refused. Nothing was changed. Every node that is asked to apply the same
-/// command at the same place gives the same answer.
+/// The reason why a request was rejected. The state is unchanged. All nodes reject the same log
+/// entry with the same reason.
 ///
-/// The texts are etcd's own, because clients compare them.
+/// The messages are identical to etcd's, because clients compare them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rejection {
     /// The key is empty.
@@ -14,93 +16,92 @@ pub enum Rejection {
     ValueProvided,
     /// `ignore_lease` is set and a lease was given.
     LeaseProvided,
-    /// `ignore_value` or `ignore_lease` is set and there is no key to keep them of; also a
-    /// transaction's operation that asks for nothing.
+    /// `ignore_value` or `ignore_lease` is set and the key does not exist, or an operation of a
+    /// transaction is empty.
     KeyNotFound,
-    /// A branch of a transaction is over [`crate::OPERATIONS_MAX`].
+    /// A transaction exceeds [`crate::OPERATIONS_MAX`].
     TooManyOperations,
     /// A branch of a transaction writes a key twice, or writes and deletes it.
     DuplicateKey,
-    /// The sort order or target is none that there is. etcd 3.4 crashes; this is 3.5's answer.
+    /// The sort order or target is unknown. This is etcd 3.5's error, because etcd 3.4 crashes.
     InvalidSortOption,
-    /// The request is larger than the server takes.
+    /// The request exceeds the server's size limit.
     RequestTooLarge,
-    /// The revision was compacted away.
+    /// The requested revision is compacted.
     Compacted,
-    /// The revision has not happened yet.
+    /// The requested revision is greater than the current one.
     FutureRevision,
     /// The store is over its quota.
     NoSpace,
-    /// The user has made more requests than it may.
+    /// The user exceeded the request rate limit.
     TooManyRequests,
-    /// An alarm says that the members do not hold the same.
+    /// A corruption alarm is active: the members' data differs.
     Corrupt,
     /// The lease does not exist.
     LeaseNotFound,
-    /// There is a lease of this number already.
+    /// A lease with this ID already exists.
     LeaseExists,
-    /// The lease is to last longer than [`crate::LEASE_SECONDS_MAX`].
+    /// The TTL exceeds [`crate::LEASE_SECONDS_MAX`].
     LeaseTooLong,
-    /// No user was named, or the name is empty.
+    /// The request has no user, or the user name is empty.
     UserEmpty,
-    /// There is a user of this name already.
+    /// A user with this name already exists.
     UserExists,
-    /// There is no user of this name.
+    /// The user does not exist.
     UserNotFound,
-    /// The name of the role is empty.
+    /// The role name is empty.
     RoleEmpty,
-    /// There is a role of this name already.
+    /// A role with this name already exists.
     RoleExists,
-    /// There is no role of this name.
+    /// The role does not exist.
     RoleNotFound,
     /// The user does not have the role.
     RoleNotGranted,
-    /// The role does not have the right.
+    /// The role does not have the permission.
     PermissionNotGranted,
-    /// The request to grant a right says none.
+    /// The grant request contains no permission.
     PermissionNotGiven,
-    /// Users cannot be enabled without a user root.
+    /// Authentication cannot be enabled without the user `root`.
     RootUserMissing,
-    /// Users cannot be enabled while the user root does not have the role root.
+    /// Authentication cannot be enabled unless the user `root` has the role `root`.
     RootRoleMissing,
-    /// Users are not enabled.
+    /// Authentication is not enabled.
     AuthNotEnabled,
-    /// Name and password don't belong together.
+    /// The user name or password is wrong.
     AuthFailed,
-    /// While users are enabled, root must remain.
+    /// The user and role `root` cannot be removed while authentication is enabled.
     InvalidAuthManagement,
-    /// The user has no right to it.
+    /// The user lacks the required permission.
     PermissionDenied,
-    /// Nobody is known by the token, or not any more.
+    /// The token is unknown or no longer valid.
     InvalidAuthToken,
-    /// The log holds bytes that are no command of this version.
+    /// The log entry cannot be decoded as a command.
     Malformed(DecodeError),
 }
 
-/// Who has to act on a rejection; the server maps it to its protocol's status.
+/// The category of a rejection. The server maps it to a gRPC status code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RejectionKind {
-    /// The request is wrong by itself (gRPC: invalid argument).
+    /// The request is invalid in any state (gRPC: invalid argument).
     Request,
-    /// The request asks for a revision outside of what is kept, or for more time than there is
-    /// (gRPC: out of range).
+    /// The revision is not available, or the TTL is too large (gRPC: out of range).
     Range,
-    /// The state is not such that the request makes sense (gRPC: failed precondition).
+    /// The current state does not allow the request (gRPC: failed precondition).
     State,
     /// The request names something that does not exist (gRPC: not found).
     Missing,
-    /// Whoever asks: it has no right to that (gRPC: permission denied).
+    /// The client lacks a permission (gRPC: permission denied).
     Permission,
-    /// Whoever asks: it must sign in anew (gRPC: unauthenticated).
+    /// The client must authenticate again (gRPC: unauthenticated).
     Credentials,
-    /// The operator: space has run out (gRPC: resource exhausted).
+    /// A storage quota or rate limit is exceeded (gRPC: resource exhausted).
     Space,
-    /// Whoever wrote the log: a build that does not match this one, or a bug (gRPC: data loss).
+    /// The data is corrupt, or an incompatible build wrote the log (gRPC: data loss).
     Log,
 }
 
 impl Rejection {
-    /// Who has to act on it.
+    /// Returns the category of this rejection.
     pub const fn kind(self) -> RejectionKind {
         match self {
             Self::KeyNotProvided
@@ -172,7 +173,7 @@ impl fmt::Display for Rejection {
             Self::PermissionDenied => "etcdserver: permission denied",
             Self::InvalidAuthToken => "etcdserver: invalid auth token",
             Self::Malformed(error) => {
-                return write!(f, "the log holds a command that cannot be read: {error}");
+                return write!(f, "cannot decode a command in the log: {error}");
             }
         })
     }

@@ -1,122 +1,124 @@
+//! The results of commands and reads.
+
 use crate::{Key, SignIn, Value};
 
-/// What came of a command.
+/// The result of an applied command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// Of a put.
+    /// The result of a put.
     Put(PutReply),
-    /// Of a delete.
+    /// The result of a delete.
     DeleteRange(DeleteRangeReply),
-    /// Of a transaction.
+    /// The result of a transaction.
     Txn(TxnReply),
-    /// Of a compaction.
+    /// The history was compacted.
     Compact {
-        /// The keyspace's revision, which compacting does not change.
+        /// The current revision. Compaction does not change it.
         revision: i64,
     },
-    /// The member is known now.
+    /// The member's name and URLs were stored.
     PublishMember,
-    /// The lease has begun.
+    /// The lease was granted.
     LeaseGrant {
-        /// Its number.
+        /// The lease ID.
         id: i64,
-        /// How long it lasts, in seconds.
+        /// The granted TTL in seconds.
         ttl: i64,
-        /// The keyspace's revision, which granting does not change.
+        /// The current revision. A grant does not change it.
         revision: i64,
     },
-    /// The lease has ended.
+    /// The lease was revoked.
     LeaseRevoke {
-        /// Its number.
+        /// The lease ID.
         id: i64,
-        /// The keyspace's revision afterwards, which only grew if a key died with the lease.
+        /// The revision afterwards. It increased only if the lease had keys.
         revision: i64,
     },
-    /// These leases are over, whether or not they were before.
+    /// The leases expired, or were already gone.
     LeaseExpire {
-        /// Their numbers.
+        /// The lease IDs.
         ids: Vec<i64>,
     },
-    /// The time that these leases have was noted, of those that are still there.
+    /// The remaining TTLs were checkpointed for the leases that still exist.
     LeaseCheckpoint {
-        /// Each lease's number and what it has, in seconds.
+        /// Pairs of lease ID and remaining seconds.
         remaining: Vec<(i64, i64)>,
     },
-    /// Users and roles are now as asked.
+    /// The change to users or roles was applied.
     Auth {
-        /// The keyspace's revision, which this does not change.
+        /// The current revision. An auth change does not change it.
         revision: i64,
     },
-    /// The alarm is now as asked.
+    /// The alarm was raised or cleared.
     Alarm {
-        /// Whether it was not before.
+        /// Whether the alarm's state changed.
         is_changed: bool,
-        /// The keyspace's revision, which this does not change.
+        /// The current revision. An alarm does not change it.
         revision: i64,
     },
-    /// The password that was checked is still the user's.
+    /// The sign-in was accepted, because the checked password is still current.
     SignIn {
-        /// What was asked.
+        /// The accepted sign-in.
         sign_in: SignIn,
-        /// The keyspace's revision, which this does not change.
+        /// The current revision. A sign-in does not change it.
         revision: i64,
     },
 }
 
-/// A key as it stands at a revision.
+/// A key with its value and metadata at some revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyValue {
-    /// The key.
+    /// The key, never empty.
     pub key: Key,
-    /// The revision that created it, or created it anew after a delete.
+    /// The revision that created the key, or re-created it after a delete.
     pub create_revision: i64,
     /// The revision that wrote this version.
     pub mod_revision: i64,
-    /// The number of writes since it was created, this one included.
+    /// The number of writes since the key was created, including this one.
     pub version: i64,
-    /// The value; empty where only keys were asked for.
+    /// The value. Empty if the request asked for keys only.
     pub value: Value,
-    /// The lease it dies with; zero for none.
+    /// The ID of the attached lease, or zero for none.
     pub lease: i64,
 }
 
-/// What a range read.
+/// The result of a range read.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RangeReply {
-    /// The keyspace's revision, not the one that was read at.
+    /// The current revision, even if the read was at an older one.
     pub revision: i64,
-    /// What was found, in the order asked for.
+    /// The matching key-value pairs in the requested order.
     pub kvs: Vec<KeyValue>,
-    /// Whether the limit cut something off.
+    /// Whether the limit truncated the result.
     pub more: bool,
-    /// How many keys the range holds at the revision read, before limit and filters.
+    /// The number of keys in the range at the read revision, before limit and filters.
     pub count: i64,
 }
 
-/// What a put did.
+/// The result of a put.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PutReply {
     /// The revision of the write.
     pub revision: i64,
-    /// What the key was before, if that was asked for and it existed.
+    /// The previous key-value pair, if it was requested and existed.
     pub previous: Option<KeyValue>,
 }
 
-/// What a delete did.
+/// The result of a delete.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeleteRangeReply {
-    /// The keyspace's revision afterwards, which only grew if something was deleted.
+    /// The revision afterwards. It increased only if a key was deleted.
     pub revision: i64,
-    /// How many keys were deleted.
+    /// The number of deleted keys.
     pub deleted: i64,
-    /// What was deleted, in the order of the keys, if that was asked for.
+    /// The deleted key-value pairs in key order, if they were requested.
     pub previous: Vec<KeyValue>,
 }
 
-/// What a transaction did.
+/// The result of a transaction.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TxnReply {
-    /// The keyspace's revision afterwards. Zero for a transaction inside another one, as in etcd.
+    /// The revision afterwards. Zero for a nested transaction, as in etcd.
     pub revision: i64,
     /// Whether every comparison held.
     pub succeeded: bool,
@@ -124,17 +126,17 @@ pub struct TxnReply {
     pub replies: Vec<OperationReply>,
 }
 
-/// What one operation of a transaction did.
+/// The result of one operation of a transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OperationReply {
-    /// Of a range.
+    /// The result of a range read.
     Range(RangeReply),
-    /// Of a range that was not read: nobody waits for the answer, or it would be too large.
+    /// The range read was skipped, because no client waits for the reply or the reply is too large.
     Skipped,
-    /// Of a put.
+    /// The result of a put.
     Put(PutReply),
-    /// Of a delete.
+    /// The result of a delete.
     DeleteRange(DeleteRangeReply),
-    /// Of a transaction inside.
+    /// The result of a nested transaction.
     Txn(TxnReply),
 }

@@ -1,3 +1,5 @@
+//! Rebuilds and validates a keyspace from a snapshot stream.
+
 use std::fmt;
 use std::sync::Arc;
 
@@ -14,24 +16,24 @@ use crate::keyspace::{CHANGE_SIZE, Keyspace, key_size, version_size};
 use crate::snapshot::{FORMAT, FORMAT_MIN, MAGIC, Tag};
 use crate::{AuthState, Key, LEASE_SECONDS_MAX, Snapshot, Value};
 
-/// The longest record: a value as long as an entry can carry, and its fields. What is longer is
-/// damage, and is not waited for.
+/// Maximum record size in bytes: the largest value plus its fields. A longer length is treated as
+/// corruption and fails immediately.
 const RECORD_SIZE_MAX: usize = Entry::PAYLOAD_SIZE_MAX + 1024;
 
-/// Builds a keyspace from the stream that [`crate::Snapshot::write`] produced, as it comes in.
+/// Incrementally builds a keyspace from the output of [`crate::Snapshot::write`].
 ///
-/// It holds what it built and less than one record more, and believes nothing: neither lengths nor
-/// order nor that the stream came whole.
+/// Buffers less than one record between calls. Validates lengths, order and completeness of the
+/// stream.
 #[derive(Debug)]
 pub struct Restore {
     stage: Stage,
-    /// The beginning of a record whose rest has not come.
+    /// The received part of an incomplete record.
     pending: Vec<u8>,
     digest: Digest,
     keyspace: Keyspace,
-    /// The key whose versions are coming.
+    /// The key whose versions are being read.
     key: Option<(Key, Option<History>)>,
-    /// The writes since the compacted revision, by key; sorted by revision in the end.
+    /// The writes since the compacted revision, in key order. `finish` sorts them by revision.
     changes: Vec<Change>,
 }
 
@@ -46,29 +48,29 @@ enum Stage {
     Failed(RestoreError),
 }
 
-/// Why a stream is not a snapshot. Nothing of it is used.
+/// The reason why a snapshot stream is invalid. None of its data is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RestoreError {
-    /// It is something else, or of a format that this build does not know.
+    /// The stream is not a snapshot, or its format version is not supported.
     Foreign,
-    /// It ends too early.
+    /// The stream ends before the end record.
     Truncated,
-    /// A record cannot be read.
+    /// A record cannot be decoded.
     Unreadable(DecodeError),
     /// The records contradict one another.
     Inconsistent(&'static str),
-    /// The hash at its end is not that of what came before.
+    /// The checksum in the end record does not match the data.
     Damaged,
 }
 
 impl fmt::Display for RestoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Foreign => f.write_str("not a snapshot that this build can read"),
-            Self::Truncated => f.write_str("the snapshot ends too early"),
-            Self::Unreadable(error) => write!(f, "the snapshot cannot be read: {error}"),
-            Self::Inconsistent(what) => write!(f, "the snapshot contradicts itself: {what}"),
-            Self::Damaged => f.write_str("the snapshot is damaged: its hash does not match"),
+            Self::Foreign => f.write_str("not a snapshot, or an unsupported snapshot format"),
+            Self::Truncated => f.write_str("the snapshot is truncated"),
+            Self::Unreadable(error) => write!(f, "cannot decode the snapshot: {error}"),
+            Self::Inconsistent(what) => write!(f, "the snapshot is inconsistent: {what}"),
+            Self::Damaged => f.write_str("the snapshot is corrupt: checksum mismatch"),
         }
     }
 }
@@ -88,7 +90,7 @@ impl Default for Restore {
 }
 
 impl Restore {
-    /// Nothing has come yet.
+    /// Creates a restore that expects the start of a stream.
     pub fn new() -> Self {
         Self {
             stage: Stage::Head,
@@ -100,16 +102,15 @@ impl Restore {
         }
     }
 
-    /// Whether nothing has come at all. A snapshot without a state is what the group's witness
-    /// gets.
+    /// Returns whether no bytes were fed. A witness receives such an empty snapshot.
     pub fn is_blank(&self) -> bool {
         self.stage == Stage::Head && self.pending.is_empty()
     }
 
-    /// Takes the next bytes of the stream, cut anywhere.
+    /// Consumes the next bytes of the stream, which may be split at any position.
     ///
     /// # Errors
-    /// What came cannot be part of a snapshot. Every later call says the same.
+    /// The data is not part of a valid snapshot. All later calls return the same error.
     pub fn feed(&mut self, bytes: &[u8]) -> Result<(), RestoreError> {
         if let Stage::Failed(error) = self.stage {
             return Err(error);
@@ -129,10 +130,10 @@ impl Restore {
         }
     }
 
-    /// The keyspace, if the whole stream came.
+    /// Returns the restored keyspace.
     ///
     /// # Errors
-    /// It did not, or [`Self::feed`] failed before.
+    /// The stream is incomplete, or [`Self::feed`] failed earlier.
     pub fn finish(mut self) -> Result<Keyspace, RestoreError> {
         match self.stage {
             Stage::Done => {}
@@ -146,7 +147,7 @@ impl Restore {
             .changes
             .is_sorted_by(|one, next| (one.revision, one.sub) < (next.revision, next.sub))
         {
-            return Err(RestoreError::Inconsistent("two writes at the same place"));
+            return Err(RestoreError::Inconsistent("two writes with the same sub-revision"));
         }
         self.keyspace.size += CHANGE_SIZE * self.changes.len() as u64;
         for change in self.changes {
@@ -155,7 +156,8 @@ impl Restore {
         Ok(self.keyspace)
     }
 
-    /// Takes every whole record from the front of `bytes`; returns how many bytes they were.
+    /// Processes all complete records at the start of `bytes`. Returns the number of bytes
+    /// consumed.
     fn records(&mut self, bytes: &[u8]) -> Result<usize, RestoreError> {
         let mut rest = bytes;
         while let Some((length, after)) = rest.split_first_chunk::<4>() {
@@ -174,7 +176,7 @@ impl Restore {
             rest = after;
         }
         if self.stage == Stage::Done && !rest.is_empty() {
-            return Err(RestoreError::Inconsistent("bytes after the end"));
+            return Err(RestoreError::Inconsistent("data after the end record"));
         }
         Ok(bytes.len() - rest.len())
     }
@@ -216,7 +218,7 @@ impl Restore {
         self.keyspace.state.applied_hash = reader.u64()?;
         let Snapshot { revision, compacted, .. } = self.keyspace.state;
         if revision < 1 || compacted < -1 || compacted > revision {
-            return Err(RestoreError::Inconsistent("revisions that cannot be"));
+            return Err(RestoreError::Inconsistent("invalid revision or compacted revision"));
         }
         self.stage = Stage::Members;
         Ok(())
@@ -225,7 +227,7 @@ impl Restore {
     fn member(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
         let member = decode_member(reader)?;
         if self.keyspace.state.members.insert(member.id, member).is_some() {
-            return Err(RestoreError::Inconsistent("a member twice"));
+            return Err(RestoreError::Inconsistent("duplicate member"));
         }
         Ok(())
     }
@@ -241,7 +243,7 @@ impl Restore {
         let (name, user) = decode_user(reader)?;
         match Arc::make_mut(&mut self.keyspace.state.auth).set_user(name, user) {
             true => Ok(()),
-            false => Err(RestoreError::Inconsistent("a user twice")),
+            false => Err(RestoreError::Inconsistent("duplicate user")),
         }
     }
 
@@ -249,7 +251,7 @@ impl Restore {
         let (name, role) = decode_role(reader)?;
         match Arc::make_mut(&mut self.keyspace.state.auth).set_role(name, role) {
             true => Ok(()),
-            false => Err(RestoreError::Inconsistent("a role twice")),
+            false => Err(RestoreError::Inconsistent("duplicate role")),
         }
     }
 
@@ -270,7 +272,7 @@ impl Restore {
             return Err(RestoreError::Inconsistent("leases out of order"));
         }
         if id == 0 || !(1..=LEASE_SECONDS_MAX).contains(&ttl) || !(1..=ttl).contains(&remaining) {
-            return Err(RestoreError::Inconsistent("a lease that cannot be"));
+            return Err(RestoreError::Inconsistent("invalid lease ID or TTL"));
         }
         self.keyspace.begin_lease(id, ttl, remaining);
         self.stage = Stage::Leases;
@@ -302,12 +304,12 @@ impl Restore {
                 None
             },
         };
-        let (key, history) = self.key.as_mut().expect("versions are taken only after a key");
+        let (key, history) = self.key.as_mut().expect("a key record precedes its versions");
         let compacted = self.keyspace.state.compacted;
         if version.mod_revision > self.keyspace.state.revision
             || !follows(&version, history.as_ref().map(History::latest), compacted)
         {
-            return Err(RestoreError::Inconsistent("a version that cannot follow the one before"));
+            return Err(RestoreError::Inconsistent("invalid version sequence for a key"));
         }
         self.keyspace.size += version_size(&version);
         if version.mod_revision >= compacted {
@@ -324,7 +326,7 @@ impl Restore {
     fn end(&mut self, hash: u64, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
         self.store()?;
         if reader.u64()? != self.keyspace.state.keys.len() as u64 {
-            return Err(RestoreError::Inconsistent("another number of keys than announced"));
+            return Err(RestoreError::Inconsistent("key count does not match the end record"));
         }
         if reader.u64()? != hash {
             return Err(RestoreError::Damaged);
@@ -333,7 +335,7 @@ impl Restore {
         Ok(())
     }
 
-    /// Puts the key whose versions have all come in its place.
+    /// Inserts the current key after all of its versions are read.
     fn store(&mut self) -> Result<(), RestoreError> {
         let Some((key, history)) = self.key.take() else { return Ok(()) };
         let history = history.ok_or(RestoreError::Inconsistent("a key without versions"))?;
@@ -341,7 +343,7 @@ impl Restore {
         self.keyspace.size += key_size(&key);
         let tie = history.latest().lease;
         if tie != 0 && !self.keyspace.state.leases.contains_key(&tie) {
-            return Err(RestoreError::Inconsistent("a key of a lease that is not there"));
+            return Err(RestoreError::Inconsistent("a key is attached to an unknown lease"));
         }
         self.keyspace.tie(&key, 0, tie);
         self.keyspace.state.keys.insert(key, history);
@@ -349,8 +351,9 @@ impl Restore {
     }
 }
 
-/// Whether `version` can come after `before` in the history of a key. A delete at the compacted
-/// revision itself is still told of, though what it deleted is gone.
+/// Returns whether `version` can follow `before` in a key's history. A tombstone at exactly the
+/// compacted revision may come first, because watches still see it after the deleted version is
+/// gone.
 fn follows(version: &Version, before: Option<&Version>, compacted: i64) -> bool {
     if version.mod_revision < 2 || before.is_some_and(|before| before.at() >= version.at()) {
         return false;

@@ -1,3 +1,5 @@
+//! Point-in-time copies of the state, their hashes and their stream format.
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
@@ -14,53 +16,53 @@ use crate::lease::Leases;
 use crate::planted::{Bug, has};
 use crate::{Alarm, AuthState, Key, Rejection};
 
-/// The largest block that [`Snapshot::write`] hands to its sink, in bytes.
+/// Maximum size in bytes of a block that [`Snapshot::write`] passes to its sink.
 pub const BLOCK_SIZE_MAX: usize = 64 << 10;
 
-/// The format that this build writes. The second one has leases, the third one users, roles and
-/// alarms.
+/// The format version that this build writes. Version 2 added leases, and version 3 added users,
+/// roles and alarms.
 pub(crate) const FORMAT: u8 = 3;
 /// The oldest format that this build reads.
 pub(crate) const FORMAT_MIN: u8 = 2;
 /// The first bytes of every snapshot.
 pub(crate) const MAGIC: [u8; 8] = *b"althkeys";
 
-/// What a record of the stream holds. Each is a four-byte length, this tag, and the fields.
+/// The type of a snapshot record. A record is a four-byte length, this tag, and the fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tag {
     /// Magic, format, revision, compacted, applied, applied hash.
     Head = 1,
-    /// A member; any number.
+    /// One record per member.
     Member = 2,
-    /// Whether users are enabled, and the revision of users and roles; at most one, after the
-    /// members, and before the two that follow.
+    /// The authentication switch and the auth revision. At most one record, after the members and
+    /// before the users and roles.
     Auth = 7,
-    /// A user; any number.
+    /// One record per user.
     User = 8,
-    /// A role; any number.
+    /// One record per role.
     Role = 9,
-    /// An alarm; any number, in ascending order, after all of these.
+    /// One record per alarm, in ascending order, after the roles.
     Alarm = 10,
-    /// A lease; any number, in ascending order, after those.
+    /// One record per lease, in ascending order, after the alarms.
     Lease = 6,
-    /// A key; any number, in ascending order.
+    /// One record per key, in ascending order.
     Key = 3,
-    /// A version of the key before; at least one for each key, in ascending order.
+    /// A version of the preceding key. At least one per key, in ascending order.
     Version = 4,
     /// The number of keys, and the hash of all records before this one.
     End = 5,
 }
 
-/// The state at one index, to be read or written out while the keyspace goes on. `Send`; what it
-/// shares with the keyspace is freed when the last of the two lets go of it.
+/// A copy-on-write view of the state at one index. Another thread can read or write it out while
+/// the keyspace changes. Shared data is freed when its last owner drops it.
 ///
-/// What it writes is what can be read and no garbage, the same on every node at equal index.
+/// The written stream excludes unswept garbage, so it is identical on all nodes at the same index.
 #[derive(Clone, Debug)]
 pub struct Snapshot {
     pub(crate) keys: OrdMap<Key, History>,
     pub(crate) revision: i64,
-    /// The last revision that was compacted to; -1 before the first compaction, as in etcd, where
-    /// compacting an empty store to zero works exactly once.
+    /// The compacted revision, or -1 before the first compaction. As in etcd, compacting to zero
+    /// therefore succeeds exactly once.
     pub(crate) compacted: i64,
     pub(crate) applied: Index,
     pub(crate) applied_hash: u64,
@@ -70,27 +72,27 @@ pub struct Snapshot {
     pub(crate) alarms: BTreeSet<Alarm>,
 }
 
-/// What [`Snapshot::hash_of_keys`] gives.
+/// The result of [`Snapshot::hash_of_keys`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HashOfKeys {
-    /// The hash.
+    /// The hash of all keys and versions up to the requested revision.
     pub hash: u64,
-    /// The revision of the last compaction, zero for none, which the hash depends on.
+    /// The compacted revision, or zero for none. Hashes are comparable only if it is equal.
     pub compacted: i64,
 }
 
 impl Snapshot {
-    /// The index of the last entry applied.
+    /// Returns the index of the last applied entry.
     pub const fn applied(&self) -> Index {
         self.applied
     }
 
-    /// The revision of the last write.
+    /// Returns the revision of the last write.
     pub const fn revision(&self) -> i64 {
         self.revision
     }
 
-    /// As [`crate::Keyspace::hash`].
+    /// Hashes the whole readable state. See [`crate::Keyspace::hash`].
     pub fn hash(&self) -> u64 {
         let mut digest = Digest::new();
         digest.number(self.revision);
@@ -116,12 +118,11 @@ impl Snapshot {
         digest.value()
     }
 
-    /// A hash over every key and every version up to `revision`, or up to now if it is zero or
-    /// less. Two nodes that came that far and were compacted as far have the same one, whatever
-    /// has happened on them since.
+    /// Hashes all keys and versions up to `revision`. Zero or less means the current revision.
+    /// Nodes with the same compacted revision get the same hash, regardless of later writes.
     ///
     /// # Errors
-    /// The revision was compacted away, or has not come yet.
+    /// The revision is compacted or in the future.
     pub fn hash_of_keys(&self, revision: i64) -> Result<HashOfKeys, Rejection> {
         let revision = self.readable(revision, self.revision)?;
         let compacted = self.compacted.max(0);
@@ -140,11 +141,11 @@ impl Snapshot {
         Ok(HashOfKeys { hash: digest.value(), compacted })
     }
 
-    /// Writes the state to `sink`, block by block, none longer than [`BLOCK_SIZE_MAX`]. The blocks
-    /// have no meaning of their own: a reader may cut the stream elsewhere.
+    /// Streams the state to `sink` in blocks of at most [`BLOCK_SIZE_MAX`] bytes. Block boundaries
+    /// have no meaning, so a reader may split the stream differently.
     ///
     /// # Errors
-    /// The sink's own, at which the writing ends.
+    /// Stops at the sink's first error and returns it.
     pub fn write<E>(self, sink: &mut dyn FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
         let mut stream = Stream { sink, buffer: Vec::new(), digest: Digest::new() };
         stream.record(Tag::Head, |writer| {
@@ -191,7 +192,7 @@ impl Snapshot {
 }
 
 impl Snapshot {
-    /// Writes nothing where there never was a user or a role.
+    /// Writes the auth records. The default auth state needs none.
     fn write_auth<E>(&self, stream: &mut Stream<'_, E>) -> Result<(), E> {
         let auth = &self.auth;
         if **auth == AuthState::default() {
@@ -227,7 +228,7 @@ fn encode_version(version: &Version, writer: &mut Writer<'_>) {
 /// Frames records and cuts them into blocks.
 struct Stream<'a, E> {
     sink: &'a mut dyn FnMut(&[u8]) -> Result<(), E>,
-    /// Less than a block between records.
+    /// Holds less than one block between records.
     buffer: Vec<u8>,
     digest: Digest,
 }
@@ -236,13 +237,14 @@ impl<E> Stream<'_, E> {
     fn record(&mut self, tag: Tag, fields: impl FnOnce(&mut Writer<'_>)) -> Result<(), E> {
         let start = self.buffer.len();
         let mut writer = Writer(&mut self.buffer);
-        // The length is known only once the fields stand.
+        // Placeholder for the length, patched below.
         writer.u32(0);
         writer.u8(tag as u8);
         fields(&mut writer);
         let (length, payload) =
             self.buffer[start..].split_first_chunk_mut::<4>().expect("the length was just written");
-        let payload_size = u32::try_from(payload.len()).expect("an entry limits every value");
+        let payload_size =
+            u32::try_from(payload.len()).expect("the entry size limits every record");
         *length = payload_size.to_le_bytes();
         self.digest.bytes(payload);
 

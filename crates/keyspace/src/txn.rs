@@ -1,3 +1,5 @@
+//! Executes puts, deletes and transactions atomically.
+
 use std::cmp::Ordering;
 
 use crate::history::Version;
@@ -9,24 +11,24 @@ use crate::{
     OperationReply, Put, PutReply, Range, Rejection, Snapshot, Txn, TxnReply, Value, validate_txn,
 };
 
-/// Writes that belong to one revision. Either all of them stay, or none.
+/// The writes of one revision, which are committed or rolled back together.
 pub(crate) struct Transaction<'a> {
     keyspace: &'a mut Keyspace,
-    /// The running hash before the first write, to go back to.
+    /// The running hash before the first write, restored on rollback.
     hash_before: u64,
-    /// How many writes were done.
+    /// Number of writes so far.
     writes: u32,
 }
 
-/// What the answer to a transaction may still hold of what is read, in bytes.
+/// The remaining size budget, in bytes, for the reads in a transaction's reply.
 ///
-/// A transaction can read the whole store more often than memory has room for, and every member
-/// would do so that applies the entry, or finds it in its log when it starts.
+/// Without it, a transaction that reads the whole store many times could exhaust the memory of
+/// every member that applies the entry, and again on each log replay.
 pub(crate) struct Room(usize);
 
 impl Default for Room {
     fn default() -> Self {
-        /// More than any that is meant.
+        /// Larger than any legitimate reply.
         const BYTES: usize = 512 << 20;
         Self(BYTES)
     }
@@ -37,7 +39,8 @@ impl Room {
         Self(0)
     }
 
-    /// Reads if there is room; the last one may take more than is left, as a read by itself may.
+    /// Reads the range unless the budget is used up. The last read may exceed the budget, just as a
+    /// standalone read has no limit.
     fn read(
         &mut self,
         state: &Snapshot,
@@ -48,7 +51,7 @@ impl Room {
             state.readable(range.revision, current)?;
             return Ok(OperationReply::Skipped);
         }
-        /// What was only counted takes no memory, but time.
+        /// Bytes charged per counted key, because counting costs time even if it returns nothing.
         const COUNTED: usize = 32;
         let reply = state.range_at(range, current)?;
         let counted = usize::try_from(reply.count).unwrap_or(usize::MAX);
@@ -61,31 +64,31 @@ impl Room {
     }
 }
 
-/// Which branch each transaction takes, the outermost first and the others in the order in which
-/// they are met. Known before the first write.
+/// The branch that each transaction takes, in depth-first order from the outermost. Computed before
+/// the first write.
 type Path = std::vec::IntoIter<bool>;
 
 impl Keyspace {
-    /// Does a transaction that only reads.
+    /// Runs a read-only transaction.
     ///
     /// # Errors
-    /// The transaction breaks a rule, or reads a revision that is compacted or in the future.
+    /// The transaction is invalid, or reads a revision that is compacted or in the future.
     ///
     /// # Panics
-    /// The transaction [may write](Txn::is_read_only).
+    /// The transaction is not [read-only](Txn::is_read_only).
     pub fn read_txn(&self, txn: &Txn) -> Result<TxnReply, Rejection> {
         self.state.read_txn(txn)
     }
 }
 
 impl Snapshot {
-    /// As [`Keyspace::read_txn`], at the snapshot's moment.
+    /// Like [`Keyspace::read_txn`], but reads the snapshot.
     ///
     /// # Errors
-    /// As [`Keyspace::read_txn`].
+    /// See [`Keyspace::read_txn`].
     ///
     /// # Panics
-    /// As [`Keyspace::read_txn`].
+    /// See [`Keyspace::read_txn`].
     pub fn read_txn(&self, txn: &Txn) -> Result<TxnReply, Rejection> {
         assert!(txn.is_read_only(), "a transaction that writes goes through the log");
         validate_txn(txn)?;
@@ -128,8 +131,8 @@ impl Snapshot {
         found.all(|version| compare.holds(Some(version)))
     }
 
-    /// What etcd asks of a read in a transaction before it starts. Other than outside of one, a
-    /// revision below zero is compacted, not the present.
+    /// Runs etcd's up-front check of a read in a transaction. Unlike in a standalone read, a
+    /// negative revision can be rejected as compacted.
     fn check_range(&self, range: &Range) -> Result<(), Rejection> {
         if range.revision > self.revision {
             return Err(Rejection::FutureRevision);
@@ -140,7 +143,7 @@ impl Snapshot {
         Ok(())
     }
 
-    /// What etcd asks of a put in a transaction before it starts.
+    /// Runs etcd's up-front check of a put in a transaction.
     fn check_put(&self, put: &Put) -> Result<(), Rejection> {
         let keeps = put.ignore_value || put.ignore_lease;
         if keeps && self.latest(&put.key).is_none() {
@@ -149,7 +152,7 @@ impl Snapshot {
         self.check_lease(put)
     }
 
-    /// The version of `key` that the last write left, if the key exists.
+    /// Returns the latest version of `key`, unless it is missing or deleted.
     fn latest(&self, key: &Key) -> Option<(&Key, &Version)> {
         let (key, history) = self.keys.get_key_value(key)?;
         Some((key, history.latest().live()?))
@@ -190,7 +193,7 @@ impl<'a> Transaction<'a> {
         Self { hash_before: keyspace.state.applied_hash, keyspace, writes: 0 }
     }
 
-    /// A put that is a command by itself.
+    /// Executes a standalone put.
     pub(crate) fn put_alone(keyspace: &'a mut Keyspace, put: Put) -> Result<PutReply, Rejection> {
         keyspace.state.check_lease(&put)?;
         let mut transaction = Self::begin(keyspace);
@@ -199,7 +202,7 @@ impl<'a> Transaction<'a> {
         Ok(reply)
     }
 
-    /// A delete that is a command by itself.
+    /// Executes a standalone delete.
     pub(crate) fn delete_alone(
         keyspace: &'a mut Keyspace,
         delete: &DeleteRange,
@@ -210,7 +213,7 @@ impl<'a> Transaction<'a> {
         reply
     }
 
-    /// Deletes keys that are all there, in the order given.
+    /// Deletes the keys in order at one revision. All of them must exist.
     pub(crate) fn delete_all(keyspace: &'a mut Keyspace, keys: impl IntoIterator<Item = Key>) {
         let mut transaction = Self::begin(keyspace);
         for key in keys {
@@ -219,7 +222,7 @@ impl<'a> Transaction<'a> {
         transaction.commit();
     }
 
-    /// A transaction that is a command by itself.
+    /// Executes a top-level transaction.
     pub(crate) fn run(
         keyspace: &'a mut Keyspace,
         txn: Txn,
@@ -230,8 +233,8 @@ impl<'a> Transaction<'a> {
         let check = |check: &dyn Fn(&Operation) -> Result<(), Rejection>| {
             check_chosen(&txn, &mut path.iter().copied(), check)
         };
-        // All puts before all reads: etcd's order, which decides what a request that breaks two
-        // rules is told.
+        // Check all puts before all reads, as etcd does. The order decides which error a request
+        // with two problems gets.
         check(&|operation| match operation {
             Operation::Put(put) => keyspace.state.check_put(put),
             Operation::Range(_) | Operation::DeleteRange(_) | Operation::Txn(_) => Ok(()),
@@ -277,14 +280,14 @@ impl<'a> Transaction<'a> {
         Ok(TxnReply { revision: 0, succeeded, replies })
     }
 
-    /// The revision that a read sees: the one being written, once something was.
+    /// Returns the revision that reads see. After the first write, this is the new revision.
     fn current(&self) -> i64 {
         self.keyspace.state.revision + i64::from(self.writes > 0)
     }
 
     /// # Errors
-    /// The put keeps the value or the lease of a key that is not there. In a transaction that was
-    /// checked before, and yet a delete before this put can take the key away (etcd 3.4 crashes).
+    /// The put keeps the value or lease of a missing key. The up-front check cannot rule this out,
+    /// because an earlier delete in the transaction can remove the key (etcd 3.4 crashes here).
     fn put(&mut self, put: Put) -> Result<PutReply, Rejection> {
         let Put { key, mut value, mut lease, ignore_value, ignore_lease, prev_kv } = put;
         let mut previous = None;
@@ -321,7 +324,7 @@ impl<'a> Transaction<'a> {
         reply
     }
 
-    /// The keys to delete, each with what it holds if that is asked for.
+    /// Returns the keys to delete, with their key-value pairs if `prev_kv` is set.
     fn existing(&self, delete: &DeleteRange) -> Vec<(Key, Option<KeyValue>)> {
         let (key, range_end) = (delete.key.as_bytes(), delete.range_end.as_bytes());
         let found = |key: &Key, version: &Version| {
@@ -339,7 +342,7 @@ impl<'a> Transaction<'a> {
     fn write(&mut self, key: Key, value: Option<Value>, lease: i64) {
         let revision = self.keyspace.state.revision + 1;
         let version = match value {
-            // What it is if the key is new; writing corrects it if not.
+            // The fields of a new key. `Keyspace::write` corrects them for an existing one.
             value @ Some(_) => Version {
                 mod_revision: revision,
                 create_revision: revision,
@@ -406,9 +409,10 @@ mod tests {
         let put = || Operation::Put(Put::new("a", "1"));
         let read = || Operation::Range(Range::key("a"));
         let txn = Txn { success: vec![put(), read(), read(), put()], ..Txn::default() };
-        let reply = Transaction::run(&mut keyspace, txn, Room(1)).expect("it breaks no rule");
+        let reply =
+            Transaction::run(&mut keyspace, txn, Room(1)).expect("the transaction is valid");
         let read: Vec<_> = reply.replies.iter().map(|it| *it != OperationReply::Skipped).collect();
         assert_eq!((read, reply.revision), (vec![true, true, false, true], 2));
-        assert_eq!(keyspace.state.latest(&"a".into()).expect("it is there").1.version, 2);
+        assert_eq!(keyspace.state.latest(&"a".into()).expect("the key exists").1.version, 2);
     }
 }

@@ -1,4 +1,4 @@
-//! What can be said about a request without looking at the state: etcd's checks before it proposes.
+//! Stateless request validation: the checks that etcd runs before proposing.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Bound;
@@ -8,11 +8,11 @@ use crate::{
     Txn,
 };
 
-/// Whether `command` may be proposed. [`crate::Keyspace::apply`] asks again, so that a command that
-/// skipped this check is rejected on every node alike.
+/// Validates a command before it is proposed. [`crate::Keyspace::apply`] validates it again, so all
+/// nodes reject an invalid command that skipped this check.
 ///
 /// # Errors
-/// The first rule it breaks, in etcd's order.
+/// Returns the first violation, in etcd's order of checks.
 pub fn validate(command: &Command) -> Result<(), Rejection> {
     match command {
         Command::Put(put) => validate_put(put),
@@ -30,7 +30,7 @@ pub fn validate(command: &Command) -> Result<(), Rejection> {
     }
 }
 
-/// Whether a read may be done.
+/// Validates a range read.
 ///
 /// # Errors
 /// The key is empty.
@@ -38,10 +38,10 @@ pub fn validate_range(range: &Range) -> Result<(), Rejection> {
     if range.key.is_empty() { Err(Rejection::KeyNotProvided) } else { Ok(()) }
 }
 
-/// Whether a transaction may be proposed, or done at once if it only reads.
+/// Validates a transaction before it is proposed or, if read-only, executed.
 ///
 /// # Errors
-/// The first rule it breaks, in etcd's order.
+/// Returns the first violation, in etcd's order of checks.
 pub fn validate_txn(txn: &Txn) -> Result<(), Rejection> {
     validate_operations(txn, OPERATIONS_MAX)?;
     if walks(txn) > WALKS_MAX {
@@ -52,15 +52,15 @@ pub fn validate_txn(txn: &Txn) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// How many ranges a transaction may go through in all, with those inside: as many as one without
-/// any inside.
+/// Maximum number of range scans in a transaction, including nested ones. A flat transaction can
+/// reach exactly this number.
 ///
-/// What is allowed to each list multiplies with every transaction inside. Thousands of walks over
-/// all keys would keep every member from its work, and again after each restart.
+/// The per-list limit multiplies with nesting. Thousands of full scans would stall every member,
+/// and again after each restart.
 const WALKS_MAX: usize = 3 * OPERATIONS_MAX;
 
 fn walks(txn: &Txn) -> usize {
-    // From a key to the next one there can be is that key alone.
+    // A range that ends at the key's immediate successor contains only that key.
     let walk = |key: &Key, end: &Key| {
         let is_single = end.is_empty() || end.as_bytes().strip_suffix(&[0]) == Some(key.as_bytes());
         usize::from(!is_single)
@@ -99,7 +99,7 @@ fn validate_grant(id: i64, ttl: i64) -> Result<(), Rejection> {
     if ttl > LEASE_SECONDS_MAX { Err(Rejection::LeaseTooLong) } else { Ok(()) }
 }
 
-/// A transaction spends the longest of its three lists, and leaves the rest to those inside.
+/// Charges the longest of the three lists against `allowed`. Nested transactions get the remainder.
 fn validate_operations(txn: &Txn, allowed: usize) -> Result<(), Rejection> {
     let spent = txn.compare.len().max(txn.success.len()).max(txn.failure.len());
     let left = allowed.checked_sub(spent).ok_or(Rejection::TooManyOperations)?;
@@ -117,12 +117,12 @@ fn validate_operations(txn: &Txn, allowed: usize) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// What a list of operations may write. No key may be put twice on one way through a transaction,
-/// nor put and deleted.
+/// The keys that a list of operations may write. No path through a transaction may put a key twice,
+/// or both put and delete it.
 ///
-/// etcd's check is not complete, and clients may lean on what it lets pass, so this one lets the
-/// same pass: a delete inside a later transaction of a key that an earlier one puts, and a delete
-/// "from this key on" (its range end is the smallest key, so as a range it looks empty).
+/// etcd's check has gaps that clients may rely on, so this one has the same. It accepts a put in
+/// one nested transaction followed by a delete of the key in a later one. It also accepts an
+/// unbounded delete, whose range end is the smallest key and therefore looks like an empty range.
 #[derive(Default)]
 struct Writes<'a> {
     puts: BTreeSet<&'a [u8]>,
@@ -150,8 +150,8 @@ impl<'a> Writes<'a> {
         Ok(writes)
     }
 
-    /// Takes in the two branches of a transaction inside. Only one of them is done, so the same key
-    /// may be in both.
+    /// Merges the two branches of a nested transaction. Only one of them runs, so both may write
+    /// the same key.
     fn absorb(&mut self, success: Self, failure: Self) -> Result<(), Rejection> {
         for key in &success.puts {
             self.put(key)?;
@@ -172,8 +172,7 @@ impl<'a> Writes<'a> {
     }
 }
 
-/// Disjoint stretches of keys, each from its start up to but not including its end; where the end
-/// is `None`, the stretch is the one key it starts with.
+/// A set of single keys and of disjoint key intervals with exclusive ends.
 #[derive(Default)]
 struct Spans<'a> {
     points: BTreeSet<&'a [u8]>,
@@ -189,8 +188,7 @@ impl<'a> Spans<'a> {
         }
     }
 
-    /// Joins the new stretch with those it touches, so that a look-up has one to look at, however
-    /// many deletes a request holds.
+    /// Merges the interval with those it touches, so that a lookup checks only one interval.
     fn insert_stretch(&mut self, mut start: &'a [u8], mut end: &'a [u8]) {
         if start >= end {
             return;

@@ -1,4 +1,4 @@
-//! Bytes that are no command never panic, and a command is read back as it was written.
+//! Command encoding round-trips, and invalid bytes never cause a panic.
 
 use althing_core::codec::DecodeError;
 use althing_keyspace::{Command, Key, Keyspace, Operation, Put, Range, Txn};
@@ -41,7 +41,7 @@ fn what_is_not_known_or_over_a_limit_is_refused() {
         (put(u32::MAX), DecodeError::TooLong { length: u32::MAX as usize, max: 16 << 20 }),
         (
             [&[1, 3][..], &129_u32.to_le_bytes()].concat(),
-            DecodeError::Invalid { what: "a list over its limit" },
+            DecodeError::Invalid { what: "list exceeds its length limit" },
         ),
     ];
     for (bytes, expected) in cases {

@@ -1,4 +1,4 @@
-//! A snapshot is whole or refused, and writing it holds nobody up.
+//! Damaged snapshots are rejected, and writing a snapshot does not block commands.
 
 use std::convert::Infallible;
 
@@ -92,8 +92,8 @@ fn every_cut_and_every_flipped_bit_is_noticed() {
     assert!(restore(&longer).is_err());
 }
 
-/// What a build from before there were users wrote: two keys, one of them tied to a lease, and a
-/// member.
+/// A format 2 snapshot from before authentication existed: one member and two keys, one of them
+/// attached to a lease.
 const FORMER: &str = "\
     2a00000001616c74686b657973020300000000000000ffffffffffffffff0400000000000000b8e7f8af6d49\
     2f291a00000002070000000000000005000000736576656e0000000000000000190000000605000000000000\
@@ -107,7 +107,7 @@ fn a_snapshot_of_the_former_format_is_read() {
     let digits = FORMER.as_bytes().chunks(2).map(|pair| str::from_utf8(pair).expect("ASCII"));
     let bytes = digits.map(|pair| u8::from_str_radix(pair, 16).expect("a hex number"));
     let restored = restore(&bytes.collect::<Vec<u8>>()).expect("it is undamaged");
-    assert_eq!(restored.hash(), 11_117_738_252_904_557_476, "what that build said");
+    assert_eq!(restored.hash(), 11_117_738_252_904_557_476, "the hash that the old build computed");
     assert_eq!((restored.key_count(), restored.leases().len()), (2, 1));
     assert!(!restored.auth().is_enabled());
 }
@@ -161,7 +161,7 @@ fn the_sinks_error_ends_the_writing() {
 }
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "what the server does with a snapshot is tested")]
+#[expect(clippy::disallowed_methods, reason = "the server writes snapshots on a thread")]
 fn writes_go_on_while_another_thread_writes_the_snapshot() {
     let mut keyspace = Keyspace::new();
     let apply = |keyspace: &mut Keyspace, number: u64| {
@@ -181,7 +181,7 @@ fn writes_go_on_while_another_thread_writes_the_snapshot() {
     let revision = keyspace.revision();
     let compact = Command::Compact { revision };
     let index = keyspace.applied().next();
-    keyspace.apply_command(index, compact).expect("the present can be compacted to");
+    keyspace.apply_command(index, compact).expect("the current revision is compactable");
     while keyspace.sweep(100) {}
     let written = writer.join().expect("writing does not panic");
     assert_eq!(restore(&written).expect("it is undamaged").hash(), hash);

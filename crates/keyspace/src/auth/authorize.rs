@@ -1,3 +1,5 @@
+//! The permission check that every request passes through.
+
 use std::sync::Arc;
 
 use althing_core::codec::DecodeError;
@@ -10,40 +12,40 @@ use crate::{
     Command, Compare, DeleteRange, Key, KeyRange, Operation, Put, Range, Rejection, Snapshot, Txn,
 };
 
-/// Everything that somebody can ask for. What is not in this list cannot be allowed.
+/// A request whose permission is checked. A request without a variant here cannot be authorized.
 #[derive(Clone, Copy, Debug)]
 pub enum AccessRequest<'a> {
-    /// To change something through the log.
+    /// A write through the log.
     Command(&'a Command),
-    /// To read keys.
+    /// A read of a key range.
     Range(&'a Range),
-    /// To compare and read keys at one moment.
+    /// A read-only transaction.
     ReadTxn(&'a Txn),
-    /// To be told of what happens to keys.
+    /// A watch on a key range.
     Watch(&'a KeyRange),
-    /// To know what time a lease has, or that it is there.
+    /// A query of a lease's existence and remaining TTL.
     LeaseTime {
-        /// Its number.
+        /// The lease ID.
         id: i64,
-        /// Which keys are tied to it, too.
+        /// Whether the query also lists the attached keys.
         keys: bool,
     },
-    /// To keep a lease, and what is tied to it, alive.
+    /// A keep-alive, which extends a lease and its attached keys.
     LeaseRenew {
-        /// Its number.
+        /// The lease ID.
         id: i64,
     },
-    /// To know a user's roles.
+    /// A query of a user's roles.
     User(&'a str),
-    /// To know a role's rights.
+    /// A query of a role's permissions.
     Role(&'a str),
-    /// What every user may know: the numbers of leases, where the members are and how they fare.
+    /// A query that every user may make: lease IDs, member addresses and member status.
     ClusterInfo,
-    /// What only the role root may: looking after servers, members and users.
+    /// Administration of servers, members and users. Requires the role `root`.
     Administer,
 }
 
-/// A command that somebody may give, and who. Nothing else can be proposed.
+/// A command with the principal that is authorized to issue it. Servers propose only these.
 #[derive(Clone, Copy, Debug)]
 pub struct Authorized<'a> {
     principal: &'a Principal,
@@ -51,15 +53,16 @@ pub struct Authorized<'a> {
 }
 
 impl Authorized<'_> {
-    /// Appends both to `buffer`, to be applied with [`Keyspace::apply`], which judges again.
+    /// Appends the principal and the command to `buffer`. [`Keyspace::apply`] checks the permission
+    /// again.
     pub fn encode(&self, buffer: &mut Vec<u8>) {
         self.command.encode_for(self.principal, buffer);
     }
 
-    /// Reads what [`Self::encode`] wrote, and judges it.
+    /// Decodes the output of [`Self::encode`] and checks the permission.
     ///
     /// # Errors
-    /// The bytes are no command, or it is not allowed.
+    /// The bytes are malformed, or the permission is denied.
     pub(crate) fn open(state: &Snapshot, bytes: &[u8]) -> Result<Command, Rejection> {
         let malformed = |error: DecodeError| Rejection::Malformed(error);
         let (principal, command) = Command::decode_for(bytes).map_err(malformed)?;
@@ -69,11 +72,11 @@ impl Authorized<'_> {
 }
 
 impl Keyspace {
-    /// A command that may be proposed for `principal` as things are. It is judged again when it is
-    /// applied.
+    /// Checks that `principal` may propose `command` in the current state. The check is repeated
+    /// when the command is applied.
     ///
     /// # Errors
-    /// It is not allowed.
+    /// The principal is not authenticated or lacks the permission.
     pub fn authorize<'a>(
         &self,
         principal: &'a Principal,
@@ -84,7 +87,7 @@ impl Keyspace {
     }
 }
 
-/// Whether `principal` may do what it asks for: the one place where that is decided.
+/// Checks that `principal` may make the request. All permission decisions are made here.
 pub(crate) fn authorize(
     state: &Snapshot,
     principal: &Principal,
@@ -111,8 +114,8 @@ pub(crate) fn authorize(
     if may { Ok(()) } else { Err(Rejection::PermissionDenied) }
 }
 
-/// What only servers ask for. In logs from before there were users it stands without a name, and
-/// is read as theirs.
+/// Returns whether only servers issue this command. Logs from before authentication existed store
+/// it without a principal, and it is then attributed to the server.
 pub(crate) const fn is_servers(command: &Command) -> bool {
     match command {
         Command::PublishMember(_)
@@ -130,7 +133,7 @@ pub(crate) const fn is_servers(command: &Command) -> bool {
     }
 }
 
-/// What one user may do.
+/// The effective permissions of one user.
 struct Rights<'a> {
     user: &'a User,
     name: &'a str,
@@ -179,7 +182,7 @@ impl<'a> Rights<'a> {
             Command::DeleteRange(delete) => self.may_delete(delete),
             Command::Txn(txn) => self.may_transact(state, txn),
             Command::LeaseGrant { .. } => true,
-            // Its keys are deleted with it.
+            // Revoking a lease deletes its keys.
             Command::LeaseRevoke { id } => self.may_with_keys(state, *id, &self.writes),
             Command::Auth(_)
             | Command::Compact { .. }
@@ -191,7 +194,7 @@ impl<'a> Rights<'a> {
         }
     }
 
-    /// Both branches, whichever will be taken, and what is compared.
+    /// Checks the comparisons and both branches, regardless of which branch runs.
     fn may_transact(&self, state: &Snapshot, txn: &Txn) -> bool {
         let compared = |Compare { key, range_end, .. }: &Compare| self.may_read(key, range_end);
         let done = |operation: &Operation| match operation {
@@ -208,7 +211,8 @@ impl<'a> Rights<'a> {
         let one = Key::default();
         self.may_write(key, &one)
             && (!prev_kv || self.may_read(key, &one))
-            // Whoever ties a key to a lease can end it, and what is tied to it already.
+            // A client that attaches a key to a lease can end the lease, and with it the keys that
+            // are already attached.
             && (*lease == 0 || self.may_with_keys(state, *lease, &self.writes))
     }
 
@@ -225,18 +229,18 @@ impl<'a> Rights<'a> {
         covers(&self.writes, key, range_end)
     }
 
-    /// Whether each key that is tied to the lease is covered.
+    /// Returns whether `spans` cover every key that is attached to the lease.
     fn may_with_keys(&self, state: &Snapshot, lease: i64, spans: &[&Spans]) -> bool {
         let Some(lease) = state.leases.get(&lease) else { return true };
         let Some((first, last)) = lease.ends() else { return true };
         let one = Key::default();
-        // Mostly one grant covers all there is between them, and there may be many.
+        // Fast path for leases with many keys: one grant usually covers all from first to last.
         let is_covered_at_once = covers(spans, first, last) && covers(spans, last, &one);
         is_covered_at_once || lease.keys().all(|key| covers(spans, key, &one))
     }
 }
 
-/// A range in which there can be no key is not covered: nobody needs to ask for it.
+/// Returns whether `spans` cover the range. An empty range is never covered.
 fn covers(spans: &[&Spans], key: &Key, range_end: &Key) -> bool {
     let range = KeyRange::new(key.clone(), range_end.clone());
     range.is_some_and(|range| Spans::cover(spans, &range))

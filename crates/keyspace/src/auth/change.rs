@@ -1,3 +1,5 @@
+//! Commands that change users and roles, and how they are applied.
+
 use std::sync::Arc;
 
 use althing_core::codec::Writer;
@@ -7,90 +9,90 @@ use super::{AuthState, Grant, PasswordHash, ROOT, Role, encode_change};
 use crate::keyspace::Keyspace;
 use crate::{Key, Rejection, Reply};
 
-/// A change of users and roles.
+/// A change to users, roles or the authentication switch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AuthChange {
-    /// From now on users count. There must be a user `root` that has the role `root`.
+    /// Enables authentication. Requires a user `root` with the role `root`.
     Enable,
-    /// From now on everybody may do everything.
+    /// Disables authentication, which gives every client full access.
     Disable,
     /// Adds a user.
     UserAdd {
-        /// Its name; not empty.
+        /// The user name. Must not be empty.
         name: Arc<str>,
-        /// What its password is checked against; `None` for a user that has none.
+        /// The password hash, or `None` for a user without a password.
         password: Option<PasswordHash>,
     },
     /// Deletes a user.
     UserDelete {
-        /// Its name.
+        /// The user name.
         name: Arc<str>,
     },
-    /// Gives a user another password. Whoever is signed in as this user is not any more.
+    /// Changes a user's password, which invalidates the user's tokens.
     UserPassword {
-        /// Its name.
+        /// The user name.
         name: Arc<str>,
-        /// What the new password is checked against.
+        /// The hash of the new password.
         password: PasswordHash,
     },
     /// Grants a role to a user.
     UserGrantRole {
-        /// The user's name.
+        /// The user name.
         name: Arc<str>,
-        /// The role's name.
+        /// The role name.
         role: Arc<str>,
     },
-    /// Takes a role away from a user.
+    /// Revokes a role from a user.
     UserRevokeRole {
-        /// The user's name.
+        /// The user name.
         name: Arc<str>,
-        /// The role's name.
+        /// The role name.
         role: Arc<str>,
     },
-    /// Adds a role without rights.
+    /// Adds a role without permissions.
     RoleAdd {
-        /// Its name; not empty.
+        /// The role name. Must not be empty.
         name: Arc<str>,
     },
-    /// Deletes a role, and takes it away from whoever has it.
+    /// Deletes a role and revokes it from all users.
     RoleDelete {
-        /// Its name.
+        /// The role name.
         name: Arc<str>,
     },
-    /// Grants a right to a role, or changes what the right to the same range allows.
+    /// Grants a permission to a role. Replaces an existing permission on the same range.
     RoleGrant {
-        /// The role's name.
+        /// The role name.
         name: Arc<str>,
-        /// The right.
+        /// The permission to grant.
         grant: Grant,
     },
-    /// Takes a right away from a role.
+    /// Revokes a permission from a role.
     RoleRevoke {
-        /// The role's name.
+        /// The role name.
         name: Arc<str>,
-        /// The key of the grant.
+        /// The start key of the permission.
         key: Key,
-        /// The range end of the grant.
+        /// The range end of the permission.
         range_end: Key,
     },
 }
 
-/// That somebody has proved to be a user, and is known by a token from now on. The token itself is
-/// not in the log.
+/// Records a successful authentication and the token issued for it. The log holds only the token's
+/// digest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignIn {
-    /// The user's name.
+    /// The user name.
     pub name: Arc<str>,
-    /// The [`User::since`] of the password that was checked.
+    /// The value of [`User::since`] when the password was checked.
     pub since: u64,
-    /// What the token is recognised by.
+    /// The hash that identifies the token.
     pub token_digest: [u8; 32],
-    /// When, by the clock of the server that checked the password, in seconds since 1970.
+    /// The issue time in Unix seconds, by the clock of the server that checked the password.
     pub issued_seconds: u64,
 }
 
 impl Keyspace {
-    /// Users, roles, and whether they count.
+    /// Returns the users, the roles, and whether authentication is enabled.
     pub fn auth(&self) -> &AuthState {
         &self.state.auth
     }
@@ -107,7 +109,7 @@ impl Keyspace {
         Ok(Reply::Auth { revision: self.revision() })
     }
 
-    /// Whether the password that was checked is still the user's.
+    /// Accepts the sign-in only if the password has not changed since it was checked.
     pub(crate) fn sign_in(&self, sign_in: SignIn) -> Result<Reply, Rejection> {
         if !self.state.auth.is_enabled {
             return Err(Rejection::AuthNotEnabled);
@@ -122,7 +124,7 @@ impl Keyspace {
 }
 
 impl AuthState {
-    /// Makes a change; whether it changed anything.
+    /// Applies a change. Returns whether the state changed.
     fn change(&mut self, change: AuthChange) -> Result<bool, Rejection> {
         let is_changed = match change {
             AuthChange::Enable => self.enable()?,
@@ -180,7 +182,8 @@ impl AuthState {
         Ok(true)
     }
 
-    /// While users count there must be somebody who may change that.
+    /// Rejects the removal of root while authentication is enabled, because only root can disable
+    /// it.
     const fn spare_root(&self, is_root: bool) -> Result<(), Rejection> {
         if self.is_enabled && is_root { Err(Rejection::InvalidAuthManagement) } else { Ok(()) }
     }
@@ -204,7 +207,7 @@ impl AuthState {
         if self.user(name).is_none() {
             return Err(Rejection::UserNotFound);
         }
-        // The role root needs no entry.
+        // The role `root` is built in and can be granted without being added.
         if role.as_ref() != ROOT && self.role(&role).is_none() {
             return Err(Rejection::RoleNotFound);
         }

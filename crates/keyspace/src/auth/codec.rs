@@ -1,4 +1,4 @@
-//! Users, roles and what is done to them as bytes.
+//! Binary encoding of principals, users, roles and auth changes.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -9,7 +9,7 @@ use althing_core::codec::{DecodeError, Reader, Writer};
 use super::{Access, AuthChange, Grant, PasswordHash, Principal, Role, SignIn, User};
 use crate::Key;
 
-/// Names come in a request, which is shorter.
+/// Maximum size of a name in bytes. The request size limit is reached first.
 const NAME_SIZE_MAX: usize = Entry::PAYLOAD_SIZE_MAX;
 
 pub(crate) fn encode_principal(principal: &Principal, writer: &mut Writer<'_>) {
@@ -74,7 +74,7 @@ pub(crate) fn decode_change(reader: &mut Reader<'_>) -> Result<AuthChange, Decod
         1 => return Ok(AuthChange::Enable),
         2 => return Ok(AuthChange::Disable),
         3..=11 => {}
-        tag => return Err(DecodeError::UnknownTag { what: "change of users", tag }),
+        tag => return Err(DecodeError::UnknownTag { what: "auth change", tag }),
     }
     let name = decode_name(reader)?;
     Ok(match tag {

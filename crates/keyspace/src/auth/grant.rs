@@ -1,36 +1,38 @@
+//! Permissions on keys and key ranges.
+
 use crate::Key;
 
-/// What a grant allows.
+/// The kind of access that a permission allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Access {
-    /// To read.
+    /// Allows reads.
     Read,
-    /// To write and delete.
+    /// Allows puts and deletes.
     Write,
-    /// Both.
+    /// Allows reads, puts and deletes.
     ReadWrite,
 }
 
 impl Access {
-    /// Whether it allows to read.
+    /// Returns whether reads are allowed.
     pub const fn reads(self) -> bool {
         matches!(self, Self::Read | Self::ReadWrite)
     }
 
-    /// Whether it allows to write and delete.
+    /// Returns whether puts and deletes are allowed.
     pub const fn writes(self) -> bool {
         matches!(self, Self::Write | Self::ReadWrite)
     }
 }
 
-/// A right to a key or a range of keys.
+/// A permission on a key or a key range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Grant {
     /// The key, or the first key of the range.
     pub key: Key,
-    /// Empty for the one key, a single zero byte for every key from `key` on, otherwise the first
-    /// key after the range.
+    /// The exclusive end of the range. Empty means the single key, and one zero byte means all keys
+    /// from `key` on.
     pub range_end: Key,
-    /// To do what.
+    /// The allowed access.
     pub access: Access,
 }

@@ -1,12 +1,12 @@
-//! Who may do what: users, roles, and the one function that every operation has to pass.
+//! Authentication state and authorization: users, roles and the permission check.
 //!
-//! The rules are etcd's (3.4 and later): rights are granted to roles on keys or ranges of keys,
-//! roles are granted to users, and the role `root` may do everything. All of it is part of the
-//! replicated state and changes through the log, so that every node decides alike.
+//! The rules are those of etcd 3.4 and later. Roles hold permissions on keys or key ranges, users
+//! hold roles, and the role `root` may do everything. Users and roles are replicated state and
+//! change through the log, so every node makes the same decision.
 //!
-//! A command carries its [`Principal`] and is judged when it is applied, by the rights of that
-//! moment: one that was proposed before a right was taken away, and comes after that in the log, is
-//! refused. A read is judged and done against the same state, by a [`View`].
+//! A command carries its [`Principal`], and its permission is checked when it is applied. A command
+//! that follows a revocation in the log is rejected, even if it was proposed earlier. A [`View`]
+//! checks and executes a read against the same state.
 
 mod authorize;
 mod change;

@@ -1,30 +1,33 @@
+//! The identity behind a request.
+
 use std::sync::Arc;
 
-/// On whose behalf something is asked. It goes into the log with a command.
+/// The identity that makes a request. It is stored in the log with each command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Principal {
-    /// Nobody that is known: no credentials came along. Once users are enabled it may do nothing.
+    /// A client without credentials. It has no permissions while authentication is enabled.
     #[default]
     Anonymous,
-    /// A user.
+    /// An authenticated user.
     User {
-        /// Its name.
+        /// The user name.
         name: Arc<str>,
-        /// The [`User::since`](crate::User::since) of the password that was checked: a user that
-        /// has changed it, or was added anew, is another one. Zero for who is known otherwise.
+        /// The value of [`User::since`](crate::User::since) when the password was checked. A
+        /// password change or a re-created user invalidates the principal. Zero if the user
+        /// authenticated without a password.
         since: u64,
     },
-    /// The server itself, for what only a server asks: the ends of leases, where members are.
+    /// The server itself, for internal commands such as lease expiry and member announcements.
     Server,
 }
 
 impl Principal {
-    /// The user of this name whose certificate was checked, whether or not there is such a user.
+    /// Returns the principal for the name in a verified client certificate. The user may not exist.
     pub fn from_certificate(name: impl Into<Arc<str>>) -> Self {
         Self::User { name: name.into(), since: 0 }
     }
 
-    /// The user of this name with the password of this revision.
+    /// Returns the principal of a user whose password was set at auth revision `since`.
     pub fn user(name: impl Into<Arc<str>>, since: u64) -> Self {
         Self::User { name: name.into(), since }
     }

@@ -1,14 +1,15 @@
+//! Merged key intervals, used to check that permissions cover a range.
+
 use crate::{Key, KeyRange};
 
-/// Stretches of keys, disjoint and in ascending order: from a key up to but not including another,
-/// or with no end.
+/// Disjoint key intervals in ascending order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Spans(Vec<Span>);
 
-/// From a key up to the other; `None` for no end.
+/// A key interval with an inclusive start and an exclusive end. `None` means unbounded.
 type Span = (Key, Option<Key>);
 
-/// The stretch that a range is.
+/// Converts a range to an interval.
 fn span(range: &KeyRange) -> Span {
     match range.single() {
         Some(key) => (key.clone(), Some(successor(key))),
@@ -16,13 +17,13 @@ fn span(range: &KeyRange) -> Span {
     }
 }
 
-/// The least key that is greater.
+/// Returns the smallest key greater than `key`.
 fn successor(key: &Key) -> Key {
     [key.as_bytes(), &[0]].concat().into()
 }
 
 impl Spans {
-    /// The stretches that these ranges make together.
+    /// Returns the union of the ranges.
     pub(crate) fn of<'a>(ranges: impl IntoIterator<Item = &'a KeyRange>) -> Self {
         let mut spans: Vec<Span> = ranges.into_iter().map(span).collect();
         spans.sort_unstable();
@@ -32,7 +33,7 @@ impl Spans {
                 Some((_, None)) => break,
                 Some((_, Some(last))) if start <= *last => {
                     if end.as_ref().is_none_or(|end| *end > *last) {
-                        merged.last_mut().expect("it is there").1 = end;
+                        merged.last_mut().expect("the match found a last interval").1 = end;
                     }
                 }
                 _ => merged.push((start, end)),
@@ -41,17 +42,17 @@ impl Spans {
         Self(merged)
     }
 
-    /// How far the stretch goes that `key` is in.
+    /// Returns the end of the interval that contains `key`, if there is such an interval.
     fn reach(&self, key: &Key) -> Option<&Option<Key>> {
         let after = self.0.partition_point(|(start, _)| start <= key);
         let (_, end) = self.0.get(after.checked_sub(1)?)?;
         end.as_ref().is_none_or(|end| key < end).then_some(end)
     }
 
-    /// Whether these stretches, all of them together, hold every key of `range`.
+    /// Returns whether the union of `all` contains every key of `range`.
     pub(crate) fn cover(all: &[&Self], range: &KeyRange) -> bool {
         let (mut start, end) = span(range);
-        // Each round goes on from the end of a stretch, so that no stretch is met twice.
+        // Terminates because each iteration moves `start` past the end of an interval.
         loop {
             let mut furthest: Option<&Key> = None;
             for reach in all.iter().filter_map(|spans| spans.reach(&start)) {
@@ -72,7 +73,7 @@ mod tests {
     use super::*;
 
     fn range(key: &str, range_end: &str) -> KeyRange {
-        KeyRange::new(key.into(), range_end.into()).expect("it has room")
+        KeyRange::new(key.into(), range_end.into()).expect("the range is not empty")
     }
 
     fn spans(ranges: &[(&str, &str)]) -> Spans {

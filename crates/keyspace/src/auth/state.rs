@@ -1,3 +1,5 @@
+//! The stored users and roles, with their size limits.
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
@@ -10,23 +12,23 @@ use super::{Access, Grant, encode_role, encode_user};
 use crate::digest::Digest;
 use crate::{Key, KeyRange};
 
-/// The user without whom users cannot be enabled, and the role that may do everything.
+/// The name of the role with full access, and of the user that must exist to enable authentication.
 pub const ROOT: &str = "root";
 
-/// Users, roles, and whether they count. The same on every node at equal index.
+/// Users, roles, and whether authentication is enabled. Identical on all nodes at the same index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuthState {
     pub(super) is_enabled: bool,
     pub(super) revision: u64,
     users: OrdMap<Arc<str>, User>,
     roles: OrdMap<Arc<str>, Role>,
-    /// About how many bytes users and roles take.
+    /// Approximate size of all users and roles in bytes.
     size: usize,
-    /// Whether one was set that is over its limit.
+    /// Whether a user or role larger than `ENTRY_SIZE_MAX` was stored.
     has_oversize: bool,
 }
 
-/// A user.
+/// A user: a password hash and a set of roles.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct User {
     pub(super) password: Option<PasswordHash>,
@@ -34,27 +36,27 @@ pub struct User {
     pub(super) roles: BTreeSet<Arc<str>>,
 }
 
-/// A role: the grants that it is made of.
+/// A role: a set of permissions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Role {
-    /// By key and range end.
+    /// The permissions, by start key and range end.
     grants: BTreeMap<(Key, Key), Access>,
-    /// What the grants come to.
+    /// The readable and writable key intervals, derived from `grants`.
     pub(super) reads: Spans,
     pub(super) writes: Spans,
 }
 
-/// What a password is checked against; the keyspace does not know how. Never shown.
+/// A password hash, opaque to the keyspace. `Debug` output hides it.
 #[derive(Clone, PartialEq, Eq)]
 pub struct PasswordHash(Arc<str>);
 
 impl PasswordHash {
-    /// Takes what the server made of a password.
+    /// Wraps a hash that the server computed.
     pub fn new(hash: impl Into<Arc<str>>) -> Self {
         Self(hash.into())
     }
 
-    /// What the server made of the password.
+    /// Returns the hash text. Do not log it.
     pub fn expose(&self) -> &str {
         &self.0
     }
@@ -74,42 +76,42 @@ impl Default for AuthState {
 }
 
 impl AuthState {
-    /// Whether users count. While they don't, everybody may do everything.
+    /// Returns whether authentication is enabled. If not, every client has full access.
     pub const fn is_enabled(&self) -> bool {
         self.is_enabled
     }
 
-    /// Grows by one with each change of users and roles; 1 before the first.
+    /// Returns the auth revision. It starts at 1 and increases by one with each change.
     pub const fn revision(&self) -> u64 {
         self.revision
     }
 
-    /// The user of this name.
+    /// Looks up a user by name.
     pub fn user(&self, name: &str) -> Option<&User> {
         self.users.get(name)
     }
 
-    /// The role of this name.
+    /// Looks up a role by name.
     pub fn role(&self, name: &str) -> Option<&Role> {
         self.roles.get(name)
     }
 
-    /// The names of all users, in ascending order.
+    /// Returns all user names in ascending order.
     pub fn users(&self) -> impl ExactSizeIterator<Item = &str> {
         self.users.iter().map(|(name, _)| name.as_ref())
     }
 
-    /// The names of all roles, in ascending order.
+    /// Returns all role names in ascending order.
     pub fn roles(&self) -> impl ExactSizeIterator<Item = &str> {
         self.roles.iter().map(|(name, _)| name.as_ref())
     }
 
-    /// The state as a snapshot's records have it.
+    /// Creates a state without users or roles from the auth record of a snapshot.
     pub(crate) fn restored(is_enabled: bool, revision: u64) -> Self {
         Self { is_enabled, revision, ..Self::default() }
     }
 
-    /// Adds a user, or puts another in its place; whether there was none.
+    /// Adds or replaces a user. Returns whether the user is new.
     pub(crate) fn set_user(&mut self, name: Arc<str>, user: User) -> bool {
         let is_new = self.take_user(&name).is_none();
         let size = user_size(&name, &user);
@@ -119,14 +121,14 @@ impl AuthState {
         is_new
     }
 
-    /// Takes a user out.
+    /// Removes and returns a user.
     pub(super) fn take_user(&mut self, name: &str) -> Option<(Arc<str>, User)> {
         let (name, user) = self.users.remove_with_key(name)?;
         self.size -= user_size(&name, &user);
         Some((name, user))
     }
 
-    /// Adds a role, or puts another in its place; whether there was none.
+    /// Adds or replaces a role. Returns whether the role is new.
     pub(crate) fn set_role(&mut self, name: Arc<str>, role: Role) -> bool {
         let is_new = self.take_role(&name).is_none();
         let size = role_size(&name, &role);
@@ -136,14 +138,14 @@ impl AuthState {
         is_new
     }
 
-    /// Takes a role out.
+    /// Removes and returns a role.
     pub(super) fn take_role(&mut self, name: &str) -> Option<(Arc<str>, Role)> {
         let (name, role) = self.roles.remove_with_key(name)?;
         self.size -= role_size(&name, &role);
         Some((name, role))
     }
 
-    /// Whether users and roles, or one of them, are larger than they may be.
+    /// Returns whether the total size or a single user or role exceeds its limit.
     pub(super) const fn is_oversize(&self) -> bool {
         self.has_oversize || self.size > SIZE_MAX
     }
@@ -156,7 +158,7 @@ impl AuthState {
         self.roles.iter()
     }
 
-    /// Nothing is mixed in where there never was a user or a role.
+    /// Hashes the state. The default state adds nothing to the hash.
     pub(crate) fn digest(&self, digest: &mut Digest) {
         if *self == Self::default() {
             return;
@@ -175,11 +177,11 @@ impl AuthState {
     }
 }
 
-/// Users and roles take no more than this together, in bytes,
+/// Maximum total size of users and roles in bytes.
 const SIZE_MAX: usize = 16 << 20;
-/// and each of them no more than this, so that it fits into a record of a snapshot.
+/// Maximum size of one user or role in bytes, so that it fits into a snapshot record.
 const ENTRY_SIZE_MAX: usize = 1 << 20;
-/// What a user, a role or a grant takes beside its bytes, in bytes.
+/// Fixed overhead of a user, role or permission in bytes.
 const ENTRY_SIZE: usize = 128;
 
 fn user_size(name: &str, user: &User) -> usize {
@@ -188,14 +190,14 @@ fn user_size(name: &str, user: &User) -> usize {
     ENTRY_SIZE + name.len() + password + roles.sum::<usize>()
 }
 
-/// The keys of a grant stand in it and in what it comes to.
+/// Counts the keys of a permission three times: in `grants`, `reads` and `writes`.
 fn role_size(name: &str, role: &Role) -> usize {
     let keys = role.grants.keys().map(|(key, end)| 3 * (key.len() + end.len()) + ENTRY_SIZE);
     ENTRY_SIZE + name.len() + keys.sum::<usize>()
 }
 
 impl User {
-    /// A user as a snapshot's record has it.
+    /// Creates a user from its stored fields.
     pub(crate) const fn restored(
         password: Option<PasswordHash>,
         since: u64,
@@ -204,30 +206,30 @@ impl User {
         Self { password, since, roles }
     }
 
-    /// What its password is checked against; `None` for a user without one, who can only be known
-    /// otherwise, by a certificate.
+    /// Returns the password hash, or `None` for a user who can only authenticate with a
+    /// certificate.
     pub const fn password(&self) -> Option<&PasswordHash> {
         self.password.as_ref()
     }
 
-    /// The revision of users and roles at which it was added or last got its password.
+    /// Returns the auth revision at which the user was added or the password last changed.
     pub const fn since(&self) -> u64 {
         self.since
     }
 
-    /// Its roles, in ascending order.
+    /// Returns the user's roles in ascending order.
     pub fn roles(&self) -> impl ExactSizeIterator<Item = &str> {
         self.roles.iter().map(AsRef::as_ref)
     }
 
-    /// Whether it has the role.
+    /// Returns whether the user has the role.
     pub fn has_role(&self, role: &str) -> bool {
         self.roles.contains(role)
     }
 }
 
 impl Role {
-    /// Its grants, in the order of their keys.
+    /// Returns the role's permissions in key order.
     pub fn grants(&self) -> impl ExactSizeIterator<Item = Grant> {
         self.grants.iter().map(|((key, range_end), access)| Grant {
             key: key.clone(),
@@ -236,7 +238,7 @@ impl Role {
         })
     }
 
-    /// A role of these grants.
+    /// Creates a role with these permissions.
     pub(crate) fn of(grants: impl IntoIterator<Item = Grant>) -> Self {
         let mut role = Self::default();
         for Grant { key, range_end, access } in grants {
@@ -246,13 +248,13 @@ impl Role {
         role
     }
 
-    /// Adds a grant, or changes what it allows.
+    /// Adds a permission, or replaces the one on the same range.
     pub(super) fn grant(&mut self, grant: Grant) {
         self.grants.insert((grant.key, grant.range_end), grant.access);
         self.sum_up();
     }
 
-    /// Takes a grant away; whether it was there.
+    /// Removes a permission. Returns whether it existed.
     pub(super) fn revoke(&mut self, key: &Key, range_end: &Key) -> bool {
         let was_there = self.grants.remove(&(key.clone(), range_end.clone())).is_some();
         self.sum_up();
@@ -262,7 +264,7 @@ impl Role {
     fn sum_up(&mut self) {
         let ranges_of = |allows: fn(Access) -> bool| {
             let allowing = self.grants.iter().filter(|(_, access)| allows(**access));
-            // A range that no key can be in grants nothing.
+            // An empty range grants nothing.
             let ranges: Vec<KeyRange> = allowing
                 .filter_map(|((key, end), _)| KeyRange::new(key.clone(), end.clone()))
                 .collect();

@@ -1,3 +1,5 @@
+//! Reads that check the caller's permissions.
+
 use super::authorize::{AccessRequest, authorize};
 use super::{Principal, Role, User};
 use crate::keyspace::Keyspace;
@@ -5,8 +7,8 @@ use crate::{
     EventRef, Key, KeyRange, Lease, Range, RangeReply, Rejection, Snapshot, Txn, TxnReply,
 };
 
-/// What one principal may see of a state. Each look is judged by the rights of that same state, so
-/// that nothing can change in between.
+/// Read access to a state for one principal. Each read is authorized against the state that it
+/// reads, so permissions cannot change in between.
 #[derive(Clone, Copy, Debug)]
 pub struct View<'a> {
     state: &'a Snapshot,
@@ -14,16 +16,16 @@ pub struct View<'a> {
 }
 
 impl Keyspace {
-    /// The keyspace as `principal` may see it.
+    /// Returns a view that checks each read against the permissions of `principal`.
     pub const fn view<'a>(&'a self, principal: &'a Principal) -> View<'a> {
         self.state.view(principal)
     }
 
-    /// What was written to keys in `range` and to others, at `revision` or later, for a principal
-    /// that may read all of the range.
+    /// Returns all writes from `revision` on, if `principal` may read all of `range`. The caller
+    /// must filter out the keys outside `range`.
     ///
     /// # Errors
-    /// It may not, or [`Rejection::Compacted`]: what happened then is not known any more.
+    /// The permission is denied, or `revision` is compacted ([`Rejection::Compacted`]).
     pub fn watch_events_since<'a>(
         &'a self,
         principal: &Principal,
@@ -36,73 +38,74 @@ impl Keyspace {
 }
 
 impl Snapshot {
-    /// The state as `principal` may see it.
+    /// Returns a view that checks each read against the permissions of `principal`.
     pub const fn view<'a>(&'a self, principal: &'a Principal) -> View<'a> {
         View { state: self, principal }
     }
 }
 
 impl<'a> View<'a> {
-    /// Whether the principal may do something that is no look at the state.
+    /// Checks the principal's permission for a request without executing it.
     ///
     /// # Errors
-    /// It may not.
+    /// The permission is denied.
     pub fn may(&self, ask: AccessRequest<'_>) -> Result<(), Rejection> {
         authorize(self.state, self.principal, ask)
     }
 
-    /// Reads, as [`Keyspace::range`].
+    /// Reads a range like [`Keyspace::range`].
     ///
     /// # Errors
-    /// It may not, or as [`Keyspace::range`].
+    /// The permission is denied, or [`Keyspace::range`] fails.
     pub fn range(&self, range: &Range) -> Result<RangeReply, Rejection> {
         self.may(AccessRequest::Range(range))?;
         self.state.range(range)
     }
 
-    /// Does a transaction that only reads, as [`Keyspace::read_txn`].
+    /// Runs a read-only transaction like [`Keyspace::read_txn`].
     ///
     /// # Errors
-    /// It may not, or as [`Keyspace::read_txn`].
+    /// The permission is denied, or [`Keyspace::read_txn`] fails.
     ///
     /// # Panics
-    /// As [`Keyspace::read_txn`].
+    /// The transaction is not read-only.
     pub fn read_txn(&self, txn: &Txn) -> Result<TxnReply, Rejection> {
         self.may(AccessRequest::ReadTxn(txn))?;
         self.state.read_txn(txn)
     }
 
-    /// The keys that are tied to a lease, in ascending order; `None` if there is no such lease.
+    /// Returns the keys attached to a lease in ascending order, or `None` if the lease does not
+    /// exist.
     ///
     /// # Errors
-    /// It may not read all of them.
+    /// The principal may not read all of the keys.
     pub fn lease_keys(&self, id: i64) -> Result<Option<Vec<Key>>, Rejection> {
         self.may(AccessRequest::LeaseTime { id, keys: true })?;
         Ok(self.state.leases.get(&id).map(|lease: &Lease| lease.keys().cloned().collect()))
     }
 
-    /// The numbers of all leases, in ascending order.
+    /// Returns all lease IDs in ascending order.
     ///
     /// # Errors
-    /// It may not.
+    /// The principal is not authenticated.
     pub fn leases(&self) -> Result<Vec<i64>, Rejection> {
         self.may(AccessRequest::ClusterInfo)?;
         Ok(self.state.leases.keys().copied().collect())
     }
 
-    /// A user.
+    /// Looks up a user by name.
     ///
     /// # Errors
-    /// It may not look, or there is none of this name.
+    /// The permission is denied, or the user does not exist.
     pub fn user(&self, name: &str) -> Result<&'a User, Rejection> {
         self.may(AccessRequest::User(name))?;
         self.state.auth.user(name).ok_or(Rejection::UserNotFound)
     }
 
-    /// A role.
+    /// Looks up a role by name.
     ///
     /// # Errors
-    /// It may not look, or there is none of this name.
+    /// The permission is denied, or the role does not exist.
     pub fn role(&self, name: &str) -> Result<&'a Role, Rejection> {
         self.may(AccessRequest::Role(name))?;
         self.state.auth.role(name).ok_or(Rejection::RoleNotFound)

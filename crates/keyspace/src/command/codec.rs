@@ -1,4 +1,4 @@
-//! Commands as bytes: a version, a tag, and the fields in their order.
+//! Binary encoding of commands: a version, a tag, and the fields in order.
 
 use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_core::{Entry, NodeId};
@@ -13,34 +13,36 @@ use crate::auth::{
 };
 use crate::{Alarm, AlarmKind, Key, LEASES_MAX, Principal, Range, SortOrder, SortTarget, Value};
 
-/// The encoding of a command that nobody in particular gave: the only one there was before there
-/// were users. A build that meets a version it does not know answers with an error.
+/// Encoding version without a principal, the only version before authentication existed. An unknown
+/// version is a decode error.
 const VERSION: u8 = 1;
-/// After this stands who gave it, then the same.
+/// Encoding version in which the principal precedes the command.
 const VERSION_WITH_PRINCIPAL: u8 = 2;
 
-/// The tag of a compaction.
+/// The tag of `Command::Compact`.
 const COMPACT: u8 = 4;
 
-/// Keys and values are limited by the request they came in; here only by what an entry can hold.
+/// Maximum size of a key or value in bytes. The request size limit is stricter and is checked
+/// elsewhere.
 const BYTES_MAX: usize = Entry::PAYLOAD_SIZE_MAX;
 const NAME_SIZE_MAX: usize = 1024;
 const URLS_MAX: usize = 64;
 const URL_SIZE_MAX: usize = 2048;
 
 impl Command {
-    /// Appends the command to `buffer`, as given by nobody in particular, who may do nothing once
-    /// users are enabled. A server proposes an [`Authorized`](crate::Authorized) one.
+    /// Appends the command to `buffer` with the anonymous principal, which has no permissions while
+    /// authentication is enabled. Servers propose an [`Authorized`](crate::Authorized) command
+    /// instead.
     pub fn encode(&self, buffer: &mut Vec<u8>) {
         self.encode_for(&Principal::Anonymous, buffer);
     }
 
-    /// As [`Self::encode`], as given by `principal`.
+    /// Appends the command to `buffer` with its principal.
     pub(crate) fn encode_for(&self, principal: &Principal, buffer: &mut Vec<u8>) {
         let mut writer = Writer(buffer);
         match principal {
             Principal::Anonymous => writer.u8(VERSION),
-            // It says by itself that only a server can have given it.
+            // The principal is implied, because only servers issue this command.
             Principal::Server if is_servers(self) => writer.u8(VERSION),
             Principal::User { .. } | Principal::Server => {
                 writer.u8(VERSION_WITH_PRINCIPAL);
@@ -110,23 +112,23 @@ impl Command {
         }
     }
 
-    /// Whether what [`Self::encode`] wrote, or [`Authorized::encode`](crate::Authorized::encode),
-    /// is a [`Self::Compact`], without reading the rest.
+    /// Returns whether an encoded command, with or without a principal, is a [`Self::Compact`].
+    /// Decodes only the header and the tag.
     pub fn is_compaction(bytes: &[u8]) -> bool {
         let mut reader = Reader::new(bytes);
         decode_head(&mut reader).is_ok() && reader.u8() == Ok(COMPACT)
     }
 
-    /// Reads one command, which must be all that `bytes` holds, and leaves aside who gave it.
+    /// Decodes a command that fills all of `bytes`, and discards its principal.
     ///
     /// # Errors
-    /// The bytes are not a command of this version: they end early or go on, a length, a count or
-    /// the nesting is over its limit, or a tag is unknown.
+    /// The bytes are truncated or have trailing data, a length, count or nesting depth exceeds its
+    /// limit, or a version or tag is unknown.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
         Self::decode_for(bytes).map(|(_, command)| command)
     }
 
-    /// As [`Self::decode`], with who gave it.
+    /// Decodes a command and its principal.
     pub(crate) fn decode_for(bytes: &[u8]) -> Result<(Principal, Self), DecodeError> {
         let mut reader = Reader::new(bytes);
         let principal = decode_head(&mut reader)?;
@@ -173,7 +175,7 @@ pub(crate) fn decode_alarm(reader: &mut Reader<'_>) -> Result<Alarm, DecodeError
     Ok(Alarm { kind: AlarmKind::from_number(number).ok_or(unknown)?, member: reader.u64()? })
 }
 
-/// Who gave a command; nobody where it does not say.
+/// Decodes the version and the principal. A version without a principal yields the anonymous one.
 fn decode_head(reader: &mut Reader<'_>) -> Result<Principal, DecodeError> {
     match reader.u8()? {
         VERSION => Ok(Principal::Anonymous),
@@ -229,7 +231,7 @@ fn encode_txn(txn: &Txn, writer: &mut Writer<'_>) {
     }
 }
 
-/// `levels` is how many transactions, this one included, may still stand inside one another.
+/// `levels` is the remaining nesting depth, including this transaction.
 fn decode_txn(reader: &mut Reader<'_>, levels: usize) -> Result<Txn, DecodeError> {
     let levels = levels
         .checked_sub(1)
@@ -387,7 +389,7 @@ pub(crate) fn encode_member(member: &Member, writer: &mut Writer<'_>) {
 pub(crate) fn decode_member(reader: &mut Reader<'_>) -> Result<Member, DecodeError> {
     let url = |reader: &mut Reader<'_>| reader.string(URL_SIZE_MAX);
     Ok(Member {
-        id: NodeId::new(reader.u64()?).ok_or(DecodeError::Invalid { what: "member zero" })?,
+        id: NodeId::new(reader.u64()?).ok_or(DecodeError::Invalid { what: "member ID zero" })?,
         name: reader.string(NAME_SIZE_MAX)?,
         peer_urls: decode_list(reader, URLS_MAX, url)?,
         client_urls: decode_list(reader, URLS_MAX, url)?,
@@ -405,7 +407,7 @@ fn decode_list<T>(
 ) -> Result<Vec<T>, DecodeError> {
     let count = reader.u32()? as usize;
     if count > count_max {
-        return Err(DecodeError::Invalid { what: "a list over its limit" });
+        return Err(DecodeError::Invalid { what: "list exceeds its length limit" });
     }
     // Every element takes at least a byte, so a hostile count reserves no more than the input has.
     let mut list = Vec::with_capacity(count.min(reader.remaining()));

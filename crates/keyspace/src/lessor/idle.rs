@@ -1,20 +1,21 @@
-//! Carries fractions of a second across leader changes, because the log notes only whole seconds.
+//! Carries fractions of a second across leader changes, because checkpoints hold only whole
+//! seconds.
 //!
-//! A leader that inherits leases first appends a *marker*, which is a note without leases. The
-//! marker promises that the first renewal of each inherited lease appears in the log. Every member
-//! can then tell which leases had no renewal in that leadership. A leadership without a marker
-//! proves nothing, because leaders of version 0.1.0 do not log those renewals.
+//! A leader that inherits leases first appends a *marker*, which is a checkpoint without leases.
+//! The marker promises that the first renewal of each inherited lease appears in the log. Every
+//! member can then tell which leases had no renewal in that leadership. A leadership without a
+//! marker proves nothing, because leaders of version 0.1.0 do not log those renewals.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use althing_core::Time;
 
-/// Longer times are in the log. The limit also keeps an outage from using up a lease whose holder
-/// cannot renew it.
+/// Maximum idle time that a new leader deducts. Checkpoints cover longer times. The limit also
+/// keeps an outage from using up a lease whose holder cannot renew it.
 const CREDIT_MAX: Duration = Duration::from_secs(1);
 
-/// Tracks since when each lease has had no renewal and no note, by this member's clock.
+/// Tracks since when each lease has had no renewal and no checkpoint, by this member's clock.
 #[derive(Debug, Default)]
 pub(super) struct IdleTimes {
     since: BTreeMap<i64, Time>,
@@ -23,7 +24,7 @@ pub(super) struct IdleTimes {
 }
 
 impl IdleTimes {
-    /// A leadership has begun, so all renewals under earlier ones happened before `now`.
+    /// Records the start of a leadership. All renewals under earlier ones happened before `now`.
     pub(super) fn opened(&mut self, now: Time, leases: impl Iterator<Item = i64>) {
         if !std::mem::take(&mut self.is_marked) {
             self.since.clear();
@@ -39,7 +40,7 @@ impl IdleTimes {
         self.since.remove(&lease);
     }
 
-    /// Returns the time that a new leader may deduct from the lease's last note.
+    /// Returns the time that a new leader may deduct from the lease's last checkpoint.
     pub(super) fn credit(&self, now: Time, lease: i64) -> Duration {
         self.since.get(&lease).map_or(Duration::ZERO, |since| now.since(*since).min(CREDIT_MAX))
     }

@@ -1,3 +1,5 @@
+//! Proptest strategies for commands and reads.
+
 use althing_core::NodeId;
 use althing_keyspace::{
     Command, Compare, CompareResult, CompareTarget, DeleteRange, Key, Member, Operation, Put,
@@ -5,7 +7,7 @@ use althing_keyspace::{
 };
 use proptest::prelude::*;
 
-/// Few keys, so that they meet; among them the least key, the greatest byte, and prefixes.
+/// Uses few keys so that commands collide. Includes the smallest key, 0xff bytes and prefixes.
 fn key() -> impl Strategy<Value = Key> {
     let common = vec!["a", "aa", "ab", "b", "c", "d/1", "d/2"];
     prop_oneof![
@@ -30,7 +32,7 @@ fn value() -> impl Strategy<Value = Value> {
     prop::sample::select(vec!["", "1", "2", "3"]).prop_map(Value::from)
 }
 
-/// Some before the first, most among those that exist, some in the future.
+/// Generates mostly existing revisions, and some before the first or in the future.
 fn revision() -> impl Strategy<Value = i64> {
     prop_oneof![2 => -2..2_i64, 6 => 2..30_i64, 1 => 30..90_i64]
 }
@@ -51,7 +53,7 @@ fn put() -> impl Strategy<Value = Put> {
     let lease = prop_oneof![4 => Just(0_i64), 2 => lease()];
     (key(), value(), lease, prop::bool::weighted(0.1), prop::bool::weighted(0.1), sometimes())
         .prop_map(|(key, value, lease, ignore_value, ignore_lease, prev_kv)| {
-            // Mostly valid, so that the state is met and not only the validation.
+            // Mostly valid, so that most puts get past validation.
             let keep = ignore_value && value != Value::from("1");
             let value = if keep { Value::default() } else { value };
             Put { key, value, lease, ignore_value, ignore_lease, prev_kv }
@@ -146,7 +148,7 @@ pub(crate) fn read_txn() -> impl Strategy<Value = Txn> {
     txn_of(range().prop_map(Operation::Range).boxed())
 }
 
-/// Some of them no time at all, or too long.
+/// Includes TTLs that are zero, negative or too large.
 fn ttl() -> impl Strategy<Value = i64> {
     prop_oneof![8 => 1..100_i64, 1 => -1..1_i64, 1 => Just(9_000_000_001)]
 }

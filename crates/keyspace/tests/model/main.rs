@@ -1,5 +1,5 @@
-//! Random commands against a model that is too simple to be wrong: it keeps a whole copy of the
-//! keys for every revision, and follows etcd's steps one by one.
+//! Compares the keyspace with a naive model under random commands. The model keeps a full copy of
+//! the keys for every revision and follows etcd's steps literally.
 
 mod generate;
 mod naive;
@@ -21,9 +21,9 @@ fn restored(snapshot: Snapshot, piece: usize) -> Keyspace {
     });
     let mut restore = Restore::new();
     for piece in stream.chunks(piece) {
-        restore.feed(piece).expect("an undamaged snapshot is taken");
+        restore.feed(piece).expect("the snapshot is valid");
     }
-    restore.finish().expect("the whole snapshot came")
+    restore.finish().expect("the snapshot is complete")
 }
 
 fn leases(keyspace: &Keyspace) -> Vec<(i64, i64, i64, Vec<Key>)> {
@@ -33,8 +33,8 @@ fn leases(keyspace: &Keyspace) -> Vec<(i64, i64, i64, Vec<Key>)> {
         .collect()
 }
 
-/// What happened as the model tells it: of each key and revision only what was there before and
-/// afterwards, whatever came in between.
+/// Returns the keyspace's events in the model's form: for each revision and key, only the state
+/// before and after.
 fn events_since(
     keyspace: &Keyspace,
     model: &Naive,
@@ -49,7 +49,7 @@ fn events_since(
         changes.insert(at, (event.previous, after));
     }
     let known = changes.into_iter().map(|((at, key), (before, after))| (at, key, before, after));
-    // The model does not know of keys that came and went within one revision.
+    // The model does not see keys that were created and deleted within one revision.
     let is_something = |change: &Change| {
         let (at, key, _, after) = change;
         after.is_some() || model.existed_before(*at, key)
@@ -100,7 +100,7 @@ proptest! {
             prop_assert_eq!(told, expected, "since {}", revision);
         }
 
-        // Garbage is nothing that can be seen, and a snapshot leaves it out.
+        // Unswept garbage is invisible, and snapshots exclude it.
         let mut copy = restored(keyspace.snapshot(), piece);
         prop_assert_eq!(copy.hash(), keyspace.hash());
         prop_assert_eq!(copy.applied_hash(), keyspace.applied_hash());
@@ -120,7 +120,7 @@ proptest! {
             prop_assert_eq!(events_since(&keyspace, &model, revision), expected.clone(), "swept");
             prop_assert_eq!(events_since(&copy, &model, revision), expected, "restored");
         }
-        // What was restored goes on like what was replayed, to the last version swept away.
+        // The restored copy behaves like the original, including its size after a full sweep.
         let last = Command::Put(Put::new("last", ""));
         let compact = Command::Compact { revision: keyspace.revision() + 1 };
         for command in [last, compact] {
@@ -134,7 +134,7 @@ proptest! {
         prop_assert_eq!(copy.hash(), keyspace.hash());
         prop_assert_eq!(copy.applied_hash(), keyspace.applied_hash());
 
-        // A snapshot is of its own moment, whatever came after.
+        // Later commands do not change a snapshot.
         if let Some((snapshot, hash)) = early {
             prop_assert_eq!(snapshot.hash(), hash);
             prop_assert_eq!(restored(snapshot, piece).hash(), hash);

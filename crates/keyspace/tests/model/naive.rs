@@ -1,3 +1,5 @@
+//! The naive reference model of the keyspace.
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use althing_keyspace::{
@@ -8,15 +10,14 @@ use althing_keyspace::{
 
 type Keys = BTreeMap<Vec<u8>, KeyValue>;
 
-/// Of one key at one revision: the revision, the key, what it was before if that is known, what it
-/// was afterwards.
+/// A revision, a key, the previous key-value pair if known, and the new one.
 pub(crate) type Change = (i64, Vec<u8>, Option<KeyValue>, Option<KeyValue>);
 
-/// A copy of all keys for every revision from the first.
+/// The reference model, which keeps a full copy of the keys for every revision.
 pub(crate) struct Naive {
     revisions: Vec<Keys>,
     pub(crate) compacted: i64,
-    /// The whole time and the time noted of each lease.
+    /// The TTL and the checkpointed remaining time of each lease.
     leases: BTreeMap<i64, (i64, i64)>,
 }
 
@@ -140,7 +141,7 @@ impl Naive {
             }
             Command::LeaseExpire { ids } => {
                 for id in ids {
-                    // One that has ended is passed over.
+                    // Leases that no longer exist are skipped.
                     let _ = self.end_lease(*id);
                 }
                 Ok(Reply::LeaseExpire { ids: ids.clone() })
@@ -159,7 +160,7 @@ impl Naive {
         }
     }
 
-    /// Each lease with its whole time, the time noted, and its keys.
+    /// Returns each lease's ID, TTL, checkpointed remaining time and keys.
     pub(crate) fn leases(&self) -> Vec<(i64, i64, i64, Vec<Key>)> {
         let keys = |id: i64| {
             let tied = self.present().values().filter(move |kv| kv.lease == id);
@@ -168,8 +169,7 @@ impl Naive {
         self.leases.iter().map(|(id, (ttl, noted))| (*id, *ttl, *noted, keys(*id))).collect()
     }
 
-    /// What became of each key at each revision from this one on: the key as it was before and as
-    /// it was afterwards.
+    /// Returns the changes from `revision` on, by comparing consecutive revisions.
     pub(crate) fn events_since(&self, revision: i64) -> Result<Vec<Change>, Rejection> {
         if revision < self.compacted {
             return Err(Rejection::Compacted);
@@ -187,7 +187,7 @@ impl Naive {
         Ok(changes)
     }
 
-    /// Whether `key` existed at the revision before this one.
+    /// Returns whether `key` existed at the previous revision.
     pub(crate) fn existed_before(&self, revision: i64, key: &[u8]) -> bool {
         self.revisions[revision as usize - 2].contains_key(key)
     }
@@ -428,8 +428,8 @@ fn check_operations(txn: &Txn, allowed: i64) -> Result<(), Rejection> {
 type Puts = BTreeSet<Vec<u8>>;
 type Deletes = Vec<(Vec<u8>, Vec<u8>)>;
 
-/// etcd's check of overlapping writes, holes and all: deletes of this level first, then the
-/// transactions inside in their order, then the puts of this level.
+/// Runs etcd's check for overlapping writes, including its gaps: first this level's deletes, then
+/// nested transactions in order, then this level's puts.
 fn writes(operations: &[Operation]) -> Result<(Puts, Deletes), Rejection> {
     let covers = |deletes: &Deletes, key: &[u8]| {
         deletes.iter().any(|(start, end)| key >= start.as_slice() && key < end.as_slice())

@@ -1,3 +1,5 @@
+//! Alarms block commands and are part of the state.
+
 use althing_core::Index;
 use althing_keyspace::{
     Alarm, AlarmKind, Command, DeleteRange, Keyspace, Operation, Put, Range, Rejection, Reply,
@@ -28,8 +30,8 @@ fn set(keyspace: &mut Keyspace, kind: AlarmKind, is_raised: bool) -> bool {
     }
 }
 
-/// What of these is refused: putting, putting in a transaction within one, deleting in one,
-/// deleting, a lease, compacting.
+/// Returns the rejection, if any, of a put, a nested put, a delete in a transaction, a delete, a
+/// lease grant and a compaction.
 fn refused(keyspace: &mut Keyspace) -> Vec<Option<Rejection>> {
     let within = Txn { success: vec![Operation::Put(put())], ..Txn::default() };
     let commands = [
@@ -40,7 +42,7 @@ fn refused(keyspace: &mut Keyspace) -> Vec<Option<Rejection>> {
         Command::LeaseGrant { id: 1 + keyspace.applied().0 as i64, ttl: 10 },
     ];
     let mut outcomes = commands.map(|command| apply(keyspace, command).err()).to_vec();
-    // What was compacted already would be refused for that.
+    // Choose an uncompacted revision, so that only an alarm can reject the compaction.
     let revision = keyspace.revision().max(keyspace.compacted_revision() + 1);
     let outcome = apply(keyspace, Command::Compact { revision }).err();
     outcomes.push(outcome.filter(|why| *why != Rejection::FutureRevision));

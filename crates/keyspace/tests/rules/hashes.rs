@@ -1,4 +1,4 @@
-//! What the hashes tell apart.
+//! Hashes distinguish states that differ.
 
 use std::collections::BTreeMap;
 
@@ -80,7 +80,7 @@ fn states_that_differ_in_anything_have_different_hashes() {
         for command in life {
             apply(&mut keyspace, command.clone()).expect("none of these is rejected");
         }
-        // The index alone must not be what tells them apart.
+        // Equalize the applied index, which is part of the hash.
         while keyspace.applied().0 < 10 {
             keyspace.skip_entry(keyspace.applied().next());
         }

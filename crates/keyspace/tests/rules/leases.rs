@@ -1,4 +1,4 @@
-//! What leases do to keys.
+//! Leases and their attached keys.
 
 use althing_keyspace::{
     Command, Keyspace, LEASE_SECONDS_MAX, Operation, Put, Range, Rejection, Reply,
@@ -23,7 +23,7 @@ fn keys_of(keyspace: &Keyspace, id: i64) -> Vec<String> {
     lease.keys().map(|key| String::from_utf8_lossy(key.as_bytes()).into_owned()).collect()
 }
 
-/// Leases 1 and 2; a and b are tied to the first, c to the second, d to none.
+/// Returns a keyspace with keys a and b on lease 1, c on lease 2, and d without a lease.
 fn two_leases() -> Keyspace {
     let mut keyspace = Keyspace::new();
     for id in [1, 2] {
@@ -71,9 +71,9 @@ fn all_keys_of_a_lease_go_at_one_revision() {
 fn leases_whose_time_is_over_end_each_at_a_revision_of_its_own() {
     let mut keyspace = two_leases();
     let expire = |ids: &[i64]| Command::LeaseExpire { ids: ids.to_vec() };
-    apply(&mut keyspace, expire(&[2, 9, 1])).expect("those that are gone are passed over");
+    apply(&mut keyspace, expire(&[2, 9, 1])).expect("unknown leases are skipped");
     assert_eq!((keyspace.revision(), keyspace.key_count(), keyspace.leases().len()), (7, 1, 0));
-    apply(&mut keyspace, expire(&[1, 2])).expect("both are passed over");
+    apply(&mut keyspace, expire(&[1, 2])).expect("both are skipped");
     assert_eq!(keyspace.revision(), 7);
 }
 
@@ -113,7 +113,7 @@ fn a_transaction_that_is_undone_ties_nothing() {
         Operation::Txn(txn(vec![Operation::Put(fails_late)])),
     ];
     let outcome = run(&mut keyspace, txn(operations));
-    assert_eq!(outcome, Err(Rejection::DuplicateKey), "it is not even begun");
+    assert_eq!(outcome, Err(Rejection::DuplicateKey), "validation rejects it");
     let deletes = Operation::DeleteRange(super::delete("d", "\0"));
     let operations = vec![
         Operation::Put(tied("a", 2)),
@@ -126,7 +126,7 @@ fn a_transaction_that_is_undone_ties_nothing() {
     assert_eq!(keys_of(&keyspace, 2), ["c"]);
     assert_eq!(keyspace.size_bytes(), size);
     keyspace.skip_entry(keyspace.applied().next());
-    assert_ne!(keyspace.hash(), before, "the applied index counts");
+    assert_ne!(keyspace.hash(), before, "the applied index is hashed");
 }
 
 #[test]

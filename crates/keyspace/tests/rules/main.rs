@@ -1,4 +1,5 @@
-//! The rules one by one. What is expected here was compared with etcd 3.4.23, request by request.
+//! Example tests of each rule. The expected results were compared with etcd 3.4.23, request by
+//! request.
 
 mod alarms;
 mod hashes;
@@ -83,7 +84,7 @@ fn found(keyspace: &Keyspace, range: &Range) -> Vec<String> {
         .collect()
 }
 
-/// a=3, b=2 (written three times), c=1, d=0, at revisions 2 to 7.
+/// Returns a keyspace with a=3, b=2 (written three times), c=1 and d=0, at revisions 2 to 7.
 fn four_keys() -> Keyspace {
     let mut keyspace = Keyspace::new();
     for (key, value) in [("a", "3"), ("b", "2"), ("c", "1"), ("d", "0"), ("b", "2"), ("b", "2")] {

@@ -1,4 +1,4 @@
-//! What a range finds, in which order.
+//! Bounds, filters and sort order of range reads.
 
 use althing_keyspace::{Key, Range, Rejection, SortOrder, SortTarget, prefix_end, validate_range};
 
@@ -56,7 +56,8 @@ fn a_range_is_sorted_as_etcd_sorts() {
         (Ascend, ModRevision, 0, "acdb"),
         (Descend, Version, 0, "bacd"),
         (SortOrder::None, Value, 0, "dcba"),
-        // Without an order the limit comes first: three of four are fetched, then sorted.
+        // Without a sort order the limit applies first: three of four keys are fetched, then
+        // sorted.
         (SortOrder::None, Value, 2, "cb+"),
     ];
     for (sort_order, sort_target, limit, expected) in cases {

@@ -1,3 +1,5 @@
+//! Resetting a state for a new cluster.
+
 use althing_core::{Index, NodeId};
 use althing_keyspace::{Command, Keyspace, Member, Put, Range, Rejection};
 
@@ -29,21 +31,21 @@ fn read(keyspace: &Keyspace, revision: i64) -> Result<Vec<u8>, Rejection> {
 #[test]
 fn a_new_cluster_has_the_keys_and_goes_on_at_later_revisions() {
     let mut keyspace = founded();
-    keyspace.reset_for_new_cluster(1000).expect("there is room");
+    keyspace.reset_for_new_cluster(1000).expect("no overflow");
     assert_eq!(keyspace.revision(), 1003);
     assert!(keyspace.members().is_empty());
     assert_eq!(read(&keyspace, 0).expect("it is there"), b"2");
     assert_eq!(read(&keyspace, 1002), Err(Rejection::Compacted));
-    assert!(keyspace.events_since(3).is_err(), "a watch of the former cluster is told");
+    assert!(keyspace.events_since(3).is_err(), "a watch from the old cluster fails");
     put(&mut keyspace, 4, "a", "3");
     assert_eq!(keyspace.revision(), 1004);
-    assert_eq!(read(&keyspace, 1003).expect("it is the first of its own"), b"2");
+    assert_eq!(read(&keyspace, 1003).expect("the new cluster's first revision"), b"2");
 }
 
 #[test]
 fn a_new_cluster_that_stays_where_it_was_keeps_its_history() {
     let mut keyspace = founded();
-    keyspace.reset_for_new_cluster(0).expect("there is room");
+    keyspace.reset_for_new_cluster(0).expect("no overflow");
     assert_eq!(keyspace.revision(), 3);
     assert!(keyspace.members().is_empty());
     assert_eq!(read(&keyspace, 2).expect("it is kept"), b"1");
@@ -52,9 +54,9 @@ fn a_new_cluster_that_stays_where_it_was_keeps_its_history() {
 #[test]
 fn two_nodes_founded_alike_are_alike() {
     let (mut one, mut other) = (founded(), founded());
-    one.reset_for_new_cluster(5).expect("there is room");
-    other.reset_for_new_cluster(5).expect("there is room");
+    one.reset_for_new_cluster(5).expect("no overflow");
+    other.reset_for_new_cluster(5).expect("no overflow");
     assert_eq!(one.hash(), other.hash());
-    other.reset_for_new_cluster(1).expect("there is room");
+    other.reset_for_new_cluster(1).expect("no overflow");
     assert_ne!(one.hash(), other.hash());
 }

@@ -1,4 +1,4 @@
-//! What is refused, and what else the log can say.
+//! Validation errors, malformed entries, member announcements and the quota.
 
 use althing_core::{Index, NodeId};
 use althing_keyspace::{
@@ -39,12 +39,12 @@ fn the_first_broken_rule_is_told_in_etcds_words() {
         (in_txn(ignore_value("")), "etcdserver: key not found"),
         (Command::Put(leased(put("a", "1"))), "etcdserver: requested lease not found"),
         (in_txn(leased(put("a", "1"))), "etcdserver: requested lease not found"),
-        // Alone the lease is asked for first, in a transaction the key.
+        // A standalone put checks the lease first. A put in a transaction checks the key first.
         (Command::Put(leased(ignore_value(""))), "etcdserver: requested lease not found"),
         (in_txn(leased(ignore_value(""))), "etcdserver: key not found"),
         (in_txn(Put::new("q", "1")), ""),
         (read(99), "etcdserver: mvcc: required revision is a future revision"),
-        // Not even the revision that this very transaction makes.
+        // The revision that the transaction itself creates is also in the future.
         (read(9), "etcdserver: mvcc: required revision is a future revision"),
         (read(2), "etcdserver: mvcc: required revision has been compacted"),
         (read(-1), "etcdserver: mvcc: required revision has been compacted"),
@@ -58,7 +58,7 @@ fn the_first_broken_rule_is_told_in_etcds_words() {
         (too_many(OPERATIONS_MAX - 2, 2), "etcdserver: too many operations in txn request"),
     ];
     let mut keyspace = four_keys();
-    compact(&mut keyspace, 5).expect("it is not the future");
+    compact(&mut keyspace, 5).expect("the revision exists");
     for (at, (command, expected)) in cases.into_iter().enumerate() {
         let before = (keyspace.applied_hash(), keyspace.size_bytes(), keyspace.revision());
         let index = keyspace.applied();
@@ -86,7 +86,7 @@ fn a_malformed_entry_is_rejected_and_counts_as_applied() {
 }
 
 #[test]
-#[should_panic(expected = "entry 3 comes after 3 was applied")]
+#[should_panic(expected = "entry 3 applied out of order: the applied index is 3")]
 fn an_entry_is_applied_once() {
     let mut keyspace = Keyspace::new();
     keyspace.skip_entry(Index(3));
@@ -138,7 +138,7 @@ fn a_quota_stops_what_adds_and_nothing_else() {
     for (command, exceeds) in cases {
         assert_eq!(keyspace.would_exceed(&command, quota), exceeds, "{command:?}");
     }
-    // Over it already, what frees space still passes.
+    // Commands that free space pass even if the store is over its quota.
     write(&mut keyspace, "big", &"x".repeat(1000));
     assert!(keyspace.would_exceed(&Command::Put(small()), quota));
     assert!(!keyspace.would_exceed(&Command::DeleteRange(delete("big", "")), quota));

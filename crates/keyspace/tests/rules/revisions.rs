@@ -1,4 +1,4 @@
-//! What writes make of revisions, and what compaction leaves.
+//! Revision numbering and compaction.
 
 use althing_keyspace::{Keyspace, Operation, Range, Rejection, Reply};
 
@@ -59,7 +59,7 @@ fn a_key_deleted_and_written_in_one_transaction_is_new() {
     run(&mut keyspace, renew).expect("etcd lets it pass");
     assert_eq!(found(&keyspace, &Range::all()), ["b=new 8/8/1"]);
     assert_eq!(keyspace.key_count(), 1);
-    compact(&mut keyspace, 8).expect("the present can be compacted to");
+    compact(&mut keyspace, 8).expect("the current revision is compactable");
     while keyspace.sweep(100) {}
     let range = Range { revision: 8, ..Range::all() };
     assert_eq!(found(&keyspace, &range), ["b=new 8/8/1"]);
@@ -83,7 +83,7 @@ fn compaction_keeps_what_the_compacted_revision_shows() {
     assert_eq!(found(&keyspace, &at(7)), ["a=re 7/7/1"]);
     assert_eq!(found(&keyspace, &at(8)), ["a=re 7/7/1", "b=x 8/8/1"]);
     assert_eq!(keyspace.range(&at(9)), Err(Rejection::FutureRevision));
-    // Below one is the present, even if that was compacted to.
+    // A revision below one means the current revision, even if that is the compacted one.
     assert_eq!(compact(&mut keyspace, 8), Ok(Reply::Compact { revision: 8 }));
     assert_eq!(found(&keyspace, &at(-3)).len(), 2);
 }
@@ -109,7 +109,7 @@ fn a_compaction_goes_forward_and_not_past_the_present() {
 fn memory_comes_back_with_compaction() {
     let mut keyspace = Keyspace::new();
     write(&mut keyspace, "kept", "value");
-    compact(&mut keyspace, 2).expect("the present can be compacted to");
+    compact(&mut keyspace, 2).expect("the current revision is compactable");
     let one_key = keyspace.size_bytes();
     for round in 0..5_000 {
         write(&mut keyspace, "kept", &round.to_string());
@@ -120,7 +120,7 @@ fn memory_comes_back_with_compaction() {
     assert!(keyspace.size_bytes() > 10_000 * one_key / 10);
     let hash_before = keyspace.snapshot().hash();
     let revision = keyspace.revision();
-    compact(&mut keyspace, revision).expect("the present can be compacted to");
+    compact(&mut keyspace, revision).expect("the current revision is compactable");
     assert_ne!(keyspace.hash(), hash_before);
     let unswept = keyspace.hash();
     while keyspace.sweep(100) {}

@@ -1,4 +1,4 @@
-//! What a user may do, and that the rights that count are those at the moment of applying.
+//! Permission checks, which use the permissions in effect when a command is applied.
 
 use althing_keyspace::{
     Access, AccessRequest, AuthChange, Command, CompareResult, CompareTarget, DeleteRange,
@@ -8,8 +8,8 @@ use althing_keyspace::{
 use super::users::{add_role, add_user, apply_as, done, enable, grant, grant_role, user};
 use super::{apply, between, compare, delete, put, txn};
 
-/// The user ann may read and write `both`, read `read`, and write `write`; there are leases 1, that
-/// `both` is tied to, and 2, that `read` is tied to.
+/// Returns a keyspace in which ann may read and write `both`, read `read`, and write `write`.
+/// `both` is attached to lease 1 and `read` to lease 2.
 fn with_ann() -> (Keyspace, Principal) {
     let mut keyspace = Keyspace::new();
     done(&mut keyspace, [add_user("ann"), add_role("r"), grant_role("ann", "r")]);
@@ -19,16 +19,16 @@ fn with_ann() -> (Keyspace, Principal) {
         done(&mut keyspace, [grant("r", key, "", access)]);
     }
     for (id, key) in [(1, "both"), (2, "read")] {
-        apply(&mut keyspace, Command::LeaseGrant { id, ttl: 60 }).expect("it is free");
+        apply(&mut keyspace, Command::LeaseGrant { id, ttl: 60 }).expect("the ID is unused");
         let tied = Put { lease: id, ..put(key, "1") };
-        apply(&mut keyspace, Command::Put(tied)).expect("everybody may");
+        apply(&mut keyspace, Command::Put(tied)).expect("authentication is disabled");
     }
     enable(&mut keyspace);
     let ann = user(&keyspace, "ann");
     (keyspace, ann)
 }
 
-/// What a transaction can hold, each with whether ann may.
+/// Returns operations, each with whether ann is permitted to run it.
 fn operations() -> Vec<(Operation, bool)> {
     let write = |key: &str, lease: i64, prev_kv: bool| {
         Operation::Put(Put { lease, prev_kv, ..put(key, "2") })
@@ -105,7 +105,7 @@ fn what_is_compared_is_read() {
 fn the_right_to_one_key_is_no_right_to_watch_later_ones() {
     let (keyspace, ann) = with_ann();
     let may = |key: &str, range_end: &str| {
-        let range = KeyRange::new(key.into(), range_end.into()).expect("it has room");
+        let range = KeyRange::new(key.into(), range_end.into()).expect("the range is not empty");
         keyspace.watch_events_since(&ann, &range, 1).map(|_| ())
     };
     assert_eq!(may("read", ""), Ok(()));
@@ -130,7 +130,7 @@ fn a_lease_goes_with_the_keys_that_are_tied_to_it() {
     let tied = Command::Put(Put { lease: 1, ..put("write", "") });
     apply_as(&mut keyspace, &root, tied).expect("root may");
     let keys = keyspace.view(&ann).lease_keys(1);
-    assert_eq!(keys, Err(Rejection::PermissionDenied), "the names of keys are for readers");
+    assert_eq!(keys, Err(Rejection::PermissionDenied), "listing keys needs read permission");
 }
 
 #[test]
@@ -192,5 +192,5 @@ fn a_command_from_before_there_were_users_may_do_nothing_once_there_are() {
     let (mut keyspace, _) = with_ann();
     let old = apply(&mut keyspace, Command::Put(put("both", "2")));
     assert_eq!(old, Err(Rejection::UserEmpty));
-    apply(&mut keyspace, Command::LeaseExpire { ids: vec![1] }).expect("only servers end leases");
+    apply(&mut keyspace, Command::LeaseExpire { ids: vec![1] }).expect("a server command passes");
 }

@@ -1,4 +1,4 @@
-//! What transactions compare, see and leave.
+//! Comparisons, visibility and atomicity of transactions.
 
 use althing_keyspace::{
     Command, Compare, CompareResult, CompareTarget, DeleteRange, Keyspace, NESTING_MAX,
@@ -61,7 +61,7 @@ fn a_transaction_reads_what_it_wrote_but_compares_what_was_before() {
             Operation::DeleteRange(delete("a", "c")),
         ]),
     )
-    .expect("nothing is wrong with it");
+    .expect("the transaction is valid");
     assert_eq!((reply.revision, reply.succeeded), (8, true));
     let seen: Vec<(i64, usize)> = reply
         .replies
@@ -71,10 +71,10 @@ fn a_transaction_reads_what_it_wrote_but_compares_what_was_before() {
             OperationReply::Put(reply) => (reply.revision, usize::from(reply.previous.is_some())),
             OperationReply::DeleteRange(reply) => (reply.revision, reply.previous.len()),
             OperationReply::Txn(reply) => (reply.revision, reply.replies.len()),
-            OperationReply::Skipped => panic!("somebody waits for it"),
+            OperationReply::Skipped => panic!("the read was skipped"),
         })
         .collect();
-    // Before the first write the revision is the old one; a transaction inside has none.
+    // Operations before the first write report the old revision. Nested transactions report zero.
     assert_eq!(seen, [(7, 0), (7, 0), (8, 0), (8, 1), (8, 0), (0, 1), (8, 2)]);
     let left = ["c=1 4/4/1", "d=0 5/5/1", "x=1 8/8/1", "y=then 8/8/1"];
     assert_eq!(found(&keyspace, &Range::all()), left);
@@ -109,14 +109,14 @@ fn writes_of_one_key_in_one_transaction_are_what_etcd_lets_pass() {
         assert_eq!(validate_txn(&taken), expected, "{taken:?}");
         let not_taken = Txn { failure: operations, ..Txn::default() };
         assert_eq!(validate_txn(&not_taken), expected, "{not_taken:?}");
-        // The keyspace asks too, for a command that came past the server.
+        // The keyspace validates too, in case a command bypassed the server's check.
         assert_eq!(run(&mut Keyspace::new(), taken).map(drop), expected);
     }
 }
 
 #[test]
 fn a_transaction_that_fails_half_way_leaves_nothing() {
-    // etcd 3.4 crashes on this one: the delete takes away the key whose value the put wants.
+    // etcd 3.4 crashes here: the delete removes the key whose value the put keeps.
     let mut keyspace = four_keys();
     let before = (keyspace.hash(), keyspace.size_bytes(), keyspace.applied_hash());
     let index = keyspace.applied();
@@ -130,7 +130,7 @@ fn a_transaction_that_fails_half_way_leaves_nothing() {
     assert_eq!(keyspace.applied(), index.next());
     assert_eq!((keyspace.size_bytes(), keyspace.applied_hash()), (before.1, before.2));
     assert_eq!((keyspace.revision(), keyspace.key_count()), (7, 4));
-    // But for the applied index, the state is the one before.
+    // Only the applied index has changed.
     assert_eq!(untouched.hash(), before.0);
     untouched = keyspace.snapshot();
     let mut other = four_keys();
@@ -151,7 +151,7 @@ fn the_deepest_transaction_that_is_valid_is_also_read_and_done() {
     assert!(matches!(run(&mut Keyspace::new(), deeper), Err(Rejection::Malformed(_))));
 }
 
-/// Each would hold up every member for as long as it takes to go through all keys.
+/// Each range scan can stall every member for one pass over all keys.
 #[test]
 fn transactions_inside_others_go_through_no_more_ranges_than_one_alone() {
     let all = || Compare {
@@ -173,8 +173,8 @@ fn transactions_inside_others_go_through_no_more_ranges_than_one_alone() {
 
 #[test]
 fn a_large_request_is_judged_in_time_that_fits_its_size() {
-    // As many overlapping deletes and puts as the limits allow in about a megabyte: pairs of them
-    // would be in the billions.
+    // As many deletes and puts as the limits allow in about a megabyte. A pairwise overlap check
+    // would need billions of comparisons.
     let leaf = |from: usize| {
         txn((from..from + 40)
             .map(|number| {
@@ -207,10 +207,10 @@ fn who_does_not_wait_for_the_answer_does_the_same_and_reads_nothing() {
     let mut bytes = Vec::new();
     command.encode(&mut bytes);
     let index = heard.applied().next();
-    let Ok(Reply::Txn(told)) = heard.apply(index, &bytes) else { panic!("it is done") };
+    let Ok(Reply::Txn(told)) = heard.apply(index, &bytes) else { panic!("the txn failed") };
     assert!(matches!(&told.replies[0], OperationReply::Range(found) if found.count == 4));
     let Ok(Reply::Txn(reply)) = unheard.apply_without_reads(index, &bytes) else {
-        panic!("it is done")
+        panic!("the txn failed")
     };
     let [OperationReply::Skipped, OperationReply::Put(_), OperationReply::Txn(inner)] =
         &reply.replies[..]
@@ -220,7 +220,7 @@ fn who_does_not_wait_for_the_answer_does_the_same_and_reads_nothing() {
     assert_eq!(inner.replies, [OperationReply::Skipped]);
     assert_eq!(unheard.applied_hash(), heard.applied_hash());
     assert_eq!(unheard.revision(), heard.revision());
-    // What breaks a rule does so for everybody.
+    // An invalid read is rejected even if reads are skipped.
     let future = Range { revision: 100, ..Range::key("a") };
     let mut bytes = Vec::new();
     Command::Txn(txn(vec![Operation::Put(put("y", "1")), Operation::Range(future)]))

@@ -1,4 +1,4 @@
-//! Users and roles: what can be done to them, and what is refused.
+//! Management of users and roles, and sign-in.
 
 use althing_keyspace::{
     Access, AccessRequest, AuthChange, Command, Grant, Keyspace, PasswordHash, Principal,
@@ -36,24 +36,24 @@ fn revoke(name: &str, key: &str, range_end: &str) -> AuthChange {
     AuthChange::RoleRevoke { name: name.into(), key: key.into(), range_end: range_end.into() }
 }
 
-/// Does what must work.
+/// Applies changes that must succeed.
 pub(crate) fn done(keyspace: &mut Keyspace, changes: impl IntoIterator<Item = AuthChange>) {
     for one in changes {
         change(keyspace, one.clone()).unwrap_or_else(|why| panic!("{one:?}: {why}"));
     }
 }
 
-/// A keyspace in which users count, with the user root. Nobody may change it any more.
+/// Adds the user root and enables authentication. Anonymous commands fail afterwards.
 pub(crate) fn enable(keyspace: &mut Keyspace) {
     done(keyspace, [add_user("root"), grant_role("root", "root"), AuthChange::Enable]);
 }
 
-/// The user as its present credentials make it known.
+/// Returns the principal for the user's current password.
 pub(crate) fn user(keyspace: &Keyspace, name: &str) -> Principal {
     Principal::user(name, keyspace.auth().user(name).expect("it is there").since())
 }
 
-/// Proposes on behalf of somebody, and applies at once.
+/// Authorizes a command for `principal` and applies it.
 pub(crate) fn apply_as(
     keyspace: &mut Keyspace,
     principal: &Principal,
@@ -98,8 +98,8 @@ fn users_and_roles_are_changed_as_in_etcd() {
         }
     }
     let ann = keyspace.auth().user("ann").expect("it was added");
-    assert_eq!(ann.roles().len(), 0, "who had the role has it no more");
-    assert_eq!(keyspace.revision(), 1, "the keys know nothing of all this");
+    assert_eq!(ann.roles().len(), 0, "deleting a role revokes it from its users");
+    assert_eq!(keyspace.revision(), 1, "auth changes create no key revision");
 }
 
 #[test]
@@ -132,7 +132,7 @@ fn users_are_not_enabled_without_a_root_and_root_then_stays() {
     }
     apply_as(&mut keyspace, &root, Command::Auth(AuthChange::Disable)).expect("root may");
     let delete = AuthChange::UserDelete { name: "root".into() };
-    assert_eq!(change(&mut keyspace, delete), Ok(()), "nobody counts any more");
+    assert_eq!(change(&mut keyspace, delete), Ok(()), "authentication is disabled");
 }
 
 #[test]
@@ -165,7 +165,7 @@ fn nobody_signs_in_with_a_password_that_was_changed_meanwhile() {
     let late = apply_as(&mut keyspace, &Principal::Server, sign_in(checked));
     assert_eq!(late, Err(Rejection::AuthFailed));
     let refused = keyspace.view(&root).may(AccessRequest::ClusterInfo);
-    assert_eq!(refused, Err(Rejection::InvalidAuthToken), "who was signed in is not any more");
+    assert_eq!(refused, Err(Rejection::InvalidAuthToken), "the old token is invalid");
     let command = Command::Put(put("a", "1"));
     assert_eq!(apply_as(&mut keyspace, &root, command), Err(Rejection::InvalidAuthToken));
 }

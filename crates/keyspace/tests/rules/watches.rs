@@ -1,13 +1,13 @@
-//! What a watch is told.
+//! Watch events.
 
 use althing_keyspace::{Command, Key, KeyRange, Keyspace, Operation, Put, Rejection};
 
 use super::{apply, compact, erase, put, run, txn, write};
 
-/// Each event in a word: its revision, its key, and what the key was and became.
+/// Formats each event as its revision, its key, and the old and new value.
 fn told(keyspace: &Keyspace, revision: i64) -> Vec<String> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let happened = keyspace.events_since(revision).expect("it is known");
+    let happened = keyspace.events_since(revision).expect("the revision is not compacted");
     happened
         .filter_map(|happened| {
             let event = happened.event(true)?;
@@ -29,7 +29,7 @@ fn everything_is_told_once_and_in_order() {
     write(&mut keyspace, "a", "1");
     write(&mut keyspace, "b", "1");
     run(&mut keyspace, txn(vec![Operation::Put(put("b", "2")), Operation::Put(put("a", "2"))]))
-        .expect("nothing is wrong with it");
+        .expect("the transaction is valid");
     erase(&mut keyspace, "a", "c");
     let all = ["2 a ->1", "3 b ->1", "4 b 1>2", "4 a 1>2", "5 a 2>-", "5 b 2>-"];
     assert_eq!(told(&keyspace, 0), all);
@@ -77,9 +77,9 @@ fn a_range_holds_what_a_read_of_it_would() {
         ("\u{7f}", [false, false, true]),
     ] {
         let holds = |range: &Option<KeyRange>| {
-            range.as_ref().expect("it has room").contains(&Key::from(key))
+            range.as_ref().expect("the range is not empty").contains(&Key::from(key))
         };
         assert_eq!([holds(&one), holds(&some), holds(&rest)], expected, "{key}");
     }
-    assert_eq!((range("b", "b"), range("b", "a")), (None, None), "no key can be in it");
+    assert_eq!((range("b", "b"), range("b", "a")), (None, None), "empty ranges are rejected");
 }
