@@ -1,8 +1,10 @@
+//! Serializes a keyspace snapshot for the fuzz targets.
+
 use std::convert::Infallible;
 
 use althing_keyspace::Keyspace;
 
-/// A snapshot, as it is written.
+/// Returns the snapshot stream of a keyspace.
 pub(crate) fn of_snapshot(keyspace: &Keyspace) -> Vec<u8> {
     let mut bytes = Vec::new();
     let Ok(()) = keyspace.snapshot().write(&mut |block| {

@@ -1,3 +1,5 @@
+//! An in-memory disk for the log fuzz target.
+
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -6,7 +8,7 @@ use althing_core::{Disk, DiskError, DiskErrorKind, DiskFile};
 
 type Bytes = Rc<RefCell<Vec<u8>>>;
 
-/// A disk in memory on which nothing is ever lost, except by who damages it.
+/// An in-memory disk that loses data only through [`Self::damage`].
 #[derive(Clone, Debug, Default)]
 pub(crate) struct MemoryDisk(Rc<RefCell<BTreeMap<String, Bytes>>>);
 
@@ -14,7 +16,7 @@ pub(crate) struct MemoryDisk(Rc<RefCell<BTreeMap<String, Bytes>>>);
 pub(crate) struct MemoryFile(Bytes);
 
 impl MemoryDisk {
-    /// One that holds the same, apart from it.
+    /// Returns an independent copy.
     pub(crate) fn copied(&self) -> Self {
         let copy = |bytes: &Bytes| Rc::new(RefCell::new(bytes.borrow().clone()));
         let files = self.0.borrow();
@@ -22,7 +24,7 @@ impl MemoryDisk {
         Self(Rc::new(RefCell::new(files.collect())))
     }
 
-    /// Lets `change` have the bytes of the file at this place in the list of names.
+    /// Applies `change` to the file at this index in name order, wrapping around.
     pub(crate) fn damage(&self, place: usize, change: impl FnOnce(&mut Vec<u8>)) {
         let files = self.0.borrow();
         if let Some(bytes) = files.values().nth(place % files.len().max(1)) {

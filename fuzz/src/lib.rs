@@ -1,9 +1,8 @@
-//! What must hold whatever bytes come.
+//! Fuzz targets: properties that must hold for arbitrary input bytes.
 //!
-//! A target takes bytes from a fuzzer or from `corpus`, and panics if they break something.
-//! Decoders must refuse what they did not write, or read it so that writing it again gives the
-//! same; a log must not take damage for data; and a life in which the bytes choose the faults is a
-//! life as any.
+//! A target takes bytes from a fuzzer or from `corpus` and panics if a property is violated. A
+//! decoder must reject its input or round-trip it. The log must not return corrupt data. A
+//! simulation whose faults the bytes select must satisfy all invariants.
 
 mod bytes;
 mod disk;
@@ -19,10 +18,10 @@ use althing_sim::{Consensus, Options, TraceLevel, run_bytes};
 
 pub use log::log;
 
-/// A target, by its name.
+/// The name and function of a fuzz target.
 pub type Target = (&'static str, fn(&[u8]));
 
-/// All of them.
+/// All fuzz targets.
 pub const TARGETS: [Target; 10] = [
     ("raft_message", raft_message),
     ("paxos_message", paxos_message),
@@ -36,53 +35,53 @@ pub const TARGETS: [Target; 10] = [
     ("paxos_life", paxos_life),
 ];
 
-/// What one Raft server says to another.
+/// Fuzzes the decoder of Raft messages.
 ///
 /// # Panics
-/// The decoder is wrong.
+/// A decoded message does not round-trip.
 pub fn raft_message(bytes: &[u8]) {
     stays_the_same(bytes, raft::Message::decode, raft::Message::encode);
 }
 
-/// What one Multi-Paxos server says to another.
+/// Fuzzes the decoder of Multi-Paxos messages.
 ///
 /// # Panics
-/// The decoder is wrong.
+/// A decoded message does not round-trip.
 pub fn paxos_message(bytes: &[u8]) {
     stays_the_same(bytes, paxos::Message::decode, paxos::Message::encode);
 }
 
-/// A record of the log.
+/// Fuzzes the decoder of log records.
 ///
 /// # Panics
-/// The decoder is wrong.
+/// A decoded record does not round-trip.
 pub fn record(bytes: &[u8]) {
     stays_the_same(bytes, Record::decode, Record::encode);
 }
 
-/// A group's members.
+/// Fuzzes the decoder of membership configurations.
 ///
 /// # Panics
-/// The decoder is wrong.
+/// A decoded configuration does not round-trip.
 pub fn configuration(bytes: &[u8]) {
     stays_the_same(bytes, Configuration::decode, Configuration::encode);
 }
 
-/// A command to the state machine.
+/// Fuzzes the decoder of keyspace commands.
 ///
 /// # Panics
-/// The decoder is wrong.
+/// A decoded command does not round-trip.
 pub fn command(bytes: &[u8]) {
     let Ok(command) = Command::decode(bytes) else { return };
     let mut again = Vec::new();
     command.encode(&mut again);
-    assert_eq!(Command::decode(&again), Ok(command), "it reads back as another");
+    assert_eq!(Command::decode(&again), Ok(command), "the command does not round-trip");
 }
 
-/// Commands to a state machine, each after a byte that says how long it is.
+/// Applies a sequence of commands, each prefixed with a length byte, to a keyspace.
 ///
 /// # Panics
-/// The state machine gave up, or another one that is restored from it is not the same.
+/// The keyspace panics, or its snapshot does not round-trip.
 pub fn state(bytes: &[u8]) {
     let mut keyspace = Keyspace::new();
     let mut rest = bytes;
@@ -90,17 +89,17 @@ pub fn state(bytes: &[u8]) {
     while let Some((length, after)) = rest.split_first() {
         let (command, after) = after.split_at(after.len().min(usize::from(*length)));
         index = index.next();
-        // Most are refused, and every node refuses the same.
+        // Most random commands are rejected, which is deterministic and expected.
         let _ = keyspace.apply(index, command);
         rest = after;
     }
     restores(&bytes::of_snapshot(&keyspace)).expect("it was just written");
 }
 
-/// A snapshot of the state machine, which arrives in pieces of as many bytes as the first one says.
+/// Fuzzes snapshot restore. The first byte selects the size of the chunks that are fed.
 ///
 /// # Panics
-/// The reader is wrong.
+/// An accepted snapshot does not round-trip.
 pub fn snapshot(bytes: &[u8]) {
     let Some((first, rest)) = bytes.split_first() else { return };
     let mut restore = Restore::new();
@@ -113,28 +112,28 @@ pub fn snapshot(bytes: &[u8]) {
     restores(&bytes::of_snapshot(&keyspace)).expect("it was just written");
 }
 
-/// What is restored from a snapshot gives the same snapshot again.
+/// Checks that restoring a snapshot and writing it again gives the same bytes.
 fn restores(snapshot: &[u8]) -> Result<(), RestoreError> {
     let mut restore = Restore::new();
     restore.feed(snapshot)?;
     let restored = restore.finish()?;
-    assert!(bytes::of_snapshot(&restored) == snapshot, "what was restored is another");
+    assert!(bytes::of_snapshot(&restored) == snapshot, "the snapshot does not round-trip");
     Ok(())
 }
 
-/// A life of a cluster that agrees by Raft: the first eight bytes are its seed, and each bit of the
-/// others lets one thing go wrong.
+/// Simulates a Raft cluster. The first eight bytes are the seed, and each further bit enables one
+/// drawn fault.
 ///
 /// # Panics
-/// An invariant is broken.
+/// An invariant is violated.
 pub fn raft_life(bytes: &[u8]) {
     live(bytes, Consensus::Raft);
 }
 
-/// As [`raft_life`], by Multi-Paxos.
+/// Like [`raft_life`], but with Multi-Paxos.
 ///
 /// # Panics
-/// An invariant is broken.
+/// An invariant is violated.
 pub fn paxos_life(bytes: &[u8]) {
     live(bytes, Consensus::Paxos);
 }
@@ -145,7 +144,7 @@ fn live(bytes: &[u8], consensus: Consensus) {
     assert!(outcome.is_clean(), "{outcome}");
 }
 
-/// What is read is what writing it gives.
+/// Checks that encoding a decoded value gives the bytes that were consumed.
 fn stays_the_same<T: PartialEq + std::fmt::Debug>(
     bytes: &[u8],
     decode: impl Fn(&mut Reader<'_>) -> Result<T, DecodeError>,
@@ -156,5 +155,5 @@ fn stays_the_same<T: PartialEq + std::fmt::Debug>(
     let read = bytes.len() - reader.remaining();
     let mut again = Vec::new();
     encode(&value, &mut Writer(&mut again));
-    assert_eq!(again, bytes[..read], "{value:?} has two shapes");
+    assert_eq!(again, bytes[..read], "{value:?} has two encodings");
 }

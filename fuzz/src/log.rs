@@ -1,3 +1,5 @@
+//! The fuzz target that corrupts a write-ahead log and recovers it.
+
 use althing_core::{
     Ballot, ClusterId, Configuration, Entry, Index, LogId, NodeId, Payload, Record,
 };
@@ -5,26 +7,25 @@ use althing_storage::{Identity, OpenError, Opened, Options, Store};
 
 use crate::disk::MemoryDisk;
 
-/// How many commits the log was written in.
+/// Number of commits in the test log.
 const COMMITS: u64 = 24;
 
-/// Damages a log and opens it. Five bytes are one damage: the file, the offset as two bytes, and
-/// what is flipped there, in one byte or, if the last byte is odd, in the eight from there on. The
-/// last byte's being 254 cuts the file off.
+/// Corrupts a log and opens it. Each five input bytes describe one corruption: the file, a two-byte
+/// offset, an XOR mask and a mode. Mode 254 truncates the file, other even modes change one byte,
+/// and odd modes change eight.
 ///
-/// What is read from it must be what was written, up to some entry. If one byte alone was damaged,
-/// that is all of it but for the last commit, which looks like one that was being written when the
-/// power went.
+/// The recovered entries must be a contiguous part of the written ones. A single corrupt byte may
+/// lose only the last commit, which is indistinguishable from a torn write.
 ///
 /// # Panics
-/// Damage was taken for data, or data for a torn write.
+/// Recovery returned corrupt data, or discarded valid data as a torn write.
 pub fn log(bytes: &[u8]) {
     let (disk, written) = written();
     let disk = disk.copied();
     let damages = bytes.chunks_exact(5);
     let is_one_byte = damages.len() == 1 && bytes[4].is_multiple_of(2) && bytes[4] != 254;
     for damage in damages {
-        let &[file, high, low, flip, how] = damage else { unreachable!("five at a time") };
+        let &[file, high, low, flip, how] = damage else { unreachable!("chunks have five bytes") };
         let offset = usize::from(u16::from_be_bytes([high, low]));
         disk.damage(file.into(), |bytes| {
             let length = if how.is_multiple_of(2) { 1 } else { 8 };
@@ -39,15 +40,15 @@ pub fn log(bytes: &[u8]) {
     let read = opened.recovered.entries;
     let begin = read.first().map_or(0, |entry| entry.id.index.0 - 1) as usize;
     assert!(begin + read.len() <= written.len(), "more was read than was written");
-    assert!(read[..] == written[begin..begin + read.len()], "another entry was read");
+    assert!(read[..] == written[begin..begin + read.len()], "a recovered entry is corrupt");
     let lost = written.len() - begin - read.len();
     assert!(!is_one_byte || lost <= ENTRIES_A_COMMIT as usize, "{lost} entries were lost");
 }
 
-/// So many entries go into a commit.
+/// Number of entries per commit.
 const ENTRIES_A_COMMIT: u64 = 2;
 
-/// A log of several segments, with a snapshot beside it, and its entries.
+/// Returns a disk with several log segments and a snapshot, and the entries in the log.
 fn written() -> (MemoryDisk, Vec<Entry>) {
     thread_local! {
         static WRITTEN: (MemoryDisk, Vec<Entry>) = write();
@@ -58,7 +59,7 @@ fn written() -> (MemoryDisk, Vec<Entry>) {
 fn write() -> (MemoryDisk, Vec<Entry>) {
     let node = NodeId::new(1).expect("not zero");
     let disk = MemoryDisk::default();
-    let mut opened = open(disk.clone()).expect("nothing is in its way");
+    let mut opened = open(disk.clone()).expect("the disk is empty");
     let mut entries = Vec::new();
     for commit in 0..COMMITS {
         let ballot = Ballot::new(1 + commit / 8, node);
@@ -79,7 +80,7 @@ fn write() -> (MemoryDisk, Vec<Entry>) {
             writer.finish().expect("there is room");
         }
     }
-    opened.wal.close().expect("nothing is in its way");
+    opened.wal.close().expect("the disk works");
     (disk, entries)
 }
 

@@ -1,4 +1,4 @@
-//! The inputs that each corpus begins with: one of each kind that there is.
+//! Generates the seed inputs of each corpus, with one input per message or record type.
 
 use std::sync::Arc;
 
@@ -15,10 +15,10 @@ use althing_keyspace::{
 
 use crate::bytes::of_snapshot;
 
-/// The inputs that the corpus of this target begins with.
+/// Returns the seed inputs of a target.
 ///
 /// # Panics
-/// There is no such target.
+/// The target does not exist.
 pub fn of(target: &str) -> Vec<Vec<u8>> {
     match target {
         "raft_message" => {
@@ -51,14 +51,15 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
             ]
         }
         "snapshot" => vec![[vec![100], of_snapshot(&keyspace())].concat()],
-        // The first byte of the second file, one in its middle, eight, and a cut.
+        // Corrupt the first byte of the second file, one byte in its middle, or eight bytes, or
+        // truncate.
         "log" => vec![
             vec![1, 0, 0, 1, 0],
             vec![1, 16, 9, 255, 2],
             vec![2, 4, 4, 1, 1, 3, 0, 40, 9, 0],
             vec![3, 5, 0, 0, 254],
         ],
-        // Nothing goes wrong, everything does, and every third thing.
+        // No faults, all faults, and about every third fault.
         "raft_life" | "paxos_life" => [0x00, 0xff, 0b1001_0010]
             .into_iter()
             .zip(1_u64..)
@@ -87,7 +88,7 @@ fn configurations() -> [Configuration; 3] {
         Change::AddVoter { node: node(4), metadata: Arc::from(&b"here"[..]) },
         Change::AddLearner { node: node(5), metadata: Arc::default() },
     ];
-    let joint = founding.changed(&exchange).expect("it fits");
+    let joint = founding.changed(&exchange).expect("the change is valid");
     [founding, joint.clone(), joint.leave_joint()]
 }
 
@@ -192,7 +193,7 @@ fn commands() -> Vec<Command> {
 fn keyspace() -> Keyspace {
     let mut keyspace = Keyspace::new();
     for (command, index) in commands().iter().take(6).zip(1..) {
-        keyspace.apply(Index(index), &encoded(command)).expect("it fits");
+        keyspace.apply(Index(index), &encoded(command)).expect("the command is valid");
     }
     keyspace
 }

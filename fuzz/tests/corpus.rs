@@ -1,4 +1,4 @@
-//! Every input of every corpus, and the seeds that each of them begins with.
+//! Replays every corpus input and checks that the seed inputs are current.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -24,7 +24,7 @@ fn nothing_in_a_corpus_breaks_anything() {
     }
 }
 
-/// The fuzzer's own package stands outside the workspace, where nothing builds it.
+/// The libFuzzer package is outside the workspace, so no build would notice a missing target.
 #[test]
 fn the_fuzzer_knows_every_target() {
     let package = Path::new(env!("CARGO_MANIFEST_DIR")).join("libfuzzer");
@@ -37,7 +37,7 @@ fn the_fuzzer_knows_every_target() {
     }
 }
 
-/// A format that changed makes other seeds: then the corpus should begin with those.
+/// A format change alters the seed inputs, and the corpus must then be updated.
 #[test]
 fn every_corpus_begins_with_one_of_each_kind() {
     for (name, target) in TARGETS {
@@ -49,16 +49,16 @@ fn every_corpus_begins_with_one_of_each_kind() {
                 fs::write(&path, &seed).expect("the corpus can be written");
             }
             let kept = fs::read(&path).unwrap_or_default();
-            assert!(kept == seed, "{} is of another format: UPDATE_CORPUS=1", path.display());
+            assert!(kept == seed, "{} is out of date: run with UPDATE_CORPUS=1", path.display());
         }
     }
 }
 
-/// All bytes of each seed are damaged in turn, and each of its beginnings is tried.
+/// Flips bits in the leading bytes of each seed input, and tries its prefixes.
 #[test]
 fn what_is_almost_right_breaks_nothing_either() {
     for (name, target) in TARGETS {
-        // A life with another bit set is another life, and takes its time.
+        // Each mutation of a simulation input is a full run, so test only a sample.
         let step = if name.ends_with("_life") { 61 } else { 1 };
         for seed in seeds::of(name) {
             for place in (0..seed.len().min(400)).step_by(step) {

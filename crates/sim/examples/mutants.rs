@@ -1,8 +1,8 @@
-//! Hunts every planted bug and says which was killed by which seed, and after how long.
+//! Runs every planted bug and reports the seed that detected it and the CPU time used.
 //!
 //! `cargo xtask mutants` builds and runs it.
 
-#![allow(clippy::disallowed_methods, reason = "it measures the hunt with the clock of the CPU")]
+#![allow(clippy::disallowed_methods, reason = "the report includes CPU time")]
 
 use std::collections::BTreeSet;
 use std::process::ExitCode;
@@ -13,7 +13,7 @@ use althing_sim::mutants::{Kill, Mutant, catalogue};
 use rustix::time::{ClockId, clock_gettime};
 
 fn main() -> ExitCode {
-    // An assertion that fires is a kill; its panic need not be told as well.
+    // A failed assertion is reported as a kill, so suppress its panic message.
     std::panic::set_hook(Box::new(|_| {}));
     let mutants = catalogue();
     let mut taken: Vec<Duration> = Vec::new();
@@ -36,13 +36,13 @@ fn main() -> ExitCode {
     taken.sort_unstable();
     let seconds = |at: usize| taken.get(at).map_or(0.0, Duration::as_secs_f64);
     let (median, most) = (seconds(taken.len() / 2), seconds(taken.len().saturating_sub(1)));
-    println!("{} bugs; median {median:.2} s of CPU, most {most:.2} s", kinds.len());
+    println!("{} bugs; median {median:.2} s of CPU, maximum {most:.2} s", kinds.len());
     let count = mutants.len() + CATALOGUE.len();
     println!("{count} mutants, {} killed", taken.len());
     if taken.len() == count { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
 
-/// Hunts one, and says what killed it; how long that took, if anything did.
+/// Searches for one mutant and prints the result. Returns the CPU time if it was detected.
 fn tell(
     name: &str,
     seeds_max: u64,
@@ -64,7 +64,7 @@ fn tell(
     }
 }
 
-/// What this process has used of the CPU so far.
+/// Returns the CPU time that this process has used.
 fn cpu_time() -> Duration {
     let used = clock_gettime(ClockId::ProcessCPUTime);
     Duration::new(used.tv_sec.unsigned_abs(), used.tv_nsec.unsigned_abs() as u32)

@@ -1,38 +1,40 @@
+//! Converts between keyspace keys, values and replies and the numbers in a history.
+
 use althing_keyspace::{KeyValue, OperationReply, Reply as KeyspaceReply};
 
 use crate::linearizability::{Found, Observed};
 use crate::shared::Reply;
 
-/// The name of a key in the store.
+/// Returns the stored key for a key number.
 pub(crate) fn key_name(key: u32) -> String {
     format!("key-{key}")
 }
 
-/// The name of the key that is tied to a lease.
+/// Returns the key that is attached to a lease.
 pub(crate) fn lease_key(lease: i64) -> String {
     format!("lease-{lease}")
 }
 
-/// A value as it stands in the store: the number, and what makes it long.
+/// Returns the stored text for a value: the number, padded to `bytes` bytes.
 pub(crate) fn value_text(value: u64, bytes: usize) -> String {
     let number = format!("{value} ");
     let rest = ".".repeat(bytes.saturating_sub(number.len()));
     number + &rest
 }
 
-/// A revision as histories number them.
+/// Converts a revision to the unsigned type that histories use.
 pub(crate) fn revision(revision: i64) -> u64 {
     u64::try_from(revision).expect("revisions are positive")
 }
 
-/// What a read found.
+/// Parses a key-value pair into its value number and modification revision.
 pub(crate) fn found_in(found: &KeyValue) -> Found {
     let text = std::str::from_utf8(found.value.as_bytes()).unwrap_or_default();
     let number = text.split(' ').next().and_then(|number| number.parse().ok());
     Found { value: number.unwrap_or(u64::MAX), written: revision(found.mod_revision) }
 }
 
-/// What a client hears of what the keyspace answered.
+/// Converts a keyspace reply into the response that a client records.
 pub(crate) fn observed(reply: KeyspaceReply) -> Reply {
     match reply {
         KeyspaceReply::Put(put) => Reply::Done(Observed::Put { revision: revision(put.revision) }),

@@ -1,47 +1,49 @@
+//! Selects a planted bug in any of the simulated crates.
+
 use std::fmt;
 
 use althing_consensus::replication;
 use althing_keyspace::planted as keyspace;
 use althing_storage::planted as storage;
 
-/// A defect that can be planted, in one of the crates that are simulated. Without this crate's
-/// feature `planted-bugs` none has any effect.
+/// A bug that can be planted in one of the simulated crates. It has no effect without the feature
+/// `planted-bugs`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
-    /// In the consensus.
+    /// A bug in Raft or Multi-Paxos.
     Consensus(replication::Bug),
-    /// In the log and the snapshots.
+    /// A bug in the write-ahead log or the snapshot store.
     Storage(storage::Bug),
-    /// In the state machine.
+    /// A bug in the state machine.
     Keyspace(keyspace::Bug),
-    /// In what drives them, as a server does.
+    /// A bug in the simulated server's driver code.
     Server(ServerBug),
 }
 
-/// Defects that can be planted into what drives a replica.
+/// A bug that can be planted in the driver of a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServerBug {
-    /// Messages do not wait for the writes that they depend on.
+    /// Messages are sent before the writes that they depend on are durable.
     SendsEarly,
-    /// A replica hears that a write is durable when it begins.
+    /// A write is reported as durable as soon as it starts.
     PersistsEarly,
-    /// A read is answered from what is applied, though it may lack what the read must see.
+    /// A read is served before its read index is applied.
     ReadsEarly,
-    /// A restarted server gives out numbers of its earlier life again.
+    /// A restarted server reuses request IDs from before the restart.
     ReusesNumbers,
-    /// What a snapshot may have covered is called not done.
+    /// Proposals that a snapshot may cover are reported as not applied.
     RefusesUnknown,
-    /// A snapshot that was received is not taken for the state.
+    /// A received snapshot is not loaded into the state machine.
     InstallsNothing,
-    /// The clock of the leases begins with an election, whatever is not applied yet.
+    /// The lease timers start at the election, before earlier entries are applied.
     TimesEarly,
-    /// A lease is called kept alive by a server that may not lead any more.
+    /// A keep-alive is acknowledged without confirming the leadership.
     RenewsUnconfirmed,
-    /// A server that is started does not look up for how long it promised to help nobody to lead.
+    /// A restarted server ignores its stored lease promise, and may vote too early.
     ForgetsLoyalty,
-    /// Members are told of what they may lose again that they hold it.
+    /// A member reports log positions to its peers that are not durable yet.
     TellsUndurable,
-    /// Who has forgotten what it held is listened to.
+    /// Peers accept a node whose log was rolled back.
     IgnoresHoldings,
 }
 
@@ -54,7 +56,7 @@ impl Bug {
     }
 }
 
-/// Plants a defect, or none, into the crates that have no options for it.
+/// Sets the thread-local planted bug of the storage and keyspace crates, which take no options.
 pub(crate) fn plant(_bug: Option<Bug>) {
     #[cfg(feature = "planted-bugs")]
     {

@@ -1,3 +1,5 @@
+//! The simulated clients and the requests that they generate.
+
 use althing_core::{NodeId, Random, Time};
 use althing_keyspace::{
     Command, Compare, CompareResult, CompareTarget, DeleteRange, Operation as KeyspaceOperation,
@@ -8,37 +10,37 @@ use crate::answer::{key_name, value_text};
 use crate::linearizability::Action;
 use crate::profile::Load;
 
-/// A client: asks, waits for the answer, thinks, asks again.
+/// A closed-loop client: it sends a request, waits for the response, pauses and repeats.
 #[derive(Debug)]
 pub(crate) struct Client {
-    /// The node it talks to.
+    /// The index of the node that receives its requests.
     pub(crate) node: usize,
-    /// What it waits for.
+    /// The index of its outstanding request.
     pub(crate) waits_for: Option<usize>,
-    /// Where the load is even, when its next request is due. What it could not ask in time it asks
-    /// later, up to a bound.
+    /// When the next request is due under a steady load. A delayed client catches up, within a
+    /// limit.
     pub(crate) due: Time,
-    /// What it saw last under each key, to swap it for something else.
+    /// The last value seen for each key, used as the expected value of a compare-and-swap.
     seen: Vec<Option<u64>>,
     pub(crate) random: Random,
 }
 
-/// What a server is asked.
+/// The operation that a request carries to a server.
 #[derive(Clone, Debug)]
 pub(crate) enum Ask {
-    /// To read a key.
+    /// A linearizable read of a key.
     Read,
-    /// To write.
+    /// A command for the log.
     Write(Command),
-    /// To keep a lease alive.
+    /// A keep-alive for this lease ID.
     Renew(i64),
 }
 
-/// What a client wants.
+/// A generated client request.
 #[derive(Clone, Debug)]
 pub(crate) struct Wish {
     pub(crate) key: u32,
-    /// For the history; `None` for what changes nothing that can be read.
+    /// The action to record in the history, or `None` if the request changes no key.
     pub(crate) action: Option<Action>,
     pub(crate) ask: Ask,
 }
@@ -50,7 +52,7 @@ impl Client {
         Self { node, waits_for: None, due: Time::ZERO, seen, random }
     }
 
-    /// Draws what to do next. `fresh` is a value that nobody wrote before.
+    /// Draws the next request. `fresh` is a value that has never been written.
     pub(crate) fn wish(&mut self, load: &Load, nodes: usize, fresh: u64, revision: i64) -> Wish {
         if self.random.chance(load.wander) {
             self.node = self.random.below(nodes as u64) as usize;
@@ -89,13 +91,14 @@ impl Client {
         }
     }
 
-    /// What it knows of a key from an answer.
+    /// Remembers the value that a response showed for a key.
     pub(crate) fn learn(&mut self, key: u32, value: Option<u64>) {
         self.seen[key as usize] = value;
     }
 }
 
-/// If the key has this value, or none: put; otherwise say what is there.
+/// Builds a compare-and-swap: puts if the key has the expected value or absence, and reads it
+/// otherwise.
 fn swap(key: &str, expected: Option<u64>, put: Put, bytes: usize) -> Txn {
     let target = match expected {
         Some(value) => CompareTarget::Value(value_text(value, bytes).as_str().into()),

@@ -1,13 +1,15 @@
+//! Per-node clocks with offset and drift.
+
 use std::time::Duration;
 
 use althing_core::Time;
 
-/// A node's own clock: monotonic, started at its own moment, and a little too fast or too slow.
+/// A node's monotonic clock, with an offset and a drift relative to simulated time.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Clock {
-    /// What it showed when the world began.
+    /// The clock's reading at the start of the run.
     offset: Time,
-    /// How much it gains, in millionths; negative if it loses.
+    /// The drift in ppm. Positive is fast, negative is slow.
     drift: i64,
 }
 
@@ -15,26 +17,26 @@ const MILLION: u64 = 1_000_000;
 
 impl Clock {
     /// # Panics
-    /// The clock would stand still or run backwards.
+    /// The drift is -900,000 ppm or less, which almost stops the clock.
     pub(crate) fn new(offset: Time, drift: i64) -> Self {
-        assert!(drift > -900_000, "a clock that loses {drift} millionths hardly runs");
+        assert!(drift > -900_000, "a drift of {drift} ppm almost stops the clock");
         Self { offset, drift }
     }
 
-    /// A clock that shows so much more.
+    /// Returns this clock after a forward jump.
     pub(crate) fn ahead(self, leap: Duration) -> Self {
         Self { offset: self.offset + leap, ..self }
     }
 
-    /// What the clock shows at this moment of the world.
+    /// Returns the clock's reading at the given simulated time.
     pub(crate) fn show(self, world: Time) -> Time {
-        // By whole millions and the rest, since the product of all would not fit.
+        // Split into millions and remainder to avoid overflow.
         let (millions, rest) = (world.nanos() / MILLION, world.nanos() % MILLION);
         let passed = millions.saturating_mul(self.rate()) + rest * self.rate() / MILLION;
         Time::from_nanos(self.offset.nanos().saturating_add(passed))
     }
 
-    /// The first moment of the world at which the clock shows at least `local`.
+    /// Returns the earliest simulated time at which the clock reads at least `local`.
     pub(crate) fn reaches(self, local: Time) -> Time {
         if local == Time::NEVER {
             return Time::NEVER;
@@ -45,7 +47,7 @@ impl Clock {
         Time::from_nanos(world.saturating_add((rest * MILLION).div_ceil(self.rate())))
     }
 
-    /// What it gains in a million.
+    /// Returns how many nanoseconds the clock advances per million simulated nanoseconds.
     const fn rate(self) -> u64 {
         MILLION.saturating_add_signed(self.drift)
     }

@@ -1,194 +1,198 @@
+//! Counts which faults and recovery paths a run exercised.
+
 use std::fmt;
 
 use crate::Fault;
 
-/// Something that a run can meet: a kind of fault, or a branch of recovery.
+/// A coverage mark: an injected fault or a code path that a run can hit.
+///
+/// The variant names, split into words, are keys in the JSON report and must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Mark {
     /// A message was lost.
     MessageLost,
-    /// A message came twice.
+    /// A message was delivered twice.
     MessageDuplicated,
-    /// A message came after one that was sent later, on the same link.
+    /// A message arrived after a later one on the same link.
     MessageReordered,
-    /// A message was sent where no way led.
+    /// A message was dropped because its link was cut.
     MessageCut,
-    /// Nodes were parted, both ways.
+    /// A symmetric network partition started.
     Partition,
-    /// Nodes were parted one way only, or not transitively.
+    /// An asymmetric network partition started.
     PartitionOneWay,
-    /// A node lost its power.
+    /// A node lost power.
     PowerLoss,
-    /// All nodes lost their power at once.
+    /// All nodes lost power simultaneously.
     PowerLossOfAll,
-    /// A process died.
+    /// A process crashed.
     ProcessDeath,
-    /// A node died while its log was being written.
+    /// A node crashed during a log write.
     DeathDuringWrite,
-    /// A node died while it was starting.
+    /// A node crashed during startup.
     DeathDuringStart,
-    /// Of a file's unsynced writes, some sectors survived and some did not.
+    /// A power loss kept some unsynced sectors of a file and lost others.
     TornWrite,
-    /// A node was not scheduled for a while.
+    /// A process was paused.
     Pause,
-    /// A node's disk was slow for a while.
+    /// A node's disk became slow.
     SlowDisk,
-    /// A node ended because its disk was full.
+    /// A node stopped because its disk was full.
     DiskFull,
-    /// A node ended because its disk failed.
+    /// A node stopped because of an I/O error.
     DiskFailed,
-    /// A node's clock ran more than one percent too fast or too slow.
+    /// A node's clock drifted by more than one percent.
     ClockDrift,
-    /// A node's clock leapt ahead.
+    /// A node's clock jumped forward.
     ClockJump,
-    /// A node was slow in everything.
+    /// A node started to process all events with a delay.
     SlowNode,
-    /// Bits on a disk changed.
+    /// Bits on a disk flipped.
     BitRot,
-    /// A write went over something else.
+    /// A block was written to the wrong location.
     MisdirectedWrite,
-    /// A block was as if it had never been written.
+    /// A synced block was lost.
     StaleBlock,
-    /// A file was cut short or gone.
+    /// A file was truncated or deleted.
     LostFile,
-    /// A disk was gone, and the node with it.
+    /// A disk was lost, which removed its node permanently.
     LostDisk,
-    /// A disk was put back as it once was.
+    /// A disk was replaced with an old copy.
     OldCopy,
-    /// A node was started with another version than some others had.
+    /// A node was restarted with a newer version.
     Upgrade,
-    /// Clients asked for more than there was time for.
+    /// Extra clients overloaded the cluster.
     Overload,
     /// A node started with an empty disk.
     FirstStart,
-    /// A node came back.
+    /// A node restarted.
     Restart,
-    /// A node could not open its store because the disk was full or failed, and tried later.
+    /// A node could not open its store because of a full or failing disk, and retried later.
     StartFailed,
-    /// The log ended in a write that was never completed, and it was cut off.
+    /// Recovery truncated an incomplete write at the end of the log.
     TornTailCut,
     /// A node restored its state from a snapshot when it started.
     SnapshotRestored,
     /// A node took a snapshot.
     SnapshotTaken,
-    /// A piece of a snapshot was sent.
+    /// A snapshot chunk was sent.
     SnapshotChunkSent,
-    /// A snapshot was asked for that was no longer there.
+    /// A snapshot to be sent was already deleted.
     SnapshotGone,
-    /// A node died with a snapshot half received.
+    /// A node crashed while receiving a snapshot.
     SnapshotInterrupted,
-    /// A node went on from a snapshot that it received.
+    /// A node installed a snapshot from the leader.
     SnapshotInstalled,
-    /// A follower's entries were replaced by a leader's.
+    /// A follower's conflicting entries were replaced by the leader's.
     ConflictTruncated,
-    /// A proposal was taken by a follower, for its leader.
+    /// A follower forwarded a proposal to the leader.
     ProposalForwarded,
-    /// A proposal was refused, here or by the leader.
+    /// A proposal was refused, locally or by the leader.
     ProposalRefused,
-    /// A proposal was known to be lost when a later leader's first entry was applied.
+    /// A later leader's first entry showed that a proposal was lost.
     ProposalLost,
-    /// A read was asked for at a follower.
+    /// A follower forwarded a read to the leader.
     ReadForwarded,
-    /// A read was refused because nobody was known to lead.
+    /// A read was refused because no leader was known.
     ReadRefused,
-    /// A deposed leader refused its reads.
+    /// A deposed leader refused its pending reads.
     ReadDeposed,
-    /// A leader stopped leading while it lived.
+    /// A running leader stepped down.
     LeaderDeposed,
-    /// A client gave up waiting.
+    /// A client request timed out.
     ClientTimeout,
-    /// A swap found something else.
+    /// The comparison of a compare-and-swap failed.
     SwapKept,
     /// The keyspace was compacted.
     Compacted,
-    /// The faults ended while a minority stayed down.
+    /// A minority was chosen to stay down after the fault phase.
     MinorityLeftDown,
-    /// Other voters began to take over.
+    /// A change of voters through joint consensus started.
     JointBegun,
-    /// A voter came and another went in one change.
+    /// One change added a voter and removed another.
     MemberReplaced,
     /// A learner was added.
     LearnerAdded,
     /// A learner became a voter.
     LearnerPromoted,
-    /// A learner was not promoted because it lacked too much.
+    /// A promotion was refused because the learner was too far behind.
     LearnerBehind,
     /// A learner was removed.
     LearnerRemoved,
-    /// A member's card was changed.
+    /// A member's metadata was changed.
     CardChanged,
-    /// A change was refused because another was under way.
+    /// A membership change was refused because another change or a transfer was in progress.
     ChangeUnderWay,
-    /// A change was refused by a leader that was elected just now.
+    /// A membership change was refused because the leader was only just elected.
     ChangeTooEarly,
-    /// A change was refused by a node that did not lead.
+    /// A membership change was refused because the node was not the leader.
     ChangeNotHere,
-    /// The name of a removed node was refused.
+    /// Adding a node was refused because its ID belonged to a removed member.
     RemovedNameRefused,
-    /// A leader led on until its own removal was committed, and stepped down.
+    /// A leader stepped down after committing its own removal.
     LeaderRemovedItself,
-    /// A node was told that it had been removed.
+    /// A node learned of its removal from a peer instead of its log.
     RemovalLearned,
-    /// A change was taken back with its entry.
+    /// A configuration was reverted because its entry was truncated.
     ConfigurationTakenBack,
-    /// A node found changed members on its disk when it started.
+    /// A node recovered a changed configuration from its disk.
     ConfigurationRecovered,
-    /// A node learned the members from a snapshot.
+    /// A node learned a new configuration from a snapshot.
     ConfigurationInstalled,
-    /// A leader was elected in the middle of a change.
+    /// A leader was elected during joint consensus.
     JointLedOn,
-    /// A node died in the middle of a change.
+    /// A node crashed during joint consensus.
     DeathInJoint,
-    /// A leader began to hand over.
+    /// A leadership transfer started.
     TransferBegun,
-    /// It handed over.
+    /// A leadership transfer completed.
     TransferDone,
-    /// It gave up handing over.
+    /// A leadership transfer was abandoned.
     TransferAbandoned,
-    /// It handed over by itself: its disk stood still, and another's did not.
+    /// A leader transferred the leadership unprompted, because its disk had stalled.
     StalledLeaderLeft,
-    /// It was asked to hand over and did not begin.
+    /// A request for a leadership transfer was refused.
     TransferRefused,
-    /// A node found that its disk was damaged, and did not start.
+    /// A node detected disk corruption and stopped or refused to start.
     DamageFound,
-    /// A node started on a damaged disk and had lost nothing.
+    /// A node started on a corrupted disk without having lost anything.
     DamageHarmless,
-    /// A node with an old copy of its disk was refused by the others.
+    /// The peers rejected a node that started from an old copy of its disk.
     OldCopyRefused,
-    /// A message came from a node of another version, and was not listened to.
+    /// A message from a node with a different version was dropped.
     VersionRefused,
-    /// A snapshot that came in was damaged, and refused.
+    /// A received snapshot was corrupt and was rejected.
     SnapshotRefused,
-    /// So many disks were lost that the cluster could not go on, and did not pretend to.
+    /// Too many disks were lost for a quorum, so the cluster correctly stopped making progress.
     QuorumLost,
-    /// A group was founded in which it is no majority that must hold an entry.
+    /// The cluster was bootstrapped with an explicit write quorum.
     OtherQuorums,
-    /// A group was founded with a witness.
+    /// The cluster was bootstrapped with a witness.
     Witness,
     /// A witness was added.
     WitnessAdded,
-    /// An entry was committed because the witness held its name too.
+    /// An entry was committed by a quorum that needed the witness.
     WitnessNeeded,
-    /// A witness went on from the head of a snapshot.
+    /// A witness installed a snapshot header.
     HeadInstalled,
-    /// What a group agreed on was on one full disk, and it stood still without that.
+    /// The cluster stalled because the only full copy of a committed entry was unavailable.
     DiskAwaited,
-    /// A node that kept leases was started with settings by which it keeps none.
+    /// A node with a stored lease promise restarted with lease reads disabled.
     LoyaltyOutgrown,
-    /// A watch went on at another node.
+    /// A watch resumed on another node.
     WatchResumed,
-    /// A watch was told that what it wanted to know was compacted away.
+    /// A watch failed because its next revision was compacted.
     WatchCompacted,
-    /// A lease was granted or kept alive.
+    /// A lease grant or keep-alive was acknowledged.
     LeaseHeld,
-    /// The time that a lease has was noted in the log.
+    /// A lease checkpoint was applied.
     LeaseNoted,
-    /// A lease was over.
+    /// A lease expired.
     LeaseEnded,
 }
 
 impl Mark {
-    /// All of them, in order.
+    /// All marks in declaration order.
     pub const ALL: [Self; 90] = [
         Self::MessageLost,
         Self::MessageDuplicated,
@@ -282,7 +286,7 @@ impl Mark {
         Self::LeaseEnded,
     ];
 
-    /// The class of faults that brings it about, if it is one.
+    /// Returns the fault class that causes this mark, or `None` for a code path.
     pub const fn fault(self) -> Option<Fault> {
         Some(match self {
             Self::MessageLost => Fault::Loss,
@@ -314,7 +318,7 @@ impl Mark {
         })
     }
 
-    /// Whether it is a fault that the simulator brings about, rather than something that followed.
+    /// Returns whether this mark is an injected fault and not a code path.
     pub const fn is_fault(self) -> bool {
         self.fault().is_some()
     }
@@ -322,7 +326,7 @@ impl Mark {
 
 impl fmt::Display for Mark {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // "MessageLost" reads as "message lost".
+        // Prints "MessageLost" as "message lost".
         for (position, letter) in format!("{self:?}").char_indices() {
             if letter.is_ascii_uppercase() && position > 0 {
                 f.write_str(" ")?;
@@ -333,7 +337,7 @@ impl fmt::Display for Mark {
     }
 }
 
-/// How often a run, or many, met each [`Mark`].
+/// Hit counts for each [`Mark`], over one or more runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Coverage([u64; Mark::ALL.len()]);
 
@@ -344,22 +348,22 @@ impl Default for Coverage {
 }
 
 impl Coverage {
-    /// How often this happened.
+    /// Returns how often the mark was hit.
     pub const fn count(&self, mark: Mark) -> u64 {
         self.0[mark as usize]
     }
 
-    /// Each mark with its count, in order.
+    /// Returns each mark with its count, in declaration order.
     pub fn iter(&self) -> impl Iterator<Item = (Mark, u64)> {
         Mark::ALL.into_iter().map(|mark| (mark, self.count(mark)))
     }
 
-    /// What never happened.
+    /// Returns the marks that were never hit.
     pub fn missing(&self) -> impl Iterator<Item = Mark> {
         self.iter().filter(|(_, count)| *count == 0).map(|(mark, _)| mark)
     }
 
-    /// How many faults were brought about.
+    /// Returns the total number of injected faults.
     pub fn faults(&self) -> u64 {
         self.iter().filter(|(mark, _)| mark.is_fault()).map(|(_, count)| count).sum()
     }

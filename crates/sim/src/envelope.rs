@@ -1,3 +1,5 @@
+//! The log entry format that routes a reply back to the proposing node.
+
 use std::sync::Arc;
 
 use althing_consensus::ProposalId;
@@ -5,13 +7,13 @@ use althing_core::NodeId;
 use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_keyspace::Command;
 
-/// A command as it stands in the log: with the node that proposed it and the name it has there, so
-/// that its answer finds back. Servers use the same layout.
+/// A command in the log, with the proposing node and its proposal ID, which route the reply. The
+/// real server uses the same layout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Envelope<'a> {
     pub(crate) origin: NodeId,
     pub(crate) id: ProposalId,
-    /// The keyspace's command, encoded.
+    /// The encoded keyspace command.
     pub(crate) command: &'a [u8],
 }
 
@@ -28,7 +30,7 @@ impl<'a> Envelope<'a> {
     pub(crate) fn open(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes);
         let origin = NodeId::new(reader.u64()?)
-            .ok_or(DecodeError::Invalid { what: "a proposal of nobody" })?;
+            .ok_or(DecodeError::Invalid { what: "proposal from node ID zero" })?;
         let id = ProposalId(reader.u64()?);
         let command = reader.take(reader.remaining())?;
         Ok(Self { origin, id, command })

@@ -1,28 +1,31 @@
+//! The fault classes that can be enabled individually, and their command-line names.
+
 use std::fmt;
 use std::str::FromStr;
 
-/// A class of things that go wrong, to be switched on or off.
+/// A class of faults that can be enabled or disabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Fault {
-    /// Messages get lost.
+    /// Messages are lost.
     Loss,
-    /// Messages come twice, the second time late.
+    /// Messages are delivered twice.
     Duplication,
-    /// Messages come late, and after those that were sent later.
+    /// Messages are delayed and reordered.
     Delay,
-    /// The network comes apart, both ways.
+    /// The network is partitioned in both directions.
     Partition,
-    /// It comes apart one way only, or not transitively.
+    /// The network is partitioned asymmetrically or non-transitively.
     OneWay,
-    /// A node loses its power, and with it what was not synced.
+    /// A node loses power and its unsynced data.
     PowerLoss,
-    /// All nodes lose their power at once.
+    /// All nodes lose power simultaneously.
     PowerLossOfAll,
-    /// A process dies; the system keeps what was written.
+    /// A process crashes. The operating system keeps its written data.
     ProcessDeath,
-    /// A node dies at any one step: between two inputs, in the middle of a write, after a promise.
+    /// A node crashes at a critical point: between two inputs, during a write, or after persisting
+    /// a term or vote.
     CrashPoint,
-    /// Of what was not synced, single sectors survive a loss of power.
+    /// Individual unsynced sectors survive a power loss.
     TornWrite,
     /// A disk is full.
     DiskFull,
@@ -30,38 +33,38 @@ pub enum Fault {
     DiskError,
     /// A disk is slow.
     SlowDisk,
-    /// A node is slow in everything, and alive.
+    /// A node stays up but processes everything with a delay.
     SlowNode,
-    /// A node is not scheduled for a while.
+    /// A process is paused for a while.
     Pause,
     /// Clocks run too fast or too slow.
     ClockDrift,
-    /// A clock leaps ahead.
+    /// A clock jumps forward.
     ClockJump,
-    /// Bits of what was durable change.
+    /// Bits of durable data flip.
     BitRot,
-    /// A write went to another place: what stood there is gone.
+    /// A block is written to the wrong location and overwrites other data.
     MisdirectedWrite,
-    /// A block is as it was before its last write.
+    /// A synced block is lost and reads as zeros.
     StaleBlock,
-    /// A file is cut short, or gone.
+    /// A file is truncated or deleted.
     LostFile,
-    /// A disk is gone, and the node with it.
+    /// A disk is lost, which removes its node permanently.
     LostDisk,
-    /// A disk is put back as it once was.
+    /// A disk is replaced with an old copy.
     OldCopy,
-    /// Nodes are of different versions, which do not speak with each other.
+    /// Nodes run different versions that cannot communicate.
     MixedVersions,
-    /// Clients ask for far more than there is time for.
+    /// Extra clients send more requests than the cluster can serve.
     Overload,
-    /// Operators change the members and hand over the leadership.
+    /// An operator changes the membership and transfers the leadership.
     Membership,
-    /// A minority stays down when all the others are well again.
+    /// A minority stays down after the fault phase.
     MinorityDown,
 }
 
 impl Fault {
-    /// All of them, in order.
+    /// All classes in declaration order.
     pub const ALL: [Self; 27] = [
         Self::Loss,
         Self::Duplication,
@@ -92,7 +95,7 @@ impl Fault {
         Self::MinorityDown,
     ];
 
-    /// Its name on a command line.
+    /// Returns the name used on the command line.
     pub const fn name(self) -> &'static str {
         match self {
             Self::Loss => "loss",
@@ -132,34 +135,34 @@ impl fmt::Display for Fault {
     }
 }
 
-/// Some classes of faults.
+/// A set of fault classes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FaultSet(u32);
 
 impl FaultSet {
-    /// No class.
+    /// The empty set.
     pub const NONE: Self = Self(0);
-    /// All classes.
+    /// The set of all classes.
     pub const ALL: Self = Self((1 << Fault::ALL.len()) - 1);
 
-    /// Whether this class is among them.
+    /// Returns whether the set contains this class.
     pub const fn contains(self, fault: Fault) -> bool {
         self.0 >> fault as u32 & 1 == 1
     }
 
-    /// These and this class.
+    /// Returns the set with this class added.
     #[must_use]
     pub const fn with(self, fault: Fault) -> Self {
         Self(self.0 | 1 << fault as u32)
     }
 
-    /// These but for this class.
+    /// Returns the set with this class removed.
     #[must_use]
     pub const fn without(self, fault: Fault) -> Self {
         Self(self.0 & !(1 << fault as u32))
     }
 
-    /// Which classes they are, in order.
+    /// Returns the classes in declaration order.
     pub fn iter(self) -> impl Iterator<Item = Fault> {
         Fault::ALL.into_iter().filter(move |fault| self.contains(*fault))
     }
@@ -184,7 +187,7 @@ impl fmt::Display for FaultSet {
     }
 }
 
-/// `all`, `none`, or names with commas between. The error tells the names there are.
+/// Parses `all`, `none`, or comma-separated names. The error lists the valid names.
 impl FromStr for FaultSet {
     type Err = String;
 
@@ -198,7 +201,7 @@ impl FromStr for FaultSet {
         for name in text.split(',') {
             let Some(fault) = Fault::ALL.into_iter().find(|fault| fault.name() == name) else {
                 let names = Fault::ALL.map(Fault::name).join(", ");
-                return Err(format!("no fault is called `{name}`; there are: {names}"));
+                return Err(format!("unknown fault `{name}`; valid faults are: {names}"));
             };
             faults = faults.with(fault);
         }
@@ -227,7 +230,7 @@ mod tests {
     #[test]
     fn a_name_that_is_none_is_refused_with_those_that_are() {
         for wrong in ["", "los", "loss,,delay", "All", "loss, delay"] {
-            let error = wrong.parse::<FaultSet>().expect_err("it names no fault");
+            let error = wrong.parse::<FaultSet>().expect_err("the name is invalid");
             for fault in Fault::ALL {
                 assert!(error.contains(fault.name()), "{error}");
             }

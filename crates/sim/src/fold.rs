@@ -1,5 +1,6 @@
-/// A running 64-bit hash for traces and for telling commands apart: quick, the same on every
-/// machine, and no defence against anyone.
+//! A fast deterministic hash for traces and log entries.
+
+/// An incremental 64-bit hash that is identical on all platforms. It is not cryptographic.
 ///
 /// Each step multiplies to 128 bits and folds the halves, after wyhash (Wang Yi).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,7 +23,7 @@ impl Fold {
         let left = self.0 ^ one ^ 0xa076_1d64_78bd_642f;
         let right = other ^ 0xe703_7ed1_a0b4_28db;
         let product = left as u128 * right as u128;
-        // The sum keeps a zero factor from erasing what came before.
+        // Adding `left` keeps a zero factor from erasing the hash so far.
         self.0 = (product as u64 ^ (product >> 64) as u64).wrapping_add(left.rotate_left(32));
     }
 
@@ -39,13 +40,14 @@ impl Fold {
         }
     }
 
-    /// Both words in one multiplication, each of which waits for the one before.
+    /// Hashes 16 bytes with one multiplication, because each multiplication depends on the previous
+    /// one.
     fn pair(&mut self, bytes: [u8; 16]) {
         let both = u128::from_le_bytes(bytes);
         self.words(both as u64, (both >> 64) as u64);
     }
 
-    /// The hash of these bytes alone.
+    /// Hashes one byte string.
     pub(crate) fn of(bytes: &[u8]) -> u64 {
         let mut fold = Self::new();
         fold.bytes(bytes);

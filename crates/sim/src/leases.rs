@@ -1,32 +1,34 @@
+//! Checks that leases never expire early and are not renewed after expiry.
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use althing_core::Time;
 
-/// What holders of leases were told, and whether it was true: a lease lasts at least as long as it
-/// was granted or renewed for, counted from before that was asked, as the clock of whoever leads
-/// counts it; and once it is over, nobody keeps it alive.
+/// Compares acknowledged grants and renewals with lease expiry. A lease must last its full TTL,
+/// measured by the leader's clock from the time of the request. An expired lease must not be
+/// renewed.
 #[derive(Debug)]
 pub(crate) struct Leases {
     leases: BTreeMap<i64, Lease>,
-    /// How much too fast a clock may run, in millionths.
+    /// Maximum clock drift in ppm.
     drift_max: u32,
-    /// A clock leapt: from then on an end says nothing about time.
+    /// Set after a clock jump, which disables the check for early expiry.
     has_leapt: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Lease {
     ttl: Duration,
-    /// When the last grant or renewal was asked for that was acknowledged.
+    /// The request time of the latest acknowledged grant or renewal.
     asked: Option<Time>,
-    /// When the first node applied its end.
+    /// When the first node applied the expiry.
     ended: Option<Time>,
 }
 
 impl Leases {
     pub(crate) fn new(drift_max: i64) -> Self {
-        let drift_max = u32::try_from(drift_max).expect("clocks are a little wrong at most");
+        let drift_max = u32::try_from(drift_max).expect("the maximum drift fits into u32");
         Self { leases: BTreeMap::new(), drift_max, has_leapt: false }
     }
 
@@ -34,7 +36,7 @@ impl Leases {
         self.has_leapt = true;
     }
 
-    /// A holder was told that what it asked for at this moment is done.
+    /// Records an acknowledged grant or renewal with its request time. Returns a violation, if any.
     pub(crate) fn acknowledged(&mut self, id: i64, ttl: Duration, asked: Time) -> Option<String> {
         let lease = self.leases.entry(id).or_default();
         lease.ttl = ttl;
@@ -42,12 +44,12 @@ impl Leases {
         if let Some(ended) = lease.ended
             && ended < asked
         {
-            return Some(format!("lease {id} was over at {ended} and kept alive at {asked}"));
+            return Some(format!("lease {id} expired at {ended} but was renewed at {asked}"));
         }
         self.judge(id)
     }
 
-    /// A node applied the end of a lease.
+    /// Records that a node applied the expiry of a lease. Returns a violation, if any.
     pub(crate) fn ended(&mut self, id: i64, now: Time) -> Option<String> {
         let lease = self.leases.entry(id).or_default();
         if lease.ended.is_some() {
@@ -60,12 +62,11 @@ impl Leases {
     fn judge(&self, id: i64) -> Option<String> {
         let Lease { ttl, asked, ended } = *self.leases.get(&id)?;
         let (asked, ended) = (asked?, ended?);
-        // By the world's clock a fast clock counts fewer seconds for its own.
+        // On a fast clock, the TTL passes in less simulated time.
         let least = ttl * 1_000_000 / (1_000_000 + self.drift_max);
         let is_early = !self.has_leapt && ended < asked + least;
-        is_early.then(|| {
-            format!("lease {id} of {ttl:?}, asked for at {asked}, was over at {ended} already")
-        })
+        is_early
+            .then(|| format!("lease {id} with TTL {ttl:?} from {asked} expired early at {ended}"))
     }
 }
 
@@ -85,7 +86,7 @@ mod tests {
         assert_eq!(leases.acknowledged(1, TTL, at(100)), None);
         assert_eq!(leases.acknowledged(1, TTL, at(900)), None);
         assert!(leases.ended(1, at(2_899)).is_some(), "it was renewed");
-        assert_eq!(leases.ended(1, at(3_000)), None, "that is told once");
+        assert_eq!(leases.ended(1, at(3_000)), None, "a violation is reported once");
         assert_eq!(leases.acknowledged(2, TTL, at(100)), None);
         assert_eq!(leases.ended(2, at(2_100)), None);
     }

@@ -1,14 +1,17 @@
-//! The world in one thread: a cluster's whole life from one seed.
+//! A deterministic cluster simulator: one seed gives one run, on one thread.
 //!
-//! The machines of the other crates run here as they run in a server: the same consensus, the same
-//! log and snapshots, the same keyspace. Around them stands a world that is made up: a network that
-//! loses, repeats, delays and reorders messages and comes apart; disks that lose and tear what was
-//! not synced, fill up, fail, rot and are put back from old copies; clocks that drift and leap;
-//! processes that die at any moment, are slow or not scheduled for a while; operators who add,
-//! remove, replace and upgrade members all the while; holders of leases, and watches. All of it is
-//! drawn from the seed, so a life that went wrong can be lived again, step for step. Checkers look
-//! on: after every step at what must always hold ([`Invariant`]), at the end at what clients saw
-//! ([`linearizability`]), and at whether the cluster works again once nothing goes wrong any more.
+//! The simulator runs the server's own consensus, storage and keyspace code in a simulated
+//! environment:
+//! - The network loses, duplicates, delays and reorders messages, and partitions.
+//! - Disks lose or tear unsynced writes, fill up, fail, corrupt data and roll back to old copies.
+//! - Clocks drift and jump.
+//! - Processes crash at any point, slow down and pause.
+//! - An operator adds, removes, replaces and upgrades members.
+//! - Clients read, write, hold leases and watch.
+//!
+//! All randomness comes from the seed, so a failing run can be replayed exactly. The simulator
+//! checks each [`Invariant`] after every step. At the end it checks the client history for
+//! [`linearizability`], and that the cluster recovered after the faults stopped.
 //!
 //! ```
 //! let outcome = althing_sim::run(7, &althing_sim::Options::default());
@@ -16,8 +19,8 @@
 //! println!("{outcome}");
 //! ```
 //!
-//! What it is not: it starts no thread and reads no clock. Seeds do not depend on one another, so
-//! whoever has several cores runs several seeds.
+//! The crate starts no thread and reads no real clock. Runs are independent, so a caller can run
+//! several seeds in parallel.
 
 pub mod commitment;
 pub mod linearizability;
@@ -69,11 +72,10 @@ use profile::Profile;
 use timeline::Timeline;
 use world::World;
 
-/// Lives the life of this seed, on the protocol of the options.
+/// Runs one simulation with the protocol selected in `options`.
 ///
-/// The same seed and options give the same outcome, on every machine. An assertion that fires in
-/// one of the machines is an outcome too ([`Invariant::Assertion`]); the panic's message goes
-/// wherever the program's panics go.
+/// The same seed and options give the same outcome on every machine. A panic in the simulated code
+/// is caught and reported as [`Invariant::Assertion`]. The panic hook still runs.
 pub fn run(seed: u64, options: &Options) -> Outcome {
     match options.consensus {
         Consensus::Raft => run_with(seed, options, RaftProtocol::draw),
@@ -81,9 +83,9 @@ pub fn run(seed: u64, options: &Options) -> Outcome {
     }
 }
 
-/// Lives the life that these bytes are, whatever they are: the first eight are the seed, the lowest
-/// first, and the others say which of the faults that it draws happen, as in
-/// [`Schedule::from_bytes`]. Fewer than eight are followed by zeros.
+/// Runs the simulation that arbitrary bytes describe, for fuzzing. The first eight bytes are the
+/// little-endian seed, padded with zeros. The rest select the faults to inject, as in
+/// [`Schedule::from_bytes`].
 pub fn run_bytes(bytes: &[u8], options: &Options) -> Outcome {
     let (head, rest) = bytes.split_at(bytes.len().min(8));
     let mut seed = [0; 8];
@@ -92,8 +94,8 @@ pub fn run_bytes(bytes: &[u8], options: &Options) -> Outcome {
     run(u64::from_le_bytes(seed), &Options { schedule, ..options.clone() })
 }
 
-/// As [`run`], with another protocol: `protocol` makes it from the sizes and times that were drawn
-/// for this life.
+/// Like [`run`], but with a custom protocol, which `protocol` builds from the settings drawn for
+/// this run.
 pub fn run_with<P: Protocol>(
     seed: u64,
     options: &Options,
@@ -107,30 +109,31 @@ pub fn run_with<P: Protocol>(
     live(seed, options, &protocol, options.diary_lines)
 }
 
-/// Sets the draws of what operators do apart from all others.
+/// Seed salt for the operator's profile. Each salt gives a feature a separate random stream, so
+/// that the feature does not shift other draws.
 const CHANGES: u64 = 0x6d65_6d62_6572_7321;
-/// Sets apart the draw of how leaders read.
+/// Seed salt for whether leaders use lease reads.
 const LEASES: u64 = 0x6c65_6173_6521_0000;
 
-/// Sets apart the draws of which runs of a node keep no leases.
+/// Seed salt for which restarts disable lease reads.
 const LAPSES: u64 = 0x6c61_7073_6573_2121;
 
-/// Sets apart the draw of how many must hold an entry.
+/// Seed salt for the write quorum.
 const QUORUMS: u64 = 0x7175_6f72_756d_7321;
 
-/// Sets apart the draw of whether one of the members is the witness.
+/// Seed salt for whether the cluster has a witness.
 const WITNESSES: u64 = 0x7769_746e_6573_7321;
 
-/// Sets the draws of harm apart from all others.
+/// Seed salt for degradations.
 const HARMS: u64 = 0x6861_726d_6861_726d;
 
-/// Sets apart the draws of whoever copies disks.
+/// Seed salt for disk rollbacks.
 const COPIES: u64 = 0x636f_7069_6573_2121;
 
-/// Sets apart the draws of whoever brings another version of the program.
+/// Seed salt for rolling upgrades.
 const VERSIONS: u64 = 0x7665_7273_696f_6e73;
 
-/// Sets the draws of those who hold leases apart from all others.
+/// Seed salt for the lease holders.
 const HOLDERS: u64 = 0x6c65_6173_6573_2121;
 
 fn live<P: Protocol>(
@@ -177,8 +180,10 @@ fn live<P: Protocol>(
     Outcome::of(seed, nodes, world)
 }
 
-/// What a panic says.
+/// Extracts the message of a panic.
 fn text(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
-    text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("without a word").into()
+    text.or_else(|| panic.downcast_ref::<&str>().copied())
+        .unwrap_or("panic without a message")
+        .into()
 }

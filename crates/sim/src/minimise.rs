@@ -1,12 +1,14 @@
+//! Shrinks a failing run to the few faults that reproduce it.
+
 use crate::{Fault, Invariant, Options, Outcome, Schedule, TraceLevel, run};
 
-/// Lives a life that went wrong again, with ever fewer things that go wrong in it, as long as the
-/// same invariant is broken; at most `lives_max` times. Returns the life with the fewest, told in
-/// full, or `None` if this life does not go wrong.
+/// Repeats a failing run with fewer faults while the same invariant is violated, at most
+/// `lives_max` times. Returns the smallest failing run with its timeline, or `None` if the seed
+/// does not fail.
 ///
-/// Whole classes of faults are left out first, and then, after delta debugging (Zeller and
-/// Hildebrandt, 2002), parts of what is left, large ones first, until none can be missed. What
-/// remains need not be the least there is, for a life that goes on otherwise draws otherwise.
+/// Removes whole fault classes first. Then removes chunks of the remaining faults, largest first,
+/// by delta debugging (Zeller and Hildebrandt, 2002). The result may not be the global minimum,
+/// because removing a fault changes the later random draws.
 pub fn minimise(seed: u64, options: &Options, lives_max: u32) -> Option<Outcome> {
     let mut trial = Trial { seed, options, lives_left: lives_max, invariant: None };
     let mut kept = trial.live(options.schedule.clone())?;
@@ -37,21 +39,21 @@ struct Trial<'a> {
     seed: u64,
     options: &'a Options,
     lives_left: u32,
-    /// What is broken.
+    /// The invariant that the first run violated.
     invariant: Option<Invariant>,
 }
 
-/// Something that went wrong: its number in the schedule, and its class.
+/// An injected fault: its number in the schedule and its class.
 type Mishap = (u64, Fault);
 
 impl Trial<'_> {
-    /// Lives with just these.
+    /// Runs with only these faults.
     fn live_with<'a>(&mut self, kept: impl Iterator<Item = &'a Mishap>) -> Option<Vec<Mishap>> {
         let numbers: Vec<u64> = kept.map(|(number, _)| *number).collect();
         self.live(Some(Schedule::of(&numbers)))
     }
 
-    /// What went wrong, if the same came of it.
+    /// Runs once. Returns the injected faults if the same invariant is violated.
     fn live(&mut self, schedule: Option<Schedule>) -> Option<Vec<Mishap>> {
         self.lives_left = self.lives_left.checked_sub(1)?;
         let options =

@@ -1,8 +1,7 @@
-//! The defects that can be planted, and what must find each.
+//! The catalogue of planted bugs, with the invariants that must detect each one.
 //!
-//! A checker that cannot fail is worth nothing. So each rule on which the safety of a cluster rests
-//! is broken here once, in one line, in the code that a server runs; and the simulator must notice
-//! within so many seeds.
+//! This is mutation testing for the checkers. Each safety rule of the server code has a planted bug
+//! that breaks it, and the simulator must report a violation within a fixed number of seeds.
 
 use std::num::NonZero;
 use std::time::Duration;
@@ -22,51 +21,53 @@ use crate::{
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// A defect, under one of the protocols.
+/// A planted bug under one consensus protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mutant {
-    /// The protocol.
+    /// The protocol to simulate.
     pub protocol: Consensus,
-    /// The defect.
+    /// The bug to plant.
     pub bug: Bug,
-    /// What may be reported of it.
+    /// The invariants whose violation counts as detecting the bug.
     pub breaks: &'static [Invariant],
-    /// With checks of what is bound to go wrong, it is reported within this many seeds.
+    /// Maximum number of seeds until strict checks must detect the bug.
     pub seeds_max: u64,
-    /// It shows in lives of a minute under an even load, rather than in storms.
+    /// Whether detection needs one-minute runs under a steady load instead of the default short
+    /// runs.
     pub is_even: bool,
-    /// Without those checks: what is reported of it at least once, and within how many seeds.
+    /// The invariant that the bug must also violate without strict checks, and the seed budget for
+    /// that.
     pub harms: Option<(Invariant, u64)>,
 }
 
-/// How a mutant was found.
+/// The run that detected (killed) a mutant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Kill {
-    /// The seed of the life that shows it.
+    /// The seed of the run.
     pub seed: u64,
-    /// What it broke.
+    /// The reported violation.
     pub violation: Violation,
 }
 
 impl Mutant {
-    /// Looks for it with the checks of an ordinary run.
+    /// Runs seeds with strict checks until one detects the bug or the budget is used up.
     pub fn hunt(&self) -> Option<Kill> {
         (1..=self.seeds_max).find_map(|seed| self.shows_in(seed))
     }
 
-    /// What a run of this seed reports of it.
+    /// Runs one seed with strict checks. Returns the violation if it is an expected one.
     pub fn shows_in(&self, seed: u64) -> Option<Kill> {
         self.live(seed, true, self.breaks)
     }
 
-    /// Looks for the harm that it does, and for nothing that has done no harm yet. `None` also
-    /// where the catalogue does not say what that is.
+    /// Runs seeds without strict checks until the bug has a visible effect. Also returns `None` if
+    /// the catalogue lists no such effect.
     pub fn hunt_harm(&self) -> Option<Kill> {
         let (_, seeds_max) = self.harms?;
         (1..=seeds_max).find_map(|seed| self.harms_in(seed))
     }
 
-    /// The harm that it does in the life of this seed.
+    /// Runs one seed without strict checks. Returns the violation if it is the expected one.
     pub fn harms_in(&self, seed: u64) -> Option<Kill> {
         let (invariant, _) = self.harms?;
         self.live(seed, false, &[invariant])
@@ -99,7 +100,7 @@ impl Mutant {
     }
 }
 
-/// All of them, those of Raft first.
+/// Returns all mutants, those for Raft first.
 pub fn catalogue() -> Vec<Mutant> {
     let under = |protocol, rows: &[Mutant]| -> Vec<Mutant> {
         rows.iter().map(|mutant| Mutant { protocol, ..*mutant }).collect()
@@ -114,7 +115,7 @@ pub fn catalogue() -> Vec<Mutant> {
     .concat()
 }
 
-/// In the consensus, on Raft.
+/// Consensus bugs that are tested under Raft.
 const RAFT: [Mutant; 21] = [
     consensus(C::ForgetsVote, &[Durability, ElectionSafety], 5).harms(ElectionSafety, 3_000),
     consensus(C::CommitsOldTerms, &[LeaderCompleteness], 300).harms(LeaderCompleteness, 8_000),
@@ -145,7 +146,7 @@ const RAFT: [Mutant; 21] = [
     consensus(C::WitnessVotesBlindly, &[LeaderCompleteness, Durability], 500),
 ];
 
-/// In the consensus, on Multi-Paxos.
+/// Consensus bugs that are tested under Multi-Paxos.
 const PAXOS: [Mutant; 27] = [
     consensus(C::ForgetsPromise, &[Durability], 5).harms(Recovery, 5),
     consensus(C::ReusesBallot, &[Durability], 5).harms(Recovery, 10),
@@ -184,7 +185,7 @@ const PAXOS: [Mutant; 27] = [
     consensus(C::LeadsWithholding, &[Assertion], 5_000),
 ];
 
-/// In what the two have in common, on either.
+/// Bugs in the shared replication code, tested under both protocols.
 const BOTH: [Mutant; 17] = [
     consensus(C::LosesReads, &[Liveness], 10).harms(Liveness, 10),
     consensus(
@@ -210,7 +211,7 @@ const BOTH: [Mutant; 17] = [
     consensus(C::CountsWitnessBlindly, &[Durability], 100),
 ];
 
-/// In the log and the snapshots, under either.
+/// Bugs in the log and the snapshot store, tested under both protocols.
 const LOG: [Mutant; 13] = [
     log(S::SkipsSync, &[Recovery], 10),
     log(S::IgnoresFailedSync, &[Recovery], 8_000),
@@ -227,7 +228,7 @@ const LOG: [Mutant; 13] = [
     log(S::AcceptsAnySnapshot, &[Recovery], 3_000),
 ];
 
-/// In the state machine, under either.
+/// Bugs in the state machine, tested under both protocols.
 const STATE: [Mutant; 11] = [
     keyspace(K::FreezesRevision, &[Assertion, Linearizability, Watch], 20),
     keyspace(K::DeletesNothing, &[Linearizability, Watch], 10),
@@ -242,7 +243,7 @@ const STATE: [Mutant; 11] = [
     keyspace(K::SnapshotsForgetCreation, &[Recovery], 50),
 ];
 
-/// In what drives a replica, of either kind.
+/// Bugs in the driver of a replica, tested under both protocols.
 const SERVER: [Mutant; 11] = [
     server(ServerBug::SendsEarly, &[Durability, Quorum], 10),
     server(ServerBug::PersistsEarly, &[Durability, Quorum], 10),

@@ -1,31 +1,32 @@
+//! The simulated network: delay, loss, duplication and partitions.
+
 use std::time::Duration;
 
 use althing_core::{Random, Time};
 
 use crate::Fault;
 
-/// How the network behaves where it is not cut.
+/// The loss, duplication and delay on links that are not cut.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Weather {
-    /// How likely a message is lost.
+    /// Probability that a message is lost.
     pub(crate) loss: f64,
-    /// How likely it comes twice.
+    /// Probability that a message is duplicated.
     pub(crate) duplication: f64,
-    /// Whether messages on a link arrive in the order in which they were sent, as over TCP; only
-    /// those that come twice come late then.
+    /// Whether each link delivers in order, like TCP. Duplicates can still arrive late.
     pub(crate) is_ordered: bool,
-    /// The least delay.
+    /// Minimum delay.
     pub(crate) delay_min: Duration,
-    /// The most, but for the tail.
+    /// Maximum delay of a normal message.
     pub(crate) delay_max: Duration,
-    /// How likely a message is in the tail.
+    /// Probability that a message gets a long (tail) delay.
     pub(crate) tail: f64,
-    /// The most delay in the tail.
+    /// Maximum tail delay.
     pub(crate) tail_max: Duration,
 }
 
 impl Weather {
-    /// Nothing goes wrong.
+    /// A fast, ordered network without faults.
     pub(crate) const FAIR: Self = Self {
         loss: 0.0,
         duplication: 0.0,
@@ -36,7 +37,7 @@ impl Weather {
         tail_max: Duration::from_micros(1_500),
     };
 
-    /// When messages never wait much longer than this, nothing is late.
+    /// Draws the delay of one message.
     fn delay(&self, random: &mut Random, befalls: &mut impl FnMut(Fault) -> bool) -> Duration {
         let (least, most) = if self.tail > 0.0 && random.chance(self.tail) && befalls(Fault::Delay)
         {
@@ -48,31 +49,31 @@ impl Weather {
     }
 }
 
-/// What becomes of a message.
+/// Whether and when a message is delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
-    /// There is no way to the receiver.
+    /// The link to the receiver is cut.
     Cut,
-    /// It got lost.
+    /// The message is lost.
     Lost,
-    /// It comes once.
+    /// The message arrives at this time.
     Once(Time),
-    /// It comes twice.
+    /// The message arrives at both times.
     Twice(Time, Time),
 }
 
-/// Who can reach whom, and how well.
+/// The state of all links between the nodes.
 #[derive(Debug)]
 pub(crate) struct Network {
     pub(crate) weather: Weather,
-    /// By sender and receiver: how many cuts lie between them.
+    /// Number of active cuts, by sender and receiver.
     cuts: Vec<Vec<u32>>,
-    /// By sender and receiver: when the last message arrives.
+    /// Arrival time of the last in-order message, by sender and receiver.
     latest: Vec<Vec<Time>>,
     random: Random,
 }
 
-/// Links that are cut together, each from one node to another.
+/// A set of directed links that are cut together.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Cut(pub(crate) Vec<(usize, usize)>);
 
@@ -82,7 +83,7 @@ impl Network {
         Self { weather, cuts, latest, random }
     }
 
-    /// What becomes of a message. `befalls` says whether something happens that was drawn.
+    /// Decides the delivery of one message. `befalls` confirms or suppresses each drawn fault.
     pub(crate) fn route(
         &mut self,
         now: Time,
@@ -107,7 +108,7 @@ impl Network {
         Fate::Once(first)
     }
 
-    /// Cuts links, until [`Self::mend`] is called as often.
+    /// Cuts the links. Cuts are counted, so each needs a matching [`Self::mend`].
     pub(crate) fn cut(&mut self, cut: &Cut) {
         for (from, to) in &cut.0 {
             self.cuts[*from][*to] += 1;
@@ -120,12 +121,12 @@ impl Network {
         }
     }
 
-    /// Whether a way leads from one node to another.
+    /// Returns whether the link from one node to another is intact.
     pub(crate) fn leads(&self, from: usize, to: usize) -> bool {
         self.cuts[from][to] == 0
     }
 
-    /// Mends everything.
+    /// Removes all cuts.
     pub(crate) fn mend_all(&mut self) {
         for row in &mut self.cuts {
             row.fill(0);
@@ -134,27 +135,27 @@ impl Network {
 }
 
 impl Cut {
-    /// All links between the nodes of one side and those of the other, both ways.
+    /// Cuts all links between the two sides, in both directions.
     pub(crate) fn between(side: &[bool]) -> Self {
         Self::links(side.len(), |from, to| side[from] != side[to])
     }
 
-    /// Nothing from this node reaches anyone.
+    /// Cuts all links from this node.
     pub(crate) fn outbound(nodes: usize, node: usize) -> Self {
         Self::links(nodes, |from, _| from == node)
     }
 
-    /// Nothing reaches this node.
+    /// Cuts all links to this node.
     pub(crate) fn inbound(nodes: usize, node: usize) -> Self {
         Self::links(nodes, |_, to| to == node)
     }
 
-    /// Each direction of each link, as the coin falls.
+    /// Cuts each directed link with a probability of 0.4.
     pub(crate) fn any(nodes: usize, random: &mut Random) -> Self {
         Self::links(nodes, |_, _| random.chance(0.4))
     }
 
-    /// Whether each link is cut in both directions or in none.
+    /// Returns whether every cut link is cut in both directions.
     pub(crate) fn is_symmetric(&self) -> bool {
         self.0.iter().all(|(from, to)| self.0.contains(&(*to, *from)))
     }

@@ -1,66 +1,70 @@
+//! The options of a simulation.
+
 use std::num::NonZero;
 use std::time::Duration;
 
 use crate::{Bug, FaultSet, Schedule};
 
-/// What is the same for all seeds.
+/// The settings of a simulation that do not depend on the seed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// The protocol that [`run`](crate::run) runs. Default Raft.
+    /// The protocol that [`run`](crate::run) simulates. Default: Raft.
     pub consensus: Consensus,
-    /// How many nodes, at most 9. `None` lets the seed choose between 3 and 5.
+    /// Number of initial nodes, at most 9. With `None`, the seed chooses 3 or 5.
     pub nodes: Option<usize>,
-    /// How long things go wrong, on the world's clock. Default 2 s.
+    /// Duration of the fault phase in simulated time. Default: 2 s.
     pub storm: Duration,
-    /// The load of a service at rest: this many requests of clients in each second of the world's
-    /// clock, to nodes that are as patient as a server is by default (an election timeout of 1 s, a
-    /// heartbeat of 100 ms). How often things go wrong is counted in election timeouts, so they
-    /// keep their density. `None`, the default: each seed draws hectic clients and impatient nodes,
-    /// which meet more in less time.
+    /// Client requests per simulated second, for a steady, realistic load.
+    ///
+    /// The nodes then use the server's default timing (election timeout 1 s, heartbeat 100 ms).
+    /// Fault intervals are measured in election timeouts and scale with it. With `None`, the
+    /// default, each seed draws busy clients and short timeouts, which gives more coverage in less
+    /// time.
     pub operations: Option<NonZero<u32>>,
-    /// What can go wrong. Default all. To switch a class off changes nothing else that is drawn,
-    /// up to the first thing that does not happen.
+    /// The enabled fault classes. Default: all. Disabling a class does not change a run before its
+    /// first suppressed fault.
     pub faults: FaultSet,
-    /// Of all that was drawn, what happens. `None`, the default: all of it.
+    /// Selects which of the drawn faults are injected. With `None`, the default, all are.
     pub schedule: Option<Schedule>,
-    /// Whether half of the lives see leases held. Default true.
+    /// Whether clients hold leases in half of the runs. Default: true.
     pub leases: bool,
-    /// Whether some lives have other write quorums than majorities. Default true.
+    /// Whether some runs use an explicit write quorum instead of a majority. Default: true.
     pub quorums: bool,
-    /// Whether some lives have a witness. Default true.
+    /// Whether some runs have a witness. Default: true.
     pub witnesses: bool,
-    /// Whether to report also what has done no harm yet but can, such as an entry that is called
-    /// committed while someone can be elected who lacks it. Default true.
+    /// Whether to also report unsafe states that have had no visible effect yet, such as a
+    /// committed entry that an electable node lacks. Default: true.
     pub is_eager: bool,
-    /// Which outcomes tell what happened. Default: those with a violation.
+    /// Which runs record a timeline. Default: those with a violation.
     pub trace_level: TraceLevel,
-    /// How many of the last things that happened are told. Default 200.
+    /// Number of most recent events that the timeline keeps. Default: 200.
     pub diary_lines: usize,
-    /// A defect planted somewhere, to prove that the checkers find it. It has no effect
-    /// without this crate's feature `planted-bugs`.
+    /// A bug to plant, to prove that the checkers detect it. It has no effect without the feature
+    /// `planted-bugs`.
     pub bug: Option<Bug>,
 }
 
-/// By what the nodes agree.
+/// The consensus protocol to simulate.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Consensus {
-    /// Raft.
+    /// Raft (Ongaro and Ousterhout, 2014).
     #[default]
     Raft,
-    /// Multi-Paxos.
+    /// Multi-Paxos with a stable leader.
     Paxos,
 }
 
-/// Which lives are told.
+/// How much of a run is recorded in its outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TraceLevel {
-    /// None.
+    /// Records neither a timeline nor the injected faults.
     Never,
-    /// Those that ended with a violation. They are lived twice, so that the others cost nothing.
+    /// Records both for failing runs. Such a run is executed twice, so that passing runs pay
+    /// nothing.
     OfViolations,
-    /// None, but what went wrong in them is told of each.
+    /// Records only the injected faults, for every run.
     Mishaps,
-    /// All.
+    /// Records both for every run.
     Always,
 }
 

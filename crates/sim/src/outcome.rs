@@ -1,3 +1,5 @@
+//! The result of one run and the summary of many.
+
 use std::fmt;
 use std::time::Duration;
 
@@ -6,36 +8,36 @@ use althing_core::Time;
 use crate::world::World;
 use crate::{Befallen, Coverage, FaultSet, Mark, Options, Protocol, Violation};
 
-/// What came of one seed.
+/// The result of one run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
-    /// The seed.
+    /// The seed that reproduces the run.
     pub seed: u64,
-    /// How many nodes there were.
+    /// Number of initial nodes.
     pub nodes: usize,
-    /// What went wrong, the first first. A life ends with its first violation.
+    /// The violations in order of detection. A run stops after the first step that has one.
     pub violations: Vec<Violation>,
-    /// A hash over everything that happened, in order: equal lives, equal hashes.
+    /// A hash of the event sequence. Identical runs have identical hashes.
     pub trace_hash: u64,
-    /// How long it was, on the world's clock.
+    /// The simulated duration of the run.
     pub simulated: Duration,
-    /// Messages sent.
+    /// Number of messages sent.
     pub messages: u64,
-    /// Requests of clients, without the extra ones of an overload.
+    /// Number of client requests, excluding those of an injected overload.
     pub requests: u64,
-    /// Elections won.
+    /// Number of elections won.
     pub elections: u64,
-    /// Entries committed.
+    /// Number of committed entries.
     pub commits: u64,
-    /// Snapshots that a node received and went on from.
+    /// Number of snapshots that nodes received and installed.
     pub snapshots_installed: u64,
-    /// The search for an order of what clients saw was given up.
+    /// Whether the linearizability search hit its step limit.
     pub undecided: bool,
-    /// What it met.
+    /// The faults and code paths that the run hit.
     pub coverage: Coverage,
-    /// The last things that happened, if the options ask for them.
+    /// The most recent events, if the trace level records them.
     pub timeline: Vec<String>,
-    /// What went wrong because the simulator wanted it to, if the options ask for a timeline.
+    /// The injected faults, if the trace level records them.
     pub injected_faults: Vec<Befallen>,
 }
 
@@ -62,7 +64,7 @@ impl Outcome {
         }
     }
 
-    /// Whether nothing went wrong.
+    /// Returns whether the run has no violation.
     pub const fn is_clean(&self) -> bool {
         self.violations.is_empty()
     }
@@ -96,43 +98,43 @@ impl fmt::Display for Outcome {
     }
 }
 
-/// What came of many seeds.
+/// The totals of many runs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
-    /// How many.
+    /// Number of runs.
     pub seeds: u64,
-    /// The ones with violations, by seed, each with its first violation.
+    /// The failing seeds in ascending order, each with its first violation.
     pub failed: Vec<(u64, Violation)>,
-    /// How long all of them were together, on their worlds' clocks.
+    /// The total simulated time.
     pub simulated: Duration,
-    /// Messages sent.
+    /// Number of messages sent.
     pub messages: u64,
-    /// Requests of clients, without the extra ones of an overload.
+    /// Number of client requests, excluding those of an injected overload.
     pub requests: u64,
-    /// Elections won.
+    /// Number of elections won.
     pub elections: u64,
-    /// Entries committed.
+    /// Number of committed entries.
     pub commits: u64,
-    /// Snapshots that a node received and went on from.
+    /// Number of snapshots that nodes received and installed.
     pub snapshots_installed: u64,
-    /// How many histories were too hard to judge.
+    /// Number of runs whose linearizability search hit its step limit.
     pub undecided: u64,
-    /// What they met.
+    /// The faults and code paths that the runs hit.
     pub coverage: Coverage,
 }
 
 impl Summary {
-    /// What no seed met, of what these options can bring about.
+    /// Returns the marks that no run hit although the enabled faults allow them.
     pub fn missing(&self, options: &Options) -> impl Iterator<Item = Mark> {
         let faults = options.faults;
         self.coverage.missing().filter(move |mark| match mark.fault() {
             Some(fault) => faults.contains(fault),
-            // What follows from what cannot be said of each.
+            // It is not known which faults a code path needs, so expect it only if all are enabled.
             None => faults == FaultSet::ALL,
         })
     }
 
-    /// Adds one more seed. The order in which seeds are added makes no difference.
+    /// Adds the outcome of one run. The order of calls does not matter.
     pub fn add(&mut self, outcome: &Outcome) {
         self.seeds += 1;
         if let Some(violation) = outcome.violations.first() {

@@ -1,3 +1,5 @@
+//! The interface through which the simulator starts Raft or Multi-Paxos replicas.
+
 use std::time::Duration;
 
 use althing_consensus::paxos::MultiPaxos;
@@ -9,13 +11,13 @@ use althing_core::{Ballot, NodeId, Time};
 use crate::profile::Profile;
 use crate::{Bug, Options};
 
-/// A consensus protocol that can be simulated: something that starts replicas.
+/// A factory for the replicas of a consensus protocol.
 pub trait Protocol {
-    /// What it starts.
+    /// The protocol's replica type.
     type Replica: Replica;
 
-    /// Starts the replica of `node` on what it remembers. Not every run of a node need keep leases,
-    /// where leaders read by them.
+    /// Starts the replica of `node` from its recovered state. If `keeps_leases` is false, lease
+    /// reads are disabled until the next restart.
     fn start(
         &self,
         node: NodeId,
@@ -25,27 +27,28 @@ pub trait Protocol {
         now: Time,
     ) -> Self::Replica;
 
-    /// What holds of who may lead.
+    /// Returns the leader guarantee that the checker verifies.
     fn law(&self) -> Law;
 
-    /// What stands in the nodes' folders as the protocol's name.
+    /// Returns the protocol name that is stored in each node's data directory.
     fn name(&self) -> &'static str {
         <Self::Replica as Replica>::Message::PROTOCOL
     }
 }
 
-/// What a protocol promises about its leaders.
+/// The guarantee that a protocol gives about its leaders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Law {
-    /// A term has one leader, elected for having all that was committed (Raft).
+    /// Raft: each term has at most one leader, whose log contains all committed entries when it is
+    /// elected.
     Terms,
-    /// A ballot has one leader, the node in its name, which learns what was committed from those
-    /// who accepted it under the greatest ballots (Multi-Paxos).
+    /// Multi-Paxos: each ballot belongs to one node, which learns the committed entries from the
+    /// acceptors with the highest ballots.
     Ballots,
 }
 
 impl Law {
-    /// What names the leadership that goes with this promise.
+    /// Returns the ID of the leadership that a promise belongs to: its term or its whole ballot.
     pub(crate) const fn reign(self, promise: Ballot) -> Ballot {
         match self {
             Self::Terms => Ballot::unvoted(promise.round),
@@ -54,28 +57,28 @@ impl Law {
     }
 }
 
-/// What a protocol can be set to, as drawn for one life.
+/// The protocol settings drawn for one run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
-    /// Silence for this long, or up to twice as long, makes a node want to lead.
+    /// A node starts an election after one to two times this long without hearing from a leader.
     pub election_timeout: Duration,
-    /// A leader speaks at least this often.
+    /// Maximum time between two messages from the leader.
     pub heartbeat_interval: Duration,
-    /// About this many bytes of entries go into a message.
+    /// Approximate maximum size of the entries in one message, in bytes.
     pub append_bytes_max: usize,
-    /// This many messages may be under way to a follower.
+    /// Maximum number of in-flight messages per follower.
     pub window_messages: usize,
-    /// This many bytes may wait to be committed.
+    /// Maximum size of the uncommitted entries in bytes.
     pub uncommitted_bytes_max: usize,
-    /// Behind a snapshot this many bytes of entries are kept.
+    /// Size in bytes of the entries that are kept after a snapshot covers them.
     pub keep_bytes: usize,
-    /// Where leaders read by lease: how far clocks drift at most, in millionths.
+    /// Maximum clock drift in ppm, or `None` if lease reads are disabled.
     pub lease_drift: Option<u32>,
 }
 
 impl Profile {
     fn lease_drift(&self) -> Option<u32> {
-        let drift = u32::try_from(self.drift_max).expect("a clock runs on");
+        let drift = u32::try_from(self.drift_max).expect("the maximum drift fits into u32");
         self.has_leases.then_some(drift)
     }
 
@@ -92,12 +95,12 @@ impl Profile {
     }
 }
 
-/// Raft.
+/// Starts Raft replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RaftProtocol(replication::Options);
 
 impl RaftProtocol {
-    /// Raft with these settings, and the planted bug of the options, if any.
+    /// Creates the factory with these settings and the planted bug of `options`, if any.
     pub fn draw(settings: &Settings, options: &Options) -> Self {
         Self(drawn(settings, options))
     }
@@ -118,7 +121,7 @@ fn drawn(settings: &Settings, options: &Options) -> replication::Options {
     }
 }
 
-/// The options of a run that keeps leases, or keeps none.
+/// Returns the options with lease reads disabled, unless `keeps_leases` is set.
 fn lapsed(options: &replication::Options, keeps_leases: bool) -> replication::Options {
     let lease_drift = options.lease_drift.filter(|_| keeps_leases);
     replication::Options { lease_drift, ..options.clone() }
@@ -143,12 +146,12 @@ impl Protocol for RaftProtocol {
     }
 }
 
-/// Multi-Paxos.
+/// Starts Multi-Paxos replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PaxosProtocol(replication::Options);
 
 impl PaxosProtocol {
-    /// Multi-Paxos with these settings, and the planted bug of the options, if any.
+    /// Creates the factory with these settings and the planted bug of `options`, if any.
     pub fn draw(settings: &Settings, options: &Options) -> Self {
         Self(drawn(settings, options))
     }

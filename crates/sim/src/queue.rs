@@ -1,14 +1,16 @@
+//! The event queue that orders a simulation.
+
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
 
 use althing_core::Time;
 
-/// What will happen, in the order of its time; what is due at the same time happens in the order in
-/// which it was put in. That order is all there is of concurrency, so a seed has one course.
+/// Future events in time order, with ties in insertion order. This order is the only form of
+/// concurrency, which makes a run deterministic.
 #[derive(Debug)]
 pub(crate) struct Queue<E> {
     heap: BinaryHeap<Reverse<Due>>,
-    /// The events themselves, in slots that are used again, so that the heap moves small things.
+    /// The events, in reusable slots, so that the heap moves only small keys.
     slots: Vec<Option<E>>,
     free: Vec<usize>,
     pushed: u64,

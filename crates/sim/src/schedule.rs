@@ -1,62 +1,63 @@
+//! Decides which drawn faults are injected, and records them.
+
 use std::sync::Arc;
 
 use althing_core::Time;
 
 use crate::{Fault, FaultSet};
 
-/// Which of the things that would go wrong in a life do.
+/// A bit set that selects which of a run's drawn faults are injected.
 ///
-/// They are numbered in the order in which the seed draws them; each has a bit, the lowest of the
-/// first byte first, and happens if that is set. What lies beyond the bytes does not happen. So a
-/// seed with any bytes is a life: those that a fuzzer makes up, or ever fewer of the bits of a life
-/// that went wrong.
+/// Faults are numbered in the order in which they are drawn. Fault `n` is injected if bit `n % 8`
+/// of byte `n / 8` is set. Faults beyond the last byte are suppressed. Any bytes are therefore a
+/// valid schedule, which fuzzing and minimisation rely on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Schedule(Arc<[u8]>);
 
 impl Schedule {
-    /// The schedule that these bytes are.
+    /// Creates a schedule from its bit set.
     pub fn from_bytes(bytes: &[u8]) -> Self {
         Self(bytes.into())
     }
 
-    /// The schedule on which just these happen.
+    /// Creates a schedule that injects only the faults with these numbers.
     pub(crate) fn of(numbers: &[u64]) -> Self {
         let last = numbers.iter().max().map_or(0, |last| last / 8 + 1);
-        let mut bytes = vec![0; usize::try_from(last).expect("a life is short")];
+        let mut bytes = vec![0; usize::try_from(last).expect("the schedule fits into memory")];
         for number in numbers {
             bytes[(number / 8) as usize] |= 1 << (number % 8);
         }
         Self(bytes.into())
     }
 
-    /// Whether the thing with this number happens.
+    /// Returns whether the fault with this number is injected.
     pub(crate) fn allows(&self, number: u64) -> bool {
         let byte = usize::try_from(number / 8).ok().and_then(|at| self.0.get(at));
         byte.is_some_and(|byte| byte >> (number % 8) & 1 == 1)
     }
 }
 
-/// Something that went wrong because the simulator wanted it to.
+/// A fault that the simulator injected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Befallen {
-    /// Its number in the [`Schedule`].
+    /// The fault's number in the [`Schedule`].
     pub number: u64,
-    /// When, on the world's clock.
+    /// The simulated time of the injection.
     pub at: Time,
-    /// Its class.
+    /// The fault class.
     pub fault: Fault,
-    /// Whom it befell, and how.
+    /// A description with the affected nodes.
     pub what: String,
 }
 
-/// What befalls a world: it asks here before anything goes wrong.
+/// Filters each drawn fault by the enabled classes and the schedule.
 #[derive(Debug)]
 pub(crate) struct Mishaps {
     faults: FaultSet,
     schedule: Option<Schedule>,
-    /// How many were drawn so far.
+    /// Number of faults drawn so far, including suppressed ones.
     drawn: u64,
-    /// Whether somebody wants to know of each.
+    /// Whether injected faults are recorded.
     is_told: bool,
     told: Vec<Befallen>,
 }
@@ -66,12 +67,12 @@ impl Mishaps {
         Self { faults, schedule, drawn: 0, is_told, told: Vec::new() }
     }
 
-    /// Whether things of this class go wrong at all.
+    /// Returns whether this fault class is enabled.
     pub(crate) const fn include(&self, fault: Fault) -> bool {
         self.faults.contains(fault)
     }
 
-    /// Whether this happens, now that it was drawn.
+    /// Numbers a drawn fault and returns whether to inject it.
     pub(crate) fn befalls(
         &mut self,
         at: Time,

@@ -1,3 +1,5 @@
+//! The events of a run, and the environment that all nodes share.
+
 use std::rc::Rc;
 use std::time::Duration;
 
@@ -21,61 +23,61 @@ use crate::timeline::{Did, Timeline};
 use crate::watches::Watches;
 use crate::{Bug, Fault, Options, ServerBug, TraceLevel};
 
-/// What will happen.
+/// An event in the simulation's queue.
 #[derive(Debug)]
 pub(crate) enum Event {
-    /// A message arrives; `number` counts those of its link.
+    /// A message arrives. `number` is its sequence number on the link.
     Deliver { to: usize, from: usize, number: u64, bytes: Rc<[u8]> },
-    /// A client's request is taken in, after a pause.
+    /// A client request arrives at a node.
     Ask { node: usize, life: u64, request: usize, key: u32, ask: Ask },
-    /// A replica wanted to be woken.
+    /// A replica's timer fires.
     Alarm { node: usize, life: u64 },
-    /// A log's write and sync are done.
+    /// A log write and its sync complete.
     LogWritten { node: usize, life: u64 },
-    /// The snapshot thread's piece of work is done.
+    /// A job of the snapshot thread completes.
     SnapshotWorked { node: usize, life: u64 },
-    /// A node has opened its store.
+    /// A node finishes opening its store.
     Started { node: usize, life: u64 },
-    /// A dead node is started.
+    /// A stopped node starts.
     Restart { node: usize, life: u64 },
-    /// A node dies at a moment that was chosen before.
+    /// A node crashes at a previously drawn crash point.
     Die { node: usize, life: u64, ending: Ending },
-    /// A pause is over.
+    /// A paused node resumes.
     Resume { node: usize },
-    /// A disk's trouble is over.
+    /// A slow, full or failing disk recovers.
     DiskWell { node: usize },
-    /// Links are mended.
+    /// A partition heals.
     Mend(Cut),
-    /// Something goes wrong.
+    /// The next outage is drawn.
     Fault,
-    /// Something is harmed.
+    /// The next degradation is drawn.
     Harm,
-    /// A holder of leases does something.
+    /// A lease holder sends its next request.
     Hold,
-    /// Members say what they hold, and somebody copies a disk or puts a copy back.
+    /// Members exchange their log positions, and a disk may be copied or rolled back.
     Copy,
-    /// An operator starts a node with another version of the program.
+    /// The operator restarts a node with a newer version.
     Upgrade,
-    /// A node is slow no more.
+    /// A slow node returns to normal speed.
     Brisk { node: usize },
-    /// What a node promised with earlier settings is over, and need not be remembered.
+    /// A lease promise from before a restart expires.
     Outgrown { node: usize, life: u64 },
-    /// Something happens at a slow node, so much later than it should.
+    /// An event that a slow node handles after its delay.
     Late { node: usize, event: Box<Self> },
-    /// An operator does something.
+    /// The operator performs the next action.
     Operate,
-    /// A client has thought.
+    /// A client sends its next request.
     Think { client: usize },
-    /// A client's patience is over.
+    /// A client request times out.
     GiveUp { client: usize, request: usize },
-    /// Nothing goes wrong any more.
+    /// The fault phase ends.
     Calm,
-    /// Is everything well?
+    /// The simulator checks whether the nodes have converged.
     Look,
 }
 
 impl Event {
-    /// The node that must be running for this to happen.
+    /// Returns the node that handles this event. Pausing or slowing that node delays the event.
     pub(crate) const fn needs(&self) -> Option<usize> {
         match self {
             Self::Deliver { to: node, .. }
@@ -91,20 +93,20 @@ impl Event {
     }
 }
 
-/// What a client hears.
+/// The response that a client receives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Reply {
-    /// It is done, and this came of it.
+    /// The request succeeded with this result.
     Done(Observed),
-    /// It is done, and nobody asks what came of it.
+    /// The request completed, and its result is not part of the history.
     DoneUnobserved,
-    /// It was not done and never will be.
+    /// The request was not applied and never will be.
     Refused,
-    /// The node is gone. Whether it will be done, nobody knows.
+    /// The outcome is unknown, for example because the node crashed.
     Gone,
 }
 
-/// What the nodes have in common: time, network, and those who watch.
+/// The environment that all nodes share: time, event queue, network and checkers.
 pub(crate) struct Shared {
     pub(crate) now: Time,
     pub(crate) queue: Queue<Event>,
@@ -118,26 +120,27 @@ pub(crate) struct Shared {
     pub(crate) trace: Fold,
     pub(crate) profile: Profile,
     pub(crate) ids: Vec<NodeId>,
-    /// The members that the cluster is founded with.
+    /// The initial configuration of the cluster.
     pub(crate) founding: Configuration,
-    /// For everything about disks and nodes that no other source is for.
+    /// The random source for node and disk behaviour that has no separate stream.
     pub(crate) random: Random,
-    /// Draws which runs of a node keep no leases.
+    /// Draws which restarts disable lease reads.
     pub(crate) lapses: Random,
-    /// By node: whether its last run kept none.
+    /// For each node, whether the next start must enable lease reads: initially, and after a start
+    /// without.
     has_lapsed: Vec<bool>,
-    /// By node and lane: whose disks are slow at present, and for whom.
+    /// For each node and lane, whether the disk is currently slow.
     pub(crate) is_slow: Vec<[bool; 2]>,
-    /// Answers that no client has got yet, by request.
+    /// Undelivered responses, each with the index of its request.
     pub(crate) replies: Vec<(usize, Reply)>,
     pub(crate) messages: u64,
     pub(crate) snapshots_installed: u64,
-    /// The history was too hard to judge.
+    /// Whether the linearizability search hit its step limit.
     pub(crate) undecided: bool,
-    /// By node: whether its disk was damaged.
+    /// For each node, whether its disk was corrupted.
     pub(crate) is_damaged: Vec<bool>,
     bug: Option<Bug>,
-    /// By sender and receiver: how many were sent, and the latest that arrived.
+    /// Message sequence numbers, by sender and receiver.
     links: Vec<Vec<Link>>,
     buffer: Vec<u8>,
 }
@@ -192,31 +195,32 @@ impl Shared {
         self.coverage.mark(mark);
     }
 
-    /// Whether this defect is planted.
+    /// Returns whether this bug is planted.
     pub(crate) fn has(&self, bug: ServerBug) -> bool {
         cfg!(feature = "planted-bugs") && self.bug == Some(Bug::Server(bug))
     }
 
-    /// Whether something happens that was drawn.
+    /// Returns whether to inject a drawn fault.
     pub(crate) fn befalls(&mut self, fault: Fault, what: impl FnOnce() -> String) -> bool {
         self.mishaps.befalls(self.now, fault, what)
     }
 
-    /// The members that a node knows without a log: those who founded the cluster know each other,
-    /// and who waits to be added knows nobody.
+    /// Returns the configuration of a node with an empty log: the initial one, or an empty one for
+    /// a spare node.
     pub(crate) fn founding_of(&self, node: usize) -> Configuration {
         let founds = self.founding.contains(self.ids[node]);
         if founds { self.founding.clone() } else { Configuration::default() }
     }
 
-    /// Whether a node that is started now keeps leases: the first time, and after a run without.
+    /// Draws whether a starting node enables lease reads. It always does on its first start and
+    /// after a start without them, if the run uses lease reads.
     pub(crate) fn keeps_leases(&mut self, node: usize) -> bool {
         let lapses = !self.has_lapsed[node] && self.lapses.chance(self.profile.lapses);
         self.has_lapsed[node] = lapses;
         self.profile.has_leases && !lapses
     }
 
-    /// Notes what is special about the group that is founded.
+    /// Records the coverage marks for the initial configuration.
     pub(crate) fn mark_founding(&mut self) {
         if self.profile.write_quorum.is_some() {
             self.mark(Mark::OtherQuorums);
@@ -226,7 +230,7 @@ impl Shared {
         }
     }
 
-    /// Notes what became of an operator's change.
+    /// Records the coverage marks for the outcome of a membership change.
     pub(crate) fn mark_change(
         &mut self,
         before: &Configuration,
@@ -261,20 +265,20 @@ impl Shared {
         });
     }
 
-    /// Notes what a node did.
+    /// Adds a line about a node to the timeline.
     pub(crate) fn note(&mut self, node: usize, what: impl FnOnce() -> String) {
         let id = self.ids[node];
         self.timeline.note(self.now, || Did(id, what()).to_string());
     }
 
-    /// How long a node's disk takes for what it was just given.
+    /// Draws the latency of one disk job.
     pub(crate) fn latency(&mut self, node: usize, lane: Lane) -> Duration {
         let (least, most) = self.profile.timing.write;
         let usual = self.random.duration(least, most);
         if self.is_slow[node][lane as usize] { usual * 20 } else { usual }
     }
 
-    /// Puts a message on its way.
+    /// Sends a message through the simulated network.
     pub(crate) fn send<M: Message>(&mut self, from: usize, to: NodeId, message: &M) {
         let to = usize::try_from(to.number() - 1).expect("nodes are numbered from one");
         let (mishaps, now) = (&mut self.mishaps, self.now);
@@ -306,7 +310,7 @@ impl Shared {
         self.queue.push(first, Event::Deliver { to, from, number, bytes });
     }
 
-    /// A message arrives at last.
+    /// Records the arrival of a message for coverage and the trace hash.
     pub(crate) fn arrived(&mut self, from: usize, to: usize, number: u64, bytes: &[u8]) {
         let link = &mut self.links[from][to];
         if number < link.arrived {

@@ -1,3 +1,5 @@
+//! Recovers a node's state from its simulated disk.
+
 use std::time::Duration;
 
 use althing_consensus::RecoveredState;
@@ -14,19 +16,19 @@ use crate::server::Death;
 use crate::shared::Shared;
 use crate::{Protocol, ServerBug};
 
-/// An open store that waits for the time it takes to open one.
+/// The recovered state of a node whose simulated startup time has not passed yet.
 pub(crate) struct Starting {
     pub(crate) opened: Opened<SimDisk>,
     pub(crate) keyspace: Keyspace,
     pub(crate) restart: RecoveredState,
-    /// Whether this run keeps leases.
+    /// Whether lease reads are enabled until the next restart.
     pub(crate) keeps_leases: bool,
-    /// The disk is not as it was left.
+    /// Whether the disk was corrupted.
     pub(crate) is_damaged: bool,
 }
 
 impl Starting {
-    /// Where the log ends.
+    /// Returns the index of the last log entry.
     pub(crate) fn last(&self) -> Index {
         self.restart.entries.last().map_or(self.restart.begin, |entry| entry.id).index
     }
@@ -93,8 +95,8 @@ impl Starting {
     }
 }
 
-/// For how long an earlier run may have promised a leader to help nobody else to lead. What this
-/// run will promise is remembered before it can, as a real node does it.
+/// Returns the duration of the lease promise that the node may have made before the restart. Like
+/// the real node, stores the new duration before making any new promise.
 fn lease_promise(
     shared: &mut Shared,
     disk: &SimDisk,
@@ -124,13 +126,13 @@ fn mark_start(shared: &mut Shared, opened: &Opened<SimDisk>) {
     }
 }
 
-/// Reads a state and the members back from their snapshot.
+/// Reads the keyspace and the configuration from a snapshot.
 pub(crate) fn restore(
     snapshots: &SnapshotStore<SimDisk>,
     id: LogId,
 ) -> Result<(Keyspace, Configuration), String> {
     let configuration = snapshots.configuration(id).map_err(|error| error.to_string())?;
-    let configuration = configuration.ok_or("the snapshot names no members")?;
+    let configuration = configuration.ok_or("the snapshot has no configuration")?;
     let mut reader = snapshots.read(id).map_err(|error| error.to_string())?;
     let mut restore = Restore::new();
     while let Some(block) = reader.next_block().map_err(|error| error.to_string())? {

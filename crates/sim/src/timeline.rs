@@ -1,12 +1,14 @@
+//! The human-readable log of a run's most recent events.
+
 use std::collections::VecDeque;
 use std::fmt;
 
 use althing_core::Time;
 
-/// The last things that happened, for people. Costs nothing unless it is kept.
+/// A ring buffer of the most recent events. Lines are formatted only if it is enabled.
 #[derive(Debug)]
 pub(crate) struct Timeline {
-    /// Zero when nobody will look.
+    /// Maximum number of lines. Zero disables the timeline.
     lines_max: usize,
     lines: VecDeque<String>,
 }
@@ -35,7 +37,7 @@ impl Timeline {
     }
 }
 
-/// Who and what, in columns.
+/// Formats a node and its action as two columns.
 pub(crate) struct Did<W, T>(pub(crate) W, pub(crate) T);
 
 impl<W: fmt::Display, T: fmt::Display> fmt::Display for Did<W, T> {

@@ -1,19 +1,21 @@
+//! Checks that watches receive every event exactly once and in order.
+
 use althing_keyspace::{Event, Keyspace, Rejection};
 
 use crate::fold::Fold;
 
-/// How many watches there are.
+/// Number of simulated watches.
 const COUNT: usize = 4;
 
-/// Watches over all keys, and what they must see: each revision once, in order, with what the first
-/// node wrote that applied it, on whichever node they read, and after whatever befell it. Where
-/// history was compacted away under a watch, it is told so, and never just skips.
+/// Runs watches over all keys and checks their events. Each watch must see every revision once, in
+/// order, and identical to what the first node applied, on any node and after any fault. If its
+/// next revision is compacted, it must get an error instead of skipping events.
 ///
-/// A watch reads as a server's does, from the state of one node; when that dies, it goes on at
-/// another from where it was.
+/// As in the real server, a watch reads from the state of one node. If that node crashes, the watch
+/// resumes on another.
 #[derive(Debug)]
 pub(crate) struct Watches {
-    /// By revision, from 2 on: what happened, as the first node to apply it saw it at once.
+    /// The hash of each revision's events on the first node that applied it, from revision 2 on.
     truth: Vec<u64>,
     watches: [Watch; COUNT],
     nodes: usize,
@@ -21,21 +23,21 @@ pub(crate) struct Watches {
 
 #[derive(Clone, Copy, Debug)]
 struct Watch {
-    /// Where it reads.
+    /// The index of the node that serves the watch.
     node: usize,
-    /// The first revision that it has not seen.
+    /// The first revision that the watch has not seen.
     next: i64,
-    /// It reads at every so many steps of its node: some watches are slow.
+    /// Number of node steps between two reads. Large values simulate slow watchers.
     period: u64,
     steps: u64,
 }
 
-/// What a watch met.
+/// The result of polling the watches of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Met {
-    /// Nothing that is worth a word.
+    /// No watch hit a compaction.
     Nothing,
-    /// It was told that what it wants to know is compacted away.
+    /// A watch's next revision was compacted.
     Compacted,
 }
 
@@ -51,7 +53,7 @@ impl Watches {
         Self { truth: Vec::new(), watches: std::array::from_fn(watch), nodes }
     }
 
-    /// A node applied a command.
+    /// Records the expected events of the revisions that this node is the first to apply.
     pub(crate) fn applied(&mut self, keyspace: &Keyspace) {
         let from = FIRST + self.truth.len() as i64;
         for revision in from..=keyspace.revision() {
@@ -63,7 +65,7 @@ impl Watches {
         }
     }
 
-    /// A node died: its watches go on elsewhere. Returns how many.
+    /// Moves the watches of a crashed node to the next node. Returns how many moved.
     pub(crate) fn died(&mut self, node: usize) -> u64 {
         let mut moved = 0;
         for watch in self.watches.iter_mut().filter(|watch| watch.node == node) {
@@ -73,7 +75,7 @@ impl Watches {
         moved
     }
 
-    /// Lets the watches of a node read. An error says what one saw that it must not see.
+    /// Polls the watches of a node. An error describes a violation.
     pub(crate) fn read(&mut self, node: usize, keyspace: &Keyspace) -> Result<Met, String> {
         let mut met = Met::Nothing;
         for at in 0..COUNT {
@@ -89,29 +91,29 @@ impl Watches {
         Ok(met)
     }
 
-    /// Whether it was told of a compaction.
+    /// Polls one watch. Returns whether it hit a compaction.
     fn read_at(&mut self, at: usize, keyspace: &Keyspace) -> Result<bool, String> {
         let watch = &mut self.watches[at];
         let compacted = keyspace.compacted_revision();
         let happened = match keyspace.events_since(watch.next) {
             Ok(happened) => happened,
             Err(Rejection::Compacted) if watch.next < compacted => {
-                // As a client does that is told so.
+                // Resume at the compacted revision, as a client would.
                 watch.next = compacted.max(FIRST);
                 return Ok(true);
             }
             Err(rejection) => {
-                return Err(format!("a watch from {} is told: {rejection}", watch.next));
+                return Err(format!("a watch from revision {} failed: {rejection}", watch.next));
             }
         };
         let mut happened = happened.peekable();
         while let Some(revision) = happened.peek().map(|happened| happened.revision()) {
-            // Of a compacted revision only what still stands is told, and maybe nothing.
+            // At the compacted revision, only surviving versions have events, possibly none.
             let is_partial = revision <= compacted;
             let may_skip = watch.next == compacted && revision > watch.next;
             if revision != watch.next && !may_skip {
                 let next = watch.next;
-                return Err(format!("a watch that wants {next} is told {revision}"));
+                return Err(format!("a watch expected revision {next} but received {revision}"));
             }
             let mut fold = Fold::new();
             while let Some(happened) = happened.next_if(|next| next.revision() == revision) {
@@ -119,14 +121,14 @@ impl Watches {
             }
             let known = usize::try_from(revision - FIRST).ok().and_then(|at| self.truth.get(at));
             if !is_partial && known != Some(&fold.value()) {
-                return Err(format!("a watch is told of {revision} what never happened"));
+                return Err(format!("a watch received wrong events for revision {revision}"));
             }
             watch.next = revision + 1;
         }
         let behind = keyspace.revision() + 1;
         if watch.next < behind && watch.next > compacted {
             let next = watch.next;
-            return Err(format!("a watch that wants {next} is told nothing up to {behind}"));
+            return Err(format!("a watch at revision {next} received no events before {behind}"));
         }
         watch.next = watch.next.max(behind.min(compacted + 1));
         Ok(false)
@@ -156,7 +158,7 @@ mod tests {
         keyspace.apply_command(index, command).expect("a put succeeds");
     }
 
-    /// Two nodes that applied the same.
+    /// Returns a checker and two keyspaces that applied the same puts.
     fn two(keys: &[&str]) -> (Watches, Keyspace, Keyspace) {
         let (mut one, mut other) = (Keyspace::new(), Keyspace::new());
         let mut watches = Watches::new(2);
@@ -174,7 +176,7 @@ mod tests {
         assert_eq!(watches.read(0, &one), Ok(Met::Nothing));
         assert_eq!(watches.died(0), 2);
         assert_eq!(watches.read(1, &other), Ok(Met::Nothing));
-        assert_eq!(watches.read(1, &Keyspace::new()), Ok(Met::Nothing), "it has not come so far");
+        assert_eq!(watches.read(1, &Keyspace::new()), Ok(Met::Nothing), "the node is behind");
     }
 
     #[test]

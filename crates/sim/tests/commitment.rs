@@ -1,9 +1,9 @@
-//! Many transactions under faults, on each protocol of atomic commitment.
+//! Simulates many transactions under faults with each atomic commit protocol.
 
 use althing_core::Random;
 use althing_sim::commitment::{Axiom, Options, Outcome, Protocol, run};
 
-/// The seeds that every test run lives through, for each protocol.
+/// Number of seeds per protocol.
 const SEEDS: u64 = 5_000;
 
 fn lives(options: Options) -> impl Iterator<Item = Outcome> {
@@ -21,7 +21,7 @@ fn no_fault_divides_those_who_decide_or_keeps_them_waiting() {
             commits += u64::from(outcome.is_committed());
         }
         println!(
-            "{protocol:?}: {SEEDS} lives, {messages} messages, {faults} faults, {commits} commits"
+            "{protocol:?}: {SEEDS} runs, {messages} messages, {faults} faults, {commits} commits"
         );
         assert!((SEEDS / 10..SEEDS * 9 / 10).contains(&commits), "{commits} were committed");
     }
@@ -38,17 +38,17 @@ fn without_faults_it_is_commit_if_everybody_said_yes() {
     }
 }
 
-/// Skeen's protocol takes silence for death.
+/// Skeen's protocol treats an unreachable site as crashed.
 #[test]
 fn three_phases_without_a_quorum_are_divided_where_the_network_is() {
     let divided = |outcome: &Outcome| {
         outcome.violations.iter().any(|violation| violation.axiom == Axiom::Agreement)
     };
     let found = lives(Options::of(Protocol::ThreePhase)).find(divided);
-    println!("{}", found.expect("it happens"));
+    println!("{}", found.expect("some seed violates agreement"));
 }
 
-/// What the other protocols are for.
+/// Avoiding this blocking is the purpose of the other protocols.
 #[test]
 fn who_loses_its_coordinator_for_good_waits_only_under_two_phase_commit() {
     for protocol in Protocol::ALL {
@@ -71,7 +71,7 @@ fn a_seed_has_one_course() {
     }
 }
 
-/// A checker that cannot fail is worth nothing.
+/// Proves that the checks can fail.
 #[cfg(feature = "planted-bugs")]
 #[test]
 fn every_planted_bug_is_found() {
@@ -84,5 +84,5 @@ fn every_planted_bug_is_found() {
             None => survivors.push(mutant.bug),
         }
     }
-    assert_eq!(survivors, [], "were not found");
+    assert_eq!(survivors, [], "these bugs were not detected");
 }

@@ -1,4 +1,4 @@
-//! Bugs put in on purpose: a checker that cannot fail is worth nothing.
+//! Checks that the simulator detects every planted bug.
 #![cfg(feature = "planted-bugs")]
 
 use std::collections::VecDeque;
@@ -10,9 +10,9 @@ use althing_consensus::replication::Bug;
 use althing_sim::mutants::{Kill, Mutant, catalogue};
 use althing_sim::{Consensus, Invariant, Options, minimise, run};
 
-/// Seeds that show what shows late, so that the thousands before them need not be lived through
-/// each time. A change of what seeds draw takes their power: then the hunt is as long as it was,
-/// and with `--nocapture` these tests say what belongs here. `cargo xtask mutants` always hunts.
+/// Known seeds for bugs that take many runs to detect. If a change to the random draws invalidates
+/// one, the tests fall back to a full search and print the new seed with `--nocapture`. `cargo
+/// xtask mutants` always does the full search.
 const LATE: [(Consensus, &str, u64); 47] = [
     (Consensus::Raft, "consensus AsksNewVotersOnly", 210),
     (Consensus::Raft, "consensus CommitsOldTerms", 7_773),
@@ -63,14 +63,14 @@ const LATE: [(Consensus, &str, u64); 47] = [
     (Consensus::Paxos, "server TellsUndurable", 53),
 ];
 
-/// The first of its seeds in [`LATE`] that still shows a mutant.
+/// Returns the first seed in [`LATE`] that still detects the mutant.
 fn recall(mutant: &Mutant, shows: fn(&Mutant, u64) -> Option<Kill>) -> Option<Kill> {
     let name = mutant.bug.to_string();
     let is_its = |late: &&(Consensus, &str, u64)| (late.0, late.1) == (mutant.protocol, &*name);
     LATE.iter().filter(is_its).find_map(|&(.., seed)| shows(mutant, seed))
 }
 
-/// Looks for all of them at once, and says which were found and which were not.
+/// Searches for all mutants in parallel, and fails if any is not detected.
 fn hunt_all(mutants: Vec<Mutant>, hunt: fn(&Mutant) -> Option<Kill>) {
     let threads = thread::available_parallelism().map_or(1, NonZero::get);
     let waiting = Mutex::new(VecDeque::from(mutants));
@@ -96,7 +96,7 @@ fn hunt_all(mutants: Vec<Mutant>, hunt: fn(&Mutant) -> Option<Kill>) {
         }
     });
     let survivors = survivors.into_inner().unwrap_or_else(PoisonError::into_inner);
-    assert_eq!(survivors, [], "were not found");
+    assert_eq!(survivors, [], "these bugs were not detected");
 }
 
 #[test]
@@ -117,13 +117,13 @@ fn what_a_mutant_takes_is_few_faults() {
     let bug = Some(Bug::CommitsOldTerms.into());
     let options = Options { bug, ..Options::default() };
     let mutant = catalogue().into_iter().find(|mutant| mutant.bug == Bug::CommitsOldTerms.into());
-    let seed = mutant.and_then(|mutant| mutant.hunt()).expect("it is found").seed;
+    let seed = mutant.and_then(|mutant| mutant.hunt()).expect("the bug is detected").seed;
     let whole = run(seed, &options);
-    let least = minimise(seed, &options, 600).expect("it goes wrong");
+    let least = minimise(seed, &options, 600).expect("the seed fails");
     let invariant = |outcome: &althing_sim::Outcome| outcome.violations[0].invariant;
     assert_eq!(invariant(&least), invariant(&whole));
     let (few, all) = (least.injected_faults.len() as u64, whole.injected_faults.len() as u64);
-    println!("of {all} faults it takes {few}:\n{least}");
+    println!("{few} of {all} faults reproduce it:\n{least}");
     assert!(few * 2 < all, "{few} of {all}");
 }
 
@@ -144,7 +144,7 @@ fn a_report_tells_what_happened_before() {
         let violations = run(*seed, &options).violations;
         violations.first().is_some_and(|first| first.invariant == Invariant::Durability)
     };
-    let outcome = run((1..20).find(durability).expect("it is found"), &options);
+    let outcome = run((1..20).find(durability).expect("the bug is detected"), &options);
     assert!(outcome.timeline.len() <= options.diary_lines);
     let text = outcome.to_string();
     for expected in ["Durability is violated", "AppendReply accepted", "is durable", "← n"] {

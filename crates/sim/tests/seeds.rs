@@ -1,4 +1,4 @@
-//! Many seeds, on every core there is.
+//! Runs many seeds on all cores, and checks determinism and past regressions.
 
 use std::collections::VecDeque;
 use std::num::NonZero;
@@ -15,56 +15,52 @@ use althing_sim::{
     Settings, Summary, TraceLevel, run, run_bytes, run_with,
 };
 
-/// The seeds that a test run lives through; a soak has ten times as many.
+/// Returns the seeds to run. A soak test runs ten times as many.
 fn seeds() -> Range<u64> {
     let is_soak = std::env::var_os("ALTHING_SOAK").is_some();
     1..if is_soak { 100_001 } else { 10_001 }
 }
 
-/// Seeds that bring out a defect that was there once, with what it did. A change of what seeds
-/// draw takes their power; then others are searched for, with the defect put back.
+/// Seeds that reproduced past bugs, each with a description. If a change to the random draws
+/// invalidates them, reintroduce the bug and search for new seeds.
 const REGRESSIONS: [(Consensus, u64, &str); 10] = [
-    (Consensus::Raft, 2, "a forwarded proposal that the network repeated was taken twice"),
-    (Consensus::Raft, 9, "a deposed leader refused a repeated proposal that it had taken before"),
+    (Consensus::Raft, 2, "a forwarded proposal that the network duplicated was appended twice"),
+    (Consensus::Raft, 9, "a deposed leader refused a duplicate of a proposal that it had accepted"),
     (
         Consensus::Raft,
         853,
-        "the only holder of its own removal did not stand for election, and nobody else could win",
+        "the only node with its own removal entry did not campaign, and no other could win",
     ),
-    (
-        Consensus::Raft,
-        30_804,
-        "so it was again, after a restart in which it forgot what is committed",
-    ),
+    (Consensus::Raft, 30_804, "the same deadlock, after a restart reset the node's commit index"),
     (
         Consensus::Raft,
         51,
         "a snapshot was durable before its term's promise, and the node could not start",
     ),
-    (Consensus::Paxos, 644, "a candidate that learned of its removal led on and committed"),
-    (Consensus::Paxos, 1_593, "a candidate whose own addition was taken back led"),
-    (Consensus::Paxos, 9_435, "a candidate that was still learning gave up and began anew"),
-    (Consensus::Paxos, 10_024, "candidates that lacked much outbid each other for ever"),
-    (Consensus::Paxos, 6_721, "a long log with nothing alive in it kept others from leading"),
+    (Consensus::Paxos, 644, "a candidate that learned of its removal led and committed"),
+    (Consensus::Paxos, 1_593, "a candidate whose own addition was reverted became leader"),
+    (Consensus::Paxos, 9_435, "a candidate that was still learning timed out and restarted"),
+    (Consensus::Paxos, 10_024, "candidates that were far behind outbid each other forever"),
+    (Consensus::Paxos, 6_721, "a long log of obsolete entries kept others from leading"),
 ];
 
-/// The same, of lives with harm, leases, other quorums and witnesses.
+/// Like [`REGRESSIONS`], but for runs with degradations, leases, write quorums and witnesses.
 const LATER_REGRESSIONS: [(Consensus, u64, &str); 4] = [
     (
         Consensus::Paxos,
         9_215,
-        "a member with a long log and no say in anything told all of it, and others did not wait",
+        "a member outside any quorum sent all of its long log, and the others did not wait",
     ),
-    (Consensus::Raft, 52_054, "a witness answered before it knew that it was one"),
-    (Consensus::Paxos, 42_395, "the same"),
+    (Consensus::Raft, 52_054, "a witness responded before it knew that it was one"),
+    (Consensus::Paxos, 42_395, "the same bug under Multi-Paxos"),
     (
         Consensus::Paxos,
         48_644,
-        "what a witness was told whole before it was one was held against it",
+        "full entries from before a node became the witness were reported as a violation",
     ),
 ];
 
-/// What is drawn apart from storms.
+/// The fault classes that have separate random streams from the outages.
 const HARMS: [Fault; 10] = [
     Fault::ClockJump,
     Fault::SlowNode,
@@ -78,8 +74,8 @@ const HARMS: [Fault; 10] = [
     Fault::MixedVersions,
 ];
 
-/// What some seeds came to, on whichever machine. They change with everything that a life depends
-/// on: then they are to be replaced by what the failing test tells.
+/// The expected trace hashes of some seeds, identical on every machine. Any change in simulated
+/// behaviour changes them. Replace them with the values that the failing test prints.
 const TRACES: [(Consensus, u64, u64); 6] = [
     (Consensus::Raft, 1, 0x689d_b92d_b2d2_d219),
     (Consensus::Raft, 2, 0x8647_3df0_3a6b_9a2e),
@@ -148,7 +144,7 @@ fn no_seed_breaks_an_invariant(consensus: Consensus) {
         panic!("{failed} seeds failed; the first:\n{}", run(*seed, &told));
     }
     let missing: Vec<Mark> = summary.coverage.missing().collect();
-    assert!(missing.is_empty(), "never met: {missing:?}");
+    assert!(missing.is_empty(), "never covered: {missing:?}");
     assert!(summary.undecided * 1_000 < summary.seeds, "{} undecided", summary.undecided);
 }
 
@@ -161,7 +157,7 @@ fn a_seed_has_one_course() {
                 let (first, second) = (run(seed, &options), run(seed, &options));
                 assert_eq!(first, second, "seed {seed}");
                 let told = run(seed, &Options { trace_level: TraceLevel::Always, ..options });
-                assert_eq!(first.trace_hash, told.trace_hash, "a diary changes nothing");
+                assert_eq!(first.trace_hash, told.trace_hash, "tracing does not change a run");
                 assert!(!told.timeline.is_empty());
             }
         }
@@ -194,12 +190,12 @@ fn what_is_switched_off_does_not_happen() {
             );
             assert!(outcome.is_clean(), "without {fault}: {outcome}");
             for injected_faults in outcome.injected_faults {
-                assert_ne!(injected_faults.fault, fault, "it happened, though it was off");
+                assert_ne!(injected_faults.fault, fault, "a disabled fault was injected");
                 happened = happened.with(injected_faults.fault);
             }
         }
     }
-    // These two go with a whole life, and are not asked for one by one.
+    // These two apply to a whole run and are not injected individually.
     let whole = [Fault::TornWrite, Fault::ClockDrift].into_iter();
     assert_eq!(whole.fold(happened, FaultSet::with), FaultSet::ALL);
 }
@@ -226,7 +222,7 @@ fn any_bytes_are_a_schedule_and_give_one_course() {
 fn an_even_load_is_as_much_as_was_asked_for() {
     let lives = [(1..201, Duration::from_secs(2)), (1..21, Duration::from_secs(120))];
     for (seeds, storm) in lives {
-        // Where nothing goes wrong, it is exact. A cluster that was lost for good ends the count.
+        // The rate is exact without faults. A permanently lost cluster lowers it.
         for (faults, possible) in [(FaultSet::NONE, 9.9..10.1), (FaultSet::ALL, 9.3..10.2)] {
             let operations = NonZero::new(10);
             let options = Options { operations, storm, faults, ..Options::default() };
@@ -249,8 +245,7 @@ fn other_seeds_have_other_courses() {
 #[test]
 fn what_was_found_once_stays_mended() {
     for (consensus, seed, what) in REGRESSIONS {
-        // The seeds were found when there was no harm but storms, nobody held a lease, and
-        // everything was decided by majorities of full members.
+        // These seeds were found before degradations, leases, write quorums and witnesses existed.
         let faults = HARMS.into_iter().fold(FaultSet::ALL, FaultSet::without);
         let options = Options {
             consensus,
@@ -274,7 +269,7 @@ fn what_was_found_later_stays_mended() {
     }
 }
 
-/// Raft whose members have more patience than the world, or none at all with their starting.
+/// A Raft that either has an election timeout longer than the run or panics at startup.
 struct Broken {
     raft: RaftProtocol,
     panics: bool,

@@ -1,9 +1,8 @@
-//! Single transactions on several machines: the protocols of atomic commitment under faults.
+//! Simulates atomic commit protocols under faults, one transaction per run.
 //!
-//! Each seed is the life of one transaction. Its parties are the machines that a coordinator of
-//! real databases runs; around them messages are lost, repeated and late, the network comes apart,
-//! writes take their time, and processes die at any moment. Then all that ends, and everybody has
-//! to come to a decision.
+//! The parties are the same state machines that coordinate real databases. During the fault phase,
+//! messages are lost, duplicated and delayed, the network is partitioned, and processes crash at
+//! any point. Writes take time. After the faults stop, every party must reach a decision.
 //!
 //! ```
 //! use althing_sim::commitment::{Options, Protocol, run};
@@ -27,44 +26,44 @@ pub use outcome::{Axiom, Outcome, Violation};
 
 use world::World;
 
-/// A protocol of atomic commitment.
+/// An atomic commit protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Protocol {
-    /// Two-phase commit, at times with a last agent.
+    /// Two-phase commit, in some runs with the last-agent optimization.
     TwoPhase,
-    /// Three-phase commit by whoever is reachable: it is wrong where the network comes apart.
+    /// Three-phase commit that terminates among the reachable sites. It is unsafe under partitions.
     ThreePhase,
-    /// Three-phase commit by quorum (E3PC).
+    /// Three-phase commit with quorum termination (E3PC).
     QuorumThreePhase,
     /// Paxos Commit with three acceptors.
     PaxosCommit,
 }
 
 impl Protocol {
-    /// All of them.
+    /// All protocols.
     pub const ALL: [Self; 4] =
         [Self::TwoPhase, Self::ThreePhase, Self::QuorumThreePhase, Self::PaxosCommit];
 }
 
-/// What befalls a transaction.
+/// The protocol and the faults of a simulated transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// The protocol.
+    /// The protocol to simulate.
     pub protocol: Protocol,
-    /// Whether anything goes wrong at all.
+    /// Whether to inject crashes, partitions and message faults.
     pub has_faults: bool,
-    /// Whether whoever began it dies in the middle and never comes back.
+    /// Whether the coordinator crashes early and never restarts.
     pub loses_coordinator: bool,
 }
 
 impl Options {
-    /// This protocol, with faults that all end.
+    /// Returns options for this protocol with transient faults only.
     pub const fn of(protocol: Protocol) -> Self {
         Self { protocol, has_faults: true, loses_coordinator: false }
     }
 }
 
-/// Lives the life of this seed. The same seed and options give the same outcome, on every machine.
+/// Simulates one transaction. The same seed and options give the same outcome on every machine.
 pub fn run(seed: u64, options: &Options) -> Outcome {
     let mut random = Random::new(seed);
     let count = 3 + random.below(3);
@@ -107,11 +106,11 @@ pub fn run(seed: u64, options: &Options) -> Outcome {
     }
 }
 
-/// The number of whoever begins, where that is not a participant.
+/// The node ID of the coordinator, in protocols where it is not a participant.
 const COORDINATOR: u64 = 11;
-/// The number of the first acceptor.
+/// The node ID of the first acceptor.
 const ACCEPTOR: u64 = 21;
 
 fn node(number: u64) -> NodeId {
-    NodeId::new(number).expect("no number here is zero")
+    NodeId::new(number).expect("node IDs are not zero")
 }

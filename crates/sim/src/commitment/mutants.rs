@@ -1,24 +1,23 @@
-//! The defects that can be planted in the protocols of atomic commitment, and within how many
-//! transactions each must be noticed.
+//! The planted bugs of the atomic commit protocols, each with the seed budget for detecting it.
 
 use althing_atomic_commit::planted::{Bug, plant};
 
 use super::Protocol::{PaxosCommit, QuorumThreePhase, TwoPhase};
 use super::{Options, Outcome, Protocol, run};
 
-/// A defect, in its protocol.
+/// A planted bug and the protocol that it affects.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Mutant {
-    /// The protocol.
+    /// The protocol to simulate.
     pub protocol: Protocol,
-    /// The defect.
+    /// The bug to plant.
     pub bug: Bug,
-    /// Something is reported of it within this many seeds.
+    /// Maximum number of seeds until a violation must be reported.
     pub seeds_max: u64,
 }
 
 impl Mutant {
-    /// The first life that it spoils.
+    /// Runs seeds with the bug planted, and returns the first outcome with a violation.
     pub fn hunt(&self) -> Option<Outcome> {
         plant(Some(self.bug));
         let lives = (1..=self.seeds_max).map(|seed| run(seed, &Options::of(self.protocol)));
@@ -28,8 +27,8 @@ impl Mutant {
     }
 }
 
-/// Those that show by chance. The others take a certain course of things, and a golden script of
-/// the protocols tells each.
+/// The bugs that random runs detect. The others need a specific interleaving and are covered by the
+/// protocols' golden scripts.
 pub const CATALOGUE: [Mutant; 20] = [
     mutant(TwoPhase, Bug::CommitsOnMajority),
     mutant(TwoPhase, Bug::CommitsOnTimeOut),

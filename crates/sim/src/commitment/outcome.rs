@@ -1,52 +1,54 @@
+//! The result of a simulated transaction and the properties that it can violate.
+
 use std::fmt;
 use std::time::Duration;
 
 use althing_atomic_commit::Decision;
 use althing_core::NodeId;
 
-/// What a protocol of atomic commitment has to keep.
+/// A correctness property of atomic commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Axiom {
-    /// AC1 and AC2: all who decide decide the same, and nobody goes back on it.
+    /// AC1 and AC2: all parties that decide make the same decision, and never reverse it.
     Agreement,
-    /// AC3: commit takes a yes of everybody.
+    /// AC3: a commit requires a yes vote from every participant.
     Validity,
-    /// AC4: where everybody said yes and nothing failed it is commit.
+    /// AC4: if all participants vote yes and nothing fails, the decision is commit.
     Usefulness,
-    /// AC5: once nothing fails any more everybody decides.
+    /// AC5: every party decides after the faults stop.
     Termination,
 }
 
-/// An axiom that did not hold.
+/// A violated property, with the state of the parties at that moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// Which one.
+    /// The violated property.
     pub axiom: Axiom,
-    /// Who decided what.
+    /// The decisions made so far, by node.
     pub decisions: Vec<(NodeId, Decision)>,
-    /// Who has not decided and still waits.
+    /// The nodes that are still waiting.
     pub waiting: Vec<NodeId>,
 }
 
-/// How the life of a transaction went.
+/// The result of one simulated transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
-    /// Its seed.
+    /// The seed of the run.
     pub seed: u64,
-    /// What was decided, if anybody did.
+    /// The decision, if any party made one.
     pub decision: Option<Decision>,
-    /// What went wrong.
+    /// The violated properties. Empty for a correct run.
     pub violations: Vec<Violation>,
-    /// How long it took until nobody waited any more, in simulated time.
+    /// The simulated duration of the run.
     pub simulated: Duration,
-    /// Messages sent.
+    /// Number of messages sent.
     pub messages: u64,
-    /// Crashes, cuts, and messages lost or repeated.
+    /// Number of crashes, partitions, and lost or duplicated messages.
     pub faults: u64,
 }
 
 impl Outcome {
-    /// Whether anybody committed.
+    /// Returns whether the decision is commit.
     pub fn is_committed(&self) -> bool {
         self.decision == Some(Decision::Commit)
     }

@@ -1,3 +1,5 @@
+//! The event loop and fault injection for one simulated transaction.
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -8,27 +10,27 @@ use super::{Axiom, Options, Outcome, Violation};
 use crate::queue::Queue;
 
 const MILLISECOND: Duration = Duration::from_millis(1);
-/// How long things go wrong.
+/// Duration of the fault phase.
 const STORM: Duration = Duration::from_secs(2);
-/// How long everybody has to decide after that.
+/// Time after the fault phase within which all parties must decide.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// One transaction, and what befalls it.
+/// The parties of one transaction, with their network and disks.
 pub(super) struct World<P: Party> {
     seed: u64,
     options: Options,
     is_possible: bool,
-    /// Who begins.
+    /// The party that starts the transaction.
     first: NodeId,
     members: BTreeMap<NodeId, Member<P>>,
     queue: Queue<Event<P>>,
     now: Time,
     random: Random,
-    /// The least time after which a party that waits does something about it.
+    /// Minimum time until a waiting party times out.
     patience: Duration,
-    /// How likely a message is lost, comes late, or comes twice, each, in the storm.
+    /// Probability of each of message loss, delay and duplication during the fault phase.
     mishap: f64,
-    /// Who cannot talk to whom else, until when.
+    /// One side of the current partition, and when the partition ends.
     cut: (BTreeSet<NodeId>, Time),
     decided: BTreeSet<(NodeId, Decision)>,
     violations: Vec<Violation>,
@@ -39,14 +41,14 @@ pub(super) struct World<P: Party> {
 struct Member<P: Party> {
     party: P,
     disk: Option<P::Record>,
-    /// Counts its lives. What belongs to a former one does not happen any more.
+    /// Incremented at each crash. Writes of an earlier incarnation are discarded.
     life: u32,
-    /// Counts its alarms, of which only the last one rings.
+    /// Incremented when the timer is reset. Only the latest timer fires.
     alarm: u32,
     is_up: bool,
-    /// When everything that it gave to its disk is written.
+    /// When all queued writes complete.
     written_at: Time,
-    /// How many of its steps have not left it yet.
+    /// Number of steps whose write or messages are still pending.
     unwritten: u32,
 }
 
@@ -148,13 +150,14 @@ where
         }
     }
 
-    /// Some time in the storm. Most of a transaction is over soon, so early moments are likelier.
+    /// Draws a time in the fault phase. Early times are more likely, because transactions are
+    /// short.
     fn early(&mut self) -> Duration {
         let most = if self.random.chance(0.8) { 10 * self.patience } else { STORM };
         self.random.duration(Duration::ZERO, most)
     }
 
-    /// How long a fault lasts: about as long as others are patient, or much longer.
+    /// Draws the duration of a fault: usually a few timeouts, sometimes much longer.
     fn span(&mut self) -> Duration {
         let most = if self.random.chance(0.7) { 10 * self.patience } else { STORM / 2 };
         self.random.duration(MILLISECOND, most)
@@ -182,7 +185,7 @@ where
             }
             Event::Crash(node) => self.crash(node),
             Event::Start(node) => {
-                let member = self.members.get_mut(&node).expect("it is one of them");
+                let member = self.members.get_mut(&node).expect("the node is a party");
                 member.party = member.party.restart(member.disk.clone());
                 member.is_up = true;
                 let decision = member.party.decision();
@@ -201,7 +204,7 @@ where
 
     fn crash(&mut self, node: NodeId) {
         let is_gone = self.is_gone(node);
-        let member = self.members.get_mut(&node).expect("it is one of them");
+        let member = self.members.get_mut(&node).expect("the node is a party");
         if !member.is_up {
             return;
         }
@@ -216,10 +219,10 @@ where
         }
     }
 
-    /// Lets a party do something. What follows leaves it when it is written, after all that came
-    /// before.
+    /// Runs one step of a party. Its messages are sent after its write and all earlier ones
+    /// complete.
     fn step(&mut self, node: NodeId, act: impl FnOnce(&mut P) -> Step<P>) {
-        let member = self.members.get_mut(&node).expect("it is one of them");
+        let member = self.members.get_mut(&node).expect("the node is a party");
         let step = act(&mut member.party);
         if step.state().is_some() {
             let takes = self.random.duration(MILLISECOND / 10, 2 * MILLISECOND);
@@ -232,7 +235,7 @@ where
     }
 
     fn written(&mut self, node: NodeId, step: Step<P>, decision: Option<Decision>) {
-        let member = self.members.get_mut(&node).expect("it is one of them");
+        let member = self.members.get_mut(&node).expect("the node is a party");
         member.unwritten -= 1;
         if let Some(record) = step.state() {
             member.disk = Some(record.clone());
@@ -266,15 +269,15 @@ where
         }
     }
 
-    /// Time is up when nothing has come for a while.
+    /// Restarts the party's timer with a random timeout.
     fn expect_time_up(&mut self, node: NodeId) {
         let at = self.now + self.random.duration(self.patience, 6 * self.patience);
-        let member = self.members.get_mut(&node).expect("it is one of them");
+        let member = self.members.get_mut(&node).expect("the node is a party");
         member.alarm += 1;
         self.queue.push(at, Event::TimeUp { node, alarm: member.alarm });
     }
 
-    /// What this party has decided, now that it is written.
+    /// Records a party's durable decision and checks agreement and validity.
     fn look(&mut self, node: NodeId, decision: Option<Decision>) {
         let Some(decision) = decision.filter(|it| self.decided.insert((node, *it))) else { return };
         let others = self.decided.iter().any(|(_, other)| *other != decision);
@@ -285,7 +288,7 @@ where
         }
     }
 
-    /// Whether nobody waits for anything, but for those who will never come back.
+    /// Returns whether all parties are finished, except for a permanently crashed coordinator.
     fn is_settled(&self) -> bool {
         self.members.iter().all(|(node, member)| {
             let is_busy = member.party.is_waiting() || member.unwritten > 0;

@@ -1,25 +1,27 @@
+//! Corrupts durable data on a simulated disk.
+
 use althing_core::Random;
 
 use super::SimDisk;
 use super::media::FileId;
 
-/// What a write leaves whole or takes, in bytes.
+/// Size in bytes of a block that is misdirected or lost as a whole.
 const BLOCK: usize = 4096;
 
-/// What becomes of something that was durable.
+/// A way to corrupt durable data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Damage {
-    /// A few bits change.
+    /// A few bits flip.
     Bits,
-    /// A block went over another one, and is not where it should be.
+    /// A block overwrites another one, and its original location is zeroed.
     Misdirected,
-    /// A block is as if it had never been written.
+    /// A block is zeroed, as if it had never been written.
     Stale,
-    /// A file is shorter, or has no name any more.
+    /// A file is truncated or deleted.
     Lost,
 }
 
-/// A stretch of a file that may be damaged.
+/// The prefix of a file that may be corrupted.
 #[derive(Clone, Debug)]
 struct Stretch {
     name: String,
@@ -28,11 +30,11 @@ struct Stretch {
 }
 
 impl SimDisk {
-    /// Damages something that is durable. Returns what, or `None` if there is nothing.
+    /// Corrupts durable data. Returns a description, or `None` if there is nothing to corrupt.
     ///
-    /// Spared is the last thing that was synced to the last segment of the log: there no log can
-    /// tell damage from a write that never was completed. Nor does the last segment lose its name,
-    /// for what nothing refers to, nobody misses.
+    /// The last synced write of the newest log segment is exempt, because no log can distinguish
+    /// corruption there from a torn write. The newest segment is never deleted, because nothing
+    /// refers to it and its loss cannot be detected.
     pub(crate) fn damage(&self, damage: Damage, random: &mut Random) -> Option<String> {
         match damage {
             Damage::Bits => self.flip(random),
@@ -42,7 +44,7 @@ impl SimDisk {
         }
     }
 
-    /// Everything on it is gone.
+    /// Erases the whole disk.
     pub(crate) fn wipe(&self) {
         let state = &mut *self.0.borrow_mut();
         state.files.clear();
@@ -51,14 +53,15 @@ impl SimDisk {
         state.media.wipe();
     }
 
-    /// What may be damaged: durable content under a durable name that matters.
+    /// Returns the durable file contents that may be corrupted, excluding temporary files.
     fn stretches(&self) -> Vec<Stretch> {
         let state = self.0.borrow();
         let durable = || state.media.durable();
         let is_log = |name: &str| name.starts_with("log-");
         let newest = durable().filter(|(name, ..)| is_log(name)).map(|(name, ..)| name).max();
         let matters = |name: &str| !name.starts_with("spare-") && !name.starts_with("partial-");
-        // Whoever renames a file has not lost it, though its new name is not durable yet.
+        // Skip a file that is being renamed. It is not lost, although its new name is not durable
+        // yet.
         let stays = |(name, file, ..): &(&String, FileId, usize, usize)| {
             matters(name) && state.names.get(*name) == Some(file)
         };
@@ -73,7 +76,7 @@ impl SimDisk {
 
     fn flip(&self, random: &mut Random) -> Option<String> {
         let mut stretches = self.stretches();
-        // What is sent to others deserves more than its share.
+        // Prefer snapshots, because they are sent to other nodes.
         let is_snapshot = |stretch: &Stretch| stretch.name.starts_with("snapshot-");
         if random.chance(0.5) && stretches.iter().any(is_snapshot) {
             stretches.retain(is_snapshot);
@@ -88,7 +91,7 @@ impl SimDisk {
                 }
             });
         }
-        Some(format!("bits of {name} change"))
+        Some(format!("bits flipped in {name}"))
     }
 
     fn misdirect(&self, random: &mut Random) -> Option<String> {
@@ -110,7 +113,7 @@ impl SimDisk {
                 place.copy_from_slice(&block[..count]);
             }
         });
-        Some(format!("the block at {source} of {} is at {target} of {}", from.name, to.name))
+        Some(format!("block {source} of {} was written at {target} of {}", from.name, to.name))
     }
 
     fn put_back(&self, random: &mut Random) -> Option<String> {
@@ -122,7 +125,7 @@ impl SimDisk {
                 place.fill(0);
             }
         });
-        Some(format!("the block at {at} of {} was never written", stretch.name))
+        Some(format!("the block at {at} of {} was zeroed", stretch.name))
     }
 
     fn lose(&self, random: &mut Random) -> Option<String> {
@@ -134,14 +137,14 @@ impl SimDisk {
             let state = &mut *self.0.borrow_mut();
             state.names.remove(&name);
             state.media.forget(&name);
-            return Some(format!("{name} is gone"));
+            return Some(format!("{name} was deleted"));
         }
         let left = random.below(length as u64) as usize;
         self.alter(file, |content| content.truncate(left));
-        Some(format!("{name} is cut to {left} bytes"))
+        Some(format!("{name} was truncated to {left} bytes"))
     }
 
-    /// Changes what is durable, and what readers see.
+    /// Applies `change` to both the durable and the cached content of a file.
     fn alter(&self, file: FileId, mut change: impl FnMut(&mut Vec<u8>)) {
         let state = &mut *self.0.borrow_mut();
         state.media.alter(file, &mut change);
@@ -156,7 +159,7 @@ fn one_of(random: &mut Random, stretches: &[Stretch]) -> Option<Stretch> {
     (count > 0).then(|| stretches[random.below(count) as usize].clone())
 }
 
-/// Where one of its blocks begins.
+/// Draws the offset of one of the region's blocks.
 fn block_of(stretch: &Stretch, random: &mut Random) -> usize {
     random.below(stretch.length.div_ceil(BLOCK) as u64) as usize * BLOCK
 }

@@ -1,15 +1,17 @@
+//! The durable layer of a simulated disk, which decides what survives a power loss.
+
 use std::collections::BTreeMap;
 
 use althing_core::Random;
 
-/// What a disk writes or leaves whole, in bytes.
+/// Size in bytes of a sector, the unit of atomic writes.
 const SECTOR: usize = 512;
 
-/// A file, whatever it is called.
+/// Identifies a file independently of its name, like an inode number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct FileId(pub(super) u64);
 
-/// One thing that was done to the disk.
+/// One operation on the disk.
 #[derive(Clone, Debug)]
 pub(super) enum Step {
     Create {
@@ -25,8 +27,8 @@ pub(super) enum Step {
     Sync {
         file: FileId,
     },
-    /// A sync that failed: the system forgets that the pages were dirty, so a later sync that
-    /// succeeds does not write them. Readers go on to see them.
+    /// A failed `fsync`. The kernel marks the pages clean, so a later successful sync does not
+    /// write them. Readers still see them.
     FailedSync {
         file: FileId,
         seed: u64,
@@ -45,7 +47,7 @@ pub(super) enum Step {
 }
 
 impl Step {
-    /// The file whose content it changes or syncs.
+    /// Returns the file whose content this step changes or syncs.
     pub(super) const fn file(&self) -> Option<FileId> {
         match self {
             Self::Create { file, .. }
@@ -58,13 +60,13 @@ impl Step {
     }
 }
 
-/// What survives: the durable content and names, and what was written behind them and not synced.
+/// The durable file contents and names, with the unsynced changes on top of them.
 #[derive(Debug, Default)]
 pub(super) struct Media {
     files: BTreeMap<FileId, Content>,
     names: BTreeMap<String, FileId>,
     names_unsynced: Vec<Renaming>,
-    /// Whether single sectors survive the loss of power.
+    /// Whether individual unsynced sectors can survive a power loss.
     tears: bool,
 }
 
@@ -72,16 +74,15 @@ pub(super) struct Media {
 struct Content {
     durable: Vec<u8>,
     unsynced: Vec<Change>,
-    /// Where the last write began that was synced.
+    /// The offset of the last synced write.
     last_synced: usize,
-    /// What readers see instead of `durable` since a failed sync dropped pages, until the power
-    /// goes.
+    /// The page cache after a failed sync. Readers see it instead of `durable` until power is lost.
     cached: Option<Vec<u8>>,
 }
 
 #[derive(Clone, Debug)]
 enum Change {
-    /// Emptied, then filled with this many zeros.
+    /// Replaces the content with this many zeros.
     Resize(usize),
     Write {
         offset: usize,
@@ -101,7 +102,7 @@ impl Media {
         Self { tears, ..Self::default() }
     }
 
-    /// One more step was really taken.
+    /// Applies a step that was executed.
     pub(super) fn take(&mut self, step: Step) {
         match step {
             Step::Create { name, file, size } => {
@@ -129,8 +130,7 @@ impl Media {
         }
     }
 
-    /// What is durable: by durable name, the file, its length, and where the last write began that
-    /// was synced.
+    /// Returns the name, ID, length and last synced write offset of each durable file.
     pub(super) fn durable(&self) -> impl Iterator<Item = (&String, FileId, usize, usize)> {
         self.names.iter().filter_map(|(name, file)| {
             let content = self.files.get(file)?;
@@ -138,7 +138,7 @@ impl Media {
         })
     }
 
-    /// Changes what is durable of a file, behind everybody's back.
+    /// Silently changes the durable content of a file.
     pub(super) fn alter(&mut self, file: FileId, change: &mut impl FnMut(&mut Vec<u8>)) {
         let Some(content) = self.files.get_mut(&file) else { return };
         change(&mut content.durable);
@@ -147,12 +147,12 @@ impl Media {
         }
     }
 
-    /// This name is no more.
+    /// Removes a durable name.
     pub(super) fn forget(&mut self, name: &str) {
         self.names.remove(name);
     }
 
-    /// What would be left now if nothing survived that was not synced.
+    /// Returns a copy of the durable state, without unsynced changes.
     pub(super) fn copy(&self) -> Self {
         let content = |content: &Content| Content {
             durable: content.durable.clone(),
@@ -165,14 +165,14 @@ impl Media {
         Self { files, names: self.names.clone(), names_unsynced: Vec::new(), tears: self.tears }
     }
 
-    /// Nothing is there any more.
+    /// Erases all files and names.
     pub(super) fn wipe(&mut self) {
         self.files.clear();
         self.names.clear();
         self.names_unsynced.clear();
     }
 
-    /// What was not synced is lost, or kept, or kept in part. Returns whether something was torn.
+    /// Randomly drops or keeps unsynced changes. Returns whether a file was torn.
     pub(super) fn lose_power(&mut self, random: &mut Random) -> bool {
         let mut torn = false;
         for content in self.files.values_mut() {
@@ -183,7 +183,7 @@ impl Media {
         torn
     }
 
-    /// The names that a process sees which starts now.
+    /// Returns the names that a newly started process sees.
     pub(super) fn names(&self) -> BTreeMap<String, FileId> {
         let mut names = self.names.clone();
         for renaming in &self.names_unsynced {
@@ -192,13 +192,13 @@ impl Media {
         names
     }
 
-    /// Whether readers see of this file what is durable, and the loss of power changes nothing.
+    /// Returns whether the file's visible content equals its durable content.
     pub(super) fn is_synced(&self, file: FileId) -> bool {
         let is_synced = |content: &Content| content.unsynced.is_empty() && content.cached.is_none();
         self.files.get(&file).is_some_and(is_synced)
     }
 
-    /// The content that a process sees which starts now.
+    /// Returns the content that a newly started process sees.
     pub(super) fn read(&self, file: FileId) -> Vec<u8> {
         let Some(content) = self.files.get(&file) else { return Vec::new() };
         let mut bytes = content.cached.as_ref().unwrap_or(&content.durable).clone();
@@ -208,7 +208,8 @@ impl Media {
         bytes
     }
 
-    /// Of the changes of names, the first few survive; or, on a disk that orders nothing, any.
+    /// Keeps a random prefix of the unsynced directory changes or, in half of the cases, a random
+    /// subset.
     fn lose_names(&mut self, random: &mut Random) {
         let count = self.names_unsynced.len();
         let in_order = random.chance(0.5);
@@ -259,7 +260,7 @@ impl Content {
         for change in self.unsynced.drain(..) {
             change.apply(cached);
             match change {
-                // Lengths are kept in the journal of the file system, which does not forget them.
+                // The file system journals file lengths, so they survive.
                 Change::Resize(_) => change.apply(&mut self.durable),
                 Change::Write { .. } => {
                     change.apply_in_part(&mut self.durable, survives, random);
@@ -282,7 +283,7 @@ impl Content {
     }
 }
 
-/// How likely each sector is to survive.
+/// Draws the probability that a sector survives.
 fn survival(random: &mut Random) -> f64 {
     [0.0, 0.1, 0.5, 0.9, 1.0][random.below(5) as usize]
 }
@@ -340,7 +341,7 @@ impl Change {
     }
 }
 
-/// Writes into a file that grows where it must.
+/// Writes `bytes` at `offset` and extends the content if needed.
 pub(super) fn write(content: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
     let end = offset + bytes.len();
     if content.len() < end {
@@ -355,7 +356,7 @@ fn rename(names: &mut BTreeMap<String, FileId>, renaming: Renaming) {
             names.insert(name, file);
         }
         Renaming::Rename { from, to } => {
-            // The link it builds on may be among what was lost.
+            // The source name may have been lost.
             if let Some(file) = names.remove(&from) {
                 names.insert(to, file);
             }

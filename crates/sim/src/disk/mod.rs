@@ -1,4 +1,4 @@
-//! A disk that keeps what was synced, and of the rest whatever it likes.
+//! A simulated disk that keeps synced data and may lose any part of unsynced data.
 
 mod damage;
 mod media;
@@ -12,12 +12,12 @@ use althing_core::{Disk, DiskError, DiskErrorKind, DiskFile, Random};
 pub(crate) use damage::Damage;
 use media::{FileId, Media, Step};
 
-/// The disk of one node. Clones are the same disk.
+/// The disk of one node. Clones refer to the same disk.
 ///
-/// Whoever writes calls straight through, and what it wrote can be read at once; but the world lets
-/// time pass between the start of a [`Lane`]'s work and its end. A crash in between cuts the
-/// work off after any of its steps, as if it had been interrupted there: what the steps before had
-/// synced is kept, what they had not may be kept in part, and the steps after never were.
+/// Calls return immediately and writes are readable immediately, but simulated time passes between
+/// the start and the end of a [`Lane`]'s work. A crash in that interval interrupts the work after a
+/// random step. Synced steps are kept, unsynced ones may be partly kept, and later ones are
+/// discarded.
 #[derive(Clone, Debug)]
 pub(crate) struct SimDisk(Rc<RefCell<State>>);
 
@@ -29,35 +29,36 @@ pub(crate) struct SimFile {
     name: String,
 }
 
-/// Who works on the disk. Work of different lanes overlaps; within a lane it does not.
+/// A simulated thread that does disk I/O. Work in different lanes overlaps, and work in one lane
+/// does not.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Lane {
-    /// The log thread; also the opening of a store.
+    /// The log thread. Opening the store also uses this lane.
     Log,
     /// The thread that writes, reads and receives snapshots.
     Snapshots,
 }
 
-/// How a node ends.
+/// The kind of a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Ending {
-    /// The process died. The operating system still has what was written.
+    /// The process crashed. The operating system keeps all written data.
     Process,
-    /// The power went. What was not synced may be lost, whole or in sectors.
+    /// The machine lost power. Unsynced data may be lost entirely or by sector.
     Power,
 }
 
-/// What the disk does instead of its work.
+/// An injected fault that makes disk operations fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Trouble {
-    /// It takes this many more bytes and is full then.
+    /// The disk becomes full.
     Full {
-        /// In bytes.
+        /// Number of bytes that still fit.
         after: u64,
     },
-    /// It does this many more writes and syncs and fails at the next.
+    /// The disk starts to return I/O errors.
     Fails {
-        /// How many succeed.
+        /// Number of operations that still succeed.
         after: u32,
     },
 }
@@ -65,28 +66,28 @@ pub(crate) enum Trouble {
 #[derive(Debug)]
 struct State {
     media: Media,
-    /// What readers see: file contents and names, with every step up to now.
+    /// The file contents that readers see, including all steps so far.
     files: BTreeMap<FileId, Vec<u8>>,
     names: BTreeMap<String, FileId>,
     next_file: u64,
-    /// Steps that a crash might still cut off, from `first` on.
+    /// The steps that a crash can still discard. The oldest has the number `first`.
     steps: VecDeque<(Lane, Step)>,
     first: u64,
     lane: Lane,
-    /// The first step of the work that each lane has under way.
+    /// For each lane, the first step of its work in progress.
     under_way: [Option<u64>; 2],
     trouble: Option<Trouble>,
     random: Random,
 }
 
 impl SimDisk {
-    /// A disk that is empty. `tears` if the loss of power keeps single sectors of what was not
-    /// synced, rather than nothing of it.
+    /// Creates an empty disk. If `tears` is set, a power loss can keep individual unsynced sectors.
+    /// Otherwise it drops all unsynced content.
     pub(crate) fn new(random: Random, tears: bool) -> Self {
         Self(Rc::new(RefCell::new(State::new(Media::new(tears), random))))
     }
 
-    /// Another disk with what is durable on this one.
+    /// Returns an independent disk with this disk's durable data.
     pub(crate) fn copy(&self, random: Random) -> Self {
         let state = self.0.borrow();
         let media = state.media.copy();
@@ -96,7 +97,7 @@ impl SimDisk {
         Self(Rc::new(RefCell::new(State { files, names, next_file, ..State::new(media, random) })))
     }
 
-    /// What is done from now on belongs to work of this lane, which takes until
+    /// Attributes the following operations to work of this lane, which lasts until
     /// [`Self::finish`].
     pub(crate) fn start(&self, lane: Lane) {
         let mut state = self.0.borrow_mut();
@@ -106,23 +107,23 @@ impl SimDisk {
         state.lane = lane;
     }
 
-    /// The work of this lane is done: no crash can cut it off any more.
+    /// Completes the lane's work, so that a crash can no longer interrupt it.
     pub(crate) fn finish(&self, lane: Lane) {
         let mut state = self.0.borrow_mut();
         state.under_way[lane as usize] = None;
         state.settle();
     }
 
-    /// From now on there is this trouble, or none.
+    /// Injects a fault, or clears it with `None`.
     pub(crate) fn set_trouble(&self, trouble: Option<Trouble>) {
         self.0.borrow_mut().trouble = trouble;
     }
 
-    /// The node is no more: cuts work that is under way, and loses what such an ending loses.
-    /// Returns whether a part of what was written was lost and a part was kept.
+    /// Simulates a crash: interrupts work in progress and, on power loss, drops unsynced data.
+    /// Returns whether a write was torn.
     pub(crate) fn end(&self, ending: Ending) -> bool {
         let state = &mut *self.0.borrow_mut();
-        // What was synced whole is as readers saw it; most files are, and need not be copied.
+        // Fully synced files keep their visible content, which avoids copying most files.
         let is_open = |step: &(Lane, Step)| step.1.file();
         let open: BTreeSet<FileId> = state.steps.iter().filter_map(is_open).collect();
         state.cut();
@@ -156,7 +157,7 @@ impl State {
         }
     }
 
-    /// Hands the steps that no crash can cut off to the media.
+    /// Moves the steps that a crash can no longer discard to the media.
     fn settle(&mut self) {
         let next = self.first + self.steps.len() as u64;
         let until = self.under_way.iter().flatten().copied().min().unwrap_or(next);
@@ -166,7 +167,7 @@ impl State {
         self.first = until;
     }
 
-    /// Cuts off the work that is under way, each lane's after any of its steps.
+    /// Interrupts each lane's work in progress after a random step.
     fn cut(&mut self) {
         let mut kept = [0_u64; 2];
         for (lane, started) in self.under_way.iter().enumerate() {
@@ -196,7 +197,7 @@ impl State {
         }
     }
 
-    /// Room for this many more bytes?
+    /// Reserves space for `bytes`, or fails if the disk is full.
     fn claim(&mut self, operation: &'static str, file: &str, bytes: u64) -> Result<(), DiskError> {
         let Some(Trouble::Full { after }) = &mut self.trouble else { return Ok(()) };
         let Some(left) = after.checked_sub(bytes) else {
@@ -207,7 +208,7 @@ impl State {
         Ok(())
     }
 
-    /// Does the device work?
+    /// Counts one operation, or fails if an I/O error is due.
     fn work(&mut self, operation: &'static str, file: &str) -> Result<(), DiskError> {
         let Some(Trouble::Fails { after }) = &mut self.trouble else { return Ok(()) };
         let Some(left) = after.checked_sub(1) else {

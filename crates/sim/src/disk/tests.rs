@@ -1,3 +1,5 @@
+//! Tests of the simulated disk's crash and error behaviour.
+
 use super::*;
 
 fn disk(seed: u64) -> SimDisk {
@@ -27,7 +29,7 @@ fn what_was_synced_survives_the_loss_of_power_and_the_rest_comes_in_sectors() {
         assert_eq!(bytes[..1024], [1; 1024]);
         let sectors: Vec<&[u8]> = bytes[1024..3072].chunks(512).collect();
         for sector in &sectors {
-            assert!(sector.iter().all(|byte| byte == &sector[0]), "a sector is whole");
+            assert!(sector.iter().all(|byte| byte == &sector[0]), "sectors are atomic");
         }
         let kept = sectors.iter().filter(|sector| sector[0] == 2).count();
         assert_eq!(torn, (1..4).contains(&kept), "seed {seed}: {kept} sectors");
@@ -96,7 +98,7 @@ fn a_failed_sync_drops_the_pages_and_a_second_one_does_not_bring_them_back() {
         disk.set_trouble(Some(Trouble::Fails { after: 0 }));
         assert!(file.sync().is_err());
         disk.set_trouble(None);
-        file.sync().expect("it works again");
+        file.sync().expect("the fault is cleared");
         assert_eq!(read(&disk, "log"), Some(vec![9; 512]), "readers see the page");
         disk.end(Ending::Power);
         read(&disk, "log") == Some(vec![0; 512])

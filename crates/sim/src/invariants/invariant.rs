@@ -1,45 +1,48 @@
+//! The names of the checked invariants, and their violations.
+
 use std::fmt;
 
-/// What was broken.
+/// A property that every run must satisfy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Invariant {
     /// At most one leader in a term.
     ElectionSafety,
-    /// A leader only adds to its log.
+    /// A leader only appends to its log.
     LeaderAppendOnly,
-    /// Two logs that hold the same entry hold the same before it.
+    /// Two logs that contain the same entry are identical up to that entry.
     LogMatching,
-    /// What was committed is in the log of every later leader.
+    /// A committed entry is in the log of every later leader.
     LeaderCompleteness,
-    /// No two nodes apply different commands at one place.
+    /// No two nodes apply different commands at the same index.
     StateMachineSafety,
-    /// Nodes that applied the same have the same state.
+    /// Nodes that applied the same entries have the same state.
     EqualState,
-    /// Terms, votes, commit and applied indexes never fall.
+    /// Terms, votes, commit indexes and applied indexes never go backwards.
     Monotonic,
-    /// What is committed is durable on a quorum, and stays so.
+    /// A committed entry is durable on a quorum and stays so.
     Durability,
-    /// Whoever leads was elected by a quorum of the voters that its log names.
+    /// A leader was elected by a quorum of the voters in its log's configuration.
     Quorum,
-    /// The members in force are those that the log names; they change one step at a time, so that
-    /// no two steps can decide apart; only voters lead; who was removed stays so, and never commits
-    /// a command again.
+    /// Each node uses the latest configuration in its log. Configurations change one step at a
+    /// time, so consecutive ones have no disjoint quorums. Only voters lead. A removed member stays
+    /// removed and never commits another command.
     Membership,
-    /// A node comes back with what was durable, and nothing that was never written.
+    /// A restarted node has all of its durable data, and nothing that was never written.
     Recovery,
-    /// A proposal is applied once at most, and never after it was refused.
+    /// A proposal is applied at most once, and never if it was refused.
     ProposalOutcome,
-    /// What clients saw can be explained by one store that does one thing at a time.
+    /// The client history is linearizable.
     Linearizability,
-    /// A watch is told everything, once, in order.
+    /// A watch receives every event exactly once and in order.
     Watch,
-    /// A lease never ends before its time, its keys end with it, and nothing revives it.
+    /// A lease never expires early, its keys are deleted with it, and it is never renewed
+    /// afterwards.
     Lease,
-    /// Once the faults have stopped, the cluster works.
+    /// The cluster makes progress after the faults stop.
     Liveness,
-    /// As long as a leader may read by lease, nobody else is elected.
+    /// No other leader is elected while a leader may still serve lease reads.
     ReadLease,
-    /// No code gave up by an assertion of its own.
+    /// No assertion in the simulated code fails.
     Assertion,
 }
 
@@ -68,12 +71,12 @@ impl fmt::Display for Invariant {
     }
 }
 
-/// An invariant that did not hold.
+/// A violation of an invariant.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
-    /// Which.
+    /// The violated invariant.
     pub invariant: Invariant,
-    /// Who did what.
+    /// A description with the nodes and entries involved.
     pub detail: String,
 }
 

@@ -1,22 +1,23 @@
+//! The checker's membership history and its independent quorum arithmetic.
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use althing_core::{Ballot, Configuration, Index, LogId, NodeId, Quorum};
 
-/// What the checker knows of the group's members: every configuration that was ever in a log, and
-/// those that were committed. It counts for itself.
+/// All configurations that ever appeared in a log, and which of them are committed. Quorums are
+/// computed here independently of the code under test.
 #[derive(Debug)]
 pub(super) struct Members {
-    /// By its entry.
+    /// All configurations, by the ID of their entry.
     known: BTreeMap<LogId, Arc<Configuration>>,
-    /// By place, from the founding on.
+    /// The committed configurations with their indexes, starting with the initial one.
     committed: Vec<(Index, Arc<Configuration>)>,
-    /// Where it was committed that they are removed.
+    /// The index at which each node's removal was committed.
     removed: BTreeMap<NodeId, Index>,
-    /// Of whom it was ever committed that they are the witness, and under which ballot that was
-    /// proposed first.
+    /// Every node that was ever committed as the witness, with the ballot of the first such entry.
     witnesses: BTreeMap<NodeId, Ballot>,
-    /// Durable votes or promises: by term or ballot and voter, for whom.
+    /// Durable votes or promises: the candidate, by epoch and voter.
     votes: BTreeMap<Ballot, BTreeMap<NodeId, NodeId>>,
 }
 
@@ -35,23 +36,23 @@ impl Members {
         }
     }
 
-    /// Takes note of a configuration in a log; whether it was never seen before.
+    /// Records a configuration found in a log. Returns whether its entry is new.
     pub(super) fn take(&mut self, id: LogId, configuration: &Arc<Configuration>) -> bool {
         self.known.insert(id, Arc::clone(configuration)).is_none()
     }
 
-    /// The committed configuration in force at `index`, with its place.
+    /// Returns the committed configuration in effect at `index`, with its own index.
     pub(super) fn committed_at(&self, index: Index) -> &(Index, Arc<Configuration>) {
         let count = self.committed.partition_point(|(at, _)| *at <= index);
         &self.committed[count.max(1) - 1]
     }
 
-    /// The last committed configuration.
+    /// Returns the latest committed configuration.
     pub(super) fn committed(&self) -> &Arc<Configuration> {
         &self.committed_at(Index(u64::MAX)).1
     }
 
-    /// This entry is committed.
+    /// Records a committed entry. Ignores entries that hold no configuration.
     pub(super) fn commit(&mut self, id: LogId) {
         let Some(configuration) = self.known.get(&id) else { return };
         for node in configuration.removed() {
@@ -63,33 +64,35 @@ impl Members {
         self.committed.push((id.index, Arc::clone(configuration)));
     }
 
-    /// Where it was committed that this node is removed.
+    /// Returns the index at which this node's removal was committed.
     pub(super) fn removed_at(&self, node: NodeId) -> Option<Index> {
         self.removed.get(&node).copied()
     }
 
-    /// Whether this node ever was a voter, as far as it is committed.
+    /// Returns whether this node is a voter in any committed configuration.
     pub(super) fn was_voter(&self, node: NodeId) -> bool {
         self.committed.iter().any(|(_, configuration)| configuration.is_voter(node))
     }
 
-    /// Whether it was ever committed that this node is the witness. It stays that.
+    /// Returns whether this node is the witness in any committed configuration. The role is
+    /// permanent.
     pub(super) fn is_witness(&self, node: NodeId) -> bool {
         self.witnesses.contains_key(&node)
     }
 
-    /// Whether what was accepted under this ballot came before this node was the witness.
+    /// Returns whether the ballot `accepted` is older than the entry that made this node the
+    /// witness.
     pub(super) fn precedes_witness(&self, node: NodeId, accepted: Ballot) -> bool {
         self.witnesses.get(&node).is_some_and(|since| accepted < *since)
     }
 
-    /// A vote is durable.
+    /// Records a durable vote.
     pub(super) fn vote(&mut self, reign: Ballot, voter: NodeId, candidate: NodeId) {
         self.votes.entry(reign).or_default().insert(voter, candidate);
     }
 
-    /// Whether the durable votes of a term, or the promises of a ballot, elect this candidate under
-    /// this configuration.
+    /// Returns whether the durable votes or promises of an epoch elect the candidate under this
+    /// configuration.
     pub(super) fn elected(
         &self,
         reign: Ballot,
@@ -101,19 +104,18 @@ impl Members {
         elect(configuration, votes_for)
     }
 
-    /// What is wrong with `next` as the successor of `before`.
+    /// Returns why `next` is not a safe successor of `before`, if it is not.
     pub(super) fn misstep(before: &Configuration, next: &Configuration) -> Option<String> {
         if let Some(apart) = decide_apart(before, next) {
-            return Some(format!("{apart:?} and all others decide apart"));
+            return Some(format!("{apart:?} and the remaining nodes form disjoint quorums"));
         }
-        // By the log, not by what is committed: a leader that was deposed meanwhile cannot know.
+        // Check against the log and not the committed state, which a deposed leader cannot know.
         let is_back = |node: &NodeId| next.contains(*node) || !next.was_removed(*node);
-        before.removed().find(is_back).map(|node| format!("{node} was removed and is back"))
+        before.removed().find(is_back).map(|node| format!("{node} rejoins after its removal"))
     }
 }
 
-/// Whether those of whom `holds` is true are enough to commit: of each set of voters as many as
-/// were asked for, or a majority.
+/// Returns whether the nodes selected by `holds` form a write quorum in each voter set.
 pub(super) fn commit(configuration: &Configuration, holds: impl Fn(NodeId) -> bool) -> bool {
     each_set(configuration, |voters| {
         let count = voters.iter().filter(|node| holds(**node)).count();
@@ -121,8 +123,8 @@ pub(super) fn commit(configuration: &Configuration, holds: impl Fn(NodeId) -> bo
     })
 }
 
-/// Whether those of whom `holds` is true are enough to elect: a majority of each set of voters, and
-/// so many that the others are too few to commit.
+/// Returns whether the nodes selected by `holds` form an election quorum: in each voter set, a
+/// majority that leaves too few others for a write quorum.
 pub(super) fn elect(configuration: &Configuration, holds: impl Fn(NodeId) -> bool) -> bool {
     each_set(configuration, |voters| {
         let count = voters.iter().filter(|node| holds(**node)).count();
@@ -135,16 +137,16 @@ fn each_set(configuration: &Configuration, is_enough: impl Fn(&[NodeId]) -> bool
         && configuration.outgoing().is_none_or(|outgoing| is_enough(&outgoing.nodes()))
 }
 
-/// How many of so many voters commit.
+/// Returns the size of the write quorum for this number of voters.
 fn writers(configuration: &Configuration, voters: usize) -> usize {
     let wanted = configuration.voters().wanted_write_quorum();
     let majority = voters / 2 + 1;
-    // Never all of three or more.
+    // With three or more voters, the quorum never requires all of them.
     wanted.map_or(majority, |count| majority.max(voters.saturating_sub(1)).min(count.get().into()))
 }
 
-/// A set of nodes that is enough under one configuration while all the others are enough under the
-/// other.
+/// Finds a set of nodes that is a quorum in one configuration while its complement is a conflicting
+/// quorum in the other.
 fn decide_apart(one: &Configuration, other: &Configuration) -> Option<Vec<NodeId>> {
     let voters: BTreeSet<NodeId> = one.nodes().into_iter().chain(other.nodes()).collect();
     let voters: Vec<NodeId> = voters.into_iter().collect();

@@ -1,3 +1,5 @@
+//! The checker's independent model of a replica's log.
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 
@@ -8,29 +10,29 @@ use althing_core::{
 
 use crate::fold::Fold;
 
-/// What a replica remembers according to the records it issued: the checker's own reading of them,
-/// which shares no code with the log.
+/// A replica's log and promise, rebuilt from the records that it wrote. Shares no code with the
+/// real log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Memory {
     pub(super) promise: Ballot,
     pub(super) begin: LogId,
     entries: VecDeque<Noted>,
-    /// For each of them, the greatest ballot under which it was accepted.
+    /// For each entry, the highest ballot under which it was accepted.
     accepted: VecDeque<Ballot>,
-    /// The configurations among them, with their places.
+    /// The configuration entries with their indexes.
     configurations: Vec<(Index, Arc<Configuration>)>,
 }
 
-/// An entry without its bytes.
+/// The ballot and payload hash of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Noted {
     pub(super) ballot: Ballot,
-    /// Of the payload.
+    /// The hash of the payload.
     pub(super) hash: u64,
 }
 
 impl Noted {
-    /// The hash that stands for a command that was not told.
+    /// The hash of a command whose payload was withheld from a witness.
     pub(super) const WITHHELD: u64 = u64::MAX;
 
     pub(super) fn of(entry: &Entry) -> Self {
@@ -68,7 +70,7 @@ impl Memory {
         }
     }
 
-    /// Under which ballot the entry at `index` was accepted last.
+    /// Returns the highest ballot under which the entry at `index` was accepted.
     pub(super) fn accepted_at(&self, index: Index) -> Option<Ballot> {
         let position = index.0.checked_sub(self.begin.index.0 + 1)?;
         self.accepted.get(usize::try_from(position).ok()?).copied()
@@ -80,7 +82,7 @@ impl Memory {
         self.configurations.extend(entries.iter().filter_map(configuration_of));
     }
 
-    /// The last configuration among the entries before `index`.
+    /// Returns the last configuration entry before `index`.
     pub(super) fn configuration_before(
         &self,
         index: Index,
@@ -88,7 +90,7 @@ impl Memory {
         self.configurations.iter().rev().find(|(at, _)| *at < index)
     }
 
-    /// The last configuration among the entries.
+    /// Returns the last configuration entry.
     pub(super) fn configuration(&self) -> Option<&(Index, Arc<Configuration>)> {
         self.configurations.last()
     }
@@ -103,7 +105,7 @@ impl Memory {
         self.entries.get(usize::try_from(position).ok()?).copied()
     }
 
-    /// Whether this very entry is held, or the log begins after it.
+    /// Returns whether the log contains this entry or starts directly after it.
     pub(super) fn holds(&self, id: LogId) -> bool {
         id == self.begin || self.at(id.index).is_some_and(|noted| noted.ballot == id.ballot)
     }
@@ -121,7 +123,7 @@ impl Memory {
         }
     }
 
-    /// Entries from `from` on are no more.
+    /// Removes the entries from index `from` on.
     fn truncate(&mut self, from: Index) {
         let keep = from.0.saturating_sub(self.begin.index.0 + 1);
         let keep = usize::try_from(keep).unwrap_or(usize::MAX);
@@ -147,7 +149,7 @@ impl Memory {
         self.begin = id;
     }
 
-    /// Whether `other` is this, seen from a beginning at or after this one's.
+    /// Returns whether `other` equals this log after compacting it to the start of `other`.
     pub(super) fn is_as(&self, other: &Self) -> bool {
         let mut moved = self.clone();
         moved.begin_at(other.begin);
@@ -155,7 +157,7 @@ impl Memory {
     }
 }
 
-/// The configuration in this entry, with its place.
+/// Returns the index and configuration of a configuration entry.
 pub(super) fn configuration_of(entry: &Entry) -> Option<(Index, Arc<Configuration>)> {
     match &entry.payload {
         Payload::Configuration(configuration) => Some((entry.id.index, Arc::clone(configuration))),

@@ -1,10 +1,10 @@
-//! What must hold whatever happens, checked after every step.
+//! Checks the safety invariants after every step of every node.
 //!
-//! The checker believes nobody: it keeps its own account of what each replica issued, of what is
-//! durable and of what was committed, and holds every step of every node against it. The five
-//! properties of Raft are those of figure 3 of the paper; with ballots for terms they hold of
-//! Multi-Paxos as well. What makes them hold there is another rule, which is checked beside them:
-//! a quorum accepted what is committed under one ballot.
+//! The checker does not trust the replicas. It keeps an independent record of what each one wrote,
+//! what is durable and what is committed, and compares each step with it. The five Raft properties
+//! are those of figure 3 of the Raft paper. With ballots in place of terms they also hold for
+//! Multi-Paxos, where they follow from another checked rule: a quorum accepted each committed entry
+//! under one ballot.
 
 mod invariant;
 mod members;
@@ -26,29 +26,29 @@ pub use invariant::{Invariant, Violation};
 use members::{Members, commit, elect};
 use memory::{Memory, Noted, configuration_of};
 
-/// The account of everything that happened.
+/// Records what all nodes did and collects invariant violations.
 #[derive(Debug)]
 pub(crate) struct Checker {
-    /// Whether to report also what has done no harm yet, but can.
+    /// Whether to also report unsafe states that have had no visible effect yet.
     is_eager: bool,
     law: Law,
     nodes: BTreeMap<NodeId, Account>,
     founders: Configuration,
     members: Members,
     leaders: BTreeMap<Ballot, NodeId>,
-    /// Every entry that was ever in a log: what it carries, and the ballot of the one before it.
+    /// Every entry that was ever in a log, with its payload hash and its predecessor's ballot.
     entries: BTreeMap<LogId, Linked>,
-    /// By place, from the first on.
+    /// The committed entries in index order, from index 1.
     committed: Vec<Committed>,
-    /// By place: what was applied there first.
+    /// For each index, the entry and state of the first node that applied it.
     applied: Vec<Applied>,
     proposals: BTreeMap<(NodeId, ProposalId), Outcome>,
-    /// Something was committed just now that too few full members hold.
+    /// Set when a commit needed the witness for its quorum.
     took_the_witness: bool,
     violations: Vec<Violation>,
 }
 
-/// What became of a proposal.
+/// Whether a proposal was refused, and where it was applied.
 #[derive(Clone, Copy, Debug, Default)]
 struct Outcome {
     refused: bool,
@@ -57,27 +57,28 @@ struct Outcome {
 
 #[derive(Debug, Default)]
 struct Account {
-    /// As issued.
+    /// The log including all issued writes.
     written: Memory,
-    /// As far as it is known to be durable.
+    /// The log including only the writes known to be durable.
     durable: Memory,
     issued: VecDeque<(Op, Vec<Record>)>,
     /// The newest durable snapshot.
     snapshot: LogId,
-    /// Of this life.
+    /// The highest promise since the node last started.
     promise: Ballot,
     commit: Index,
     applied: Index,
     leads: Option<Ballot>,
-    /// It may read by lease until this moment of the world.
+    /// The simulated time until which the node may serve lease reads.
     lease_until: Time,
     is_alive: bool,
     /// See [`Checker::snapshot_lost`].
     may_begin_earlier: bool,
-    /// The members that it went by last, and the place of the entry that the checker held against
-    /// it.
+    /// The configuration that the node last reported, with the index of the entry it was checked
+    /// against.
     went_by: Option<(Index, Arc<Configuration>)>,
-    /// Changes that it appended as a leader in this step, each with the place of the one before.
+    /// The configuration entries that the node appended as leader in this step, each with the index
+    /// of the previous configuration.
     changed: Vec<(Index, LogId)>,
 }
 
@@ -90,19 +91,19 @@ struct Linked {
 #[derive(Clone, Copy, Debug)]
 struct Committed {
     id: LogId,
-    /// The reign in which it was first known to be.
+    /// The epoch in which the entry was first reported as committed.
     reign: Ballot,
 }
 
 #[derive(Clone, Copy, Debug)]
 struct Applied {
     noted: Noted,
-    /// Of the state after it, where somebody said.
+    /// The state hash after applying the entry.
     state: u64,
 }
 
 impl Account {
-    /// Whether this entry, or a state with it, survives the loss of power.
+    /// Returns whether this entry, or a snapshot that covers it, survives a power loss.
     fn keeps(&self, id: LogId) -> bool {
         self.snapshot.index >= id.index
             || self.durable.begin.index >= id.index
@@ -141,23 +142,23 @@ impl Checker {
         self.violations
     }
 
-    /// Elections that somebody won.
+    /// Returns the number of elections won.
     pub(crate) fn elections(&self) -> u64 {
         self.leaders.len() as u64
     }
 
-    /// The last committed place.
+    /// Returns the highest committed index.
     pub(crate) fn committed(&self) -> Index {
         Index(self.committed.len() as u64)
     }
 
-    /// The members, as far as it is committed.
+    /// Returns the latest committed configuration.
     pub(crate) fn members(&self) -> &Configuration {
         self.members.committed()
     }
 
-    /// Whether those who are up are enough, whichever of the configurations that may be in force
-    /// is.
+    /// Returns whether the nodes that are up can elect and commit under every configuration that
+    /// may be in effect.
     pub(crate) fn suffice(&self, is_up: impl Fn(NodeId) -> bool) -> bool {
         let (committed, last) = self.members.committed_at(Index(u64::MAX));
         let written = self.nodes.values().flat_map(|account| {
@@ -185,10 +186,10 @@ impl Checker {
     }
 
     fn account(&mut self, node: NodeId) -> &mut Account {
-        self.nodes.get_mut(&node).expect("every node has an account")
+        self.nodes.get_mut(&node).expect("every node is tracked")
     }
 
-    /// A node issued a write. Returns whether it replaces entries.
+    /// Records a write that a node issued. Returns whether it overwrites entries.
     pub(crate) fn issued(&mut self, node: NodeId, op: Op, records: &[Record]) -> bool {
         let mut replaces = false;
         for record in records {
@@ -211,7 +212,7 @@ impl Checker {
             None => account.written.begin.ballot,
         };
         self.require(!(overwrites && leads.is_some()), Invariant::LeaderAppendOnly, || {
-            format!("{node} leads in {leads:?} and overwrites {}", first.id)
+            format!("{node} overwrote {} as leader of {leads:?}", first.id)
         });
         self.changed(node, entries);
         for entry in entries {
@@ -223,7 +224,8 @@ impl Checker {
             }
             self.require(known == linked, Invariant::LogMatching, || {
                 format!(
-                    "{node} has {} after an entry of {}, where another log has it after one of {}",
+                    "{node} has {} after an entry of {}, but another log has it after an entry \
+                     of {}",
                     entry.id, linked.previous, known.previous
                 )
             });
@@ -231,7 +233,7 @@ impl Checker {
         overwrites
     }
 
-    /// Every change of members must fit the one before it in the log where it appears first.
+    /// Checks each new configuration against its predecessor in the log where it first appears.
     fn changed(&mut self, node: NodeId, entries: &[Entry]) {
         for entry in entries {
             let Some((index, configuration)) = configuration_of(entry) else { continue };
@@ -245,14 +247,15 @@ impl Checker {
             };
             if let Some(why) = Members::misstep(&before.1, &configuration) {
                 let (before, id) = (&before.1, entry.id);
-                let detail = format!("{node} goes from {before} to {configuration} by {id}: {why}");
+                let detail =
+                    format!("{node} changed from {before} to {configuration} at {id}: {why}");
                 self.report(Invariant::Membership, detail);
             }
             self.account(node).changed.push((before.0, entry.id));
         }
     }
 
-    /// The members that a node's log names before `index`, and where.
+    /// Returns the last configuration before `index` in a node's log, with its index.
     fn in_force(&mut self, node: NodeId, index: Index) -> (Index, Arc<Configuration>) {
         let written = &self.account(node).written;
         let begin = written.begin.index;
@@ -262,10 +265,10 @@ impl Checker {
         }
     }
 
-    /// A node's writes up to `op` are durable.
+    /// Records that a node's writes up to `op` are durable.
     pub(crate) fn persisted(&mut self, node: NodeId, op: Op) {
         let law = self.law;
-        let account = self.nodes.get_mut(&node).expect("every node has an account");
+        let account = self.nodes.get_mut(&node).expect("every node is tracked");
         let committed = &self.committed;
         let mut lost = None;
         while let Some((_, records)) = account.issued.pop_front_if(|(issued, _)| *issued <= op) {
@@ -289,18 +292,18 @@ impl Checker {
         }
     }
 
-    /// A node overwrote a committed entry. It may: a leadership that came to nothing told it to,
-    /// before it heard of the later one that committed the entry with the help of others. But they
-    /// must be enough.
+    /// Checks that a quorum still stores a committed entry that a node overwrote. The overwrite
+    /// itself is legal: the node may follow a stale leader before it learns of the later one that
+    /// committed the entry.
     fn require_kept(&mut self, node: NodeId, id: LogId) {
         let keeps = |node| self.nodes.get(&node).is_some_and(|account| account.keeps(id));
         let kept = commit(self.members.committed(), keeps);
         self.require(kept, Invariant::Durability, || {
-            format!("{node} overwrote {id}, which is committed, and no quorum keeps it")
+            format!("{node} overwrote the committed entry {id}, and no quorum stores it")
         });
     }
 
-    /// A snapshot of the state after `id` is durable on a node.
+    /// Records that a node's snapshot at `id` is durable.
     pub(crate) fn snapshotted(&mut self, node: NodeId, id: LogId) {
         let account = self.account(node);
         if id.index > account.snapshot.index {
@@ -308,23 +311,23 @@ impl Checker {
         }
     }
 
-    /// A node starts on a damaged disk. It may lack snapshots, if its log still has all that they
-    /// stand for.
+    /// Records that a node starts on a corrupted disk. It may have lost snapshots, provided that
+    /// its log still has the entries that they covered.
     pub(crate) fn snapshot_lost(&mut self, node: NodeId) {
         let account = self.account(node);
         account.snapshot = LogId::ZERO;
         account.may_begin_earlier = true;
     }
 
-    /// A node died.
+    /// Records that a node crashed.
     pub(crate) fn ended(&mut self, node: NodeId) {
         let account = self.account(node);
         account.is_alive = false;
         account.leads = None;
     }
 
-    /// A node starts with what its disk holds; `snapshot` is the state it was restored from, with
-    /// its hash.
+    /// Checks the state that a node recovered from its disk. `state` is the hash of its restored
+    /// state machine.
     pub(crate) fn recovered(
         &mut self,
         node: NodeId,
@@ -361,13 +364,13 @@ impl Checker {
         account.is_alive = true;
         self.require(fits, Invariant::Recovery, || {
             format!(
-                "{node} came back with {promise}, a log from {begin} with {} entries; durable were \
-                 at least the entries up to {durable} and the snapshot at {snapshot}",
+                "{node} recovered {promise} and a log from {begin} with {} entries, but the \
+                 entries up to {durable} and the snapshot at {snapshot} were durable",
                 entries.len()
             )
         });
         self.require(begin.index >= snapshot.index, Invariant::Recovery, || {
-            format!("{node} came back at {begin} although a snapshot at {snapshot} was durable")
+            format!("{node} recovered at {begin}, but a snapshot at {snapshot} was durable")
         });
         if let Some(candidate) = promise.node {
             self.members.vote(self.law.reign(promise), node, candidate);
@@ -375,7 +378,7 @@ impl Checker {
         self.state_at(node, begin.index, state);
     }
 
-    /// A node goes on from a snapshot that it received.
+    /// Checks the state hash of a node that installed a snapshot.
     pub(crate) fn installed(&mut self, node: NodeId, id: LogId, state: u64) {
         let account = self.account(node);
         account.commit = account.commit.max(id.index);
@@ -391,11 +394,11 @@ impl Checker {
         let known = usize::try_from(position).ok().and_then(|at| self.applied.get(at)).copied();
         let equal = known.is_some_and(|known| known.state == state);
         self.require(equal, Invariant::EqualState, || {
-            format!("{node} restored a state at {index} that nobody had there")
+            format!("{node} restored a state at {index} that no node had at that index")
         });
     }
 
-    /// A node applied an entry, and its state then had this hash.
+    /// Checks an entry that a node applied, and its state hash afterwards.
     pub(crate) fn applied(&mut self, node: NodeId, entry: &Entry, state: u64) {
         let index = entry.id.index;
         let before = std::mem::replace(&mut self.account(node).applied, index);
@@ -405,11 +408,14 @@ impl Checker {
         let noted = Noted::of(entry);
         let position = usize::try_from(index.0 - 1).unwrap_or(usize::MAX);
         if self.members.is_witness(node) {
-            // It may be the first, and has no state.
+            // A witness has no state to compare, and may be the first node to apply the entry.
             let first = self.applied.get(position).map(|first| first.noted.ballot);
             let same = first.is_none_or(|first| first == noted.ballot);
             self.require(same, Invariant::StateMachineSafety, || {
-                format!("the witness {node} passed {} where another entry was applied", entry.id)
+                format!(
+                    "the witness {node} applied {}, but another node a different entry",
+                    entry.id
+                )
             });
             return;
         }
@@ -419,25 +425,25 @@ impl Checker {
         let Some(first) = self.applied.get(position).copied() else {
             self.report(
                 Invariant::StateMachineSafety,
-                format!("{node} applied {index}, and nobody the one before"),
+                format!("{node} applied {index}, but no node applied the previous index"),
             );
             return;
         };
         self.require(first.noted == noted, Invariant::StateMachineSafety, || {
             format!(
-                "{node} applied {} where another node applied an entry of {}",
+                "{node} applied {}, but another node applied an entry of {} at that index",
                 entry.id, first.noted.ballot
             )
         });
         if first.noted == noted {
             self.require(first.state == state, Invariant::EqualState, || {
-                format!("{node} has another state than others after {}", entry.id)
+                format!("the state of {node} differs from the other nodes' after {}", entry.id)
             });
         }
     }
 
-    /// Whether a node leads after a step, at this moment of the world, and until when it may read
-    /// by lease. Told before what it issued in that step.
+    /// Checks a node's role and promise after a step. `lease_until` is the end of its read lease in
+    /// simulated time. Call this before reporting the step's writes.
     pub(crate) fn leads(
         &mut self,
         node: NodeId,
@@ -451,7 +457,8 @@ impl Checker {
         let before = std::mem::replace(&mut account.leads, leads);
         account.lease_until = lease_until;
         if status.promise < promise {
-            let detail = format!("{node} promised {promise} and now only {}", status.promise);
+            let detail =
+                format!("the promise of {node} went back from {promise} to {}", status.promise);
             self.report(Invariant::Monotonic, detail);
         }
         if leads.is_some() && leads != before {
@@ -460,22 +467,24 @@ impl Checker {
         }
     }
 
-    /// How far a node's log is committed after a step. Told after what it issued in that step.
+    /// Checks a node's commit index and configuration after a step. Call this after reporting the
+    /// step's writes.
     pub(crate) fn progressed(&mut self, node: NodeId, status: &Status) {
         let is_eager = self.is_eager;
         let account = self.account(node);
         let commit = account.commit;
         account.commit = status.commit;
-        // A snapshot may outlive the promise of its term, and stands for it then.
+        // A snapshot can be durable before the promise of its term, and then implies that promise.
         let implied = Ballot::unvoted(account.snapshot.ballot.round);
         let written = account.written.promise.max(implied);
         if is_eager && written != status.promise {
             let promise = status.promise;
-            let detail = format!("{node} acts under {promise}, but wrote down only {written}");
+            let detail = format!("{node} acts under {promise}, but persisted only {written}");
             self.report(Invariant::Durability, detail);
         }
         if status.commit < commit {
-            let detail = format!("{node} committed up to {commit}, now up to {}", status.commit);
+            let detail =
+                format!("the commit index of {node} went back from {commit} to {}", status.commit);
             self.report(Invariant::Monotonic, detail);
         }
         if status.commit > commit {
@@ -490,7 +499,7 @@ impl Checker {
         }
     }
 
-    /// A node must go by the members that its log names.
+    /// Checks that a node uses the latest configuration in its log.
     fn goes_by(&mut self, node: NodeId, status: &Status) {
         let (index, expected) = self.in_force(node, Index(u64::MAX));
         let founds = self.founders.contains(node);
@@ -502,22 +511,22 @@ impl Checker {
             return;
         }
         account.went_by = Some((index, Arc::clone(&status.configuration)));
-        // Who was added learns the members from the first entry that names them.
+        // A joining node has no configuration until it receives its first configuration entry.
         let waits = status.configuration.is_empty() && !founds && index == Index::ZERO;
         self.require(waits || *status.configuration == *expected, Invariant::Membership, || {
             let actual = &status.configuration;
-            format!("{node} goes by {actual}, but its log names {expected} at {index}")
+            format!("{node} uses {actual}, but its log has {expected} at {index}")
         });
     }
 
-    /// A proposal of this node was said never to be applied.
+    /// Records that a proposal was reported as definitely not applied.
     pub(crate) fn proposal_refused(&mut self, node: NodeId, id: ProposalId) {
         let outcome = self.proposals.entry((node, id)).or_default();
         outcome.refused = true;
         self.require_one_outcome(node, id);
     }
 
-    /// A proposal was applied at this place, by anyone.
+    /// Records that some node applied a proposal of `node` at this index.
     pub(crate) fn proposal_applied(&mut self, node: NodeId, id: ProposalId, index: Index) {
         let outcome = self.proposals.entry((node, id)).or_default();
         let first = *outcome.applied.get_or_insert(index);
@@ -532,29 +541,29 @@ impl Checker {
         else {
             return;
         };
-        let detail = format!("proposal {} of {node} was refused, and applied at {index}", id.0);
+        let detail = format!("proposal {} of {node} was refused but applied at {index}", id.0);
         self.report(Invariant::ProposalOutcome, detail);
     }
 
     fn elected(&mut self, node: NodeId, reign: Ballot) {
         let leader = *self.leaders.entry(reign).or_insert(node);
         self.require(leader == node, Invariant::ElectionSafety, || {
-            format!("{leader} and {node} both lead in {reign}")
+            format!("{leader} and {node} are both leader of {reign}")
         });
         let (_, configuration) = self.in_force(node, Index(u64::MAX));
-        // Who is being removed is needed until that is committed.
+        // A voter that is being removed may lead until its removal is committed.
         let votes = configuration.is_voter(node)
             || (!configuration.contains(node) && self.members.was_voter(node));
         self.require(votes, Invariant::Membership, || {
-            format!("{node} leads in {reign} and is no voter of {configuration}")
+            format!("{node} is leader of {reign} but not a voter of {configuration}")
         });
         self.require(!configuration.is_witness(node), Invariant::Membership, || {
-            format!("{node} leads in {reign} and is the witness of {configuration}")
+            format!("{node} is leader of {reign} but the witness of {configuration}")
         });
         if self.is_eager {
             let elected = self.members.elected(reign, node, &configuration);
             self.require(elected, Invariant::Quorum, || {
-                format!("{node} leads in {reign} without the votes of {configuration}")
+                format!("{node} is leader of {reign} without a quorum of {configuration}")
             });
         }
         let last = self.committed.iter().rev().find(|committed| committed.reign < reign);
@@ -562,7 +571,7 @@ impl Checker {
         self.require_complete(node, reign, id);
     }
 
-    /// Nobody may be elected while another may still read by lease.
+    /// Checks that no earlier leader can still serve lease reads when `node` is elected.
     fn require_no_lease(&mut self, node: NodeId, reign: Ballot, now: Time) {
         let reads = |account: &Account| account.leads < Some(reign) && now < account.lease_until;
         let holder =
@@ -570,13 +579,14 @@ impl Checker {
         if self.is_eager
             && let Some((holder, _)) = holder
         {
-            let detail = format!("{node} leads in {reign} while {holder} may still read by lease");
+            let detail =
+                format!("{node} is leader of {reign} while {holder} still has a read lease");
             self.report(Invariant::ReadLease, detail);
         }
     }
 
-    /// What is committed must be in the log of every later leader; so nobody who lacks it may be
-    /// able to become one, with the votes of those whose logs are no more up to date.
+    /// Checks that no node without the committed entry can win the votes of a quorum whose logs are
+    /// not more up to date. This is the precondition of Leader Completeness in Raft.
     fn require_unelectable_without(&mut self, node: NodeId, id: LogId) {
         let last_of = |account: &Account| account.durable.last();
         let electable = self.nodes.iter().find(|(other, account)| {
@@ -600,9 +610,9 @@ impl Checker {
         }
     }
 
-    /// What is called committed was accepted by a quorum under the ballot of the leader that says
-    /// so, whatever ballot proposed it first: otherwise a later leader may find another entry there
-    /// under a greater ballot than this one was accepted under.
+    /// Checks that a quorum accepted a committed entry under the committing leader's ballot,
+    /// regardless of which ballot first proposed it. Otherwise a later leader could find a
+    /// different entry with a higher ballot at that index.
     fn require_accepted(
         &mut self,
         node: NodeId,
@@ -629,13 +639,14 @@ impl Checker {
         let last = written.last();
         self.require(complete, Invariant::LeaderCompleteness, || {
             format!(
-                "{leader} leads in {reign} with a log up to {last}, without {id}, which \
-                     was committed before"
+                "{leader} is leader of {reign} with a log up to {last}, which lacks the \
+                 committed entry {id}"
             )
         });
     }
 
-    /// A node says that its log is committed up to `to`.
+    /// Records and checks the entries that become committed when a node's commit index reaches
+    /// `to`.
     fn committed_to(&mut self, node: NodeId, to: Index, promise: Ballot) {
         let reign = self.law.reign(promise);
         let from = self.committed().next().0;
@@ -654,7 +665,7 @@ impl Checker {
         if let Some(removed) = self.members.removed_at(node)
             && let Some(id) = news.iter().find(is_command)
         {
-            let detail = format!("{node} committed {id}, and was removed at {removed}");
+            let detail = format!("{node} committed {id} after its removal at {removed}");
             self.report(Invariant::Membership, detail);
         }
         news.iter().for_each(|id| self.members.commit(*id));
@@ -688,7 +699,7 @@ impl Checker {
     }
 }
 
-/// The first committed entry that these would replace by another.
+/// Returns the first committed entry in `durable` that `entries` would overwrite.
 fn overwritten(committed: &[Committed], durable: &Memory, entries: &[Entry]) -> Option<LogId> {
     let first = entries.first()?.id.index;
     let from = usize::try_from(first.0 - 1).unwrap_or(usize::MAX);

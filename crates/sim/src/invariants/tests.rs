@@ -1,3 +1,5 @@
+//! Tests that the checker reports each kind of violation.
+
 use std::sync::Arc;
 
 use althing_consensus::MembershipStatus;
@@ -35,7 +37,7 @@ fn status(role: Role, promise: Ballot, commit: u64) -> Status {
     }
 }
 
-/// Three nodes that hold and know nothing.
+/// Returns a checker for three nodes with empty logs.
 fn checker() -> Checker {
     let nodes: Vec<NodeId> = (1..=3).map(node).collect();
     let founding = Configuration::of(nodes.iter().copied());
@@ -47,7 +49,7 @@ fn checker() -> Checker {
     checker
 }
 
-/// Appends and makes durable.
+/// Reports an append as issued and durable.
 fn write(checker: &mut Checker, at: u64, op: u64, entries: &[Entry]) {
     checker.issued(node(at), Op(op), &[Record::Append(entries.to_vec())]);
     checker.persisted(node(at), Op(op));
@@ -157,7 +159,7 @@ fn a_leader_without_what_was_committed() {
 fn a_commit_that_can_still_be_voted_away() {
     let mut checker = checker();
     checker.is_eager = true;
-    // Figure 8 of the paper: an entry of term 2 on a majority, and a log that ends in term 3.
+    // Figure 8 of the Raft paper: an entry of term 2 on a majority, and a log that ends in term 3.
     for at in [1, 2] {
         write(&mut checker, at, 1, &[entry(id(2, 1, 1), "a")]);
     }
@@ -218,7 +220,7 @@ fn a_node_comes_back_with_some_state_that_it_was_in_since_the_last_durable_one()
     let both = [first.clone(), second.clone()];
     let other = [first.clone(), entry(id(1, 1, 2), "other")];
     for (name, promise, entries, fits) in [
-        ("what was durable", Ballot::ZERO, &both[..1], true),
+        ("the durable writes", Ballot::ZERO, &both[..1], true),
         ("one write more", Ballot::ZERO, &both[..], true),
         ("all", promise, &both[..], true),
         ("less than was durable", Ballot::ZERO, &[][..], false),
@@ -253,10 +255,10 @@ fn a_proposal_with_two_outcomes() {
     assert_eq!(broken(&checker), [Invariant::ProposalOutcome; 2]);
 }
 
-/// The configuration of these voters, with this change made in one step.
+/// Returns the configuration of these voters after applying `changes` in one step.
 fn members(voters: impl IntoIterator<Item = u64>, changes: &[Change]) -> Configuration {
     let before = Configuration::of(voters.into_iter().map(node));
-    if changes.is_empty() { before } else { before.changed(changes).expect("it fits") }
+    if changes.is_empty() { before } else { before.changed(changes).expect("the change is valid") }
 }
 
 fn add(number: u64) -> Change {
@@ -275,7 +277,7 @@ fn goes_by(status: Status, configuration: &Configuration) -> Status {
     Status { configuration: configuration.clone().into(), ..status }
 }
 
-/// Five nodes, of which three founded the cluster; the first leads in term 1.
+/// Returns a checker for five nodes, of which three are initial members. Node 1 leads term 1.
 fn checker_of_five() -> Checker {
     let nodes: Vec<NodeId> = (1..=5).map(node).collect();
     let mut checker = Checker::new(&nodes, &members(1..=3, &[]), Law::Terms, false);
@@ -315,7 +317,7 @@ fn a_change_before_the_last_one_is_committed() {
         write(&mut checker, 1, 2, &[configures(id(1, 1, 2), &settled)]);
         let commit = u64::from(holders == 2);
         checker.progressed(node(1), &goes_by(status(Role::Leader, lead, commit), &settled));
-        // Three of the four new voters would have to hold it, but that is another matter.
+        // Durability would need three of the four new voters, which this test ignores.
         let found: Vec<Invariant> =
             broken(&checker).into_iter().filter(|it| *it != Invariant::Durability).collect();
         assert_eq!(found, expected);
@@ -360,7 +362,7 @@ fn a_leader_that_is_no_voter_or_was_not_voted_for() {
     }
     let leads = |leader| status(Role::Leader, Ballot::new(2, node(leader)), 0);
     checker.leads(node(2), &leads(2), (Time::ZERO, Time::ZERO));
-    assert_eq!(broken(&checker), [Invariant::Quorum], "4 and 5 are no members");
+    assert_eq!(broken(&checker), [Invariant::Quorum], "4 and 5 are not members");
 
     let mut checker = checker_of_five();
     checker.leads(node(4), &leads(4), (Time::ZERO, Time::ZERO));
@@ -390,7 +392,7 @@ fn a_removed_node_that_comes_back_or_commits_a_command() {
         }
         checker.progressed(node(1), &goes_by(status(Role::Leader, lead, index), &settled));
     }
-    assert_eq!(broken(&checker), [Invariant::Membership], "an opening is no command");
+    assert_eq!(broken(&checker), [Invariant::Membership], "only the command is reported");
 
     let back = members(1..=3, &[]);
     write(&mut checker, 2, 5, &[configures(id(2, 2, 5), &back)]);

@@ -1,13 +1,12 @@
-//! Did clients see one store that does one thing at a time?
+//! Checks client histories for linearizability.
 //!
-//! A history is linearizable (Herlihy and Wing, 1990) if every operation can be given a moment
-//! between its call and its return such that, done at those moments one after the other, all of
-//! them answer what they did answer.
+//! A history is linearizable (Herlihy and Wing, 1990) if each operation can be assigned a point
+//! between its call and its return, such that executing the operations in that order gives the
+//! observed responses.
 //!
-//! Two ways to find out. The store numbers its changes, so where answers carry **revisions** the
-//! order is known and only has to be checked, in the time it takes to sort
-//! ([`check_revisions`]). What that leaves open, because the outcome of a write is unknown, is
-//! **searched** for, key by key ([`search()`]).
+//! The check has two stages. Responses carry **revisions**, which fix the order, so
+//! [`check_revisions`] only has to sort and verify it. Keys that remain undecided because of writes
+//! with unknown outcome are **searched** one by one ([`search()`]).
 
 mod operation;
 mod revisions;
@@ -20,26 +19,26 @@ pub use search::{Search, search};
 use std::collections::BTreeMap;
 use std::fmt;
 
-/// What is known about a history.
+/// The result of a linearizability check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// There is such an order.
+    /// A valid order exists.
     Linearizable,
-    /// There is none.
+    /// No valid order exists.
     Violated(Fault),
-    /// The search was given up.
+    /// The search hit its step limit.
     Unknown {
-        /// The key it was about.
+        /// The first key that could not be decided.
         key: u32,
     },
 }
 
-/// Why there is no order.
+/// The evidence that a history is not linearizable.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// What does not fit.
+    /// A description of the conflict.
     pub why: String,
-    /// The operations concerned, as positions in the history.
+    /// The conflicting operations, as indexes into the history.
     pub operations: Vec<usize>,
 }
 
@@ -49,22 +48,22 @@ impl fmt::Display for Fault {
     }
 }
 
-/// What the order by revision can say of a history.
+/// The result of checking a history in revision order.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ByRevision {
-    /// It is an order that explains everything.
+    /// The revision order is a valid linearization.
     Explained,
-    /// No order can explain it.
+    /// No valid order exists.
     Violated(Fault),
-    /// It explains all keys but these: writes of unknown outcome may have gone in between.
+    /// The order is valid except for some keys, which writes with unknown outcome may have changed.
     Open {
-        /// The keys, in ascending order.
+        /// The undecided keys in ascending order.
         keys: Vec<u32>,
     },
 }
 
-/// Judges a history. Every operation in it may have taken effect; leave out those that did not, and
-/// reads without an answer.
+/// Checks a history for linearizability. The caller must leave out operations that are known to
+/// have failed, and reads without a response.
 pub fn check(history: &[Operation]) -> Verdict {
     let open = match check_revisions(history) {
         ByRevision::Explained => return Verdict::Linearizable,
@@ -86,7 +85,7 @@ pub fn check(history: &[Operation]) -> Verdict {
                 let operations: Vec<usize> = stuck.into_iter().map(|at| positions[at]).collect();
                 let shown: Vec<String> =
                     operations.iter().map(|at| history[*at].to_string()).collect();
-                let why = format!("no order explains key {key} past: {}", shown.join("; "));
+                let why = format!("no valid order for key {key} beyond: {}", shown.join("; "));
                 return Verdict::Violated(Fault { why, operations });
             }
             Search::GivenUp => unknown = unknown.or(Some(key)),

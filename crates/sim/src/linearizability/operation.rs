@@ -1,93 +1,96 @@
+//! The operations that a client history consists of.
+
 use std::fmt;
 
-/// One operation of one client on one key, and what is known of it.
+/// One client operation on one key, with its response if there was one.
 ///
-/// Moments are numbers that grow with time; no two of a history need to differ, but an operation
-/// that returns at the moment at which another is called is not before it.
+/// Timestamps are logical and may repeat. An operation that returns at the timestamp at which
+/// another is called is concurrent with it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Operation {
-    /// Who asked.
+    /// The client number.
     pub client: u32,
-    /// What it was about.
+    /// The key number.
     pub key: u32,
-    /// When it was asked.
+    /// The timestamp of the call.
     pub called: u64,
-    /// When it was answered; `None` if it never was, and may take effect at any time.
+    /// The timestamp of the response. `None` if there was none, so the operation may take effect at
+    /// any later time.
     pub returned: Option<u64>,
-    /// What was asked.
+    /// The requested action.
     pub action: Action,
-    /// The answer. `None` exactly where `returned` is.
+    /// The response. `None` if and only if `returned` is `None`.
     pub observed: Option<Observed>,
 }
 
-/// What was asked for. Values are numbers, and each is written by one operation only.
+/// The action that a client requests. Values are numbers, and no two operations write the same one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Write a value.
+    /// Writes a value.
     Put {
-        /// The value.
+        /// The value to write.
         value: u64,
     },
-    /// Read.
+    /// Reads the key.
     Get,
-    /// Delete.
+    /// Deletes the key.
     Delete,
-    /// Write a value if another one is there.
+    /// Writes a value if the key has the expected one (compare-and-swap).
     Swap {
-        /// What must be there; `None` for no value.
+        /// The expected value, or `None` if the key must not exist.
         expected: Option<u64>,
-        /// The value.
+        /// The value to write.
         value: u64,
     },
 }
 
-/// What was found under a key.
+/// The version of a key that a read returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Found {
-    /// The value.
+    /// The stored value.
     pub value: u64,
-    /// The revision that wrote it.
+    /// The revision that wrote the value.
     pub written: u64,
 }
 
-/// What was answered. Revisions are those of the whole store right after the operation.
+/// The response to an operation, with the store's revision directly after it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Observed {
-    /// Of a put.
+    /// A put succeeded.
     Put {
-        /// The store's revision; this write made it.
+        /// The revision that this write created.
         revision: u64,
     },
-    /// Of a read.
+    /// A read succeeded.
     Get {
-        /// The store's revision.
+        /// The store's revision at the read.
         revision: u64,
-        /// What was there.
+        /// The key's version, or `None` if the key did not exist.
         found: Option<Found>,
     },
-    /// Of a delete.
+    /// A delete succeeded.
     Delete {
-        /// The store's revision; made by this write if something was deleted.
+        /// The store's revision. This write created it if the key existed.
         revision: u64,
-        /// Whether something was.
+        /// Whether the key existed.
         deleted: bool,
     },
-    /// Of a swap that did write.
+    /// A compare-and-swap wrote its value.
     Swapped {
-        /// The store's revision; this write made it.
+        /// The revision that this write created.
         revision: u64,
     },
-    /// Of a swap that did not write.
+    /// A compare-and-swap failed its comparison and wrote nothing.
     Kept {
-        /// The store's revision.
+        /// The store's revision at the comparison.
         revision: u64,
-        /// What was there instead.
+        /// The key's actual version, or `None` if the key did not exist.
         found: Option<Found>,
     },
 }
 
 impl Observed {
-    /// The store's revision right after the operation.
+    /// Returns the store's revision directly after the operation.
     pub const fn revision(&self) -> u64 {
         match self {
             Self::Put { revision }
@@ -98,7 +101,7 @@ impl Observed {
         }
     }
 
-    /// Whether the operation made that revision.
+    /// Returns whether the operation created its revision.
     pub const fn wrote(&self) -> bool {
         match self {
             Self::Put { .. } | Self::Swapped { .. } | Self::Delete { deleted: true, .. } => true,
@@ -106,7 +109,8 @@ impl Observed {
         }
     }
 
-    /// What it saw under the key, where it says: `Some(None)` for no value.
+    /// Returns the key's version if the response shows it. `Some(None)` means that the key did not
+    /// exist.
     pub const fn saw(&self) -> Option<Option<Found>> {
         match self {
             Self::Get { found, .. } | Self::Kept { found, .. } => Some(*found),
@@ -117,7 +121,8 @@ impl Observed {
 }
 
 impl Action {
-    /// The value that it leaves where it takes effect; `Some(None)` for none.
+    /// Returns the key's value after the action takes effect: `Some(None)` for a delete, `None` for
+    /// a read.
     pub const fn leaves(self) -> Option<Option<u64>> {
         match self {
             Self::Put { value } | Self::Swap { value, .. } => Some(Some(value)),
@@ -147,7 +152,7 @@ impl fmt::Display for Operation {
         f.write_str(match observed {
             Observed::Put { .. } | Observed::Swapped { .. } => " → done",
             Observed::Delete { deleted: true, .. } => " → deleted",
-            Observed::Delete { deleted: false, .. } => " → nothing there",
+            Observed::Delete { deleted: false, .. } => " → not found",
             Observed::Get { .. } | Observed::Kept { .. } => " →",
         })?;
         if let Observed::Get { found, .. } | Observed::Kept { found, .. } = observed {

@@ -1,14 +1,16 @@
+//! The fast linearizability check, which orders operations by revision.
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::{Action, ByRevision, Fault, Found, Observed, Operation};
 
-/// Judges a history by the revisions that its answers carry.
+/// Checks a history using the revisions in its responses.
 ///
-/// Each write that took effect made one revision; each other answer was right at its revision. So
-/// there is just one candidate for the order: by revision, at each the write first. It must agree
-/// with real time (an operation that was over before another began is not after it), and replaying
-/// it must give the answers that were given. A write of unknown outcome finds its place where
-/// someone saw its value, or where the answers need a write of its kind and a revision is free.
+/// Each successful write created one revision, and every other response was correct at its
+/// revision. So there is only one candidate order: by revision, with the write first. That order
+/// must respect real time, and replaying it must give the observed responses. A write with unknown
+/// outcome is placed where a read saw its value, or at a free revision where the responses require
+/// such a write.
 pub fn check_revisions(history: &[Operation]) -> ByRevision {
     match Order::build(history).and_then(|mut order| {
         order.check_real_time(history)?;
@@ -25,18 +27,18 @@ fn fault(history: &[Operation], what: &str, operations: &[usize]) -> Fault {
     Fault { why: format!("{what}: {}", shown.join("; ")), operations: operations.to_vec() }
 }
 
-/// Where every operation stands, as far as that is known.
+/// The known positions of the operations in revision order.
 struct Order {
-    /// The revision each operation made or saw; `None` for writes that nobody saw.
+    /// The position of each operation, or `None` for a write that no client observed.
     places: Vec<Option<Place>>,
-    /// Which operation made a revision.
+    /// The operation that created each revision.
     writers: BTreeMap<u64, usize>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Place {
     revision: u64,
-    /// Sorts the write of a revision before those who saw it.
+    /// Sorts the write of a revision before the reads at that revision.
     is_read: bool,
 }
 
@@ -59,10 +61,10 @@ impl Order {
         }
         for (at, operation) in history.iter().enumerate() {
             let Some(observed) = operation.observed else { continue };
-            // A swap that wrote saw the value it replaced, but not the revision of that.
+            // A successful swap saw the value that it replaced, but not that value's revision.
             let Some(Some(Found { value, written })) = observed.saw() else { continue };
             if written > observed.revision() {
-                return Err(fault(history, "it saw a write of the future", &[at]));
+                return Err(fault(history, "a read saw a future write", &[at]));
             }
             let Some(writer) = unknown.get(&value).copied() else { continue };
             let place = Place { revision: written, is_read: false };
@@ -87,7 +89,7 @@ impl Order {
         Ok(())
     }
 
-    /// No operation stands before one that was over when it began.
+    /// Checks that no operation is ordered before one that returned before it was called.
     fn check_real_time(&self, history: &[Operation]) -> Result<(), Fault> {
         let mut by_call: Vec<usize> = (0..history.len()).collect();
         by_call.sort_by_key(|at| history[*at].called);
@@ -107,15 +109,16 @@ impl Order {
             let is_after =
                 if place.is_read { place.revision >= revision } else { place.revision > revision };
             if !is_after {
-                let what = "the second began after the first was over and stands before it";
+                let what =
+                    "the second was called after the first returned but is ordered before it";
                 return Err(fault(history, what, &[over, at]));
             }
         }
         Ok(())
     }
 
-    /// Replays every key; returns those that it cannot explain, although writes which nobody saw
-    /// may have gone in between.
+    /// Replays every key. Returns the keys whose replay failed but that have unobserved writes,
+    /// which might explain the failure.
     fn replay(&mut self, history: &[Operation]) -> Result<BTreeSet<u32>, Fault> {
         let mut sorted: Vec<(u32, Place, usize)> = Vec::with_capacity(history.len());
         let mut unseen: BTreeMap<u32, Vec<usize>> = BTreeMap::new();
@@ -131,7 +134,7 @@ impl Order {
         for operations in sorted.chunk_by(|one, other| one.0 == other.0) {
             let key = operations[0].0;
             let mut unseen = unseen.remove(&key).unwrap_or_default();
-            // What was called last has the fewest places where it can stand; it is tried first.
+            // The latest call has the fewest possible positions, so it is tried first.
             unseen.sort_by_key(|at| history[*at].called);
             let is_certain = unseen.is_empty();
             let writers = &mut self.writers;
@@ -148,10 +151,9 @@ impl Order {
     }
 }
 
-/// The revision that the store had at least when an operation was called, because others had seen
-/// it.
+/// Lower bounds on the store's revision over time, derived from completed operations.
 struct Floors {
-    /// When an operation returned, and the greatest revision returned until then.
+    /// Pairs of a return time and the highest revision returned up to then.
     known: Vec<(u64, u64)>,
 }
 
@@ -177,18 +179,18 @@ impl Floors {
     }
 }
 
-/// The replay of one key.
+/// The state of replaying the operations of one key.
 struct Replay<'a> {
     history: &'a [Operation],
     floors: &'a Floors,
     writers: &'a mut BTreeMap<u64, usize>,
-    /// Writes of this key that nobody saw, the one called last at the end.
+    /// The unobserved writes of this key, in call order.
     unseen: Vec<usize>,
-    /// What stands there, and who wrote it.
+    /// The key's current version and the operation that wrote it.
     state: Option<(Found, usize)>,
 }
 
-/// What must stand there for an answer to be right.
+/// A condition on the key's state that a response implies.
 #[derive(Clone, Copy, Debug)]
 enum Needed {
     Exactly(Option<Found>),
@@ -211,7 +213,7 @@ impl Needed {
 
 impl Replay<'_> {
     fn run(&mut self, operations: &[(u32, Place, usize)]) -> Result<(), Fault> {
-        // What was replayed so far stands at this revision at most.
+        // The highest revision replayed so far.
         let mut since = 0;
         for (_, place, at) in operations {
             let operation = &self.history[*at];
@@ -239,15 +241,15 @@ impl Replay<'_> {
     fn fault(&self, at: usize) -> Fault {
         match self.state {
             Some((_, writer)) => {
-                let what = "the second does not see what the first left";
+                let what = "the second does not see the write of the first";
                 fault(self.history, what, &[writer, at])
             }
-            None => fault(self.history, "it does not see that there is nothing", &[at]),
+            None => fault(self.history, "the response contradicts a missing key", &[at]),
         }
     }
 
-    /// Puts a write that nobody saw between two revisions, such that `needed` is met; returns
-    /// whether there is one.
+    /// Places an unobserved write between two revisions so that `needed` holds. Returns whether one
+    /// fits.
     fn put_between(&mut self, after: u64, end: u64, needed: Needed, observer: usize) -> bool {
         let value = self.state.map(|(found, _)| found.value);
         let observed_until = self.history[observer].returned.unwrap_or(u64::MAX);
@@ -280,11 +282,11 @@ impl Replay<'_> {
     }
 }
 
-/// What must stand under the key when this operation is done.
+/// Returns the conditions that the key must meet just before this operation.
 fn needs(operation: &Operation) -> [Option<Needed>; 2] {
     let Some(observed) = operation.observed else {
         return match operation.action {
-            // It took effect, or nobody would have seen it.
+            // The swap succeeded, because a read observed its value.
             Action::Swap { expected, .. } => [Some(Needed::Value(expected)), None],
             Action::Put { .. } | Action::Get | Action::Delete => [None, None],
         };

@@ -1,31 +1,33 @@
+//! The backtracking linearizability search for one key.
+
 use std::collections::BTreeSet;
 
 use super::{Action, Observed, Operation};
 
-/// How many steps a search takes before it gives up.
+/// Maximum number of search steps per key.
 const STEPS_MAX: u64 = 500_000;
 
-/// How a search ended.
+/// The result of a search for a linearization.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Search {
-    /// There is an order.
+    /// A valid order exists.
     Found,
-    /// There is none. As many operations as possible were put in order; one of `stuck`, which all
-    /// were under way then, would have had to come next.
+    /// No valid order exists. After the longest valid prefix, one of the concurrent operations in
+    /// `stuck` would have had to come next.
     Impossible {
-        /// Positions in what was searched.
+        /// Indexes into the searched operations.
         stuck: Vec<usize>,
     },
-    /// It took too long.
+    /// The search hit its step limit.
     GivenUp,
 }
 
-/// Searches for an order of the operations of one key, by their values alone.
+/// Searches for a linearization of one key's operations, using values but not revisions.
 ///
-/// The algorithm is that of Wing and Gong (1993): of the operations that no other one had ended
-/// before, try each next and go back where none fits; with Lowe's addition (2017) that a state
-/// which was reached before with the same operations done is not tried again. An operation of
-/// unknown outcome never ends, so it may come at any later place, or at none.
+/// Uses the algorithm of Wing and Gong (1993): try each operation that no remaining one precedes,
+/// and backtrack if none fits. As in Lowe (2017), a state that was already reached with the same
+/// set of operations is skipped. An operation with unknown outcome never returns, so it may take
+/// effect at any later point or never.
 pub fn search(operations: &[&Operation]) -> Search {
     let mut list = List::new(operations);
     let mut done = Done::new(operations.len());
@@ -36,7 +38,7 @@ pub fn search(operations: &[&Operation]) -> Search {
     let mut at = list.first();
     for _ in 0..STEPS_MAX {
         let Some(node) = at else {
-            // Only operations that never ended are left over.
+            // Only operations without a response remain.
             return Search::Found;
         };
         match list.nodes[node] {
@@ -70,7 +72,7 @@ pub fn search(operations: &[&Operation]) -> Search {
     Search::GivenUp
 }
 
-/// The value after the operation, if it could have answered as it did.
+/// Returns the value after the operation, or `None` if its response is impossible in `state`.
 fn step(operation: &Operation, state: Option<u64>) -> Option<Option<u64>> {
     let Some(observed) = operation.observed else {
         return Some(match operation.action {
@@ -92,7 +94,7 @@ fn step(operation: &Operation, state: Option<u64>) -> Option<Option<u64>> {
     fits.then_some(after)
 }
 
-/// Which operations are in the order so far, a bit each.
+/// A bit set of the operations that are linearized so far.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Done(Box<[u64]>);
 
@@ -117,10 +119,10 @@ enum Node {
     Return,
 }
 
-/// Calls and returns in the order of time, from which an operation can be lifted and put back.
+/// A linked list of calls and returns in time order. Operations can be removed and restored.
 struct List {
     nodes: Vec<Node>,
-    /// One longer than `nodes`: the last is the head.
+    /// Has one more element than `nodes`: the last one is the list head.
     next: Vec<Option<usize>>,
     previous: Vec<usize>,
     calls: Vec<usize>,
@@ -131,7 +133,7 @@ impl List {
     fn new(operations: &[&Operation]) -> Self {
         let mut moments: Vec<(u64, bool, usize)> = Vec::with_capacity(operations.len() * 2);
         for (position, operation) in operations.iter().enumerate() {
-            // At one moment calls come before returns, so that the two overlap.
+            // At equal timestamps, calls sort before returns, so the operations overlap.
             moments.push((operation.called, false, position));
             if let Some(returned) = operation.returned {
                 moments.push((returned, true, position));
@@ -170,7 +172,7 @@ impl List {
         }
     }
 
-    /// Undoes the last [`Self::lift`] that was not undone.
+    /// Undoes the most recent [`Self::lift`] that is still in effect.
     fn put_back(&mut self, operation: usize) {
         if let Some(node) = self.returns[operation] {
             self.link(node);
@@ -194,7 +196,7 @@ impl List {
         }
     }
 
-    /// The operations called before the first return that is left.
+    /// Returns the operations called before the first remaining return.
     fn under_way(&self) -> Vec<usize> {
         let mut calls = Vec::new();
         let mut at = self.first();

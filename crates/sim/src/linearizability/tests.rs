@@ -1,8 +1,10 @@
+//! Tests of both linearizability checks on handwritten and generated histories.
+
 use althing_core::Random;
 
 use super::*;
 
-/// An operation in the making: who, when, on which key.
+/// Starts building an operation from its client, call time and return time.
 fn at(client: u32, called: u64, returned: u64) -> Operation {
     Operation {
         client,
@@ -61,7 +63,7 @@ const fn put(value: u64) -> Action {
 fn good() -> Vec<(&'static str, Vec<Operation>)> {
     let swap = |expected, value| Action::Swap { expected: Some(expected), value };
     vec![
-        ("nothing happened", vec![]),
+        ("an empty history", vec![]),
         ("one after the other", vec![at(1, 1, 2).put(7, 2), at(2, 3, 4).saw(7, 2, 2)]),
         (
             "a read during a write sees it or not",
@@ -79,7 +81,7 @@ fn good() -> Vec<(&'static str, Vec<Operation>)> {
                 at(2, 4, 5).saw(7, 2, 2),
             ],
         ),
-        ("or never", vec![at(1, 1, 0).unanswered(put(7)), at(2, 2, 3).saw_nothing(1)]),
+        ("or is lost", vec![at(1, 1, 0).unanswered(put(7)), at(2, 2, 3).saw_nothing(1)]),
         (
             "a delete whose outcome is unknown, seen by what is missing",
             vec![
@@ -150,7 +152,7 @@ fn bad() -> Vec<(&'static str, Vec<Operation>)> {
             ],
         ),
         (
-            "a write that is seen before it was asked for",
+            "a write that is seen before its call",
             vec![at(2, 1, 2).saw(7, 2, 2), at(1, 3, 0).unanswered(put(7))],
         ),
         (
@@ -220,8 +222,8 @@ fn revisions_that_cannot_be_are_rejected_though_the_values_might() {
 
 #[test]
 fn the_search_finds_what_no_revision_tells() {
-    // The delete of unknown outcome must stand between the two reads, but there is no revision
-    // left for it: values alone allow it, revisions do not decide alone.
+    // The delete with unknown outcome must lie between the two reads, but no revision is free for
+    // it. The revision check leaves this open, and the values alone allow it.
     let history = [
         at(1, 1, 2).put(7, 2),
         at(2, 3, 0).unanswered(Action::Delete),
@@ -232,14 +234,14 @@ fn the_search_finds_what_no_revision_tells() {
     assert!(by_search(&history));
 }
 
-/// A real store under clients that overlap: each operation takes effect at a moment between its
-/// call and its return.
+/// Generates a linearizable history of overlapping operations on a model store.
 fn generate(random: &mut Random, count: usize, keys: u64, unanswered: f64) -> Vec<Operation> {
     let mut store: BTreeMap<u32, Found> = BTreeMap::new();
     let mut revision = 1;
     let mut history = Vec::with_capacity(count);
     for number in 0..count as u64 {
-        // Moments are ten apart and calls and returns up to twenty away, so neighbours overlap.
+        // Linearization points are 10 apart, and calls and returns up to 20 away, so neighbours
+        // overlap.
         let moment = 100 + number * 10;
         let key = u32::try_from(random.below(keys)).expect("few keys");
         let called = moment - random.below(20);
@@ -287,7 +289,7 @@ fn both_ways_accept_what_a_real_store_did_and_reject_it_once_it_is_falsified() {
         let history = generate(&mut random, 60, 2, 0.15);
         assert_eq!(check(&history), Verdict::Linearizable);
         assert!(by_search(&history));
-        // Let one read answer what was there long before.
+        // Replace a late read's response with a stale one.
         let reads: Vec<usize> = (30..60)
             .filter(|at| matches!(history[*at].observed, Some(Observed::Get { .. })))
             .collect();

@@ -1,3 +1,6 @@
+//! The kinds and rates of degradations: disk corruption and loss, clock jumps, slow nodes and
+//! overload.
+
 use std::time::Duration;
 
 use althing_core::Random;
@@ -5,23 +8,22 @@ use althing_core::Random;
 use super::{Timing, one_of};
 use crate::Fault;
 
-/// What goes wrong beside storms: disks that lose what they had, clocks that leap, nodes that are
-/// slow, clients that are too many.
+/// How often and how severely a run injects degradations.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Harms {
-    /// Between one harm and the next, on average.
+    /// Mean time between two degradations.
     pub(crate) pause_between: Duration,
-    /// How often each is chosen, relative to the others.
+    /// The relative frequency of each kind.
     pub(crate) weights: [(Harm, u32); Harm::COUNT],
-    /// Whether so many disks may be harmed that the cluster cannot go on. It must not lie then.
+    /// Whether disk faults may destroy the quorum. The safety invariants must hold even then.
     pub(crate) is_ruthless: bool,
-    /// A slow node takes everything in so much later, at most.
+    /// Maximum delay of a slow node.
     pub(crate) lag_max: Duration,
-    /// A clock leaps so far, at most.
+    /// Maximum size of a clock jump.
     pub(crate) leap_max: Duration,
 }
 
-/// The kinds of harm.
+/// A fault that corrupts a node's disk or clock, or slows down its service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Harm {
     BitRot,
@@ -47,7 +49,7 @@ impl Harm {
         Self::Overload,
     ];
 
-    /// Its class.
+    /// Returns the fault class that enables this kind.
     pub(crate) const fn fault(self) -> Fault {
         match self {
             Self::BitRot => Fault::BitRot,
@@ -61,7 +63,7 @@ impl Harm {
         }
     }
 
-    /// Whether a disk is not what it was any more.
+    /// Returns whether this kind corrupts or destroys a disk.
     pub(crate) const fn is_of_disk(self) -> bool {
         match self {
             Self::BitRot
@@ -75,13 +77,12 @@ impl Harm {
 }
 
 impl Harms {
-    /// Whether clocks leap.
+    /// Returns whether clock jumps can be injected.
     pub(crate) fn leap_clocks(&self) -> bool {
         self.weights.iter().any(|(harm, weight)| *harm == Harm::ClockJump && *weight > 0)
     }
 
-    /// Half of all lives see harm. Drawn apart from everything else, so that the others are what
-    /// they were before there was any.
+    /// Draws the degradations of a run. Half of all runs have none.
     pub(super) fn draw(random: &mut Random, timing: &Timing, pauses: u32) -> Option<Self> {
         if random.chance(0.5) {
             return None;

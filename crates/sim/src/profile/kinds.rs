@@ -1,17 +1,17 @@
-//! What can be done to a cluster, by whoever wishes it ill and whoever wishes it well.
+//! The kinds of outages and operator actions that the simulator injects.
 
 use crate::Fault;
 
-/// What an operator can want.
+/// A membership change or leadership transfer that the simulated operator can request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Errand {
     AddVoter,
     AddLearner,
     Promote,
     Remove,
-    /// One comes, another goes.
+    /// Replaces one voter.
     Replace,
-    /// Two come, two go.
+    /// Replaces two voters in one change.
     Exchange,
     SetCard,
     Transfer,
@@ -31,7 +31,7 @@ impl Errand {
     ];
 }
 
-/// The kinds of faults that come from outside.
+/// A fault that takes down or stalls a process, a link or a disk for a while.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     PowerLoss,
@@ -65,7 +65,7 @@ impl Kind {
         Self::DiskFails,
     ];
 
-    /// Its class.
+    /// Returns the fault class that enables this kind.
     pub(crate) const fn fault(self) -> Fault {
         match self {
             Self::PowerLoss => Fault::PowerLoss,

@@ -1,3 +1,5 @@
+//! Draws the parameters of a run from its seed: timing, sizes, load and fault rates.
+
 mod harm;
 mod kinds;
 
@@ -11,8 +13,8 @@ use althing_core::Random;
 
 use crate::network::Weather;
 
-/// What one seed's life is like. Drawn from the seed, so that each seed stresses something else:
-/// in most lives most kinds of faults are absent and the others therefore frequent.
+/// The parameters of one run, drawn from its seed. Most runs disable most fault kinds, which makes
+/// the others frequent (swarm testing).
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Profile {
     pub(crate) weather: Weather,
@@ -20,69 +22,69 @@ pub(crate) struct Profile {
     pub(crate) timing: Timing,
     pub(crate) sizes: Sizes,
     pub(crate) load: Load,
-    /// `None` where the members stay.
+    /// `None` if the membership never changes.
     pub(crate) change: Option<Changes>,
-    /// `None` where disks keep what they have, and clocks and nodes are as they should be.
+    /// `None` if the run injects no degradations.
     pub(crate) harms: Option<Harms>,
-    /// Clocks run at most this much too fast or too slow, in millionths.
+    /// Maximum clock drift in either direction, in ppm.
     pub(crate) drift_max: i64,
-    /// How many voters must hold an entry, where that is no majority.
+    /// Number of voters that must store an entry, or `None` for a majority.
     pub(crate) write_quorum: Option<NonZero<u8>>,
-    /// The last founder is the witness, and when it is gone operators add another.
+    /// Whether the last initial member is a witness. The operator replaces a removed witness.
     pub(crate) has_witness: bool,
-    /// Leaders read by lease, and count on that drift.
+    /// Whether leaders serve lease reads, assuming `drift_max`.
     pub(crate) has_leases: bool,
-    /// How likely a node that kept leases is started with settings by which it keeps none.
+    /// Probability that a node with lease reads restarts with them disabled.
     pub(crate) lapses: f64,
 }
 
-/// What is done to the nodes, and how often.
+/// How often and for how long a run injects outages.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Faults {
-    /// Between one fault and the next, on average.
+    /// Mean time between two outages.
     pub(crate) pause_between: Duration,
-    /// How often each kind is chosen, relative to the others.
+    /// The relative frequency of each kind.
     pub(crate) weights: [(Kind, u32); Kind::COUNT],
-    /// How likely a node dies at any one thing that it does.
+    /// Probability of a crash after each step of a node.
     pub(crate) death_at_step: f64,
-    /// How likely a node dies while it writes its log.
+    /// Probability of a crash during each log write.
     pub(crate) death_at_write: f64,
-    /// How likely a node dies right after a promise of its became durable and was spoken of.
+    /// Probability of a crash directly after a term or vote is durable and its messages are sent.
     pub(crate) death_at_promise: f64,
-    /// A node that died comes back after this long, at least and at most.
+    /// Minimum and maximum time until a crashed node restarts.
     pub(crate) restart: (Duration, Duration),
-    /// A node that is not dead suffers for this long, at least and at most.
+    /// Minimum and maximum duration of a fault other than a crash.
     pub(crate) lasting: (Duration, Duration),
-    /// How likely it is the leader that suffers, rather than anyone.
+    /// Probability that an outage targets the leader instead of a random node.
     pub(crate) at_leader: f64,
 }
 
-/// What operators do to the cluster.
+/// How often a run's operator changes the cluster.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Changes {
-    /// How many nodes wait to be added.
+    /// Number of spare nodes that can be added.
     pub(crate) spares: usize,
-    /// Between one thing that an operator does and the next, on average.
+    /// Mean time between two operator actions.
     pub(crate) pause_between: Duration,
-    /// How often each thing is done, relative to the others.
+    /// The relative frequency of each action.
     pub(crate) weights: [(Errand, u32); Errand::COUNT],
-    /// How likely an operator asks the node that leads, rather than any.
+    /// Probability that the operator contacts the leader instead of a random node.
     pub(crate) at_leader: f64,
 }
 
-/// How patient everybody is.
+/// The timeouts and disk latency of the nodes.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Timing {
     pub(crate) election_timeout: Duration,
     pub(crate) heartbeat_interval: Duration,
-    /// A write and its sync take this long, at least and at most, on a disk that is well.
+    /// Minimum and maximum latency of a write and its sync on a healthy disk.
     pub(crate) write: (Duration, Duration),
 }
 
-/// How much of everything.
+/// The size limits of messages, logs and snapshots.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Sizes {
-    /// A snapshot is taken after this many entries.
+    /// Number of entries between two snapshots.
     pub(crate) snapshot_every: u64,
     pub(crate) chunk_bytes: usize,
     pub(crate) keep_bytes: usize,
@@ -92,22 +94,22 @@ pub(crate) struct Sizes {
     pub(crate) segment_bytes: u64,
 }
 
-/// What clients do.
+/// The client workload.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Load {
     pub(crate) clients: usize,
     pub(crate) keys: u64,
-    /// Values are at least this long, so that writes are torn in more than one place.
+    /// Minimum value size in bytes. Long values let a write tear at several sectors.
     pub(crate) value_bytes: usize,
-    /// Between an answer and the next request, at most.
+    /// Maximum pause between a response and the next request.
     pub(crate) think: Duration,
-    /// When they give up.
+    /// The request timeout.
     pub(crate) patience: Duration,
-    /// Between one request of a client and its next, if the load is even.
+    /// The interval between a client's requests under a steady load.
     pub(crate) period: Option<Duration>,
-    /// Of a hundred requests, this many are reads.
+    /// The percentage of requests that are reads.
     pub(crate) reads: u64,
-    /// How likely a client asks another node than the time before.
+    /// Probability that a client picks a random node for its next request.
     pub(crate) wander: f64,
 }
 
@@ -123,25 +125,24 @@ fn one_of<T: Copy>(random: &mut Random, choices: &[T]) -> T {
     choices[random.below(choices.len() as u64) as usize]
 }
 
-/// Under an even load it takes so many times as long, in election timeouts, until something
-/// happens.
+/// Under a steady load, the time between faults is multiplied by this factor.
 const EVEN_PAUSES: u32 = 5;
 
-/// No more clients than that share an even load: each of them may leave a request whose fate nobody
-/// knows, and what they saw must still be judged.
+/// Maximum number of clients under a steady load. Each can leave a request with unknown outcome,
+/// which makes the linearizability check more expensive.
 const EVEN_CLIENTS_MAX: u32 = 16;
 
-/// What a life is mostly about.
+/// The scenario that a run emphasizes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Temper {
-    /// Anything.
+    /// No particular scenario.
     Mixed,
-    /// Leaders do not last; candidates are many; voters die after they voted and are back at once.
+    /// Short leaderships, many candidates, and voters that crash after voting and restart
+    /// immediately.
     Elections,
-    /// Leaders are cut off or asleep, and do not know what the others did meanwhile.
+    /// Leaders that are isolated or paused while the others elect a new one.
     StaleLeaders,
-    /// Single logs lag far behind what their nodes know, apply and take snapshots of, and then the
-    /// power goes.
+    /// Logs that lag far behind the applied state and snapshots, followed by a power loss.
     SlowLogs,
 }
 
@@ -159,7 +160,7 @@ impl Temper {
 }
 
 impl Profile {
-    /// `operations` as in the options.
+    /// Draws a profile. `operations` is the steady request rate from the options.
     pub(crate) fn draw(random: &mut Random, operations: Option<NonZero<u32>>) -> Self {
         let impatient = millis(one_of(random, &[60, 100, 150]));
         let heartbeats = one_of(random, &[5, 6, 8]);
@@ -177,7 +178,7 @@ impl Profile {
         };
         let (mut sizes, load) = (sizes(random), load(random, election_timeout));
         if load.value_bytes > 0 {
-            // Or a snapshot would take longer than the world lasts.
+            // With small chunks, sending a snapshot would take longer than the run.
             sizes.chunk_bytes *= 10;
         }
         let mut profile = Self {
@@ -206,8 +207,7 @@ impl Profile {
         profile
     }
 
-    /// Half of all lives see operators at work. Drawn apart from everything else, so that the other
-    /// half is what it was before there were any.
+    /// Enables the operator in half of all runs.
     pub(crate) fn draw_changes(&mut self, random: &mut Random) {
         if random.chance(0.5) {
             return;
@@ -230,8 +230,8 @@ impl Profile {
         });
     }
 
-    /// In a third of all lives leaders read by lease, unless clocks leap: of that no lease is safe.
-    /// Drawn apart as well, and after the harms.
+    /// Enables lease reads in a third of the runs without clock jumps, under which no lease is
+    /// safe. Call this after drawing the degradations.
     pub(crate) fn draw_leases(&mut self, random: &mut Random) {
         let leaps = self.harms.as_ref().is_some_and(Harms::leap_clocks);
         self.has_leases = random.chance(0.33) && !leaps;
@@ -240,7 +240,7 @@ impl Profile {
         }
     }
 
-    /// In an eighth of all lives it is not a majority that must hold an entry. Drawn apart as well.
+    /// Sets an explicit write quorum in an eighth of all runs.
     pub(crate) fn draw_write_quorum(&mut self, nodes: usize, random: &mut Random) {
         if random.chance(0.125) {
             let count = 1 + random.below(nodes as u64);
@@ -248,8 +248,8 @@ impl Profile {
         }
     }
 
-    /// Somebody hears the leader no more and would like to lead, and those who still hear it die
-    /// and are back in no time, maybe with settings by which they keep no leases.
+    /// Stresses lease promises: one node loses contact with the leader and campaigns, while the
+    /// other followers crash and restart immediately, often with lease reads disabled.
     fn try_loyalty(&mut self) {
         let election_timeout = self.timing.election_timeout;
         self.timing.write = (micros(50), micros(400));
@@ -268,18 +268,18 @@ impl Profile {
                 _ => 0,
             };
         }
-        // Who would like to lead must not lack much by then, or nobody could be tempted.
+        // Write rarely, so that the candidate's log stays current enough to win votes.
         self.load.think = election_timeout;
         self.load.reads = 90;
     }
 
-    /// The load of a service at rest. Something goes wrong about every 5 to 40 s then, each time
-    /// for up to 5 s, operators come as often, and a step in the middle of which a node dies is ten
-    /// times as rare as in a storm: or there would be no service most of the time.
+    /// Switches to a steady, realistic load. Faults and operator actions then occur about every 5
+    /// to 40 s, and a fault lasts up to 5 s. Crash points are ten times rarer than by default,
+    /// because the cluster would otherwise be unavailable most of the time.
     ///
-    /// A client waits for its answer before it asks again. So there are as many as it takes to ask
-    /// in time also where an answer takes a second, and the network and the sizes are such that few
-    /// take longer, and none is refused, while nothing is wrong.
+    /// Each client waits for its response, so there are enough clients to keep the rate even if a
+    /// response takes a second. Delays and sizes are adjusted so that, without faults, few requests
+    /// take longer and none is refused.
     fn even_out(&mut self, operations: NonZero<u32>) {
         let clients = operations.get().min(EVEN_CLIENTS_MAX);
         self.load.clients = clients as usize;
@@ -290,11 +290,11 @@ impl Profile {
         self.faults.pause_between *= EVEN_PAUSES;
         self.faults.death_at_step /= 10.0;
         self.faults.death_at_write /= 10.0;
-        // Or a log would grow with its life, and take ever longer to be read back.
+        // Without snapshots the log would keep growing and slow down every restart.
         self.sizes.snapshot_every = self.sizes.snapshot_every.clamp(100, 500);
     }
 
-    /// Draws what disks lose, apart from everything else.
+    /// Draws whether and how often the run injects degradations.
     pub(crate) fn draw_harms(&mut self, random: &mut Random) {
         let pauses = if self.load.period.is_some() { EVEN_PAUSES } else { 1 };
         self.harms = Harms::draw(random, &self.timing, pauses);
@@ -347,7 +347,7 @@ impl Profile {
         self.timing.write = (micros(50), micros(400));
         self.weather = Weather { loss: 0.0, tail: 0.0, ..self.weather };
         self.weather.delay_max = millis(1);
-        // A leader with a slow clock is patient with itself.
+        // A leader with a slow clock takes longer to notice that it lost its quorum.
         self.drift_max = 200_000;
         let faults = &mut self.faults;
         faults.pause_between = election_timeout * one_of(random, &[4, 6]);

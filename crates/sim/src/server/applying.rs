@@ -1,3 +1,5 @@
+//! Applies committed entries and snapshots to the keyspace, and responds to clients.
+
 use std::sync::Arc;
 
 use althing_consensus::{ProposalId, Replica};
@@ -16,12 +18,12 @@ use crate::shared::{Reply, Shared};
 use crate::starting::restore;
 use crate::watches::Met;
 
-/// How many bytes of committed entries are taken from the log at once.
+/// Maximum size in bytes of one batch of entries to apply.
 const APPLY_BYTES: usize = 16 << 10;
 
-/// How a server's keyspace goes on, and who is answered then.
 impl<R: Replica> Server<R> {
-    /// Brings the keyspace up to `to`.
+    /// Applies the entries up to `to`, then serves reads and watches and takes a snapshot if one is
+    /// due.
     pub(super) fn apply(&mut self, shared: &mut Shared, to: Index) -> Result<(), Death> {
         while self.applied.index < to {
             let entries: Vec<Entry> =
@@ -61,12 +63,13 @@ impl<R: Replica> Server<R> {
             Payload::Noop | Payload::Configuration(_) => self.keyspace.skip_entry(index),
             Payload::Withheld => {
                 self.keyspace.skip_entry(index);
-                // It may be one of ours, from before we knew that we are the witness.
+                // The entry may be a proposal of this node from before it knew that it is the
+                // witness.
                 self.cannot_tell(shared);
             }
             Payload::Command(bytes) => {
                 let Ok(Envelope { origin, id, command }) = Envelope::open(bytes) else {
-                    let detail = format!("{} committed bytes that nobody proposed", entry.id);
+                    let detail = format!("the committed entry {} was never proposed", entry.id);
                     shared.checker.report(Invariant::StateMachineSafety, detail);
                     return Err(Death::Wrong);
                 };
@@ -104,7 +107,7 @@ impl<R: Replica> Server<R> {
             if self.leads() && entry.id.ballot == self.replica.status().promise {
                 self.lease_clock_begins(shared);
             }
-            // What was submitted under an earlier ballot and is not here by now never will be.
+            // A proposal from an earlier ballot that is not applied by now never will be.
             let lost: Vec<ProposalId> = self
                 .proposals
                 .iter()
@@ -133,7 +136,7 @@ impl<R: Replica> Server<R> {
             }
             let found = keyspace
                 .range(&Range::key(key_name(*key).as_str()))
-                .expect("a read of the present is not rejected");
+                .expect("a read at the current revision is valid");
             let revision = revision(found.revision);
             let found = found.kvs.first().map(found_in);
             shared.replies.push((*request, Reply::Done(Observed::Get { revision, found })));
@@ -141,7 +144,7 @@ impl<R: Replica> Server<R> {
         });
     }
 
-    /// The keyspace goes on from a snapshot that was received.
+    /// Replaces the keyspace with a received snapshot.
     pub(super) fn install(&mut self, shared: &mut Shared, id: LogId) -> Result<(), Death> {
         self.lessor = LeaseTimers::default();
         match restore(&self.snapshots, id) {
@@ -157,7 +160,7 @@ impl<R: Replica> Server<R> {
         let is_witness = shared.checker.is_witness(self.id);
         shared.mark(if is_witness { Mark::HeadInstalled } else { Mark::SnapshotInstalled });
         shared.snapshots_installed += 1;
-        shared.note(self.node, || format!("goes on from the snapshot at {id}"));
+        shared.note(self.node, || format!("installs the snapshot at {id}"));
         shared.checker.installed(self.id, id, self.keyspace.applied_hash());
         self.applied = id;
         self.snapshotted = self.snapshotted.max(id.index);
@@ -165,7 +168,8 @@ impl<R: Replica> Server<R> {
         Ok(())
     }
 
-    /// What became of proposals that went by unseen, as in a snapshot, is not known any more.
+    /// Fails all pending proposals with an unknown outcome, because a snapshot or a withheld entry
+    /// may contain them.
     fn cannot_tell(&mut self, shared: &mut Shared) {
         let unknown = std::mem::take(&mut self.proposals);
         let refuses = shared.has(ServerBug::RefusesUnknown);

@@ -1,3 +1,5 @@
+//! Drives the lease timers of a simulated server as the real node does.
+
 use althing_consensus::{ProposalId, ReadId, Replica};
 use althing_keyspace::{Command, LeaseTtl, Range, Reply as KeyspaceReply};
 
@@ -9,14 +11,13 @@ use crate::envelope::Envelope;
 use crate::invariants::Invariant;
 use crate::shared::{Reply, Shared};
 
-/// How a server runs the clock of the leases, as a real node does.
 impl<R: Replica> Server<R> {
-    /// A leadership of its own begins: everything before it is applied.
+    /// Starts the lease timers after this leader has applied all earlier entries.
     pub(super) fn lease_clock_begins(&mut self, shared: &Shared) {
         self.lessor.begin(self.clock.show(shared.now), self.keyspace.leases());
     }
 
-    /// Proposes what the clock says is due.
+    /// Proposes the lease expiries and checkpoints that are due.
     pub(super) fn lease_clock_acts(&mut self, shared: &Shared) {
         let now = self.clock.show(shared.now);
         while now >= self.lessor_pause
@@ -31,7 +32,7 @@ impl<R: Replica> Server<R> {
         }
     }
 
-    /// What the clock learns from a command that was applied, and what must hold of it.
+    /// Passes an applied command to the lease timers and checks expired leases.
     pub(super) fn lease_clock_learns(&mut self, shared: &mut Shared, reply: &KeyspaceReply) {
         let now = self.clock.show(shared.now);
         self.lessor.applied(now, reply);
@@ -54,13 +55,13 @@ impl<R: Replica> Server<R> {
         let key = Range::key(lease_key(lease).as_str());
         let left = self.keyspace.range(&key).map_or(0, |found| found.kvs.len());
         if left > 0 {
-            let detail = format!("lease {lease} is over on {}, and its key is there", self.id);
+            let detail = format!("lease {lease} expired on {}, but its key still exists", self.id);
             shared.checker.report(Invariant::Lease, detail);
         }
     }
 
-    /// A holder wants to keep its lease alive. It is told so only once it is known that this server
-    /// still led when it was asked, and the log knows of it where it must.
+    /// Handles a keep-alive. It is acknowledged only after the leadership is confirmed or, if one
+    /// is needed, a checkpoint is applied.
     pub(super) fn renew(&mut self, shared: &mut Shared, request: usize, number: u64, lease: i64) {
         let now = self.clock.show(shared.now);
         match self.lessor.renew(now, lease) {

@@ -1,3 +1,5 @@
+//! The simulated log thread: batches, writes and syncs log records.
+
 use althing_consensus::Replica;
 use althing_core::{LogId, Op, Record};
 use althing_storage::WalError;
@@ -9,7 +11,7 @@ use crate::disk::{Ending, Lane};
 use crate::shared::{Event, Shared};
 use crate::{Fault, ServerBug};
 
-/// What the log thread is doing.
+/// The batch that the log thread is writing.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Writing {
     last: Op,
@@ -17,7 +19,6 @@ pub(super) struct Writing {
     promises: bool,
 }
 
-/// How a server writes its log, as the log's thread of a real node does.
 impl<R: Replica> Server<R> {
     pub(super) fn persist(&mut self, shared: &mut Shared, op: Op, records: Vec<Record>) {
         if shared.checker.issued(self.id, op, &records) {
@@ -29,7 +30,7 @@ impl<R: Replica> Server<R> {
         self.log_queue.push((op, records));
     }
 
-    /// Gives the log thread everything that waits, if it is free: one write, one sync.
+    /// Starts one write and sync of all queued records, if the log thread is idle.
     pub(super) fn write_log(&mut self, shared: &mut Shared) -> Result<(), Death> {
         let Some((last, _)) = self.log_queue.last() else { return Ok(()) };
         if self.writing.is_some() {
@@ -67,11 +68,11 @@ impl<R: Replica> Server<R> {
         Ok(())
     }
 
-    /// The log thread is done with what it was given.
+    /// Handles the completion of a log write.
     pub(crate) fn log_written(&mut self, shared: &mut Shared) -> Result<(), Death> {
         self.disk.finish(Lane::Log);
         let Writing { last, begins, promises } =
-            self.writing.take().expect("a write was under way");
+            self.writing.take().expect("a write is in progress");
         shared.checker.persisted(self.id, last);
         shared.note(self.node, || format!("{last} is durable"));
         self.outbox.persisted(last);
@@ -79,7 +80,7 @@ impl<R: Replica> Server<R> {
         if let Some(begin) = begins {
             self.jobs.push_back(Job::RemoveOlderThan(begin));
         }
-        let promised = || format!("{} after a promise", self.id);
+        let promised = || format!("{} after persisting a promise", self.id);
         if promises
             && shared.random.chance(shared.profile.faults.death_at_promise)
             && shared.befalls(Fault::CrashPoint, promised)

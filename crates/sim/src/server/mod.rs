@@ -1,3 +1,5 @@
+//! A simulated server: drives one replica, its storage and its keyspace.
+
 mod applying;
 mod lessor;
 mod log;
@@ -31,8 +33,8 @@ use crate::starting::Starting;
 use crate::world::Order;
 use crate::{Protocol, ServerBug};
 
-/// A running server: the replica, and everything that drives it, as a real node has it; only that
-/// its threads are events and its disk, clock and network are the world's.
+/// A running server. It drives its replica as the real node does, but its threads are events and
+/// its disk, clock and network are simulated.
 pub(crate) struct Server<R: Replica> {
     node: usize,
     id: NodeId,
@@ -42,7 +44,7 @@ pub(crate) struct Server<R: Replica> {
     replica: R,
     outbox: Outbox<R::Message>,
     outputs: Vec<Output<R::Message>>,
-    /// When the next alarm rings, on the world's clock.
+    /// The simulated time of the next scheduled tick.
     alarm: Time,
     wal: Wal<SimDisk>,
     log_queue: Vec<(Op, Vec<Record>)>,
@@ -51,40 +53,40 @@ pub(crate) struct Server<R: Replica> {
     jobs: VecDeque<Job>,
     working: Option<Worked>,
     keyspace: Keyspace,
-    /// The last entry that the keyspace has.
+    /// The last applied entry.
     applied: LogId,
-    /// The last entry that was put into a snapshot, or is about to be.
+    /// The index of the latest snapshot, finished or queued.
     snapshotted: Index,
     leader: Option<NodeId>,
     numbers: u64,
-    /// Where its members stand in the log.
+    /// The index of the current configuration entry.
     configured: Index,
     is_removed: bool,
-    /// It is handing over because an operator said so.
+    /// Whether an operator requested the leadership transfer in progress.
     is_told_to_leave: bool,
-    /// Proposals that wait, with the client's request.
+    /// Pending proposals, with the client request and the ballot at submission.
     proposals: BTreeMap<ProposalId, (usize, Ballot)>,
-    /// Reads that wait for the leader's word.
+    /// Reads that wait for a read index, with the client request and the key.
     reads: BTreeMap<ReadId, (usize, u32)>,
-    /// Renewals of leases that wait for the word that this server leads.
+    /// Keep-alives that wait for the leadership to be confirmed.
     confirms: BTreeMap<ReadId, usize>,
     lessor: LeaseTimers,
-    /// The clock of the leases proposes nothing before.
+    /// The lease timers propose nothing before this time, after a refused proposal.
     lessor_pause: Time,
-    /// Reads that wait until this much is applied.
+    /// Reads that wait until their read index is applied.
     ready: Vec<(Index, usize, u32)>,
 }
 
-/// Why a server ends itself.
+/// An error that stops a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Death {
-    /// Its disk is full.
+    /// The disk is full.
     Full,
-    /// Its disk failed.
+    /// The disk returned an I/O error.
     Failed,
-    /// Its disk is damaged.
+    /// The data on the disk is corrupt.
     Damaged,
-    /// It found what must never be found, and said so to the checker.
+    /// An invariant was violated. The violation is already reported to the checker.
     Wrong,
 }
 
@@ -172,20 +174,20 @@ impl<R: Replica> Server<R> {
         &self.keyspace
     }
 
-    /// What it promised with earlier settings is over.
+    /// Clears the stored lease promise after it has expired.
     pub(crate) fn forget_loyalty(&mut self, shared: &mut Shared) -> Result<(), Death> {
-        shared.note(self.node, || "is loyal to nobody any more".into());
-        // If that fails, the next start waits as this one did.
+        shared.note(self.node, || "clears its expired lease promise".into());
+        // If this fails, the next start merely waits for the promise again.
         let _ = Store::save_lease_promise(&self.disk, Duration::ZERO);
         Ok(())
     }
 
-    /// Whether it thinks that it leads.
+    /// Returns whether this server believes that it is the leader.
     pub(crate) fn leads(&self) -> bool {
         self.leader == Some(self.id)
     }
 
-    /// Whether everything that it wanted to do is done.
+    /// Returns whether no disk work is queued or in progress.
     pub(crate) fn is_idle(&self) -> bool {
         self.log_queue.is_empty()
             && self.writing.is_none()
@@ -193,7 +195,7 @@ impl<R: Replica> Server<R> {
             && self.working.is_none()
     }
 
-    /// The requests that it will never answer, now that it dies.
+    /// Consumes a crashing server and returns the requests that it leaves without a response.
     pub(crate) fn abandoned(self, shared: &mut Shared) -> Vec<usize> {
         if self.jobs.iter().any(|job| matches!(job, Job::Store(chunk) if !chunk.last))
             || matches!(
@@ -218,7 +220,7 @@ impl<R: Replica> Server<R> {
             .collect()
     }
 
-    /// A message arrived.
+    /// Handles a message from a peer.
     pub(crate) fn receive(
         &mut self,
         shared: &mut Shared,
@@ -228,14 +230,14 @@ impl<R: Replica> Server<R> {
         let mut reader = Reader::new(bytes);
         let message = R::Message::decode(&mut reader)
             .and_then(|message| reader.finish().map(|()| message))
-            .expect("what a peer encoded can be decoded");
+            .expect("peers send valid messages");
         shared.note(self.node, || format!("← n{} {message}", from + 1));
         let from = shared.ids[from];
         self.replica.receive(self.clock.show(shared.now), from, message);
         self.go_on(shared)
     }
 
-    /// Time passed.
+    /// Handles a timer tick.
     pub(crate) fn wake(&mut self, shared: &mut Shared) -> Result<(), Death> {
         if shared.now >= self.alarm {
             self.alarm = Time::NEVER;
@@ -244,7 +246,7 @@ impl<R: Replica> Server<R> {
         self.go_on(shared)
     }
 
-    /// A client asks.
+    /// Handles a client request.
     pub(crate) fn ask(
         &mut self,
         shared: &mut Shared,
@@ -272,7 +274,7 @@ impl<R: Replica> Server<R> {
         self.go_on(shared)
     }
 
-    /// Numbers are never used twice, in whatever life, and only grow.
+    /// Returns a new proposal or read ID. IDs increase and are unique across restarts.
     fn number(&mut self, shared: &Shared) -> u64 {
         self.numbers += 1;
         let life = if shared.has(ServerBug::ReusesNumbers) { 0 } else { self.life };
@@ -295,17 +297,17 @@ impl<R: Replica> Server<R> {
         }
     }
 
-    /// The members, as far as this node knows.
+    /// Returns this node's current configuration.
     pub(crate) fn configuration(&self) -> Arc<Configuration> {
         self.replica.status().configuration
     }
 
-    /// Whether it knows that it keeps no keys, and sends clients away.
+    /// Returns whether this node knows that it is the witness, which refuses clients.
     fn is_witness(&self) -> bool {
         self.configuration().is_witness(self.id)
     }
 
-    /// An operator wants something.
+    /// Handles an operator's command.
     pub(crate) fn obey(&mut self, shared: &mut Shared, order: Order) -> Result<(), Death> {
         let now = self.clock.show(shared.now);
         match order {
@@ -323,15 +325,15 @@ impl<R: Replica> Server<R> {
         self.go_on(shared)
     }
 
-    /// The snapshot thread is done with one piece of work.
+    /// Handles the completion of a job of the snapshot thread.
     pub(crate) fn snapshot_worked(&mut self, shared: &mut Shared) -> Result<(), Death> {
         self.disk.finish(Lane::Snapshots);
         let now = self.clock.show(shared.now);
-        match self.working.take().expect("work was under way") {
+        match self.working.take().expect("a job is in progress") {
             Worked::Written(id) => {
                 shared.mark(Mark::SnapshotTaken);
                 shared.checker.snapshotted(self.id, id);
-                shared.note(self.node, || format!("has a snapshot at {id}"));
+                shared.note(self.node, || format!("wrote a snapshot at {id}"));
                 self.replica.snapshotted(now, id);
             }
             Worked::Loaded { to, chunk } => {
@@ -355,7 +357,7 @@ impl<R: Replica> Server<R> {
         self.go_on(shared)
     }
 
-    /// Carries out what the replica wants, and gives the other threads their work.
+    /// Processes the replica's outputs, starts disk work and schedules the next tick.
     fn go_on(&mut self, shared: &mut Shared) -> Result<(), Death> {
         self.lease_clock_acts(shared);
         let mut outputs = std::mem::take(&mut self.outputs);
@@ -398,7 +400,7 @@ impl<R: Replica> Server<R> {
         match output {
             Output::Persist { op, records } => self.persist(shared, op, records),
             Output::Send(message) => self.outbox.push(message),
-            // The committed entries are taken once all outputs are carried out.
+            // Committed entries are applied after all outputs are processed.
             Output::Commit { .. } => {}
             Output::Refused { id, .. } => {
                 shared.mark(Mark::ProposalRefused);
@@ -429,7 +431,7 @@ impl<R: Replica> Server<R> {
             Output::StoreChunk(chunk) => self.jobs.push_back(Job::Store(chunk)),
             Output::Install { snapshot } => self.install(shared, snapshot)?,
             Output::Transfer { to, outcome } => {
-                shared.note(self.node, || format!("hands over to {to}: {outcome:?}"));
+                shared.note(self.node, || format!("transfers leadership to {to}: {outcome:?}"));
                 let done = outcome == TransferOutcome::Done;
                 shared.mark(if done { Mark::TransferDone } else { Mark::TransferAbandoned });
                 if !std::mem::take(&mut self.is_told_to_leave) && done {
@@ -441,7 +443,9 @@ impl<R: Replica> Server<R> {
                     shared.mark(Mark::ConfigurationTakenBack);
                 }
                 self.configured = index;
-                shared.note(self.node, || format!("has members {configuration} by {index}"));
+                shared.note(self.node, || {
+                    format!("uses configuration {configuration} from index {index}")
+                });
             }
             Output::Leader { epoch, leader } => self.leader_known(shared, epoch, leader),
         }
@@ -449,7 +453,7 @@ impl<R: Replica> Server<R> {
     }
 
     fn leader_known(&mut self, shared: &mut Shared, epoch: Ballot, leader: Option<NodeId>) {
-        // Whose clock counts shows when an entry of the new leadership is applied.
+        // The lease timers start again only after the new leader applies its first entry.
         self.lessor.end();
         if shared.has(ServerBug::TimesEarly) && leader == Some(self.id) {
             self.lease_clock_begins(shared);
@@ -464,8 +468,8 @@ impl<R: Replica> Server<R> {
             shared.mark(Mark::JointLedOn);
         }
         shared.note(self.node, || match leader {
-            Some(leader) => format!("knows {leader} as leader of {epoch}"),
-            None => format!("knows no leader in {epoch}"),
+            Some(leader) => format!("sees {leader} as leader of {epoch}"),
+            None => format!("sees no leader in {epoch}"),
         });
     }
 

@@ -1,3 +1,5 @@
+//! The simulated snapshot thread: writes, reads, receives and deletes snapshots.
+
 use std::sync::Arc;
 
 use althing_consensus::{Chunk, ChunkOutcome, Replica};
@@ -11,7 +13,7 @@ use crate::disk::Lane;
 use crate::invariants::Invariant;
 use crate::shared::{Event, Shared};
 
-/// What the snapshot thread has to do.
+/// A job for the snapshot thread.
 pub(super) enum Job {
     Write { id: LogId, configuration: Arc<Configuration>, snapshot: Snapshot },
     Load { to: NodeId, id: LogId, offset: u64, header_only: bool },
@@ -19,7 +21,7 @@ pub(super) enum Job {
     RemoveOlderThan(LogId),
 }
 
-/// What it did.
+/// The result of a job of the snapshot thread.
 pub(super) enum Worked {
     Written(LogId),
     Loaded { to: NodeId, chunk: Option<Chunk> },
@@ -28,7 +30,7 @@ pub(super) enum Worked {
 }
 
 impl<R: Replica> Server<R> {
-    /// Gives the snapshot thread its next piece of work, if it is free.
+    /// Starts the next job if the snapshot thread is idle.
     pub(super) fn work(&mut self, shared: &mut Shared) -> Result<(), Death> {
         if self.working.is_some() {
             return Ok(());
@@ -48,7 +50,7 @@ impl<R: Replica> Server<R> {
             SnapshotError::Disk(error) => error.into(),
             _ if shared.is_damaged[self.node] => Death::Damaged,
             error => {
-                let detail = format!("{} has a bad snapshot: {error}", self.id);
+                let detail = format!("{} has an invalid snapshot: {error}", self.id);
                 shared.checker.report(Invariant::Recovery, detail);
                 Death::Wrong
             }
@@ -85,13 +87,14 @@ impl<R: Replica> Server<R> {
                     shared.mark(Mark::SnapshotRefused);
                     return Ok(Worked::ChunkOutcome { id, stored: ChunkOutcome::Rejected });
                 }
-                // Where no disk is damaged, a snapshot that does not check is a defect.
+                // If no disk is corrupted, an invalid snapshot is a bug.
                 let stored = match outcome.map_err(&mut wrong)? {
                     ReceiveOutcome::Accepted { .. } => ChunkOutcome::Partial,
                     ReceiveOutcome::OutOfOrder { .. } => ChunkOutcome::Rejected,
                     ReceiveOutcome::Complete => {
                         let configuration = self.snapshots.configuration(id).map_err(wrong)?;
-                        let configuration = configuration.expect("everybody writes one").into();
+                        let configuration =
+                            configuration.expect("every snapshot has a configuration").into();
                         ChunkOutcome::Complete { configuration }
                     }
                 };

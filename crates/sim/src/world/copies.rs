@@ -1,3 +1,5 @@
+//! Rolls a disk back to an old copy and checks that the peers detect it.
+
 use std::time::Duration;
 
 use althing_consensus::Replica as _;
@@ -11,24 +13,23 @@ use crate::invariants::Invariant;
 use crate::shared::Event;
 use crate::{Fault, Protocol, ServerBug};
 
-/// Whoever copies a disk while its node runs, and puts the copy back later.
+/// Copies the disk of a running node and later restores the copy.
 pub(super) struct Copier {
     random: Random,
     copied: Option<Copied>,
 }
 
-/// A disk as it once was.
+/// An old copy of a node's disk.
 struct Copied {
     node: usize,
     disk: SimDisk,
-    /// The log on it ends here, or before.
+    /// An upper bound on the last log index of the copy.
     last: Index,
 }
 
-/// What members tell each other of what they hold, and what that is good for.
 impl<P: Protocol> World<P> {
-    /// Makes ready for somebody who copies disks, in an eighth of all lives. The members stay in
-    /// those: who was added since the copy was made cannot know what its node held before.
+    /// Enables disk rollbacks in an eighth of the runs without membership changes. A member that
+    /// joined after the copy could not know the node's earlier log position.
     pub(crate) fn expect_copies(&mut self, mut random: Random) {
         if random.chance(0.125) && self.shared.profile.change.is_none() {
             self.copier = Some(Copier { random, copied: None });
@@ -37,7 +38,7 @@ impl<P: Protocol> World<P> {
         }
     }
 
-    /// The members say what they hold, and somebody makes a copy or puts it back.
+    /// Exchanges log positions, then copies a disk or restores the copy.
     pub(super) fn copy(&mut self) {
         let Some(mut copier) = self.copier.take() else { return };
         if self.stage == Stage::Stormy {
@@ -56,7 +57,7 @@ impl<P: Protocol> World<P> {
         self.copier = Some(copier);
     }
 
-    /// Everybody who can be reached hears from everybody else how much of the log that holds.
+    /// Sends each running node's durable, committed log position to all peers that it can reach.
     fn tell_holdings(&mut self) {
         let tells_all = self.shared.has(ServerBug::TellsUndurable);
         let held: Vec<Option<Index>> = (self.nodes.iter())
@@ -77,7 +78,7 @@ impl<P: Protocol> World<P> {
                 }
             }
             if is_news {
-                // If that fails, it will be told again.
+                // If this fails, the next exchange repeats it.
                 let _ = Store::save_peer_positions(&listener.disk, &peer_positions);
             }
         }
@@ -86,33 +87,35 @@ impl<P: Protocol> World<P> {
     fn copy_any(&mut self, random: &mut Random) -> Option<Copied> {
         let node = random.below(self.nodes.len() as u64) as usize;
         let last = self.nodes[node].server()?.replica().status().last.index;
-        self.shared.note(node, || format!("has its disk copied, with a log up to {last} at most"));
+        self.shared.note(node, || format!("disk is copied, with a log up to at most {last}"));
         Some(Copied { node, disk: self.nodes[node].disk.copy(random.fork()), last })
     }
 
-    /// Puts the copy in the place of what is there, if the cluster can do without the node, and if
-    /// all others have heard since that it held more. Who has not cannot tell.
+    /// Restores the copy if the cluster can spare the node and all peers have stored a later
+    /// position for it. Other peers could not detect the rollback. Returns the copy if it was not
+    /// used.
     fn put_back(&mut self, copied: Copied) -> Option<Copied> {
         let Copied { node, last, .. } = copied;
         let mut others = self.nodes.iter().enumerate().filter(|(other, _)| *other != node);
         let id = self.shared.ids[node];
         let is_known =
             others.all(|(_, it)| peer_positions(&it.disk).rolled_back_from(id, last).is_some());
-        let what = || format!("an old copy at n{}", node + 1);
+        let what = || format!("disk rollback at n{}", node + 1);
         if !is_known || !self.can_miss(node) || !self.shared.befalls(Fault::OldCopy, what) {
             return Some(copied);
         }
-        self.shared.note(node, || format!("has an old copy of its disk, up to {last} at most"));
+        self.shared.note(node, || format!("disk is rolled back to a log up to at most {last}"));
         self.shared.mark(Mark::OldCopy);
         self.die(node, Ending::Power);
         self.nodes[node].disk = copied.disk;
         self.nodes[node].is_old_copy = true;
-        // At once, before one of the others forgets what it has heard and not written down yet.
+        // Restart immediately, before a peer can lose a position that is not durable yet.
         self.restart(node, self.nodes[node].life);
         None
     }
 
-    /// Whether the others listen to a node that was started with a log that ends at `last`.
+    /// Returns whether the peers accept a starting node whose log ends at `last`. A rejected node
+    /// stays down.
     pub(super) fn is_let_in(&mut self, node: usize, last: Index) -> bool {
         if self.shared.has(ServerBug::IgnoresHoldings) {
             return true;
@@ -123,11 +126,12 @@ impl<P: Protocol> World<P> {
             .iter()
             .find_map(|other| peer_positions(&other.disk).rolled_back_from(id, last));
         let Some(held) = remembered else { return true };
-        self.shared.note(node, || format!("held the log up to {held} once, and is refused"));
+        self.shared.note(node, || format!("is rejected because its log once reached {held}"));
         if self.nodes[node].is_old_copy {
             self.shared.mark(Mark::OldCopyRefused);
         } else if !self.shared.is_damaged[node] {
-            let detail = format!("{id} is refused, for it has a log up to {last} and held {held}");
+            let detail =
+                format!("{id} was rejected: its log ends at {last} but once reached {held}");
             self.shared.checker.report(Invariant::Recovery, detail);
         }
         self.nodes[node].is_left_down = true;
@@ -135,7 +139,7 @@ impl<P: Protocol> World<P> {
     }
 }
 
-/// What is remembered on this disk. What cannot be read is forgotten.
+/// Reads the peer positions stored on a disk. Unreadable data counts as empty.
 fn peer_positions(disk: &SimDisk) -> PeerPositions {
     Store::peer_positions(disk).unwrap_or_default()
 }

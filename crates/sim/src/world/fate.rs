@@ -1,3 +1,6 @@
+//! Injects outages (crashes, pauses, partitions, and slow, full or failing disks) and ends the
+//! fault phase.
+
 use std::time::Duration;
 
 use althing_core::{NodeId, Time};
@@ -11,9 +14,8 @@ use crate::server::Server;
 use crate::shared::Event;
 use crate::{Fault, Protocol};
 
-/// What befalls the nodes.
 impl<P: Protocol> World<P> {
-    /// Something goes wrong.
+    /// Draws and injects one outage, and schedules the next.
     pub(super) fn strike(&mut self) {
         if self.stage != Stage::Stormy {
             return;
@@ -57,7 +59,7 @@ impl<P: Protocol> World<P> {
 
     fn bring(&mut self, kind: Kind, victim: usize) {
         let count = self.nodes.len();
-        self.shared.note(victim, || format!("is struck by {kind:?}"));
+        self.shared.note(victim, || format!("fault injected: {kind:?}"));
         match kind {
             Kind::PowerLoss => self.kill(victim, Ending::Power),
             Kind::ProcessDeath => self.kill(victim, Ending::Process),
@@ -89,7 +91,7 @@ impl<P: Protocol> World<P> {
             }
             Kind::SlowDisk => {
                 self.shared.mark(Mark::SlowDisk);
-                // A snapshot that overtakes the log is a case of its own.
+                // Slow down only the log in half of the cases, so that snapshots can overtake it.
                 self.shared.is_slow[victim] = [true, self.fate.chance(0.5)];
                 let at = self.until();
                 self.shared.queue.push(at, Event::DiskWell { node: victim });
@@ -105,8 +107,8 @@ impl<P: Protocol> World<P> {
         }
     }
 
-    /// Any links; but where loyalty is tried, one node and the leader lose each other, and both
-    /// still reach the rest.
+    /// Draws the links to cut. Runs that stress lease promises cut only the links between the
+    /// victim and the leader.
     fn tangle(&mut self, victim: usize) -> Cut {
         let leader = self.nodes.iter().position(|node| node.server().is_some_and(Server::leads));
         match leader.filter(|leader| *leader != victim && self.shared.profile.lapses > 0.0) {
@@ -129,13 +131,13 @@ impl<P: Protocol> World<P> {
         self.shared.queue.push(at, Event::Mend(cut));
     }
 
-    /// When what begins now ends.
+    /// Draws the end time of an outage that starts now.
     fn until(&mut self) -> Time {
         let (least, most) = self.shared.profile.faults.lasting;
         self.shared.now + self.fate.duration(least, most)
     }
 
-    /// Nothing goes wrong any more, but that a minority may stay down.
+    /// Ends the fault phase and starts the recovery phase. A minority may stay down.
     pub(super) fn calm(&mut self) {
         self.shared.network.mend_all();
         self.shared.network.weather = Weather::FAIR;

@@ -1,3 +1,5 @@
+//! Injects degradations: disk corruption and loss, clock jumps, slow nodes and overload.
+
 use std::time::Duration;
 
 use althing_core::{NodeId, Time};
@@ -9,7 +11,6 @@ use crate::disk::{Damage, Ending};
 use crate::profile::{Harm, Harms};
 use crate::shared::Event;
 
-/// What befalls the nodes and their disks beside storms.
 impl<P: Protocol> World<P> {
     pub(super) fn harm(&mut self) {
         let Some(harms) = self.shared.profile.harms.clone() else { return };
@@ -42,13 +43,13 @@ impl<P: Protocol> World<P> {
         }
     }
 
-    /// Whether a node is lost, or may be once it looks at its disk.
+    /// Returns whether a node is permanently down, or may be once it reads its disk.
     pub(super) fn is_harmed(&self, node: usize) -> bool {
         let place = &self.nodes[node];
         place.is_left_down || place.is_old_copy || self.shared.is_damaged[node]
     }
 
-    /// Whether the others are enough to go on without this node and those that were lost.
+    /// Returns whether the cluster can make progress without this node and those already lost.
     pub(super) fn can_miss(&self, node: usize) -> bool {
         let is_up = |id: NodeId| {
             let other = self.shared.ids.iter().position(|other| *other == id);
@@ -58,12 +59,12 @@ impl<P: Protocol> World<P> {
         checker.suffice(is_up) && !checker.waits_for_a_disk(is_up)
     }
 
-    /// Whether those whose disks are well are enough to go on.
+    /// Returns whether the nodes that are not lost form a quorum.
     pub(super) fn can_go_on(&self) -> bool {
         self.shared.checker.suffice(self.is_up())
     }
 
-    /// Whose disks are well.
+    /// Returns a predicate for the nodes that are not lost.
     fn is_up(&self) -> impl Fn(NodeId) -> bool {
         |id| {
             let node = self.shared.ids.iter().position(|other| *other == id);
@@ -72,7 +73,7 @@ impl<P: Protocol> World<P> {
     }
 
     fn bring_harm(&mut self, harm: Harm, node: usize) {
-        self.shared.note(node, || format!("is harmed by {harm:?}"));
+        self.shared.note(node, || format!("fault injected: {harm:?}"));
         match harm {
             Harm::BitRot => self.damage(node, Damage::Bits, Mark::BitRot),
             Harm::MisdirectedWrite => {
@@ -102,7 +103,7 @@ impl<P: Protocol> World<P> {
     }
 
     fn harms(&self) -> &Harms {
-        self.shared.profile.harms.as_ref().expect("harm is drawn where there are harms")
+        self.shared.profile.harms.as_ref().expect("degradations are enabled")
     }
 
     fn harm_ends(&mut self) -> Time {
@@ -112,21 +113,21 @@ impl<P: Protocol> World<P> {
 
     fn damage(&mut self, node: usize, damage: Damage, mark: Mark) {
         if damage == Damage::Lost {
-            // A file system loses files when it is repaired, and then nobody has any open: whoever
-            // wrote on could bring a log that was cut back to its length.
+            // A file system loses files during a repair, when no process has them open. A running
+            // writer could extend a truncated log to its old length again.
             self.die(node, Ending::Power);
             self.nodes[node].disk.end(Ending::Power);
         }
         let place = &mut self.nodes[node];
         if let Some(what) = place.disk.damage(damage, &mut self.harmer) {
             self.shared.is_damaged[node] = true;
-            self.shared.note(node, || format!("has a damaged disk: {what}"));
+            self.shared.note(node, || format!("disk is corrupted: {what}"));
             self.shared.mark(mark);
         }
     }
 
-    /// The node does not come back under its name: who has forgotten what it promised must not
-    /// promise again. An operator may put another one in its place.
+    /// Wipes a disk. The node never restarts under its ID, because a node that lost its promises
+    /// must not vote again. The operator may replace it.
     fn lose_disk(&mut self, node: usize) {
         self.shared.mark(Mark::LostDisk);
         self.nodes[node].is_left_down = true;
@@ -148,14 +149,15 @@ impl<P: Protocol> World<P> {
         }
     }
 
-    /// A node could not start because its disk is damaged, and said so: it is lost.
+    /// Leaves a node down permanently after it detected disk corruption at startup.
     pub(super) fn found_damage(&mut self, node: usize) {
-        self.shared.note(node, || "finds its disk damaged and does not start".into());
+        self.shared.note(node, || "detects disk corruption and refuses to start".into());
         self.shared.mark(Mark::DamageFound);
         self.nodes[node].is_left_down = true;
     }
 
-    /// The faults end; whoever has a damaged disk starts again, and finds it or does without.
+    /// Ends all degradations. Nodes with a corrupted disk restart, and either detect the corruption
+    /// or are unaffected.
     pub(super) fn restart_damaged(&mut self) {
         for node in 0..self.nodes.len() {
             self.nodes[node].lag = None;
@@ -166,8 +168,8 @@ impl<P: Protocol> World<P> {
         self.overload_until = Time::ZERO;
     }
 
-    /// Whether too many disks are lost for the cluster to work again, which it then need not. What
-    /// it said up to then must hold all the same.
+    /// Returns whether too many disks are lost for the cluster to recover. Liveness is not required
+    /// then, but safety still is.
     pub(super) fn is_beyond_help(&mut self) -> bool {
         let is_beyond = self.shared.profile.harms.is_some() && !self.can_go_on();
         if is_beyond {

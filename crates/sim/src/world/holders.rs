@@ -1,3 +1,5 @@
+//! The lease workload: grants, attached keys and keep-alives.
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -14,14 +16,14 @@ use crate::linearizability::{Action, Operation};
 use crate::server::Server;
 use crate::shared::{Event, Reply};
 
-/// Those who hold leases: they take some, tie a key to each, keep them alive for a while, and let
-/// them go.
+/// Simulated lease holders. They grant leases, attach a key to each, renew them for a while and
+/// then abandon them.
 #[derive(Debug)]
 pub(super) struct Holders {
-    /// What each lease lasts, in seconds, while it is of interest.
+    /// The TTL in seconds of each lease that is still being renewed.
     held: BTreeMap<i64, i64>,
     last: i64,
-    /// What was asked for and not answered yet, by request.
+    /// The outstanding lease requests, by request index.
     asked: BTreeMap<usize, Asked>,
     random: Random,
 }
@@ -31,15 +33,15 @@ struct Asked {
     lease: i64,
     ttl: i64,
     at: Time,
-    /// A put of a key says nothing about time.
+    /// Whether the request starts or extends the TTL. Attaching a key does not.
     is_of_lease: bool,
 }
 
-/// No client has this number.
+/// The client number of lease holders. No ordinary client uses it.
 const HOLDER: u32 = u32::MAX;
-/// So many leases are kept alive at a time.
+/// Maximum number of leases that are renewed at the same time.
 const HELD_MAX: usize = 3;
-/// The time between two things that holders do, at most.
+/// Maximum time between two lease requests.
 const PAUSE_MAX: Duration = Duration::from_millis(300);
 
 impl Holders {
@@ -47,7 +49,7 @@ impl Holders {
         Self { held: BTreeMap::new(), last: 0, asked: BTreeMap::new(), random }
     }
 
-    /// What to do next.
+    /// Draws the next lease request.
     fn wish(&mut self) -> (Asked, Ask) {
         let asked = |lease, ttl, is_of_lease| Asked { lease, ttl, at: Time::ZERO, is_of_lease };
         let count = self.held.len();
@@ -77,7 +79,7 @@ impl Holders {
 }
 
 impl<P: Protocol> World<P> {
-    /// A holder does something.
+    /// Sends one lease request and schedules the next.
     pub(super) fn hold(&mut self) {
         if matches!(self.stage, Stage::Settling | Stage::Over) {
             return;
@@ -106,12 +108,11 @@ impl<P: Protocol> World<P> {
             },
             counts: false,
         });
-        self.shared
-            .note(node, || format!("is asked by a holder of lease {}: {ask:?}", asked.lease));
+        self.shared.note(node, || format!("receives a request for lease {}: {ask:?}", asked.lease));
         self.happen(Event::Ask { node, life, request, key: 0, ask });
     }
 
-    /// Whether this was an answer to a holder.
+    /// Handles the response if it belongs to a lease holder. Returns whether it does.
     pub(super) fn holder_answered(&mut self, request: usize, reply: Reply) -> bool {
         if self.requests[request].operation.client != HOLDER {
             return false;

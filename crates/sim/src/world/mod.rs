@@ -1,3 +1,5 @@
+//! The event loop of a run, and the life cycle of its nodes.
+
 mod copies;
 mod fate;
 mod harm;
@@ -30,19 +32,20 @@ use crate::starting::Starting;
 use crate::timeline::Timeline;
 use crate::{Fault, Options, Protocol};
 
-/// A world that lives longer than this many events without an end is spinning; of a storm, so many
-/// more for each second.
+/// Maximum number of events in a run, plus `EVENTS_A_SECOND_MAX` for each second of the fault
+/// phase. A run that exceeds it is livelocked.
 const EVENTS_MAX: u64 = 3_000_000;
 const EVENTS_A_SECOND_MAX: u64 = 1_000_000;
-/// What waits for a paused node beyond this is lost, as it would be in a full buffer.
+/// Maximum number of events queued for a paused node. Further messages are dropped, as by a full
+/// socket buffer.
 const BACKLOG_MAX: usize = 2_000;
-/// Once nothing goes wrong any more, the cluster has this many election timeouts to work again.
+/// Number of election timeouts within which the cluster must recover after the fault phase.
 const CALM_TIMEOUTS: u32 = 60;
 
-/// Under an overload there are so many clients more, who do not think between their requests.
+/// Number of extra clients during an overload.
 const OVERLOAD_CLIENTS: usize = 8;
 
-/// A whole cluster, its clients, and what befalls them.
+/// A simulated cluster with its clients and fault injectors.
 pub(crate) struct World<P: Protocol> {
     protocol: P,
     shared: Shared,
@@ -50,43 +53,43 @@ pub(crate) struct World<P: Protocol> {
     clients: Vec<Client>,
     requests: Vec<Request>,
     stage: Stage,
-    /// When the faults end.
+    /// When the fault phase ends.
     calm_at: Time,
-    /// Whoever draws faults.
+    /// The random source for outages, crash points and restart times.
     fate: Random,
-    /// Whoever draws what operators do.
+    /// The random source for operator actions.
     operator: Random,
-    /// Those who hold leases, if any do.
+    /// The lease workload, if this run has one.
     holders: Option<Holders>,
-    /// Whoever copies disks, if somebody does.
+    /// The disk rollback injector, if this run has one.
     copier: Option<Copier>,
-    /// Draws for an operator who brings a newer version of the program, if one does.
+    /// The random source for the rolling upgrade, if this run has one.
     upgrader: Option<Random>,
-    /// Whoever draws harm.
+    /// The random source for degradations.
     harmer: Random,
-    /// More clients than usual ask until then.
+    /// When the current overload ends.
     overload_until: Time,
-    /// Calls and answers so far: the clock of the history.
+    /// The logical clock of the client history. Each call and response increments it.
     moments: u64,
-    /// Requests of clients so far, but for those of an overload.
+    /// Number of client requests so far, excluding those of an overload.
     calls: u64,
 }
 
 struct Node<R: Replica> {
     disk: SimDisk,
     clock: Clock,
-    /// How many times it died.
+    /// Number of crashes so far. Events of an earlier incarnation are ignored.
     life: u64,
     state: State<R>,
-    /// What came while it was paused; `None` while it runs.
+    /// The events queued during a pause, or `None` if the node is not paused.
     backlog: Option<VecDeque<Event>>,
-    /// It stays down for good.
+    /// Whether the node stays down permanently.
     is_left_down: bool,
-    /// Its disk is not its own any more, but an old copy of that.
+    /// Whether the disk was rolled back to an old copy.
     is_old_copy: bool,
-    /// It has the newer version of the program.
+    /// Whether the node runs the newer version.
     is_upgraded: bool,
-    /// It takes everything in so much later.
+    /// The delay with which a slow node handles every event.
     lag: Option<Duration>,
 }
 
@@ -96,23 +99,23 @@ enum State<R: Replica> {
     Up(Box<Server<R>>),
 }
 
-/// What a client asked, and what it knows of it.
+/// A client request and its response so far.
 struct Request {
     operation: Operation,
-    /// Whether it belongs into the history, as far as is known.
+    /// Whether the operation belongs in the history that is checked for linearizability.
     counts: bool,
 }
 
-/// How far the world's life is.
+/// The phase of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// Things go wrong.
+    /// Faults are being injected.
     Stormy,
-    /// They do not any more; a write and a read that began since then must succeed.
+    /// The faults have stopped. A write and then a read that start after `since` must succeed.
     Calm { since: u64, wrote: Option<u64> },
-    /// They did; nobody asks for anything any more, and all nodes must come to the same state.
+    /// The clients have stopped, and all nodes must reach the same state.
     Settling,
-    /// All is well.
+    /// The nodes have converged.
     Over,
 }
 
@@ -144,7 +147,7 @@ impl<P: Protocol> World<P> {
             .map(|_| Client::new(&ids[..count], &shared.profile.load, random.fork()))
             .collect();
         if let Some(period) = shared.profile.load.period {
-            // One after the other, not all at once.
+            // Stagger the clients evenly over one period.
             let between = period / u32::try_from(clients.len()).expect("there are few clients");
             let mut due = Time::ZERO;
             for client in &mut clients {
@@ -187,7 +190,8 @@ impl<P: Protocol> World<P> {
         }
     }
 
-    /// Makes ready for harm, if there is to be some. It has draws of its own.
+    /// Schedules the first degradation and adds the overload clients, if the profile has
+    /// degradations.
     pub(crate) fn expect_harm(&mut self, mut random: Random) {
         if self.shared.profile.harms.is_none() {
             return;
@@ -201,12 +205,12 @@ impl<P: Protocol> World<P> {
         self.shared.queue.push(soon, Event::Harm);
     }
 
-    /// Makes ready for nodes that are started with other settings than before.
+    /// Sets the random source that decides which restarts disable lease reads.
     pub(crate) fn expect_lapses(&mut self, random: Random) {
         self.shared.lapses = random;
     }
 
-    /// In half of all lives leases are held.
+    /// Enables the lease workload in half of all runs.
     pub(crate) fn expect_holders(&mut self, mut random: Random) {
         if random.chance(0.5) {
             self.holders = Some(Holders::new(random));
@@ -215,7 +219,7 @@ impl<P: Protocol> World<P> {
         }
     }
 
-    /// Lives until the end, or until the first violation.
+    /// Processes events until the nodes converge, time runs out or an invariant is violated.
     pub(crate) fn live(&mut self) {
         let patience = self.shared.profile.timing.election_timeout * CALM_TIMEOUTS;
         let end = self.calm_at + patience;
@@ -311,7 +315,7 @@ impl<P: Protocol> World<P> {
             Event::Copy => self.copy(),
             Event::Upgrade => self.upgrade(),
             Event::Brisk { node } => self.nodes[node].lag = None,
-            Event::Late { .. } => unreachable!("it was opened above"),
+            Event::Late { .. } => unreachable!("delayed events are unwrapped above"),
             Event::Operate => self.operate(),
             Event::Think { client } => self.think(client),
             Event::GiveUp { client, request } => self.give_up(client, request),
@@ -320,7 +324,7 @@ impl<P: Protocol> World<P> {
         }
     }
 
-    /// Lets a server do something, if it is up and in this life.
+    /// Runs `act` on a server if it is up and in the given incarnation. A crash may follow.
     fn with_server(
         &mut self,
         node: usize,
@@ -347,7 +351,7 @@ impl<P: Protocol> World<P> {
         }
     }
 
-    /// A server that cannot go on ends its process.
+    /// Stops a server after a fatal error.
     fn end_itself(&mut self, node: usize, death: &Death) {
         match death {
             Death::Full => self.shared.mark(Mark::DiskFull),
@@ -355,7 +359,7 @@ impl<P: Protocol> World<P> {
             Death::Damaged => self.shared.mark(Mark::DamageFound),
             Death::Wrong => return,
         }
-        self.shared.note(node, || format!("ends itself: its disk is {death:?}"));
+        self.shared.note(node, || format!("stops after a fatal error: {death:?}"));
         self.die(node, Ending::Process);
     }
 
@@ -367,7 +371,7 @@ impl<P: Protocol> World<P> {
             Ending::Power => Mark::PowerLoss,
             Ending::Process => Mark::ProcessDeath,
         });
-        self.shared.note(node, || format!("is killed: {ending:?}"));
+        self.shared.note(node, || format!("crashes: {ending:?}"));
         self.die(node, ending);
     }
 
@@ -442,7 +446,7 @@ impl<P: Protocol> World<P> {
 
     fn resume(&mut self, node: usize) {
         let Some(backlog) = self.nodes[node].backlog.take() else { return };
-        self.shared.note(node, || format!("runs again, with {} events waiting", backlog.len()));
+        self.shared.note(node, || format!("resumes with {} queued events", backlog.len()));
         for event in backlog {
             self.happen(event);
         }
@@ -452,7 +456,7 @@ impl<P: Protocol> World<P> {
 impl<R: Replica> Node<R> {
     fn new(shared: &mut Shared, random: &mut Random) -> Self {
         let most = shared.profile.drift_max;
-        let span = u64::try_from(2 * most + 1).expect("a drift has no sign here");
+        let span = u64::try_from(2 * most + 1).expect("the maximum drift is not negative");
         let mut drift = i64::try_from(random.below(span)).expect("a drift is small") - most;
         if !shared.mishaps.include(Fault::ClockDrift) {
             drift = 0;

@@ -1,3 +1,5 @@
+//! The simulated operator, who changes the membership and transfers the leadership.
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,17 +11,17 @@ use crate::server::Server;
 use crate::shared::Event;
 use crate::{Fault, Protocol};
 
-/// What an operator asks a node for.
+/// A command that the operator sends to a node.
 #[derive(Clone, Debug)]
 pub(crate) enum Order {
-    /// To change the members.
+    /// Changes the membership.
     Change(Vec<Change>),
-    /// To hand its leadership over.
+    /// Transfers the leadership to this node.
     Transfer(NodeId),
 }
 
-/// What operators do: all of it in good faith, by what the node they ask believes, and much of it
-/// at the worst moment.
+/// The operator builds each command from the contacted node's possibly stale configuration, and
+/// sends it at a random time.
 impl<P: Protocol> World<P> {
     pub(super) fn operate(&mut self) {
         let Some(changes) = self.shared.profile.change.clone() else { return };
@@ -53,8 +55,8 @@ impl<P: Protocol> World<P> {
         let believed = server.configuration();
         let (life, me) = (place.life, self.shared.ids[node]);
         let Some(order) = self.order(errand, &believed, me) else { return };
-        if self.shared.befalls(Fault::Membership, || format!("{me} is told: {order:?}")) {
-            self.shared.note(node, || format!("is told: {order:?}"));
+        if self.shared.befalls(Fault::Membership, || format!("{order:?} at {me}")) {
+            self.shared.note(node, || format!("receives operator command {order:?}"));
             self.with_server(node, Some(life), |server, shared| server.obey(shared, order));
         }
     }
@@ -99,7 +101,7 @@ impl<P: Protocol> World<P> {
         })
     }
 
-    /// So many voters go, and as many come.
+    /// Builds a change that replaces `count` voters.
     fn exchange(
         &mut self,
         believed: &Configuration,
@@ -116,7 +118,8 @@ impl<P: Protocol> World<P> {
         Some(Order::Change(changes))
     }
 
-    /// Nodes that are no members; now and then one that was.
+    /// Picks `count` nodes that are not members. Occasionally includes removed ones, which must be
+    /// refused.
     fn newcomers(&mut self, believed: &Configuration, count: usize) -> Option<Vec<NodeId>> {
         let forgets = self.operator.chance(0.1);
         let is_new =
@@ -135,8 +138,8 @@ impl<P: Protocol> World<P> {
         vec![b'c'; length].into()
     }
 
-    /// This node, or one that is a member, if members come and go. Hectic clients also ask nodes
-    /// that are none.
+    /// Returns `node` if it is a member, and usually a random member otherwise. Only runs without a
+    /// steady load sometimes keep a non-member.
     pub(super) fn among_members(&mut self, node: usize) -> usize {
         let is_member = |node: &usize| {
             let members = self.shared.checker.members();

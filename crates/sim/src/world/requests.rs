@@ -1,3 +1,5 @@
+//! Runs the clients, records their history, and checks recovery and convergence.
+
 use std::time::Duration;
 
 use althing_consensus::Replica;
@@ -11,15 +13,15 @@ use crate::invariants::Invariant;
 use crate::linearizability::{self, Action, Observed, Operation, Verdict};
 use crate::shared::{Event, Reply};
 
-/// A client catches up at most on what it could not ask for so long.
+/// Maximum delay that a client under a steady load catches up on.
 const ARREARS_MAX: Duration = Duration::from_secs(60);
 
-/// Under an overload the extra clients ask so soon after an answer;
+/// The pause between the requests of an overload client, unless the load is steady.
 const OVERLOAD_PAUSE: Duration = Duration::from_millis(1);
-/// but where the load is even, together so many times as often as the others.
+/// Under a steady load, the overload clients together send this multiple of the normal request
+/// rate.
 const OVERLOAD_TIMES: u32 = 10;
 
-/// What clients do, and what they must see.
 impl<P: Protocol> World<P> {
     pub(super) fn think(&mut self, client: usize) {
         let is_extra = client >= self.shared.profile.load.clients;
@@ -40,7 +42,7 @@ impl<P: Protocol> World<P> {
         if self.stage != Stage::Stormy {
             self.clients[client].node = self.who_serves(node);
         } else if self.shared.profile.load.period.is_some() {
-            // Nobody who wants to be served wanders to a node that was never added.
+            // Under a steady load, clients avoid nodes that are not members.
             self.clients[client].node = self.among_members(node);
         }
         let request = self.requests.len();
@@ -67,20 +69,20 @@ impl<P: Protocol> World<P> {
         self.shared.queue.push(give_up, Event::GiveUp { client, request });
         let node = self.clients[client].node;
         let operation = &self.requests[request].operation;
-        self.shared.note(node, || format!("is asked by {operation}"));
+        self.shared.note(node, || format!("receives {operation}"));
         let is_sent_away = self.shared.checker.is_witness(self.shared.ids[node]);
         if self.nodes[node].server().is_none() || is_sent_away {
-            // Nobody answers the door, or somebody says who does.
+            // The node is down or is the witness, so the client tries another one.
             self.shared.replies.push((request, Reply::Refused));
             self.clients[client].node = self.clients[client].random.below(count as u64) as usize;
             return;
         }
-        // A paused node takes it in when it runs again, whether or not anyone waits still.
+        // A paused node handles the request when it resumes, even if the client has timed out.
         self.happen(Event::Ask { node, life: self.nodes[node].life, request, key, ask });
     }
 
-    /// This node or the next that opens its door. Once it is calm somebody has to be served, or it
-    /// would be the clients that are found wanting.
+    /// Returns the first running full member from `node` on. After the fault phase clients must
+    /// reach one, or bad luck would look like a liveness violation.
     fn who_serves(&self, node: usize) -> usize {
         let members = self.shared.checker.members();
         let serves = |node: &usize| {
@@ -112,7 +114,8 @@ impl<P: Protocol> World<P> {
         })
     }
 
-    /// When a client asks next: then, or by the period of an even load.
+    /// Returns when a client sends its next request: at `then`, or by its period under a steady
+    /// load.
     fn next_request(&self, client: usize, then: Time) -> Time {
         match self.shared.profile.load.period {
             None => then,
@@ -163,7 +166,7 @@ impl<P: Protocol> World<P> {
                 }
                 let (node, at) = (self.clients[client].node, self.shared.now);
                 let id = self.shared.ids[node];
-                self.shared.timeline.note(at, || format!("{id}  answers {operation}"));
+                self.shared.timeline.note(at, || format!("{id}  completes {operation}"));
                 let called = operation.called;
                 self.probe(called, now, observed);
             }
@@ -172,7 +175,7 @@ impl<P: Protocol> World<P> {
         }
     }
 
-    /// Once it is calm, a write and then a read that began since must succeed.
+    /// Tracks recovery: after the fault phase, a new write and then a new read must succeed.
     fn probe(&mut self, called: u64, returned: u64, observed: Observed) {
         let Stage::Calm { since, wrote: written } = &mut self.stage else { return };
         if called <= *since {
@@ -180,7 +183,8 @@ impl<P: Protocol> World<P> {
         }
         match written {
             None if observed.wrote() => *written = Some(returned),
-            // What wrote nothing may have gone through the log all the same.
+            // Only a get counts as a read, because other operations go through the log even if they
+            // write nothing.
             Some(written) if matches!(observed, Observed::Get { .. }) && called > *written => {
                 self.stage = Stage::Settling;
             }
@@ -188,7 +192,7 @@ impl<P: Protocol> World<P> {
         }
     }
 
-    /// Are all nodes that live in the same state?
+    /// Ends the run if the nodes have converged, and schedules another check otherwise.
     pub(super) fn look(&mut self) {
         if self.stage == Stage::Settling && self.agreement().is_ok() {
             self.stage = Stage::Over;
@@ -201,21 +205,21 @@ impl<P: Protocol> World<P> {
     fn agreement(&self) -> Result<(), String> {
         let members = self.shared.checker.members();
         if members.is_joint() {
-            return Err(format!("the members are still {members}"));
+            return Err(format!("the configuration is still joint: {members}"));
         }
         let mut first: Option<(NodeId, Index, u64)> = None;
         for (node, id) in self.nodes.iter().zip(&self.shared.ids) {
             if node.is_left_down || !members.contains(*id) {
                 continue;
             }
-            let Some(server) = node.server() else { return Err(format!("{id} is not up")) };
+            let Some(server) = node.server() else { return Err(format!("{id} is down")) };
             let status = server.replica().status();
             let applied = server.keyspace().applied();
             if applied != status.last.index || !server.is_idle() {
                 return Err(format!("{id} has applied {applied} of {}", status.last.index));
             }
             if members.is_witness(*id) {
-                // It has no state to compare, and must have come as far all the same.
+                // The witness has no state to compare, but must reach the same index.
                 let index = first.map_or(applied, |(_, index, _)| index);
                 if index != applied {
                     return Err(format!("the witness {id} is at {applied}, others at {index}"));
@@ -225,7 +229,9 @@ impl<P: Protocol> World<P> {
             let state = (applied, server.keyspace().hash());
             let (other, index, hash) = *first.get_or_insert((*id, state.0, state.1));
             if (index, hash) != state {
-                return Err(format!("{other} is at {index} and {id} at {applied}, or they differ"));
+                return Err(format!(
+                    "{other} at {index} and {id} at {applied} have different states"
+                ));
             }
         }
         Ok(())
@@ -234,12 +240,12 @@ impl<P: Protocol> World<P> {
     pub(super) fn what_is_missing(&self) -> String {
         let now = self.shared.now;
         match self.stage {
-            Stage::Stormy => format!("the world spins at {now}"),
-            Stage::Calm { wrote: None, .. } => format!("no write succeeded until {now}"),
-            Stage::Calm { .. } => format!("no read succeeded until {now}"),
+            Stage::Stormy => format!("livelock in the fault phase at {now}"),
+            Stage::Calm { wrote: None, .. } => format!("no write succeeded by {now}"),
+            Stage::Calm { .. } => format!("no read succeeded by {now}"),
             Stage::Settling | Stage::Over => {
                 let why = self.agreement().err().unwrap_or_default();
-                format!("the nodes do not agree until {now}: {why}")
+                format!("the nodes did not converge by {now}: {why}")
             }
         }
     }

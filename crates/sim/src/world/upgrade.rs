@@ -1,3 +1,5 @@
+//! Simulates a rolling upgrade between two incompatible versions.
+
 use std::time::Duration;
 
 use althing_core::Random;
@@ -8,11 +10,11 @@ use crate::disk::Ending;
 use crate::shared::Event;
 use crate::{Fault, Protocol};
 
-/// Nodes of two versions do not speak with each other, whatever the versions are: so none ever has
-/// to understand what it was not made for. At any moment of an upgrade one of the two sides may be
-/// enough to go on, and when nobody is left on the other, all are one cluster again.
+/// Nodes with different versions never exchange messages, so no version has to understand another.
+/// During an upgrade either side may hold a quorum. After the last node is upgraded, all form one
+/// cluster again.
 impl<P: Protocol> World<P> {
-    /// Makes ready for an upgrade, in an eighth of all lives.
+    /// Enables a rolling upgrade in an eighth of all runs.
     pub(crate) fn expect_upgrades(&mut self, mut random: Random) {
         if random.chance(0.125) {
             let soon = random.duration(Duration::ZERO, self.upgrade_pause_max());
@@ -21,7 +23,7 @@ impl<P: Protocol> World<P> {
         }
     }
 
-    /// The next node is started with the newer version.
+    /// Restarts a random old node with the newer version, and schedules the next.
     pub(super) fn upgrade(&mut self) {
         let pause_max = self.upgrade_pause_max();
         let old: Vec<usize> =
@@ -38,7 +40,7 @@ impl<P: Protocol> World<P> {
         self.shared.queue.push(self.shared.now + pause, Event::Upgrade);
     }
 
-    /// An upgrade that was begun is finished.
+    /// Upgrades the remaining nodes if an upgrade has started.
     pub(super) fn finish_upgrade(&mut self) {
         if self.nodes.iter().any(|node| node.is_upgraded) {
             for node in 0..self.nodes.len() {
@@ -50,18 +52,18 @@ impl<P: Protocol> World<P> {
     }
 
     fn bring_upgrade(&mut self, node: usize) {
-        self.shared.note(node, || "is stopped, to go on with the newer version".into());
+        self.shared.note(node, || "stops for an upgrade".into());
         self.shared.mark(Mark::Upgrade);
         self.die(node, Ending::Process);
         self.nodes[node].is_upgraded = true;
     }
 
-    /// Operators look whether a node is back before they go to the next one, or forget to.
+    /// Returns the maximum time between two node upgrades. The previous node may still be down.
     fn upgrade_pause_max(&self) -> Duration {
         self.shared.profile.timing.election_timeout * 8
     }
 
-    /// Whether both nodes are of the same version.
+    /// Returns whether both nodes run the same version.
     pub(super) fn understand(&mut self, from: usize, to: usize) -> bool {
         let is_same = self.nodes[from].is_upgraded == self.nodes[to].is_upgraded;
         if !is_same {
