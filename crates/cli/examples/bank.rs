@@ -13,19 +13,19 @@ use althing_conformance::bank::{Bank, Decider, Teller, serve_if_asked};
 use althing_conformance::{Deployment, PATIENCE};
 use clap::Parser;
 
-/// Moves money between two databases while everything dies.
+/// Transfers money between two databases, optionally under crashes.
 #[derive(Parser)]
 struct Arguments {
-    /// How long money is moved
+    /// How long to run
     #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(u64).range(1..))]
     seconds: u64,
-    /// How many clients move it at the same time
+    /// Number of concurrent clients
     #[arg(long, default_value_t = 100, value_parser = clap::value_parser!(u32).range(1..=300))]
     clients: u32,
-    /// Kill the coordinator and the databases at random moments
+    /// Kill the coordinator and the databases at random times
     #[arg(long)]
     chaos: bool,
-    /// Who decides whether a transfer is committed
+    /// Where the commit decision is recorded
     #[arg(long, default_value = "mariadb", value_parser = ["log", "postgres", "mariadb"])]
     decider: String,
 }
@@ -89,7 +89,7 @@ async fn run(arguments: &Arguments) -> ExitCode {
         let killed = Instant::now();
         while transfers(&bank).await == before {
             if killed.elapsed() > PATIENCE {
-                println!("WRONG: no money has been moved for {PATIENCE:?}");
+                println!("FAILED: no transfer committed for {PATIENCE:?}");
                 return ExitCode::FAILURE;
             }
             tokio::time::sleep(Duration::from_millis(100)).await;
@@ -111,12 +111,12 @@ async fn run(arguments: &Arguments) -> ExitCode {
     println!("still prepared: {prepared:?}");
     match bank.check().await {
         Ok(count) if prepared.is_empty() => {
-            println!("{count} transfers, each in both databases; no money was made or lost");
+            println!("{count} transfers, each in both databases; the total is unchanged");
             ExitCode::SUCCESS
         }
         Ok(_) => ExitCode::FAILURE,
         Err(wrong) => {
-            println!("WRONG: {wrong}");
+            println!("FAILED: {wrong}");
             ExitCode::FAILURE
         }
     }

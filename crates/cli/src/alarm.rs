@@ -19,13 +19,13 @@ use crate::status::list_members;
 /// What there is to do with alarms.
 #[derive(Debug, Subcommand)]
 pub(crate) enum AlarmCommand {
-    /// List the alarms that are raised
+    /// List active alarms
     #[command(after_help = "Example:\n  althing alarm list -o json")]
     List,
-    /// Raise an alarm, for a cluster that should take no more writes
+    /// Raise an alarm to stop the cluster from accepting writes
     #[command(after_help = "Example:\n  althing alarm raise corrupt")]
     Raise(OneAlarm),
-    /// Clear alarms, when what they tell of is mended
+    /// Clear alarms after fixing their cause
     #[command(after_help = "Example:\n  althing alarm clear nospace")]
     Clear(SomeAlarms),
 }
@@ -33,10 +33,10 @@ pub(crate) enum AlarmCommand {
 /// One alarm.
 #[derive(Args, Debug)]
 pub(crate) struct OneAlarm {
-    /// What is wrong: `nospace` refuses what takes space, `corrupt` all writes
+    /// `nospace` rejects writes that need space; `corrupt` rejects all writes
     #[arg(value_parser = input::variant::<Kind>())]
     kind: Kind,
-    /// With which member: its number in hex, as `althing status -o json` shows it [default: none]
+    /// ID of the affected member, in hex [default: none]
     #[arg(long, value_name = "ID", value_parser = member)]
     member: Option<u64>,
 }
@@ -44,10 +44,10 @@ pub(crate) struct OneAlarm {
 /// Those of the alarms that are raised.
 #[derive(Args, Debug)]
 pub(crate) struct SomeAlarms {
-    /// Only those of this kind
+    /// Clear only alarms of this kind
     #[arg(value_parser = input::variant::<Kind>())]
     kind: Option<Kind>,
-    /// Only those of this member: its number in hex, as `althing alarm list` shows it
+    /// Clear only alarms of this member ID, in hex
     #[arg(long, value_name = "ID", value_parser = member)]
     member: Option<u64>,
 }
@@ -115,11 +115,8 @@ async fn clear(client: &Client, some: &SomeAlarms) -> Result<Vec<AlarmMember>, F
         let left = ask(client, AlarmRequest::default(), Effect::Read).await?;
         if unchanged.iter().any(|alarm| left.contains(alarm)) {
             // Others are over when somebody says so; this one says how things are.
-            return Err(Failure::new(
-                failure::Kind::Other,
-                "a member still has no room for writes",
-            )
-            .hint("delete keys and `althing compact`, or serve with a larger --quota"));
+            return Err(Failure::new(failure::Kind::Other, "a member is still out of space")
+                .hint("delete keys and run `althing compact`, or restart with a larger --quota"));
         }
     }
     Ok(cleared)
@@ -184,5 +181,5 @@ fn show(
 fn member(text: &str) -> Result<u64, String> {
     let text = &input::normalize(text);
     let digits = text.strip_prefix("0x").unwrap_or(text);
-    u64::from_str_radix(digits, 16).map_err(|_| "expected a number in hex".to_owned())
+    u64::from_str_radix(digits, 16).map_err(|_| "expected a hexadecimal number".to_owned())
 }

@@ -35,15 +35,9 @@ use crate::users::role::RoleCommand;
 use crate::users::user::UserCommand;
 use crate::watch::WatchArguments;
 
-const EXIT_CODES: &str = "\
-Exit codes: 0 done, 1 other, 2 usage, 3 not found, 4 comparison failed, 5 unreachable,
-            6 outcome unknown (timeout), 7 no leader, 8 permission denied, 9 lock lost,
-            10 lock not obtained in time, 11 this node was removed from its cluster; lock and elect
-            pass the exit code of their command on, 128 + N after signal N";
-
-/// A replicated store with the API of etcd, and the commands to use it.
+/// Distributed locks, elections and transactions, and an etcd-compatible server
 #[derive(Debug, Parser)]
-#[command(name = "althing", version, after_help = EXIT_CODES, max_term_width = 100)]
+#[command(name = "althing", version, max_term_width = 100)]
 pub(crate) struct Arguments {
     #[command(flatten)]
     pub(crate) global: GlobalArguments,
@@ -54,73 +48,73 @@ pub(crate) struct Arguments {
 /// What there is to do.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
-    /// Run a whole cluster on this machine, to try things with
+    /// Run a local cluster for development
     Dev(DevArguments),
     /// Run one node of a cluster
     Serve(Box<ServeArguments>),
     /// Read and write keys
     #[command(subcommand)]
     Kv(KvCommand),
-    /// Tell of every change of a key, or of a range of keys
+    /// Print changes to keys as they happen
     Watch(WatchArguments),
-    /// Begin, keep and end leases
+    /// Grant, renew and revoke leases
     #[command(subcommand)]
     Lease(LeaseCommand),
-    /// Hold a lock, and run a command under it
+    /// Acquire a lock and run a command while holding it
     Lock(LockArguments),
-    /// Show who holds what, on any engine, and who waits for it
+    /// List locks with their holders and waiters
     Locks(LocksArguments),
-    /// Stand for an election, and run a command while leading; or see who leads
+    /// Run a command as the elected leader, or show the leader
     Elect(ElectArguments),
-    /// Make transactions whole that span databases or services, and find what others left half done
+    /// Run and recover transactions across services and databases
     #[command(subcommand)]
     Txn(TxnCommand),
-    /// Show every node of the cluster: who leads, who lags
+    /// Show the role, term and lag of each node
     Status(StatusArguments),
-    /// Say who belongs to the cluster, and who leads it
+    /// Manage cluster members and transfer leadership
     #[command(subcommand)]
     Member(MemberCommand),
-    /// Ask every endpoint whether it can serve
+    /// Check the health of each endpoint
     Health(HealthArguments),
-    /// See, raise and clear alarms
+    /// List, raise and clear alarms
     #[command(subcommand)]
     Alarm(AlarmCommand),
-    /// Save a cluster's state to a file, and found another cluster on it
+    /// Back up and restore a cluster
     #[command(subcommand)]
     Snapshot(SnapshotCommand),
-    /// Forget the history before a revision
+    /// Compact (delete) history older than a revision
     Compact(CompactArguments),
-    /// Look after users, once nobody else may do everything
+    /// Manage users
     #[command(subcommand)]
     User(UserCommand),
-    /// Look after roles: what who has them may do
+    /// Manage roles and their permissions
     #[command(subcommand)]
     Role(RoleCommand),
-    /// Let users count, or not
+    /// Turn authentication on or off
     #[command(subcommand)]
     Auth(AuthCommand),
-    /// Make the certificates of a cluster, for TLS
+    /// Create TLS certificates
     #[command(subcommand)]
     Certificate(CertificateCommand),
-    /// Ask which node owns a key, and what moves when the nodes change
+    /// Look up keys and plan changes on a consistent-hash ring
     #[command(subcommand)]
     Ring(RingCommand),
-    /// Live simulated lives of a cluster, and look for what goes wrong
+    /// Run randomized failure simulations of a cluster
     Sim(SimArguments),
-    /// Print the version of this command
+    /// Print the version
     Version,
-    /// Print the completions for a shell
+    /// Print a shell completion script
     #[command(after_help = "Example:\n  althing completions bash > \
         ~/.local/share/bash-completion/completions/althing")]
     Completions {
-        /// The shell
+        /// Target shell
         #[arg(value_parser = input::variant::<Shell>())]
         shell: Shell,
     },
-    /// Write the manual pages, one for every command
+    /// Write a man page for each command
     #[command(after_help = "Example:\n  althing manual ~/.local/share/man/man1")]
     Manual {
-        /// The folder to write them to
+        /// Output folder
         folder: PathBuf,
     },
 }
@@ -128,28 +122,31 @@ pub(crate) enum Command {
 /// What every command takes.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct GlobalArguments {
-    /// The servers to ask, in this order until one answers, with commas between; with https://
-    /// before each they are reached under TLS
-    /// [env: ALTHING_ENDPOINTS, else ETCDCTL_ENDPOINTS] [default: 127.0.0.1:2379]
+    /// Servers to try, in order [default: 127.0.0.1:2379]
     #[arg(long, global = true, value_name = "HOST:PORT,..", help_heading = "Global options")]
     endpoints: Option<String>,
-    /// The shape of results and errors; table on a terminal and raw in a pipe unless it is given
+    /// table, json or raw [default: table on a terminal, else raw]
     #[arg(
         short,
         long,
         global = true,
+        value_name = "FORMAT",
         value_parser = input::variant::<Format>(),
+        hide_possible_values = true,
         env = "ALTHING_OUTPUT",
+        hide_env = true,
         help_heading = "Global options"
     )]
     output: Option<Format>,
-    /// How long to wait for an answer, as in 500ms, 5s or 2m
+    /// Request timeout, e.g. 500ms or 2m
     #[arg(
         long,
         global = true,
+        value_name = "TIME",
         value_parser = duration::parse,
         default_value = "5s",
         env = "ALTHING_TIMEOUT",
+        hide_env = true,
         help_heading = "Global options"
     )]
     timeout: Duration,
@@ -180,7 +177,7 @@ impl GlobalArguments {
         let said = sources.into_iter().find_map(|(name, value)| Some((name, value?)));
         let (source, list) = said.unwrap_or_else(|| ("default", "127.0.0.1:2379".to_owned()));
         let (endpoints, is_secure) = Address::endpoints(&list).map_err(|cause| {
-            Failure::usage(format!("the endpoints in {source} cannot be read")).cause(cause)
+            Failure::usage(format!("invalid endpoints in {source}")).cause(cause)
         })?;
         let credentials = Credentials::find(&self.user)?;
         let transport = Transport::new(&self.tls, credentials, is_secure)?;
@@ -211,5 +208,37 @@ mod tests {
             command.get_subcommands().for_each(visit);
         }
         visit(&Arguments::command());
+    }
+
+    fn parse(line: &str) -> Result<String, clap::Error> {
+        let arguments = Arguments::try_parse_from(format!("althing {line}").split(' '))?;
+        Ok(format!("{:?}", arguments.command))
+    }
+
+    #[test]
+    fn old_names_are_aliases_of_the_new_ones() {
+        for (old, new, parsed) in [
+            ("lock a --ttl 7s", "lock a --lease 7s", "lease: 7s"),
+            ("elect a b --ttl 7s", "elect a b --lease 7s", "lease: 7s"),
+            ("member lead n2", "member move-leader n2", "MoveLeader"),
+            ("sim --storm 7s", "sim --fault-duration 7s", "fault_duration: 7s"),
+            ("sim --operations 7", "sim --request-rate 7", "request_rate: Some(7)"),
+        ] {
+            let command = parse(new).expect(new);
+            assert!(command.contains(parsed), "{command}");
+            assert_eq!(parse(old).expect(old), command);
+        }
+    }
+
+    #[test]
+    fn lock_and_elect_take_the_same_options() {
+        for command in ["lock a", "elect a b"] {
+            let parse = |options| parse(&format!("{command} {options}"));
+            let parsed = parse("--wait 3s").expect(command);
+            assert!(parsed.contains("lease: 10s") && parsed.contains("wait: Some(3s)"), "{parsed}");
+            assert!(parse("--no-wait").expect(command).contains("no_wait: true"));
+            assert!(parse("--wait 3s --no-wait").is_err());
+            assert!(parse("--lease 3s --ttl 4s").is_err());
+        }
     }
 }

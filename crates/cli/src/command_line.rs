@@ -2,14 +2,15 @@
 
 use std::ffi::OsString;
 
-use clap::{CommandFactory as _, FromArgMatches as _};
+use clap::FromArgMatches as _;
 
 use crate::arguments::{Arguments, Command};
+use crate::help;
 
 /// Parses the arguments of this process.
 pub(crate) fn parse() -> Result<Arguments, clap::Error> {
     let words: Vec<OsString> = std::env::args_os().collect();
-    parse_with(allow_negative_names(Arguments::command()), &words)
+    parse_with(allow_negative_names(help::grammar()), &words)
         .or_else(|error| parse_names_after_dashes(&words).ok_or(error))
 }
 
@@ -36,7 +37,7 @@ fn parse_names_after_dashes(words: &[OsString]) -> Option<Arguments> {
         // `lock -- COMMAND` lacks a name. It must not hold a lock named after the command.
         _ => return None,
     };
-    let grammar = allow_negative_names(Arguments::command())
+    let grammar = allow_negative_names(help::grammar())
         .mut_subcommands(|command| command.mut_args(|argument| argument.last(false)));
     let mut arguments = parse_with(grammar, head).ok()?;
     let command = match &mut arguments.command {

@@ -15,21 +15,21 @@ use crate::output::{Format, print_json, print_line};
 /// Arguments of `althing compact`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-What keys were before that revision can be read no more, and no watch can begin there; what they are
-stays. A cluster does it by itself as its --retention says, so that this is for those that keep all.
+After compaction, reads and watches of older revisions fail. Current values are not affected.
+Servers compact automatically according to --retention, so this is mainly for `--retention all`.
 
 Examples:
   althing compact 1200
-  althing compact --keep 10000      all but the last 10,000 revisions")]
+  althing compact --keep 10000      keep the last 10,000 revisions")]
 pub(crate) struct CompactArguments {
-    /// Forget what is older than this revision
+    /// Delete history older than this revision
     #[arg(
         required_unless_present = "keep",
         conflicts_with = "keep",
         value_parser = Tolerant(clap::value_parser!(i64).range(1..))
     )]
     revision: Option<i64>,
-    /// Forget all but so many revisions
+    /// Keep only this number of recent revisions
     #[arg(long, value_name = "COUNT", value_parser = Tolerant(clap::value_parser!(i64).range(0..)))]
     keep: Option<i64>,
 }

@@ -46,7 +46,7 @@ fn is_bare(text: &str) -> bool {
 }
 
 fn expected(text: &str) -> String {
-    format!("`{text}` is no length of time; write for example 150ms, 5s or 2m")
+    format!("`{text}` is not a duration; write for example 150ms, 5s or 2m")
 }
 
 /// The shortest form that [`parse`] reads back.

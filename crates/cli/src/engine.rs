@@ -17,9 +17,9 @@ use crate::status::ask_status;
 /// Which engine.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct EngineArguments {
-    /// The engine to use in place of the cluster: redis://HOST, postgres://USER@HOST/DB,
-    /// mysql://.., zookeeper://A,B,C, etcd://A,B,C or sqlite:FILE. Where it has a password, say it
-    /// in the environment: everybody on this machine can read a command line
+    /// Use this engine instead of the cluster: redis://HOST, postgres://USER@HOST/DB,
+    /// mysql://USER@HOST/DB, zookeeper://A,B,C, etcd://A,B,C or sqlite:FILE. Put a URL with a
+    /// password in the environment: other users can read command lines
     #[arg(long, value_name = "URL", env = "ALTHING_ENGINE", hide_env_values = true)]
     engine: Option<String>,
 }
@@ -64,7 +64,7 @@ impl EngineArguments {
                 return Err(previous.unwrap_or(failure));
             }
             if previous.is_none() && global.format() != Format::Json {
-                warn(&format!("{}; retrying until --wait is over", failure.message));
+                warn(&format!("{}; retrying until --wait expires", failure.message));
             }
             previous = Some(failure);
             tokio::time::sleep(RETRY_PAUSE.min(left)).await;
@@ -107,8 +107,10 @@ impl Target {
         };
         let althing = open(url.clone(), limit.min(global.timeout())).await?;
         if althing.guarantees().reach == Reach::Process {
-            return Err(Failure::usage("that engine is for one process, and this one ends soon")
-                .hint("on one machine `sqlite:FILE` is for all processes"));
+            return Err(Failure::usage(
+                "an in-process engine cannot be shared with other processes",
+            )
+            .hint("use `sqlite:FILE` to coordinate processes on one machine"));
         }
         Ok(althing)
     }
@@ -120,8 +122,8 @@ const LAST_QUESTION: Duration = Duration::from_secs(1);
 async fn open(url: EngineUrl, limit: Duration) -> Result<Althing, Failure> {
     let opened = timeout(limit, Althing::open(url)).await;
     let althing = opened.map_err(|_| {
-        let message = format!("no server has answered in {limit:?}");
-        let hint = "is it there? --timeout, and --wait of a lock, say how long to wait for it";
+        let message = format!("timed out after {limit:?} waiting for a server");
+        let hint = "check that the server is running, or raise --timeout (and --wait, if set)";
         Failure::new(Kind::Unreachable, message).hint(hint)
     })?;
     Ok(althing?)
@@ -133,7 +135,7 @@ async fn in_own_words(client: &Client, limit: Duration) -> Option<Failure> {
     match timeout(limit, client.call(Effect::Read, ask_status)).await.ok()? {
         Ok(status) if status.leader == 0 => Some(
             Failure::new(Kind::NoLeader, "the cluster has no leader")
-                .hint("`althing status` shows which nodes are up; more than half must be"),
+                .hint("`althing status` shows which nodes are up; a majority is required"),
         ),
         Ok(_) => None,
         // etcd can reserve the status for root, so this denial is not why opening failed.

@@ -19,9 +19,9 @@ use crate::status::ask_status;
 /// Arguments of `althing health`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Asks every endpoint for a linearizable read, which takes a leader that most nodes follow, and for
-its alarms, which only users are told where users count. Exits with 0 where all endpoints are well,
-with 5 where none can be reached, with 1 otherwise.
+Sends each endpoint a linearizable read, which needs a leader with a quorum, and checks for alarms.
+If authentication is enabled, checking alarms requires a user. Exits with 0 if all endpoints are
+healthy, 5 if all are unreachable, and 1 otherwise.
 
 Examples:
   althing health
@@ -77,7 +77,7 @@ impl Health {
             // Older servers list alarms for root only, but show them in every user's status.
             None => match answered(client.call(Effect::Read, ask_status).await)? {
                 Some(status) => status.errors.iter().filter_map(|it| alarm_in(it)).collect(),
-                None => return Ok("its alarms are shown to users only"),
+                None => return Ok("alarms not checked: authentication required"),
             },
         };
         if names.is_empty() {
@@ -138,7 +138,7 @@ fn show(all: &[Health], format: Format) -> Result<(), Failure> {
             print(lines.collect::<String>().as_bytes())
         }
         Format::Table => {
-            let mut table = output::table(&["endpoint", "health", "took", "why"]);
+            let mut table = output::table(&["endpoint", "health", "took", "detail"]);
             table.add_rows(all.iter().map(Health::row));
             print(output::table_text(&table).as_bytes())
         }

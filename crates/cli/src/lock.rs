@@ -18,45 +18,45 @@ use crate::{Outcome, duration};
 /// Arguments of `althing lock`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-The lock is held on the cluster, where users of etcd's client and its lock service stand in the
-same line, or on another engine with --engine. Its lease is kept alive while the command runs.
-When the lock is lost, or may be because no server has confirmed the lease in time, the command is
-told to end (SIGTERM), and killed before another can hold the lock; the exit code is then 9. Signals
-are forwarded to the command. If this program is killed, the command is killed too. Its children
-end with it, unless it runs on a terminal. If this program is stopped, the command keeps running.
+Exits with the command's exit code, or 128 + N if signal N ended it. Without a command, prints the
+fencing token and holds the lock until Ctrl-C. On the cluster, locks are compatible with etcd's
+client library and lock service.
 
-The command finds in its environment ALTHING_LOCK_NAME, _TOKEN and _LEASE, and _KEY where the
-engine has a name for the place. The token grows
-from holder to holder: whatever the command writes to should remember the highest it has seen and
-refuse lower ones, because no lock can stop a write that is already on its way.
+The lease is renewed while the command runs. If the lock is lost, or a renewal is not confirmed in
+time, the command receives SIGTERM and is killed before another process can acquire the lock. The
+exit code is then 9.
 
-A lock keeps commands apart: of two that are started one after the other both run. For once a night
-let the command remember the day, as in the last example.
+Signals are forwarded to the command. If althing is killed, the command is killed too, as are its
+children unless it runs on a terminal. If althing is suspended, the command keeps running.
 
-The exit code is the command's, 128 + N where signal N ended it. Without a command the key and the
-token are printed, and the lock is held until Ctrl-C.
+The command's environment has ALTHING_LOCK_NAME, _TOKEN, _LEASE and, on engines with keys, _KEY.
+The fencing token increases with each holder. No lock can stop a write that is already in flight,
+so the protected system should reject tokens lower than the highest it has seen.
+
+A lock prevents concurrent runs, not repeated ones. To run a job once a day, record the day.
 
 Examples:
   althing lock jobs/nightly -- ./backup.sh
   althing lock jobs/nightly --no-wait -- sh -c 'echo my token is $ALTHING_LOCK_TOKEN'
-  althing lock jobs/nightly --ttl 30s --wait 5m -- ./backup.sh
+  althing lock jobs/nightly --lease 30s --wait 5m -- ./backup.sh
   althing lock jobs/nightly --engine redis://localhost -- ./backup.sh
   althing lock --no-wait -E 0 -- -name-with-a-dash -- ./backup.sh
   althing lock jobs/nightly -o json
   althing lock jobs/nightly -- sh -c '[ \"$(althing kv get jobs/day)\" = \"$1\" ] ||
     { ./backup.sh && althing kv put jobs/day \"$1\"; }' sh \"$(date +%F)\"")]
 pub(crate) struct LockArguments {
-    /// The lock's name
+    /// Lock name
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     name: String,
-    /// How long the lock outlives a holder that was killed or cut off
-    #[arg(long, value_parser = duration::parse, default_value = "10s")]
-    ttl: Duration,
+    /// Lease duration: how long a crashed holder keeps the lock
+    #[arg(long, alias = "ttl", value_name = "TIME", default_value = "10s")]
+    #[arg(value_parser = duration::parse)]
+    lease: Duration,
     #[command(flatten)]
     wait: WaitArguments,
     #[command(flatten)]
     engine: EngineArguments,
-    /// What to run while the lock is held
+    /// Command to run while holding the lock
     #[arg(last = true, value_name = "COMMAND")]
     pub(crate) command: Vec<OsString>,
 }
@@ -70,7 +70,7 @@ pub(crate) async fn run(
     let althing = wait.connect(global, &arguments.engine).await?;
     // Before this there is nothing to be given back, and a signal may end us as any program.
     let mut signals = Signals::listen_to_all()?;
-    let request = althing.lock(&arguments.name).acquire().lease(arguments.ttl);
+    let request = althing.lock(&arguments.name).acquire().lease(arguments.lease);
     let held = match Held::acquire(althing, wait.limit(request), &mut signals).await {
         Ok(Acquired::Held(held)) => held,
         Ok(Acquired::Interrupted(code)) => return Ok(Outcome::Exit(code)),

@@ -18,19 +18,21 @@ use crate::output::{self, Format, json_bytes, print, print_json, printable, prin
 /// Arguments of `althing locks`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Shows locks, read-write locks, semaphores, elections, groups and barriers, each with those who
-stand in its line: the first ones hold it. A semaphore does not know how many permits its users
-think it has.
+Lists locks, read-write locks, semaphores, elections, groups and barriers with their wait queues.
+The state of a member is `holds` or `waits`. It is `there` in a group, and `in line` in a semaphore
+because only its clients know the number of permits.
+
+If the engine or your permissions do not allow listing, PREFIX is looked up as an exact name.
 
 Examples:
   althing locks --engine redis://localhost
   althing locks jobs/ --kind lock
   althing locks -o json | jq '.lines[].places[] | select(.state == \"waits\")'")]
 pub(crate) struct LocksArguments {
-    /// Only names that begin with this; exactly this one where not all can be listed
+    /// List only names with this prefix
     #[arg(default_value = "")]
     prefix: String,
-    /// Only this kind: lock, rwlock, semaphore, election, group or barrier
+    /// List only this kind: lock, rwlock, semaphore, election, group or barrier
     #[arg(long, value_parser = kind)]
     kind: Option<Kind>,
     #[command(flatten)]
@@ -64,7 +66,7 @@ pub(crate) async fn run(
             if global.format() == Format::Table {
                 let name = printable(arguments.prefix.as_bytes());
                 // Where nobody listens there is nobody to tell.
-                let _ = writeln!(io::stderr(), "not all can be listed: this is `{name}` alone");
+                let _ = writeln!(io::stderr(), "cannot list all names; showing only `{name}`");
             }
             shown
         }
@@ -143,7 +145,7 @@ fn as_json(lines: &[(Resource, Vec<(Member, State)>)]) -> Value {
 
 fn as_table(lines: &[(Resource, Vec<(Member, State)>)]) -> String {
     const OWNER_COLUMNS_MAX: usize = 40;
-    let mut table = output::table(&["kind", "name", "state", "owner", "for", "token"]);
+    let mut table = output::table(&["kind", "name", "state", "owner", "age", "token"]);
     for (line, places) in lines {
         for (place, state) in places {
             let age = place.age.map_or_else(|| "-".to_owned(), rounded);

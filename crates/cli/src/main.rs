@@ -18,6 +18,7 @@ mod engine;
 mod failure;
 mod health;
 mod held;
+mod help;
 mod input;
 mod interruption;
 mod kv;
@@ -43,8 +44,6 @@ mod watch;
 
 use std::path::Path;
 use std::process::ExitCode;
-
-use clap::CommandFactory as _;
 
 use crate::arguments::{Arguments, Command, GlobalArguments};
 use crate::failure::{Failure, Kind};
@@ -116,7 +115,7 @@ fn run(arguments: Arguments) -> Result<Outcome, Failure> {
         Command::Version => version(global),
         Command::Completions { shell } => {
             let mut script = Vec::new();
-            clap_complete::generate(shell, &mut Arguments::command(), "althing", &mut script);
+            clap_complete::generate(shell, &mut help::grammar(), "althing", &mut script);
             print(&script).map(|()| Outcome::Done)
         }
         Command::Manual { folder } => manual(&folder),
@@ -127,7 +126,7 @@ fn run(arguments: Arguments) -> Result<Outcome, Failure> {
 fn wait<T>(command: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| {
-        Failure::new(Kind::Other, "cannot start the runtime that waits for answers").cause(error)
+        Failure::new(Kind::Other, "cannot start the async runtime").cause(error)
     })?;
     let outcome = runtime.block_on(command);
     // What still blocks was given up on; the process must not wait for it.
@@ -140,7 +139,7 @@ fn manual(folder: &Path) -> Result<Outcome, Failure> {
         Failure::new(Kind::Other, format!("cannot write to {}", folder.display())).cause(error)
     };
     std::fs::create_dir_all(folder).map_err(cannot)?;
-    clap_mangen::generate_to(Arguments::command(), folder).map_err(cannot)?;
+    clap_mangen::generate_to(help::grammar(), folder).map_err(cannot)?;
     Ok(Outcome::Done)
 }
 
@@ -148,7 +147,7 @@ fn version(global: &GlobalArguments) -> Result<Outcome, Failure> {
     let version = env!("CARGO_PKG_VERSION");
     match global.format() {
         Format::Json => print_json(serde_json::json!({ "version": version, "api": "etcd v3" }))?,
-        Format::Table => print_line(format!("althing {version} (API of etcd v3)"))?,
+        Format::Table => print_line(format!("althing {version} (etcd v3 API)"))?,
         Format::Raw => print_line(version)?,
     }
     Ok(Outcome::Done)

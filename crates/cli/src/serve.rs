@@ -56,13 +56,13 @@ async fn serve(settings: Settings) -> Result<Outcome, Failure> {
         started = starting => started.unwrap_or(Err(NodeError::Panicked)),
         // It has begun nothing that others rely on.
         _ = stop.received() => {
-            tracing::info!("stops before it has started");
+            tracing::info!("stopped during startup");
             return Ok(Outcome::Done);
         }
     };
     let mut node = started.map_err(|error| failure(&data, &error))?;
     tracing::info!(
-        "{name} serves clients at {}, data in {}",
+        "{name} is serving clients at {}, data in {}",
         node.client_address(),
         data.display()
     );
@@ -72,7 +72,7 @@ async fn serve(settings: Settings) -> Result<Outcome, Failure> {
         let served = serve_monitoring(listener, node.handle().clone(), std::future::pending());
         tokio::spawn(async move {
             let ended = served.await;
-            ended.unwrap_or_else(|error| tracing::error!("monitoring is told nothing: {error}"));
+            ended.unwrap_or_else(|error| tracing::error!("the metrics listener failed: {error}"));
         });
     }
     tokio::select! {
@@ -83,7 +83,7 @@ async fn serve(settings: Settings) -> Result<Outcome, Failure> {
             }
             ended.map_err(|error| failure(&data, &error))?;
         }
-        _ = stop.received() => tracing::info!("stops"),
+        _ = stop.received() => tracing::info!("shutting down"),
     }
     // The others need not find out that their leader is gone. If none of them can lead, they will.
     tokio::select! {
@@ -101,7 +101,7 @@ async fn serve(settings: Settings) -> Result<Outcome, Failure> {
 /// The end of a process that was told to stop while it could not stop in order. What was
 /// acknowledged is safe all the same.
 pub(crate) fn impatient() -> Failure {
-    Failure::new(Kind::Other, "stopped at once, without waiting for what was under way")
+    Failure::new(Kind::Other, "forced shutdown: did not wait for requests in progress")
 }
 
 /// The settings of the node, in its own words.
@@ -147,8 +147,8 @@ pub(crate) fn connections(wanted: usize, nodes: usize) -> usize {
     let possible = usize::try_from(share).unwrap_or(usize::MAX).max(1);
     if possible < wanted {
         tracing::warn!(
-            "{possible} clients at a time instead of {wanted}: this process may open no more files \
-             (ulimit -n)"
+            "limiting client connections to {possible} instead of {wanted}: the open file limit \
+             is too low (ulimit -n)"
         );
     }
     possible.min(wanted)
@@ -182,7 +182,7 @@ fn open_audit_log(path: &Path) -> Result<File, Failure> {
     file.map_err(|error| {
         Failure::new(Kind::Other, format!("cannot write the audit log {}", path.display()))
             .cause(error)
-            .hint("name another file with --audit-log")
+            .hint("choose another file with --audit-log")
     })
 }
 
@@ -190,7 +190,9 @@ fn open_audit_log(path: &Path) -> Result<File, Failure> {
 pub(crate) fn bind(address: &Address, flag: &str) -> Result<TcpListener, Failure> {
     TcpListener::bind(address.to_string()).map_err(|error| {
         let hint = match error.kind() {
-            std::io::ErrorKind::AddrInUse => "stop what listens there, or choose another port",
+            std::io::ErrorKind::AddrInUse => {
+                "stop the process that uses this port, or choose another port"
+            }
             _ => "check the address",
         };
         Failure::new(Kind::Other, format!("cannot listen on {address}"))
@@ -204,63 +206,68 @@ pub(crate) fn failure(data: &Path, error: &NodeError) -> Failure {
     let folder = data.display();
     let (message, hint) = match error {
         NodeError::Removed => {
-            let message = format!("the cluster removed this node, for good ({folder})");
+            let message = format!("this node was removed from the cluster ({folder})");
             return Failure::new(Kind::Removed, message)
-                .cause("its member is gone, and the cluster goes on without it")
+                .cause("a removed member cannot rejoin with its old data")
                 .hint(
-                    "`althing member add` it anew, and start it with --join and an empty --data",
+                    "run `althing member add`, then start the node with --join and an empty --data",
                 );
         }
-        NodeError::Settings(_) => ("the settings contradict themselves", "althing serve --help"),
+        NodeError::Settings(_) => ("the settings are inconsistent", "althing serve --help"),
         NodeError::Tls(_) => {
-            let message = "a certificate, its key or an authority cannot be used";
+            let message = "cannot load a TLS certificate, key or CA";
             return Failure::new(Kind::Other, message)
                 .cause(error)
-                .hint("`althing certificate` makes those that can");
+                .hint("`althing certificate` creates valid certificates");
         }
         NodeError::Open(OpenError::OtherProtocol { found, .. }) => {
-            let message = format!("the data folder is one of {found} ({folder})");
+            let message =
+                format!("the data folder was created with the protocol {found} ({folder})");
             return Failure::new(Kind::Other, message).cause(error).hint(format!(
-                "go on with --consensus {found}, or choose an empty folder with --data"
+                "start with --consensus {found}, or choose an empty folder with --data"
             ));
         }
         NodeError::Open(error) => unusable(error),
         NodeError::Snapshot(_) => (UNUSABLE, ANEW),
         NodeError::Founder(_) => (
-            "this member cannot join the cluster that it founded",
-            "start it with --initial-cluster, as before; or with an empty --data, if it was \
-             removed and added anew",
+            "an initial member cannot be started with --join",
+            "start it with --initial-cluster, as before; if it was removed and added again, use \
+             an empty --data",
         ),
-        NodeError::Start(_) => ("the node cannot start", "check the limits of this process"),
+        NodeError::Start(_) => {
+            ("the node cannot start", "check the resource limits of this process")
+        }
         NodeError::StorageFailed(_) => (
-            "the node stopped because its storage failed; what was acknowledged is safe",
-            "make room or mend the disk, then start the node again",
+            "the node stopped because its storage failed; acknowledged writes are safe",
+            "free disk space or repair the disk, then restart the node",
         ),
         NodeError::DataLost(_) => {
-            let message = format!("this member lost its data, and must not found again ({folder})");
+            let message =
+                format!("this member lost its data and must not bootstrap again ({folder})");
             return Failure::new(Kind::Other, message).cause(error).hint(
-                "put its folder back; or `althing member remove` this member, `althing member add` \
-                 it anew, and start it with --join instead of --initial-cluster. If the others \
-                 were restored from a backup, restore this one from the same",
+                "restore its data folder; or run `althing member remove` and `althing member \
+                 add`, then start it with --join instead of --initial-cluster. If the other \
+                 members were restored from a backup, restore this one from the same backup",
             );
         }
         NodeError::Forgot { .. } => {
-            let message = format!("this member has forgotten what it promised ({folder})");
+            let message =
+                format!("this member's data is older than what it acknowledged ({folder})");
             return Failure::new(Kind::Removed, message).cause(error).hint(
-                "put its newest folder back; or `althing member remove` this member, `althing \
-                 member add` it anew, and start it with an empty folder and --join. If the cluster \
-                 was restored from a backup, a node of the former one is back: stop that one",
+                "restore its latest data folder; or run `althing member remove` and `althing \
+                 member add`, then start it with --join and an empty folder. If the cluster was \
+                 restored from a backup, a node of the old cluster is running: stop that node",
             );
         }
         NodeError::StartedBefore(_) => (
-            "this node cannot join: the member at its address has other data",
-            "start that data, or `althing member remove` the member and add it anew",
+            "this node cannot join: the member at its address has already started with other data",
+            "start it with that data folder, or run `althing member remove` and add it again",
         ),
         NodeError::OtherProtocol(_) => (
             "this node cannot join the cluster",
             "start it with the cluster's --consensus and the cluster's version of althing",
         ),
-        NodeError::Panicked => ("the node stopped on a bug", "report it with the lines above"),
+        NodeError::Panicked => ("the node panicked", "report this bug with the log lines above"),
     };
     Failure::new(Kind::Other, format!("{message} ({folder})")).cause(error).hint(hint)
 }
@@ -269,8 +276,8 @@ pub(crate) fn failure(data: &Path, error: &NodeError) -> Failure {
 const SCRAPE_MAX: Duration = Duration::from_secs(75);
 
 const UNUSABLE: &str = "the data folder cannot be used";
-const ANEW: &str = "`althing member remove` this member, `althing member add` it anew, and start \
-                    it with --join and an empty --data; a node that was alone needs a backup: \
+const ANEW: &str = "run `althing member remove` and `althing member add`, then start the node \
+                    with --join and an empty --data; restore a single-node cluster with \
                     `althing snapshot restore`";
 
 /// What is wrong with a data folder, and what to do. An empty one in its place would found another
@@ -278,13 +285,13 @@ const ANEW: &str = "`althing member remove` this member, `althing member add` it
 fn unusable(error: &OpenError) -> (&'static str, &'static str) {
     match error {
         OpenError::OtherCluster { .. } | OpenError::OtherNode { .. } => (
-            "the data folder is that of another member",
-            "start it with the --name, --initial-cluster, --cluster-token and --write-quorum that \
-             it had before, or with --join if it joined",
+            "the data folder belongs to another member",
+            "start it with its original --name, --initial-cluster, --cluster-token and \
+             --write-quorum, or with --join if it joined",
         ),
-        OpenError::Disk(_) => (UNUSABLE, "make room, or mend the disk"),
+        OpenError::Disk(_) => (UNUSABLE, "free disk space or repair the disk"),
         OpenError::InUse { .. } => {
-            (UNUSABLE, "stop the other process, or name another folder with --data")
+            (UNUSABLE, "stop the other process, or choose another folder with --data")
         }
         OpenError::NewerFormat { .. } => (UNUSABLE, "start it with the version that wrote it"),
         _ => (UNUSABLE, ANEW),

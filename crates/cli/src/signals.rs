@@ -62,9 +62,9 @@ impl Signals {
         let listen = |it: &Signal| Ok((*it, signal(SignalKind::from_raw(it.as_raw()))?));
         let streams: std::io::Result<_> =
             signals.iter().filter(|it| ignored & bit(**it) == 0).map(listen).collect();
-        streams
-            .map(Self)
-            .map_err(|error| Failure::new(Kind::Other, "cannot listen for signals").cause(error))
+        streams.map(Self).map_err(|error| {
+            Failure::new(Kind::Other, "cannot install signal handlers").cause(error)
+        })
     }
 }
 

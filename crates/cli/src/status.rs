@@ -22,18 +22,18 @@ use crate::output::{self, Format, json_text, print, print_part, printable, raw_r
 /// Arguments of `althing status`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Asks an endpoint who belongs to the cluster, and every member how it is. The lag is how many
-entries of the leader's committed log a node has yet to apply. Exits with 7 where no node leads.
+Gets the member list from an endpoint, then queries each member. The lag is the number of committed
+log entries that a node has not applied yet. Exits with 7 if there is no leader.
 
 Examples:
   althing status
   althing status -o json | jq '.nodes[] | select(.lag > 100) | .name'
   althing status --watch 2s")]
 pub(crate) struct StatusArguments {
-    /// Show it again and again, with this pause between, until interrupted
+    /// Refresh at this interval until interrupted; 1s if no value is given
     #[arg(
         long,
-        value_name = "PAUSE",
+        value_name = "TIME",
         num_args = 0..=1,
         default_missing_value = "1s",
         value_parser = duration::parse
@@ -133,12 +133,12 @@ impl Cluster {
         }
         let up = self.nodes.iter().filter(|node| node.status.is_ok()).count();
         let failure = Failure::new(Kind::NoLeader, "the cluster has no leader")
-            .cause(format!("{up} of {} nodes can be reached", self.nodes.len()));
+            .cause(format!("{up} of {} nodes are reachable", self.nodes.len()));
         let enough = self.quorums().map_or_else(
             || "more than half".to_owned(),
             |(write, elect)| write.max(elect).to_string(),
         );
-        Err(failure.hint(format!("start the others: {enough} must be up")))
+        Err(failure.hint(format!("start the other nodes: {enough} must be up")))
     }
 
     fn text(&self, format: Format) -> String {
@@ -158,7 +158,7 @@ impl Cluster {
         let mut text = output::table_text(&table);
         // Both are a majority otherwise, which is what everybody expects.
         if let Some((write, elect)) = self.quorums().filter(|(write, elect)| write != elect) {
-            text += &format!("{write} voters must hold a write, and {elect} elect a leader\n");
+            text += &format!("write quorum {write}, election quorum {elect}\n");
         }
         self.alarms().into_iter().for_each(|alarm| text += &format!("{alarm}\n"));
         text
@@ -239,7 +239,7 @@ impl Node {
     async fn ask(client: Client, member: Member, address: Option<Address>) -> Self {
         let status = match &address {
             Some(address) => client.only(address.clone()).call(Effect::Read, ask_status).await,
-            None => Err(Failure::new(Kind::Unreachable, "it names no address for clients")),
+            None => Err(Failure::new(Kind::Unreachable, "the member has no client address")),
         };
         Self { member, address, status }
     }

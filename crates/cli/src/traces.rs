@@ -30,7 +30,7 @@ impl Traces {
         let exporter = SpanExporter::builder().with_tonic().build().map_err(|error| {
             Failure::new(Kind::Usage, format!("cannot send traces to {ENDPOINT}"))
                 .cause(error)
-                .hint("give it as http://HOST:4317, or leave the variable out")
+                .hint("set it to http://HOST:4317, or unset it")
         })?;
         let mut resource = Resource::builder();
         if std::env::var_os("OTEL_SERVICE_NAME").is_none() {
@@ -58,7 +58,7 @@ impl Traces {
         let Some(provider) = self.0 else { return };
         let ended = tokio::task::spawn_blocking(move || provider.shutdown()).await;
         if let Ok(Err(error)) = ended {
-            tracing::warn!("the last traces were not sent: {error}");
+            tracing::warn!("cannot flush the remaining traces: {error}");
         }
     }
 }

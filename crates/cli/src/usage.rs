@@ -49,7 +49,7 @@ fn etcdctl_command(error: &clap::Error) -> Option<Failure> {
         "put" | "get" | "del" | "delete" => &format!("kv {typed}"),
         "compaction" => "compact",
         "endpoint" => "status",
-        "move-leader" => "member lead",
+        "move-leader" => "member move-leader",
         _ => return None,
     };
     let failure = Failure::usage(format!("there is no command `{typed}`"));

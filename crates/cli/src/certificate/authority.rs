@@ -48,7 +48,7 @@ pub(crate) enum Subject<'a> {
 impl Authority {
     /// Makes an authority in `folder`, which may be missing but must not hold one.
     pub(crate) fn make(folder: &Path, days: i64) -> Result<Self, Failure> {
-        std::fs::create_dir_all(folder).map_err(|error| cannot("make", folder, &error))?;
+        std::fs::create_dir_all(folder).map_err(|error| cannot("create", folder, &error))?;
         let key = KeyPair::generate().map_err(refused)?;
         let mut params = CertificateParams::default();
         // Two authorities of one name would be taken for each other, and found to be lying.
@@ -66,7 +66,7 @@ impl Authority {
     /// The authority that was made in `folder`.
     pub(crate) fn open(folder: &Path) -> Result<Self, Failure> {
         let pair = pair(folder, "ca");
-        let hint = "make an authority with `althing certificate authority`";
+        let hint = "create a certificate authority with `althing certificate authority`";
         let read = |path: &Path| {
             input::read_pem(path).map_err(|error| cannot("read", path, &error).hint(hint))
         };
@@ -100,7 +100,7 @@ impl Authority {
             Subject::Client { name } => (name, &[][..], vec![ExtendedKeyUsagePurpose::ClientAuth]),
         };
         let mut params = CertificateParams::new(hosts).map_err(|error| {
-            Failure::usage("a certificate cannot be made for these hosts").cause(error)
+            Failure::usage("cannot create a certificate for these hosts").cause(error)
         })?;
         params.distinguished_name.push(DnType::CommonName, *name);
         params.extended_key_usages = usages;
@@ -133,8 +133,9 @@ fn pair(folder: &Path, name: &str) -> Pair {
 fn write(pair: &Pair, certificate: &str, key: &str, may_replace: bool) -> Result<(), Failure> {
     for path in [&pair.key, &pair.certificate] {
         if path.exists() && !may_replace {
-            return Err(Failure::usage(format!("{} is there already", path.display()))
-                .hint("choose another --folder; certificates, but no authority, take --replace"));
+            return Err(Failure::usage(format!("{} already exists", path.display())).hint(
+                "choose another --folder, or use --replace for a node or client certificate",
+            ));
         }
     }
     for (path, text, mode) in [(&pair.key, key, 0o600), (&pair.certificate, certificate, 0o644)] {
@@ -161,5 +162,5 @@ fn cannot(what: &str, path: &Path, error: &dyn std::fmt::Display) -> Failure {
 }
 
 fn refused(error: rcgen::Error) -> Failure {
-    Failure::new(Kind::Other, "the certificate cannot be made").cause(error)
+    Failure::new(Kind::Other, "cannot create the certificate").cause(error)
 }

@@ -21,33 +21,33 @@ pub(crate) const OWN_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 /// What `althing certificate` can do.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
-An authority vouches for the nodes and the clients of a cluster. Make it once, and keep ca.key away
-from the nodes: who has it can be anybody. Every node gets ca.crt and its own two files, which it
-reads again when they change, so that --replace renews a certificate under it.
+Create the certificate authority (CA) once, then a certificate for each node and client. Keep ca.key
+off the nodes: it can sign a certificate for any identity. Each node needs ca.crt and its own
+certificate and key. Nodes reload changed files, so --replace renews without a restart.
 
 Examples:
   althing certificate authority
   althing certificate node n1 --hosts 10.0.0.1,n1.example
   althing certificate client app
   althing --endpoints https://10.0.0.1:2379 --cacert certificates/ca.crt \\
-      --cert certificates/app.crt --key certificates/app.key status")]
+          --cert certificates/app.crt --key certificates/app.key status")]
 pub(crate) enum CertificateCommand {
-    /// Make the authority of a cluster: ca.crt to trust, ca.key to keep
+    /// Create a certificate authority: ca.crt and ca.key
     #[command(after_help = "Example:\n  althing certificate authority --folder certificates")]
     Authority {
         #[command(flatten)]
         place: Place,
-        /// How many days it is good for
+        /// Validity period in days
         #[arg(long, default_value = "3650", value_parser = days())]
         days: i64,
     },
-    /// Make the certificate of a node: NAME.crt and NAME.key
+    /// Create a node certificate: NAME.crt and NAME.key
     #[command(after_help = "Example:\n  althing certificate node n1 --hosts 10.0.0.1,n1.example")]
     Node {
-        /// The node, which names the files
+        /// Node name, also used for the file names
         #[arg(value_parser = file_name)]
         name: String,
-        /// Where it is found: DNS names and IP addresses; localhost is one by itself
+        /// DNS names and IP addresses of the node; localhost is always included
         #[arg(long, value_name = "HOST,..", value_parser = hosts)]
         hosts: Vec<Box<[String]>>,
         #[command(flatten)]
@@ -55,10 +55,10 @@ pub(crate) enum CertificateCommand {
         #[command(flatten)]
         validity: Validity,
     },
-    /// Make the certificate of a client: NAME.crt and NAME.key
+    /// Create a client certificate: NAME.crt and NAME.key
     #[command(after_help = "Example:\n  althing certificate client app --days 30 --replace")]
     Client {
-        /// The client, which names the files too
+        /// Client name, also used for the file names
         #[arg(value_parser = file_name)]
         name: String,
         #[command(flatten)]
@@ -71,7 +71,7 @@ pub(crate) enum CertificateCommand {
 /// Where the files are.
 #[derive(Args, Debug)]
 pub(crate) struct Place {
-    /// The folder of the authority and of what it vouches for
+    /// Folder of the certificate authority and the certificates
     #[arg(long, default_value = "certificates")]
     folder: PathBuf,
 }
@@ -79,10 +79,10 @@ pub(crate) struct Place {
 /// How long a certificate is good, and whether it follows another.
 #[derive(Args, Debug)]
 pub(crate) struct Validity {
-    /// How many days it is good for
+    /// Validity period in days
     #[arg(long, default_value = "365", value_parser = days())]
     days: i64,
-    /// Replace the files if they are there
+    /// Overwrite existing files
     #[arg(long)]
     replace: bool,
 }
@@ -139,7 +139,9 @@ fn host(text: &str) -> Result<String, String> {
 fn file_name(text: &str) -> Result<String, String> {
     let is_fine = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
     if text.is_empty() || text.starts_with('.') || !text.chars().all(is_fine) || text == "ca" {
-        return Err("expected a word of letters, digits, `-`, `_` and `.`, and not `ca`".to_owned());
+        return Err(
+            "expected a name of letters, digits, `-`, `_` and `.`, other than `ca`".to_owned()
+        );
     }
     Ok(text.to_owned())
 }

@@ -34,13 +34,17 @@ impl About<'_> {
         print(output::table_text(&table).as_bytes())?;
         let kept = match self.folder {
             Folder::Kept(_) => "",
-            Folder::Temporary(_) => " The data goes when they stop.",
+            Folder::Temporary(_) => " The data is deleted on exit.",
         };
         let by = match self.consensus {
             Consensus::Raft => "",
-            Consensus::Paxos => ", by Multi-Paxos",
+            Consensus::Paxos => ", using Multi-Paxos",
         };
-        let guard = if self.certificates.is_some() { "no users" } else { "no TLS, no users" };
+        let guard = if self.certificates.is_some() {
+            "no authentication"
+        } else {
+            "no TLS, no authentication"
+        };
         let endpoints = self.endpoints().join(",");
         let exports = self.certificates.as_ref().map(Certificates::exports).unwrap_or_default();
         print_line(format!(

@@ -29,34 +29,32 @@ use crate::traces::Traces;
 /// Arguments of `althing dev`.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
-The nodes run in this one process and talk to each other over loopback, with a log on disk each, as
-real ones do. Ctrl-C stops them.
+All nodes run in this process and communicate over loopback. Each has its own log on disk.
+Ctrl-C stops them.
 
 Examples:
-  althing dev                                three nodes, forgotten when they stop
-  althing dev --data ./cluster               the same, kept; start it again and go on
-  althing dev --nodes 5 --ports random       five, wherever there is room
-  althing dev --consensus paxos              by Multi-Paxos instead of Raft
-  althing dev --tls                          under TLS, with certificates made for it")]
+  althing dev                                three nodes with temporary data
+  althing dev --data ./cluster               keep the data across restarts
+  althing dev --nodes 5 --ports random       five nodes on free ports
+  althing dev --consensus paxos              Multi-Paxos instead of Raft
+  althing dev --tls                          TLS with generated certificates")]
 pub(crate) struct DevArguments {
-    /// How many nodes: 1, 3 or 5
+    /// Number of nodes
     #[arg(long, default_value = "3", value_parser = input::one_of(&["1", "3", "5"]))]
     nodes: String,
-    /// Keep the data in this folder [default: a temporary one, removed at the end]
+    /// Data folder to keep [default: a temporary folder]
     #[arg(long, value_name = "FOLDER")]
     data: Option<PathBuf>,
-    /// The first node's client port; its peer port is one higher, the next node's are ten higher.
-    /// `random` takes whatever is free
+    /// First client port; the peer port is +1, the next node +10
     #[arg(long, value_name = "PORT|random", default_value = "2379")]
     ports: Ports,
-    /// How the nodes agree: by Raft or by Multi-Paxos
+    /// Consensus protocol
     #[arg(long, value_name = "PROTOCOL", default_value = "raft", value_parser = consensus())]
     consensus: Consensus,
-    /// Let a leader that the others heard lately answer reads without asking them again; see
-    /// `althing serve --help`
+    /// Serve reads under a leader lease; see `althing serve --help`
     #[arg(long, value_name = "off|on|DRIFT", default_value = "off")]
     read_lease: ReadLease,
-    /// Make certificates, and let nobody in without one
+    /// Generate certificates and require TLS with a client certificate
     #[arg(long)]
     tls: bool,
 }
@@ -187,9 +185,9 @@ impl Folder {
                 .tempdir()
                 .map(Self::Temporary)
                 .map_err(|error| {
-                    Failure::new(Kind::Other, "cannot make a temporary folder")
+                    Failure::new(Kind::Other, "cannot create a temporary folder")
                         .cause(error)
-                        .hint("name a folder with --data")
+                        .hint("choose a folder with --data")
                 }),
         }
     }
@@ -203,9 +201,9 @@ impl Folder {
 
     fn farewell(&self) -> String {
         match self {
-            Self::Kept(path) => format!("stopped; the data stays in {}", path.display()),
+            Self::Kept(path) => format!("stopped; the data is kept in {}", path.display()),
             Self::Temporary(_) => {
-                "stopped; the data is removed (--data FOLDER keeps it)".to_owned()
+                "stopped; the data is deleted (--data FOLDER keeps it)".to_owned()
             }
         }
     }
@@ -237,14 +235,14 @@ fn bind(port: u16) -> Result<TcpListener, Failure> {
     TcpListener::bind(("127.0.0.1", port)).map_err(|error| {
         Failure::new(Kind::Other, format!("cannot listen on 127.0.0.1:{port}"))
             .cause(error)
-            .hint("use other ports with --ports PORT, or whatever is free with --ports random")
+            .hint("choose other ports with --ports PORT, or free ones with --ports random")
     })
 }
 
 fn address(listener: &TcpListener) -> Result<String, Failure> {
     let address = listener.local_addr();
     address.map(|address| address.to_string()).map_err(|error| {
-        Failure::new(Kind::Other, "cannot tell the address of a socket").cause(error)
+        Failure::new(Kind::Other, "cannot get the local address of a socket").cause(error)
     })
 }
 
@@ -300,9 +298,9 @@ async fn are_ready(handles: Vec<Handle>) -> Result<(), Failure> {
     for handle in handles {
         while let Err(error) = handle.linearizable().await {
             if started.elapsed() >= PATIENCE {
-                return Err(Failure::new(Kind::NoLeader, "the nodes found no leader")
+                return Err(Failure::new(Kind::NoLeader, "timed out waiting for a leader")
                     .cause(error)
-                    .hint("see what they say with ALTHING_LOG=debug"));
+                    .hint("run with ALTHING_LOG=debug to see the logs"));
             }
         }
     }

@@ -53,9 +53,10 @@ fn shown(leader: Option<&Member>, format: Format) -> Vec<u8> {
         .into_bytes(),
         (Format::Json, None) => json_text(json!({ "leader": Value::Null })).into_bytes(),
         (Format::Table, Some(place)) => {
-            format!("{}  leads, token {}", printable(&place.payload), place.token).into_bytes()
+            format!("{}  is the leader, token {}", printable(&place.payload), place.token)
+                .into_bytes()
         }
-        (Format::Table, None) => b"nobody leads".to_vec(),
+        (Format::Table, None) => b"no leader".to_vec(),
         (Format::Raw, leader) => leader.map(|place| place.payload.clone()).unwrap_or_default(),
     };
     line.push(b'\n');

@@ -23,43 +23,45 @@ use crate::{Outcome, duration};
 /// Arguments of `althing elect`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Whoever came first leads, until it ends or its lease does; then the next one. On the cluster, users
-of etcd's client and its election service stand in the same line. The lease, the loss of the
-leadership, the command and its exit code are as in `althing lock --help`; the environment has
+Candidates lead in order of arrival. A leader stays until it exits or its lease expires. On the
+cluster, elections are compatible with etcd's client library and election service.
+
+The lease, signals and exit codes work as in `althing lock --help`. The command's environment has
 ALTHING_ELECTION_NAME, _VALUE, _TOKEN, _LEASE and _KEY.
 
---observe prints the value of each leader, and an empty line where nobody leads; --leader prints the
-present one, and ends with exit code 3 where there is none.
+--leader exits with 3 if there is no leader. In raw output, --observe prints the value of each new
+leader, and an empty line when the last candidate leaves.
 
 Examples:
   althing elect scheduler $(hostname) -- ./scheduler
-  althing elect scheduler 10.0.0.7:80 --ttl 5s
+  althing elect scheduler 10.0.0.7:80 --lease 5s
   althing elect scheduler --leader
   althing elect scheduler --observe -o json
   althing elect scheduler $(hostname) --engine postgres://db/app -- ./scheduler")]
 pub(crate) struct ElectArguments {
-    /// The election's name
+    /// Election name
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     name: String,
-    /// What others shall see of us while we lead: a name, an address
+    /// Value published while leading, e.g. an address
     #[arg(required_unless_present_any = ["leader", "observe"])]
     value: Option<OsString>,
-    /// Print who leads
+    /// Print the current leader and exit
     #[arg(long, conflicts_with_all = ["observe", "value", "command"])]
     #[arg(conflicts_with = "WaitArguments")]
     leader: bool,
-    /// Print who leads, and everybody who does from then on
+    /// Print the current leader and every change of leader
     #[arg(long, visible_alias = "listen", conflicts_with_all = ["value", "command"])]
     #[arg(conflicts_with = "WaitArguments")]
     observe: bool,
-    /// How long the leadership outlives a leader that was killed or cut off
-    #[arg(long, value_parser = duration::parse, default_value = "10s")]
-    ttl: Duration,
+    /// Lease duration: how long a crashed leader keeps the leadership
+    #[arg(long, alias = "ttl", value_name = "TIME", default_value = "10s")]
+    #[arg(value_parser = duration::parse)]
+    lease: Duration,
     #[command(flatten)]
     wait: WaitArguments,
     #[command(flatten)]
     engine: EngineArguments,
-    /// What to run while leading
+    /// Command to run while leading
     #[arg(last = true, value_name = "COMMAND")]
     pub(crate) command: Vec<OsString>,
 }
@@ -81,7 +83,8 @@ pub(crate) async fn run(
     let mut wait = arguments.wait;
     let althing = wait.connect(global, &arguments.engine).await?;
     let mut signals = Signals::listen_to_all()?;
-    let request = althing.election(&arguments.name).campaign(value.as_bytes()).lease(arguments.ttl);
+    let request =
+        althing.election(&arguments.name).campaign(value.as_bytes()).lease(arguments.lease);
     let held = match Held::acquire(althing, wait.limit(request), &mut signals).await {
         Ok(Acquired::Held(held)) => held,
         Ok(Acquired::Interrupted(code)) => return Ok(Outcome::Exit(code)),
@@ -109,7 +112,7 @@ fn shown(guard: &Guard, lease: &str, name: &str, value: &[u8], format: Format) -
         }
         Format::Table => {
             let name = printable(name.as_bytes());
-            format!("{} leads {name}  token {token}; Ctrl-C resigns", printable(value))
+            format!("{} is the leader of {name}  token {token}; Ctrl-C resigns", printable(value))
         }
         Format::Raw => format!("{}\t{token}", key.as_deref().unwrap_or(name)),
     }

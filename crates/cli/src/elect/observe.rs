@@ -28,7 +28,7 @@ pub(crate) async fn leader(
 
 /// The failure of who asks for a leader where there is none.
 pub(super) fn nobody(name: &str) -> Failure {
-    let message = format!("nobody leads the election `{name}`");
+    let message = format!("the election `{name}` has no leader");
     let hint = format!("`althing elect --observe {}` waits for a leader", shell_word(name));
     Failure::new(Kind::NotFound, message).hint(hint)
 }
@@ -112,9 +112,10 @@ fn shown(leader: Option<&KeyValue>, format: Format) -> Vec<u8> {
         (Format::Json, None) => json_text(json!({ "leader": Value::Null })).into_bytes(),
         (Format::Table, Some(pair)) => {
             let (value, key) = (printable(&pair.value), printable(&pair.key));
-            format!("{value}  leads, key {key}  token {}", pair.create_revision).into_bytes()
+            format!("{value}  is the leader, key {key}  token {}", pair.create_revision)
+                .into_bytes()
         }
-        (Format::Table, None) => b"nobody leads".to_vec(),
+        (Format::Table, None) => b"no leader".to_vec(),
         (Format::Raw, leader) => leader.map(|pair| pair.value.to_vec()).unwrap_or_default(),
     };
     line.push(b'\n');

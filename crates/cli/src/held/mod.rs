@@ -26,13 +26,13 @@ use crate::signals::{Signals, exit_code};
 use under::Under;
 
 /// How to find out who is before us.
-const WHO: &str = "`althing locks NAME`, with the same --engine, shows who has it";
+const WHO: &str = "`althing locks NAME`, with the same --engine, shows the holder";
 
 /// Tells whoever sits there why nothing happens.
 async fn say_that_it_waits() -> Infallible {
     tokio::time::sleep(Duration::from_secs(1)).await;
     if std::io::stderr().is_terminal() {
-        eprintln!("waiting for its turn; {WHO}");
+        eprintln!("waiting in the queue; {WHO}");
     }
     std::future::pending().await
 }
@@ -163,8 +163,7 @@ impl Held {
     /// Gives it back, and ends the lease also where it was lost before, which is the error then. It
     /// takes as long as no server answers, but for a signal.
     async fn give_back(self, signals: &mut Signals) -> Result<(), Failure> {
-        let hint =
-            "whatever relied on it should have sent the token, and let older ones be refused";
+        let hint = "protect writes with the fencing token, and reject older tokens";
         let releasing = async {
             let released = self.guard.release().await;
             self.althing.close().await;
@@ -183,8 +182,9 @@ impl Held {
         let released = tokio::select! {
             released = releasing => released,
             _ = impatience => {
-                let message = "nobody has answered that it is given back";
-                return Err(Failure::new(Kind::Unknown, message).hint("it ends with its lease"));
+                let message = "interrupted before the release was confirmed";
+                let expiry = "the lock is released when its lease expires";
+                return Err(Failure::new(Kind::Unknown, message).hint(expiry));
             }
         };
         released.map_err(|error| {

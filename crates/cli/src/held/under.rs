@@ -74,7 +74,7 @@ impl Under {
         while waits && group::is_running(self.id) {
             tokio::time::sleep(pause).await;
             if pause < LOOK_MAX && pause * 2 >= LOOK_MAX {
-                warn(&format!("the command has ended; waiting for its process group {}", self.id));
+                warn(&format!("the command has exited; waiting for its process group {}", self.id));
             }
             pause = (pause * 2).min(LOOK_MAX);
         }
@@ -111,10 +111,13 @@ impl Under {
             // After that signal nothing can keep it.
             let _ = self.child.wait().await;
         } else {
-            Failure::new(Kind::Denied, format!("the command, process {}, goes on", self.id))
-                .cause("it runs as another user, as under `sudo`, whom only root may end")
-                .hint("end it now; run `sudo althing` rather than `sudo` under it")
-                .report(Format::Table);
+            Failure::new(
+                Kind::Denied,
+                format!("cannot kill the command (process {}): permission denied", self.id),
+            )
+            .cause("it runs as another user, for example under `sudo`")
+            .hint("kill it now; use `sudo althing lock` instead of `sudo` inside the command")
+            .report(Format::Table);
         }
     }
 

@@ -15,13 +15,13 @@ use crate::{Outcome, duration};
 /// The options for waiting.
 #[derive(Args, Clone, Copy, Debug)]
 pub(crate) struct WaitArguments {
-    /// Give up after this time (exit code 10); retry an unreachable engine until then
+    /// Maximum wait, then exit with 10; also retries an unreachable engine
     #[arg(long, value_name = "TIME", value_parser = duration::parse_wait)]
     wait: Option<Duration>,
-    /// Give up if there is another holder (exit code 10)
+    /// Exit with 10 instead of waiting for another holder
     #[arg(long, conflicts_with = "wait")]
     no_wait: bool,
-    /// The exit code to use in place of 10; with 0 no error is printed
+    /// Exit code to use instead of 10; 0 also suppresses the error
     #[arg(short = 'E', long, value_name = "CODE", value_parser = input::value::<u8>)]
     conflict_exit_code: Option<u8>,
 }

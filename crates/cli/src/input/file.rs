@@ -37,7 +37,7 @@ fn read(source: impl Read) -> io::Result<Zeroizing<Vec<u8>>> {
     let mut bytes = Zeroizing::new(Vec::new());
     source.take(BYTES_MAX + 1).read_to_end(&mut bytes)?;
     if bytes.len() as u64 > BYTES_MAX {
-        return Err(io::Error::other(format!("it is longer than {} MiB", BYTES_MAX >> 20)));
+        return Err(io::Error::other(format!("the input is larger than {} MiB", BYTES_MAX >> 20)));
     }
     if is_utf16(&bytes) || matches!(bytes[..], [1..=127, 0, _, 0, ..] | [0, 1..=127, 0, ..]) {
         return Err(io::Error::other("the text is UTF-16; save it as UTF-8"));

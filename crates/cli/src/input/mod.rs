@@ -12,7 +12,7 @@ pub(crate) use option::{Tolerant, one_of, value, variant};
 pub(crate) const BOM: &str = "\u{feff}";
 
 /// The error for quotes that were copied from formatted text.
-pub(crate) const CURLY_QUOTES: &str = "curly quotes do not quote; use straight quotes (\")";
+pub(crate) const CURLY_QUOTES: &str = "curly quotes are not accepted; use straight quotes (\")";
 
 pub(crate) fn is_curly_quote(c: char) -> bool {
     matches!(c, '\u{2018}'..='\u{201f}' | '«' | '»' | '＂' | '＇')

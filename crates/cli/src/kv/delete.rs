@@ -14,7 +14,7 @@ use crate::output::{Format, print, print_json, print_line};
 /// Arguments of `althing kv del`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Prints how many keys were deleted. To delete nothing is no failure.
+Prints the number of deleted keys. A missing key is not an error.
 
 Examples:
   althing kv del greeting
@@ -23,7 +23,7 @@ Examples:
 pub(crate) struct DeleteArguments {
     #[command(flatten)]
     keys: KeyArguments,
-    /// Show the pairs that were deleted
+    /// Print the deleted keys and values
     #[arg(long, visible_alias = "prev-kv")]
     prev: bool,
 }

@@ -19,14 +19,14 @@ use crate::output::{Format, print, print_json, print_line, shell_word};
 /// Arguments of `althing kv get`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Raw output of one key is its value byte for byte; of a range, a line each with a tab between key and
-value. A single key that does not exist is exit code 3; an empty range is not.
+Raw output is the exact value for a single key, and one `KEY<tab>VALUE` line per key for a range.
+Exits with 3 if a single key does not exist. An empty range is not an error.
 
 Examples:
   althing kv get greeting
   althing kv get --prefix config/ --limit 10
-  althing kv get config/a config/m            from the first key, up to the second
-  althing kv get --prefix '' --keys-only      every key there is
+  althing kv get config/a config/m            from config/a up to, but excluding, config/m
+  althing kv get --prefix '' --keys-only      all keys
   althing kv get --prefix jobs/ --sort-by create --order descend -o json
   althing kv get greeting --revision 7")]
 pub(crate) struct GetArguments {
@@ -39,10 +39,10 @@ pub(crate) struct GetArguments {
 /// How to read a range.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct RangeOptions {
-    /// At most so many keys; 0 for all
+    /// Maximum number of keys; 0 for no limit
     #[arg(long, default_value_t = 0, value_parser = Tolerant(clap::value_parser!(i64).range(0..)))]
     pub(crate) limit: i64,
-    /// As the store was at this revision; 0 for the newest
+    /// Read at this revision; 0 for the latest
     #[arg(
         long,
         visible_alias = "rev",
@@ -50,19 +50,19 @@ pub(crate) struct RangeOptions {
         value_parser = Tolerant(clap::value_parser!(i64).range(0..))
     )]
     pub(crate) revision: i64,
-    /// Without the values
+    /// Omit the values
     #[arg(long)]
     pub(crate) keys_only: bool,
-    /// Only how many there are
+    /// Print only the number of keys
     #[arg(long, conflicts_with = "keys_only")]
     pub(crate) count_only: bool,
-    /// By what to sort
+    /// Sort field; `create` and `modify` are revisions
     #[arg(long, value_parser = input::variant::<SortBy>())]
     pub(crate) sort_by: Option<SortBy>,
-    /// In which order
+    /// Sort order
     #[arg(long, value_parser = input::variant::<Order>())]
     pub(crate) order: Option<Order>,
-    /// Read what the answering node has, which may be old, without asking the others
+    /// Read the node's local state, which may be stale
     #[arg(long)]
     pub(crate) serializable: bool,
 }
@@ -70,24 +70,17 @@ pub(crate) struct RangeOptions {
 /// By what to sort.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum SortBy {
-    /// The key
     Key,
-    /// How often it was written
     Version,
-    /// When it was created
     Create,
-    /// When it was last written
     Modify,
-    /// The value
     Value,
 }
 
 /// In which order.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum Order {
-    /// Lowest first
     Ascend,
-    /// Highest first
     Descend,
 }
 
@@ -140,8 +133,9 @@ pub(crate) async fn run(
     if is_single && response.count == 0 && !arguments.options.count_only {
         let key = &arguments.keys.key;
         let word = shell_word(key);
-        return Err(Failure::new(Kind::NotFound, format!("there is no key `{key}`"))
-            .hint(format!("`althing kv get --prefix --keys-only -- {word}` shows longer ones")));
+        return Err(Failure::new(Kind::NotFound, format!("there is no key `{key}`")).hint(
+            format!("`althing kv get --prefix --keys-only -- {word}` lists keys with this prefix"),
+        ));
     }
     show(&response, &arguments.options, is_single, global.format())?;
     Ok(Outcome::Done)

@@ -7,15 +7,15 @@ use crate::failure::Failure;
 /// Arguments that name one key or a range of keys.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct KeyArguments {
-    /// The key, or the first key of the range
+    /// Key, or first key of the range
     pub(crate) key: String,
-    /// Where the range ends: the first key that is no longer in it
+    /// End of the range, exclusive
     #[arg(conflicts_with_all = ["prefix", "from_key"])]
     pub(crate) range_end: Option<String>,
-    /// Every key that begins with KEY; every key there is if KEY is empty
+    /// Select all keys that begin with KEY; all keys if KEY is empty
     #[arg(long, conflicts_with = "from_key")]
     pub(crate) prefix: bool,
-    /// KEY and every key after it
+    /// Select KEY and all keys after it
     #[arg(long)]
     pub(crate) from_key: bool,
 }
@@ -60,11 +60,11 @@ impl Keys {
     ) -> Result<Self, Failure> {
         let said = [range_end.is_some(), is_prefix, is_from];
         if said.into_iter().filter(|said| *said).count() > 1 {
-            return Err(Failure::usage("a range has one of: an end, a prefix, a first key"));
+            return Err(Failure::usage("a range takes only one of: a range end, prefix, from-key"));
         }
         if key.is_empty() && !is_prefix && !is_from {
             let failure = Failure::usage("the key is empty");
-            return Err(failure.hint("--prefix with an empty key means every key"));
+            return Err(failure.hint("use --prefix with an empty key to select all keys"));
         }
         // The least key there is: an empty one cannot be stored.
         let first = if key.is_empty() { vec![0] } else { key.to_vec() };

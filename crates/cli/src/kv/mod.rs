@@ -21,18 +21,18 @@ use crate::transport::Channel;
 pub(crate) enum KvCommand {
     /// Write a key
     Put(put::PutArguments),
-    /// Read a key, or a range of keys
+    /// Read a key or a range of keys
     Get(get::GetArguments),
-    /// List the keys, without their values
+    /// List keys without their values
     #[command(after_help = "Example:\n  althing kv list config/")]
     List {
-        /// Only keys that begin with this
+        /// List only keys with this prefix
         prefix: Option<String>,
     },
-    /// Delete a key, or a range of keys
+    /// Delete a key or a range of keys
     #[command(visible_alias = "delete")]
     Del(delete::DeleteArguments),
-    /// Compare, then do one of two lists of operations, all at once or nothing
+    /// Run an atomic if/then/else transaction
     Txn(txn::TxnArguments),
 }
 

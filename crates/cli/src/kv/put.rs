@@ -27,16 +27,16 @@ Examples:
   althing kv put --lease $(althing lease grant 60s -o raw) workers/1 busy
   althing kv put -- -key-with-a-dash value")]
 pub(crate) struct PutArguments {
-    /// The key
+    /// Key to write
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     key: String,
-    /// The value; `-` reads it from the standard input, byte for byte
+    /// Value to write; `-` reads standard input, byte for byte
     #[arg(allow_negative_numbers = true)]
     value: String,
-    /// The lease that the key ends with, in hex
+    /// Attach the key to this lease ID, in hex
     #[arg(long, value_name = "ID", value_parser = lease::id::parse)]
     lease: Option<i64>,
-    /// Show the pair that was there before
+    /// Print the previous value
     #[arg(long, visible_alias = "prev-kv")]
     prev: bool,
 }
@@ -83,11 +83,11 @@ fn read_value() -> Result<Vec<u8>, Failure> {
     let mut value = Vec::new();
     let mut input = std::io::stdin().lock().take(VALUE_BYTES_MAX + 1);
     input.read_to_end(&mut value).map_err(|error| {
-        Failure::new(Kind::Other, "cannot read the value from the standard input").cause(error)
+        Failure::new(Kind::Other, "cannot read the value from standard input").cause(error)
     })?;
     if value.len() as u64 > VALUE_BYTES_MAX {
-        return Err(Failure::usage("the value on the standard input is over 64 MiB")
-            .hint("store the data elsewhere and its place here"));
+        return Err(Failure::usage("the value on standard input is larger than 64 MiB")
+            .hint("store the data elsewhere and write a reference to it"));
     }
     if value.starts_with(input::BOM.as_bytes()) || input::is_utf16(&value) {
         warn("the value starts with a byte order mark (BOM), which is stored with it");

@@ -20,37 +20,37 @@ use crate::status::ask_status;
 /// Arguments of `althing member add`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-The new member receives the log at first and has no vote, so that nobody waits for it. Once it has
-caught up it gets its vote by itself; with --learner only `althing member promote` gives it one.
+The new member starts as a learner and is promoted automatically once it has caught up. With
+--learner it stays a learner until `althing member promote`.
 
-A witness is a small third machine beside two others: it votes and keeps no keys, so that either of
-the two can fail. It never leads, and clients are sent elsewhere. A cluster has one at most.
+A witness votes but stores no keys, so a cluster of two full members and a witness survives the
+failure of any one. It never leads and does not serve clients. A cluster has at most one witness.
 
-Run what is printed on the new machine; paths and ports are yours to change, the peer address is
-not: it is how the cluster knows the new node.
+Run the printed command on the new machine. You can change its paths and client port, but not the
+peer address, by which the cluster identifies the new node.
 
 Examples:
   althing member add n4 --peer 10.0.0.4:2380
-  althing member add n4 --peer 10.0.0.4:2380 --wait 10m    until it votes
+  althing member add n4 --peer 10.0.0.4:2380 --wait 10m    wait until it is a voter
   althing member add spare --peer 10.0.0.9:2380 --learner
   althing member add n3 --peer 10.0.0.3:2380 --witness")]
 pub(crate) struct AddArguments {
-    /// What the new node is to be called
+    /// Name of the new member
     #[arg(value_parser = crate::settings::word)]
     name: String,
-    /// Where the other members will find it
+    /// Peer address of the new member
     #[arg(long, value_name = "HOST:PORT")]
     peer: Address,
-    /// Where clients will find it [default: port 2379 of the same host]
+    /// Client address of the new member [default: port 2379 on the peer host]
     #[arg(long, value_name = "HOST:PORT")]
     client: Option<Address>,
-    /// It is to remain without a vote until it is promoted
+    /// Add as a non-voting learner
     #[arg(long)]
     learner: bool,
-    /// It is to vote and keep no keys
+    /// Add as a witness, which votes but stores no keys
     #[arg(long)]
     witness: bool,
-    /// Wait until it has caught up, for this long at most
+    /// Wait up to this long for the member to catch up
     #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     wait: Option<Duration>,
 }
@@ -63,10 +63,10 @@ pub(super) async fn run(
     format: Format,
 ) -> Result<Outcome, Failure> {
     if let Some(other) = members.all().iter().find(|member| member.name == arguments.name) {
-        let message = format!("there is a member `{}` already", arguments.name);
+        let message = format!("a member named `{}` already exists", arguments.name);
         return Err(Failure::usage(message)
-            .cause(format!("its id is {}", show::id(other)))
-            .hint("choose another name, or `althing member remove` that one first"));
+            .cause(format!("its ID is {}", show::id(other)))
+            .hint("choose another name, or run `althing member remove` first"));
     }
     let request = pb::MemberAddRequest {
         peer_ur_ls: vec![format!("{}{}", members.scheme(), arguments.peer)],
@@ -166,7 +166,7 @@ async fn wait(
 ) -> Result<(), Failure> {
     let deadline = Instant::now() + patience;
     let bar = spinner();
-    let mut seen = "it has not been started".to_owned();
+    let mut seen = "the member has not started".to_owned();
     while Instant::now() < deadline {
         // A cluster that cannot be asked for a moment is asked again.
         match look(client, added.id).await {
@@ -186,10 +186,10 @@ async fn wait(
     }
     bar.finish_and_clear();
     let time = duration::show(patience);
-    let message = format!("the new member has not caught up in {time}; it is added all the same");
+    let message = format!("the member was added, but has not caught up within {time}");
     Err(Failure::new(Kind::Unknown, message)
         .cause(seen)
-        .hint("`althing status` shows how far it is; `althing member remove` takes it back"))
+        .hint("`althing status` shows its progress; `althing member remove` removes it"))
 }
 
 /// How far a new member is.
@@ -204,7 +204,8 @@ async fn look(client: &Client, id: u64) -> Result<State, Failure> {
     let member = members.find(&format!("{id:x}"))?;
     let is_learner = member.is_learner;
     let Some(address) = member.own_urls().iter().find_map(|url| url.parse().ok()) else {
-        let told = "it has not been started, or has not come far enough to say so".to_owned();
+        let told =
+            "the member has not started, or has not published its client address yet".to_owned();
         return Ok(State { is_learner, is_near: false, told });
     };
     let here = client.call(Effect::Read, ask_status).await?;
@@ -212,7 +213,7 @@ async fn look(client: &Client, id: u64) -> Result<State, Failure> {
     let (has, of) = (there.raft_applied_index, here.raft_index.max(there.raft_index));
     // etcd's measure for a learner that may be promoted.
     let is_near = has.saturating_mul(10) >= of.saturating_mul(9);
-    Ok(State { is_learner, is_near, told: format!("it has {has} of {of} entries") })
+    Ok(State { is_learner, is_near, told: format!("the member has applied {has} of {of} entries") })
 }
 
 fn spinner() -> ProgressBar {

@@ -18,40 +18,40 @@ use crate::failure::{Failure, Kind};
 /// What there is to do with members.
 #[derive(Debug, Subcommand)]
 pub(crate) enum MemberCommand {
-    /// List the members
+    /// List members
     List,
-    /// Let a new node into the cluster, and print the command that starts it
+    /// Add a member and print the command that starts it
     Add(AddArguments),
-    /// Take a member out of the cluster, for good
+    /// Remove a member permanently
     #[command(after_help = "\
-The node stops by itself where it still runs. Its data is of no use any more: a machine that comes
-back is a new member, with an empty folder, and may have the same name.
+The removed node stops itself if it is running. Its data cannot be reused. To bring the machine
+back, add it as a new member with an empty data folder; it can keep its name.
 
 Examples:
   althing member remove n2
   althing member remove 9d2c81a0b5e3f747")]
     Remove(Who),
-    /// Tell the others where they find a member from now on
+    /// Change a member's peer address
     #[command(after_help = "Example:\n  althing member update n2 --peer 10.0.0.7:2380")]
     Update {
         #[command(flatten)]
         who: Who,
-        /// Where the other members find it
+        /// New peer address
         #[arg(long, value_name = "HOST:PORT")]
         peer: Address,
     },
-    /// Give a learner its vote, once it has caught up
+    /// Promote a learner that has caught up to a voter
     #[command(after_help = "Example:\n  althing member promote n4")]
     Promote(Who),
-    /// Let another member lead, as before the leader's machine is stopped
-    #[command(after_help = "Example:\n  althing member lead n2")]
-    Lead(Who),
+    /// Transfer leadership to a member, e.g. before stopping the leader
+    #[command(alias = "lead", after_help = "Example:\n  althing member move-leader n2")]
+    MoveLeader(Who),
 }
 
 /// One member.
 #[derive(Args, Debug)]
 pub(crate) struct Who {
-    /// The member: its name, or its id as `althing member list` shows it
+    /// Member name or ID, as shown by `althing member list`
     #[arg(value_name = "NAME|ID")]
     who: String,
 }
@@ -95,7 +95,7 @@ pub(crate) async fn run(
             .await?;
             Members::ask(&client).await?
         }
-        MemberCommand::Lead(who) => {
+        MemberCommand::MoveLeader(who) => {
             lead(&client, &members, members.find(&who.who)?.id).await?;
             Members::ask(&client).await?
         }
@@ -116,7 +116,7 @@ where
 
 fn open(failure: Failure) -> Failure {
     match failure.kind {
-        Kind::Unknown => failure.hint("`althing member list` shows whether it was done"),
+        Kind::Unknown => failure.hint("`althing member list` shows whether the change was applied"),
         _ => failure,
     }
 }
@@ -131,8 +131,8 @@ async fn lead(client: &Client, members: &Members, id: u64) -> Result<(), Failure
     let leader = members.all().iter().find(|member| member.id == status.leader);
     let address = leader.and_then(|leader| leader.own_urls().iter().find_map(|u| u.parse().ok()));
     let Some(address) = address else {
-        let hint = "`althing status` shows which nodes are up; more than half must be";
-        return Err(Failure::new(Kind::NoLeader, "nobody is known to lead").hint(hint));
+        let hint = "`althing status` shows which nodes are up; a majority is required";
+        return Err(Failure::new(Kind::NoLeader, "the cluster has no known leader").hint(hint));
     };
     let request = pb::MoveLeaderRequest { target_id: id };
     let leader = client.only(address);
@@ -145,39 +145,38 @@ async fn lead(client: &Client, members: &Members, id: u64) -> Result<(), Failure
 /// What a refusal of the cluster to change its members means to whoever asked.
 pub(crate) fn advice(refusal: &str) -> Option<(Kind, &'static str)> {
     Some(match refusal {
-        "member not found" => (Kind::NotFound, "`althing member list` shows those that there are"),
-        "Peer URLs already exists" => {
-            (Kind::Other, "another member is there: remove it first, or name another address")
-        }
-        "can only promote a learner member" => (Kind::Other, "it votes already"),
+        "member not found" => (Kind::NotFound, "`althing member list` shows all members"),
+        "Peer URLs already exists" => (
+            Kind::Other,
+            "another member has this address: remove it first, or choose another address",
+        ),
+        "can only promote a learner member" => (Kind::Other, "the member is already a voter"),
         "can only promote a learner member which is in sync with leader" => {
             (Kind::Other, "wait until it has caught up: `althing status` shows its lag")
         }
         "unhealthy cluster" => {
-            let hint = "too few of those who would vote can be reached: `althing status` shows who";
+            let hint =
+                "too few voters would be reachable: `althing status` shows which nodes are up";
             (Kind::Other, hint)
         }
         "re-configuration failed due to not enough started members" => {
-            (Kind::Other, "somebody must be left to vote: add another member first")
+            (Kind::Other, "the cluster needs at least one voter: add another member first")
         }
         "a witness needs two other voters" => {
-            (Kind::Other, "add the second full member first, and wait until it votes")
+            (Kind::Other, "add the second full member first, and wait until it is a voter")
         }
         "there is a witness already" => {
-            (Kind::Other, "a cluster has one at most: remove it first, and then add the new one")
+            (Kind::Other, "a cluster has at most one witness: remove the existing one first")
         }
         "too many learner members in cluster" => {
             (Kind::Other, "a cluster has at most 64 members: remove some")
         }
-        "given member URLs are invalid" => {
-            (Kind::Usage, "name the host and the port at which its peers find it")
+        "given member URLs are invalid" => (Kind::Usage, "give the peer address as HOST:PORT"),
+        "not leader" => (Kind::Other, "the leader has changed; try again"),
+        "bad leader transferee" => (Kind::Other, "only a voter can become the leader"),
+        "request timed out, leader transfer took too long" => {
+            (Kind::Other, "the member is behind or unreachable; `althing status` shows the leader")
         }
-        "not leader" => (Kind::Other, "the leader has changed meanwhile; ask again"),
-        "bad leader transferee" => (Kind::Other, "only a member that votes can lead"),
-        "request timed out, leader transfer took too long" => (
-            Kind::Other,
-            "it was not up to date or not to be reached; `althing status` shows who leads",
-        ),
         _ => return None,
     })
 }

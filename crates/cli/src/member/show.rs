@@ -37,8 +37,8 @@ impl Members {
         match (named.next(), named.next()) {
             (Some(member), None) => return Ok(member),
             (Some(_), Some(_)) => {
-                return Err(Failure::usage(format!("two members are called `{who}`"))
-                    .hint("name it by its id, as `althing member list` shows it"));
+                return Err(Failure::usage(format!("more than one member is named `{who}`"))
+                    .hint("use the member ID shown by `althing member list`"));
             }
             (None, _) => {}
         }
@@ -46,7 +46,7 @@ impl Members {
         let found = self.0.iter().find(|member| Some(member.id) == id);
         found.ok_or_else(|| {
             Failure::new(Kind::NotFound, format!("there is no member `{who}`"))
-                .hint("`althing member list` shows those that there are")
+                .hint("`althing member list` shows all members")
         })
     }
 

@@ -19,11 +19,11 @@ use crate::failure::{Failure, Kind};
 /// The shape of what goes to the standard output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
-    /// Columns for people; long values are cut
+    /// Aligned columns; long values are truncated
     Table,
-    /// One JSON document
+    /// JSON
     Json,
-    /// Bare values, for pipes
+    /// Plain values for scripts
     Raw,
 }
 
@@ -45,7 +45,9 @@ pub(crate) fn print_part(bytes: &[u8]) -> Result<bool, Failure> {
     match out.write_all(bytes).and_then(|()| out.flush()) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == ErrorKind::BrokenPipe => Ok(false),
-        Err(error) => Err(Failure::new(Kind::Other, "cannot write the result").cause(error)),
+        Err(error) => {
+            Err(Failure::new(Kind::Other, "cannot write to standard output").cause(error))
+        }
     }
 }
 

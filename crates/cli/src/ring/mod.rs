@@ -13,9 +13,9 @@ use crate::output::Format;
 /// What there is to ask about a ring.
 #[derive(Debug, Subcommand)]
 pub(crate) enum RingCommand {
-    /// Tell the owner of each key that comes in
+    /// Print the node that owns each key on standard input
     Owner(owner::OwnerArguments),
-    /// Show what moves when nodes come, go or get another weight, before it happens
+    /// Show which keys would move if nodes were added, removed or reweighted
     Plan(plan::PlanArguments),
 }
 

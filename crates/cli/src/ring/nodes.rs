@@ -14,16 +14,17 @@ use crate::output::{is_unprintable, redact};
 /// Column headings of exported lists.
 const HEADINGS: [&str; 6] = ["address", "host", "hostname", "name", "node", "server"];
 
-const HINT: &str = "write host:port, host:port=weight or name@host:port=weight, commas between";
+const HINT: &str =
+    "write host:port, host:port=weight or name@host:port=weight, separated by commas";
 
 /// Where the nodes are named.
 #[derive(Args, Clone, Debug)]
 #[group(required = true, multiple = false)]
 pub(super) struct NodeArguments {
-    /// The nodes in the order of the configuration, each `[name@]host:port[=weight]`
+    /// Nodes in configuration order, each `[name@]host:port[=weight]`
     #[arg(long, value_name = "NODE,..")]
     nodes: Option<String>,
-    /// A file that names them, one a line, for more than fit on a command line
+    /// File with one node per line
     #[arg(long, value_name = "FILE")]
     nodes_file: Option<PathBuf>,
 }
@@ -116,7 +117,7 @@ fn fault(server: &Server) -> Option<&'static str> {
 
 fn invalid(text: &str, source: &str, cause: impl std::fmt::Display) -> Failure {
     let text = crate::output::printable_cut(redact(text).as_bytes(), 60);
-    Failure::usage(format!("the node `{text}` in {source} cannot be read")).cause(cause).hint(HINT)
+    Failure::usage(format!("invalid node `{text}` in {source}")).cause(cause).hint(HINT)
 }
 
 #[cfg(test)]

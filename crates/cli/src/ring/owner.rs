@@ -19,22 +19,21 @@ const KEY_BYTES_MAX: usize = 1 << 20;
 /// Arguments of `althing ring owner`.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
-A key is a line of the standard input, any bytes but the end of the line; what goes out is the key,
-a blank and its owner, or with `-o json` an object for each key. Nodes stand in the order of the
-configuration, which decides where two have the same point; an owner shows by its name if it has
-one.
+Reads one key per line and prints `KEY OWNER`, or one object per key with `-o json`. The owner is
+the node's name if it has one, otherwise its address. List nodes in the order of your configuration:
+the order breaks ties between equal points.
 
 Examples:
   echo user:42 | althing ring owner --nodes 10.0.0.1:11211,10.0.0.2:11211=3
   althing ring owner --format nginx --nodes unix:/run/a.sock,[::1]:8080=5 < keys
   althing ring owner --format twemproxy-md5 --nodes a@10.0.0.1:11211,b@10.0.0.2:11211 < keys")]
 pub(crate) struct OwnerArguments {
-    /// Whose points to compute: Althing's own, or those of a program that runs already
+    /// Ring format: Althing's, or one compatible with another program
     #[arg(long, value_parser = input::variant::<Points>(), default_value = "althing")]
     format: Points,
     #[command(flatten)]
     nodes: NodeArguments,
-    /// Points for each unit of weight, with --format althing [default: 160]
+    /// Points per unit of weight, for --format althing [default: 160]
     #[arg(long, value_name = "COUNT")]
     #[arg(value_parser = input::Tolerant(clap::value_parser!(u32).range(1..=100_000)))]
     points: Option<u32>,
@@ -43,7 +42,7 @@ pub(crate) struct OwnerArguments {
 /// The formats by the names that they have on the command line.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Points {
-    /// Althing's own ring
+    /// Althing's native ring
     Althing,
     /// nginx: `hash KEY consistent`
     Nginx,
@@ -53,7 +52,7 @@ enum Points {
     LibmemcachedWeighted,
     /// twemproxy: ketama, keys hashed with MD5
     TwemproxyMd5,
-    /// twemproxy: ketama, keys hashed with FNV-1a, its default
+    /// twemproxy: ketama, keys hashed with FNV-1a (twemproxy's default)
     #[value(name = "twemproxy-fnv1a_64")]
     TwemproxyFnv1a64,
 }
@@ -81,8 +80,9 @@ enum Owners {
 impl Owners {
     fn of(arguments: &OwnerArguments) -> Result<Self, Failure> {
         let servers = arguments.nodes.read()?;
-        let refused =
-            |cause: &dyn std::fmt::Display| Failure::usage("these nodes make no ring").cause(cause);
+        let refused = |cause: &dyn std::fmt::Display| {
+            Failure::usage("cannot build a ring from these nodes").cause(cause)
+        };
         match arguments.format.foreign() {
             Some(_) if arguments.points.is_some() => {
                 Err(Failure::usage("this format has a fixed number of points")
@@ -130,7 +130,7 @@ pub(crate) fn run(arguments: &OwnerArguments, format: Format) -> Result<Outcome,
         // A reader that left early, as `head` does, is no failure.
         Err(Stop::Output(error)) if error.kind() == ErrorKind::BrokenPipe => Ok(Outcome::Done),
         Err(Stop::Output(error)) => {
-            Err(Failure::new(Kind::Other, "cannot write the result").cause(error))
+            Err(Failure::new(Kind::Other, "cannot write to standard output").cause(error))
         }
         Err(Stop::Input(failure)) => Err(failure),
     }
@@ -156,7 +156,7 @@ fn tell<R: io::Read>(
         let Some((line, key)) = keys.next().map_err(Stop::Input)? else { return Ok(()) };
         let Some(owner) = owners.owner(key) else {
             let message = format!("line {line}: an empty key has no owner");
-            let cause = "nginx deals requests without a key out in turn";
+            let cause = "nginx uses round-robin for requests without a key";
             return Err(Stop::Input(Failure::new(Kind::Other, message).cause(cause)));
         };
         write_owner(out, key, owner, format).map_err(Stop::Output)?;
@@ -213,7 +213,7 @@ impl<R: io::Read> Keys<R> {
         let key = key.strip_suffix(b"\r").unwrap_or(key);
         if key.len() > KEY_BYTES_MAX {
             let message = format!("line {} is longer than {KEY_BYTES_MAX} bytes", self.number);
-            return Err(Failure::new(Kind::Other, message).hint("write one key a line"));
+            return Err(Failure::new(Kind::Other, message).hint("write one key per line"));
         }
         Ok(Some((self.number, key)))
     }

@@ -15,7 +15,7 @@ use crate::output::{is_unprintable, warn};
 pub(super) fn read(path: &Path) -> Result<BTreeMap<&'static str, String>, Failure> {
     let name = path.display();
     let text = input::read_file(path).map_err(|error| {
-        Failure::usage(format!("cannot read the settings in {name}")).cause(error)
+        Failure::usage(format!("cannot read the config file {name}")).cause(error)
     })?;
     let table: Table = text.parse().map_err(|error| syntax_error(path, &text, &error))?;
     if table.is_empty() {
@@ -50,7 +50,7 @@ fn syntax_error(path: &Path, text: &str, error: &toml::de::Error) -> Failure {
         _ if line.contains(|c: char| !c.is_ascii() && (c.is_whitespace() || is_unprintable(c))) => {
             "the line has a no-break space or an invisible character; retype it"
         }
-        Some((_, value)) if is_text(value) => "a text value needs quotes",
+        Some((_, value)) if is_text(value) => "a string value needs quotes",
         None if line.contains(": ") => "TOML has `=` between a key and its value",
         _ => error.message(),
     };
@@ -87,12 +87,11 @@ fn entry(key: &str, value: Value) -> Result<(&'static str, String), Failure> {
     };
     words.map(|words| (known, words)).ok_or_else(|| {
         let expected = match known {
-            "initial-cluster" => "a text, a list of texts, or a table of names and addresses",
-            "join" | "cors" => "a text or a list of texts",
-            _ => "a text or a whole number",
+            "initial-cluster" => "a string, an array of strings, or a table of names and addresses",
+            "join" | "cors" => "a string or an array of strings",
+            _ => "a string or an integer",
         };
-        Failure::usage(format!("`{key}` has a value of the wrong kind"))
-            .cause(format!("expected {expected}"))
+        Failure::usage(format!("`{key}` has the wrong type")).cause(format!("expected {expected}"))
     })
 }
 

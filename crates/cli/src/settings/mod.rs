@@ -36,27 +36,26 @@ use crate::output::{self, Format, is_unprintable, print, print_json, warn};
 /// Arguments of `althing serve`. All of them may be missing, since other places can name them too.
 #[derive(Args, Clone, Debug, Default)]
 #[command(after_help = "\
-A flag counts before its environment variable, that before the file, that before the default.
-The variable of --listen-client is ALTHING_LISTEN_CLIENT, its key in the file is listen-client.
-ALTHING_LOG says what is logged, as in althing_node=debug. OTEL_EXPORTER_OTLP_ENDPOINT says where a
-collector of traces is, as in http://localhost:4317.
+Flags override environment variables, which override the config file. For --listen-client, the
+variable is ALTHING_LISTEN_CLIENT and the key in the file is `listen-client`. ALTHING_LOG sets the
+log filter, e.g. `althing_node=debug`. OTEL_EXPORTER_OTLP_ENDPOINT enables trace export.
 
 Examples:
   althing serve --name n1 --data /var/lib/althing \\
-      --listen-client 10.0.0.1:2379 --listen-peer 10.0.0.1:2380 \\
-      --initial-cluster n1=10.0.0.1:2380,n2=10.0.0.2:2380,n3=10.0.0.3:2380 \\
-      --tls-cert n1.crt --tls-key n1.key --client-ca ca.crt --peer-ca ca.crt
+    --listen-client 10.0.0.1:2379 --listen-peer 10.0.0.1:2380 \\
+    --initial-cluster n1=10.0.0.1:2380,n2=10.0.0.2:2380,n3=10.0.0.3:2380 \\
+    --tls-cert n1.crt --tls-key n1.key --client-ca ca.crt --peer-ca ca.crt
   althing serve --name n4 --data /var/lib/althing --listen-client 10.0.0.4:2379 \\
-      --listen-peer 10.0.0.4:2380 --join 10.0.0.1:2380,10.0.0.2:2380,10.0.0.3:2380 \\
-      --tls-cert n4.crt --tls-key n4.key --client-ca ca.crt --peer-ca ca.crt
-  althing serve --config /etc/althing.toml --check    show what would count, and start nothing")]
+    --listen-peer 10.0.0.4:2380 --join 10.0.0.1:2380,10.0.0.2:2380,10.0.0.3:2380 \\
+    --tls-cert n4.crt --tls-key n4.key --client-ca ca.crt --peer-ca ca.crt
+  althing serve --config /etc/althing.toml --check")]
 pub(crate) struct ServeArguments {
     #[command(flatten)]
     words: Words,
-    /// A TOML file with any of these settings
+    /// TOML config file
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
-    /// Show what counts and where it came from, and start nothing
+    /// Print the effective settings and their sources, then exit
     #[arg(long)]
     check: bool,
 }
@@ -185,9 +184,9 @@ impl Settings {
         self.check_cluster()?;
         if self.advertise_client.is_everywhere() {
             let address = &self.advertise_client;
-            return Err(Failure::usage(format!("clients cannot find this node at {address}"))
-                .cause("that address means every interface of whoever uses it")
-                .hint("name one with --advertise-client HOST:PORT"));
+            return Err(Failure::usage(format!("cannot advertise {address} to clients"))
+                .cause("other machines cannot connect to a wildcard address")
+                .hint("set a reachable address with --advertise-client HOST:PORT"));
         }
         if self.election_timeout < self.heartbeat_interval * 5 {
             let (election, heartbeat) = (self.election_timeout, self.heartbeat_interval);
@@ -197,7 +196,7 @@ impl Settings {
                 duration::show(heartbeat)
             );
             return Err(Failure::usage(message)
-                .cause("one lost heartbeat must not cost a leader its place")
+                .cause("one lost heartbeat must not trigger an election")
                 .hint("make --election-timeout at least five times --heartbeat-interval"));
         }
         self.security.check(&self.listen_client, &self.listen_peer)
@@ -207,18 +206,21 @@ impl Settings {
     fn check_cluster(&self) -> Result<(), Failure> {
         if !self.join.is_empty() {
             if !self.initial_cluster.is_empty() {
-                let message = "a node founds a cluster or joins one, and cannot do both";
+                let message = "a node cannot both bootstrap a cluster and join one";
                 return Err(Failure::usage(message)
                     .cause("both --initial-cluster and --join are set")
-                    .hint("leave --initial-cluster out: a node that joins is told the members"));
+                    .hint(
+                        "omit --initial-cluster: a joining node gets the members from the cluster",
+                    ));
             }
             if self.write_quorum.is_some() {
-                let message = "a node that joins a cluster does not choose its write quorum";
+                let message = "a joining node cannot set the write quorum";
                 return Err(Failure::usage(message)
                     .cause("both --write-quorum and --join are set")
-                    .hint("leave --write-quorum out: a node that joins is told"));
+                    .hint("omit --write-quorum: a joining node gets it from the cluster"));
             }
-            let hint = "name the one that was added with --advertise-peer HOST:PORT";
+            let hint =
+                "set --advertise-peer HOST:PORT to the address given to `althing member add`";
             return can_be_found(&self.advertise_peer, hint);
         }
         if !self.initial_cluster.contains_key(&self.name) {
@@ -229,8 +231,8 @@ impl Settings {
                 .hint("set --name to one of them, or add this node to --initial-cluster"));
         }
         for address in self.initial_cluster.values() {
-            let hint = "name one with --advertise-peer HOST:PORT, or for each node in \
-                --initial-cluster";
+            let hint = "set a reachable address with --advertise-peer HOST:PORT, or for each \
+                        node in --initial-cluster";
             can_be_found(address, hint)?;
         }
         let nodes = self.initial_cluster.len();
@@ -238,10 +240,14 @@ impl Settings {
             .write_quorum
             .filter(|count| !althing_node::Settings::is_valid_write_quorum(nodes, *count))
         {
-            let message = format!("{count} of {nodes} nodes are no write quorum");
+            let message = format!("invalid write quorum: {count} of {nodes} nodes");
             return Err(Failure::usage(message)
-                .cause("what only one node holds is lost with it, and of all nodes one may fail")
-                .hint("set --write-quorum to `majority`, or to 2 up to one less than all nodes"));
+                .cause(
+                    "writes must survive the loss of one node, and continue while one node is down",
+                )
+                .hint(
+                    "set --write-quorum to `majority`, or to at least 2 and fewer than all nodes",
+                ));
         }
         Ok(())
     }
@@ -257,8 +263,8 @@ fn can_be_found(address: &Address, hint: &str) -> Result<(), Failure> {
     if !address.is_everywhere() {
         return Ok(());
     }
-    Err(Failure::usage(format!("the other nodes cannot find one at {address}"))
-        .cause("that address means every interface of whoever uses it")
+    Err(Failure::usage(format!("cannot advertise {address} to peers"))
+        .cause("other machines cannot connect to a wildcard address")
         .hint(hint))
 }
 
@@ -280,7 +286,7 @@ pub(crate) fn word(text: &str) -> Result<String, String> {
         return Err("expected a word without control or invisible characters".to_owned());
     }
     if text.is_empty() || text.contains(|c: char| c.is_whitespace() || matches!(c, ',' | '=')) {
-        return Err("expected a word without blanks, commas and equals signs".to_owned());
+        return Err("expected a word without spaces, commas or equals signs".to_owned());
     }
     Ok(text.to_owned())
 }
@@ -296,7 +302,7 @@ fn folder(text: &str) -> Result<PathBuf, String> {
 
 fn count(text: &str) -> Result<u64, String> {
     let count = input::normalize(text).parse::<u64>().ok().filter(|count| *count > 0);
-    count.ok_or_else(|| "expected a whole number above zero".to_owned())
+    count.ok_or_else(|| "expected an integer above zero".to_owned())
 }
 
 fn write_quorum(text: &str) -> Result<Option<NonZero<u8>>, String> {
@@ -311,13 +317,13 @@ fn cluster(text: &str) -> Result<BTreeMap<String, Address>, String> {
     for part in input::list(text) {
         let (name, address) = input::pair(part)
             .ok_or_else(|| format!("`{part}` is not of the form NAME=HOST:PORT"))?;
-        let name = word(name).map_err(|_| format!("`{name}` is no name of a node"))?;
+        let name = word(name).map_err(|_| format!("`{name}` is not a valid node name"))?;
         let address = Address::peer(address)?;
         if let Some((other, _)) = peers.iter().find(|(_, known)| address.is_same(known)) {
             return Err(format!("{other} and {name} have the same address"));
         }
         if peers.insert(name.clone(), address).is_some() {
-            return Err(format!("{name} is named twice"));
+            return Err(format!("{name} is listed twice"));
         }
     }
     Ok(peers)

@@ -18,9 +18,7 @@ pub(crate) fn parse(text: &str) -> Result<Option<u32>, String> {
     }
     let drift = text.parse().ok().filter(|drift| (1..=DRIFT_MAX).contains(drift));
     drift.map(Some).ok_or_else(|| {
-        format!(
-            "expected off, on, or the greatest drift of a clock in millionths, 1 to {DRIFT_MAX}"
-        )
+        format!("expected off, on, or the maximum clock drift in ppm, 1 to {DRIFT_MAX}")
     })
 }
 

@@ -7,7 +7,7 @@ use crate::input;
 
 /// Reads a time, a number of revisions, or `all`. An error says what was expected.
 pub(super) fn parse(text: &str) -> Result<Retention, String> {
-    let expected = || "expected a time as in 1h, a number of revisions, or `all`".to_owned();
+    let expected = || "expected a duration such as 1h, a number of revisions, or `all`".to_owned();
     let normal = input::normalize(text);
     if normal == "all" {
         return Ok(Retention::All);

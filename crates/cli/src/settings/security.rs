@@ -49,8 +49,8 @@ impl Security {
         if password.is_empty() {
             let message = format!("the first line of {} is empty", path.display());
             return Err(Failure::usage(message)
-                .cause("without a password anybody could sign in as root")
-                .hint("write one there, or leave --root-password-file out"));
+                .cause("the root password must not be empty")
+                .hint("write a password to the file, or omit --root-password-file"));
         }
         Ok(Some(password))
     }
@@ -89,25 +89,25 @@ impl Security {
         if !client.is_loopback() && self.certificate.is_none() {
             return refused(
                 client,
-                "without TLS whoever is on the way reads and changes everything",
-                "name --tls-cert, --tls-key and --client-ca, which `althing certificate` makes, \
-                 or say --insecure",
+                "without TLS, client traffic can be read and modified in transit",
+                "set --tls-cert, --tls-key and --client-ca (see `althing certificate`), or pass \
+                 --insecure",
             );
         }
         let knows_clients = self.client_authorities.is_some() || self.root_password.is_some();
         if !client.is_loopback() && !knows_clients {
             return refused(
                 client,
-                "nothing says who may be a client",
-                "let in those with a certificate of --client-ca FILE, or only users with \
-                 --root-password-file FILE, or say --insecure",
+                "clients are not authenticated",
+                "require client certificates with --client-ca FILE, enable authentication with \
+                 --root-password-file FILE, or pass --insecure",
             );
         }
         if !peer.is_loopback() && self.peer_authorities.is_none() {
             return refused(
                 peer,
-                "without TLS whoever gets there can speak as a node of the cluster",
-                "name --peer-ca, which `althing certificate` makes, or say --insecure",
+                "without TLS, any host that can connect can impersonate a member",
+                "set --peer-ca (see `althing certificate`), or pass --insecure",
             );
         }
         Ok(())

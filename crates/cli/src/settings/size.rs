@@ -6,7 +6,7 @@ use crate::input;
 pub(super) fn parse(text: &str) -> Result<u64, String> {
     let bytes = parse_size::parse_size(input::normalize(text)).ok();
     let bytes = bytes.filter(|bytes| *bytes > 0 && !input::has_split_number(text));
-    bytes.ok_or_else(|| "expected an amount of bytes, as in 512MiB or 2GiB".to_owned())
+    bytes.ok_or_else(|| "expected a size such as 512MiB or 2GiB".to_owned())
 }
 
 #[cfg(test)]

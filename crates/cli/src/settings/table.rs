@@ -18,191 +18,208 @@ pub(super) struct Setting {
     pub(super) default: Option<&'static str>,
     /// The words that would set it to what counts.
     pub(super) show: fn(&Settings) -> String,
-    value: &'static str,
-    help: &'static str,
-    heading: Option<&'static str>,
+    pub(super) value: &'static str,
+    pub(super) help: &'static str,
+    pub(super) heading: &'static str,
 }
+
+const NODE: &str = "Node";
+const CLUSTER: &str = "Cluster";
+const STORAGE: &str = "Storage";
+const ACCESS: &str = "Access control";
+const TLS: &str = "TLS";
 
 /// In the order in which they are shown.
 pub(super) const SETTINGS: [Setting; 31] = [
-    setting("name", "NAME", "The name of this node, one of those in --initial-cluster", |it| {
+    setting("name", "NAME", "Name of this node, as listed in --initial-cluster", |it| {
         it.name.clone()
     })
     .or("default"),
     setting(
         "data",
         "FOLDER",
-        "The folder for its log and snapshots [default: NAME.althing]",
+        "Data folder for the log and snapshots [default: NAME.althing]",
         |it| it.data.display().to_string(),
     ),
-    setting("listen-client", "HOST:PORT", "Where to listen for clients", |it| {
+    setting("listen-client", "HOST:PORT", "Address to listen on for clients", |it| {
         it.listen_client.to_string()
     })
     .or("127.0.0.1:2379"),
-    setting("listen-peer", "HOST:PORT", "Where to listen for the other nodes", |it| {
+    setting("listen-peer", "HOST:PORT", "Address to listen on for peers", |it| {
         it.listen_peer.to_string()
     })
     .or("127.0.0.1:2380"),
     setting(
         "listen-metrics",
         "HOST:PORT",
-        "Where to serve /metrics and the health pages besides, to whoever comes: without TLS, \
-         certificate and data [default: with all else at --listen-client]",
+        "Additional address that serves only /metrics and the health checks, without TLS or \
+         authentication",
         |it| it.listen_metrics.as_ref().map(ToString::to_string).unwrap_or_default(),
     ),
     setting(
         "advertise-client",
         "HOST:PORT",
-        "Where clients find this node [default: as --listen-client]",
+        "Address that clients use to reach this node [default: same as --listen-client]",
         |it| it.advertise_client.to_string(),
     ),
     setting(
         "initial-cluster",
         "NAME=HOST:PORT,..",
-        "Every node and where the others find it [default: this node alone]",
+        "Names and peer addresses of the initial members [default: only this node]",
         |it| {
             let peers = it.initial_cluster.iter();
             peers.map(|(name, at)| format!("{name}={at}")).collect::<Vec<_>>().join(",")
         },
-    ),
+    )
+    .under(CLUSTER),
     setting(
         "join",
         "HOST:PORT,..",
-        "Join the running cluster of these members, named by their peer addresses, after \
-         `althing member add`; whoever joined is always started with it, and whoever founded the \
-         cluster with --initial-cluster",
+        "Peer addresses of a running cluster to join, after `althing member add`. Keep it on \
+         restarts; initial members keep --initial-cluster instead",
         |it| joined(&it.join),
-    ),
+    )
+    .under(CLUSTER),
     setting(
         "advertise-peer",
         "HOST:PORT",
-        "Where the other nodes find one that joins, or began alone [default: as --listen-peer]",
+        "Address that peers use to reach a joining or single node [default: same as --listen-peer]",
         |it| it.advertise_peer.to_string(),
     ),
     setting(
         "cluster-token",
         "WORD",
-        "Names the cluster, so that two do not mix by mistake",
+        "Cluster name, which keeps nodes of different clusters apart",
         |it| it.cluster_token.clone(),
     )
-    .or("althing-cluster"),
+    .or("althing-cluster")
+    .under(CLUSTER),
     setting(
         "consensus",
         "raft|paxos",
-        "How the nodes agree, the same on all of them and for good; `paxos` is Multi-Paxos",
+        "Consensus protocol; `paxos` is Multi-Paxos. Must be the same on all nodes and cannot \
+         be changed later",
         |it| it.consensus.to_string(),
     )
-    .or("raft"),
+    .or("raft")
+    .under(CLUSTER),
     setting(
         "write-quorum",
         "majority|COUNT",
-        "How many nodes must hold a write before it counts, the same on all of them and for good. \
-         The fewer they are, the more must be up to elect a leader: with 2 of 5, 4",
+        "Number of nodes that must store a write to commit it. A smaller write quorum needs a \
+         larger election quorum: 2 of 5 needs 4. Must be the same on all nodes and cannot be \
+         changed later",
         |it| it.write_quorum.map_or_else(|| "majority".to_owned(), |count| count.to_string()),
     )
-    .or("majority"),
+    .or("majority")
+    .under(CLUSTER),
     setting(
         "election-timeout",
         "TIME",
-        "How long to wait for a leader before asking for votes",
+        "Time without a heartbeat before a follower starts an election; at least 5 heartbeat \
+         intervals",
         |it| duration::show(it.election_timeout),
     )
-    .or("1s"),
-    setting("heartbeat-interval", "TIME", "How often a leader says that it is there", |it| {
+    .or("1s")
+    .under(CLUSTER),
+    setting("heartbeat-interval", "TIME", "Interval between the leader's heartbeats", |it| {
         duration::show(it.heartbeat_interval)
     })
-    .or("100ms"),
+    .or("100ms")
+    .under(CLUSTER),
     setting(
         "read-lease",
         "off|on|DRIFT",
-        "Let a leader that the others heard lately answer reads without asking them again. Reads \
-         may be stale if a clock is off by more than DRIFT millionths, or a machine is suspended; \
-         `on` is 10000",
+        "Serve linearizable reads under a leader lease, without a quorum round trip. DRIFT is \
+         the maximum clock drift in ppm; `on` is 10000. Reads may be stale if a clock drifts \
+         more or a machine is suspended",
         |it| read_lease::show(it.lease_drift),
     )
-    .or("off"),
-    setting("quota", "SIZE", "Refuse writes when the store takes more than this", |it| {
+    .or("off")
+    .under(CLUSTER),
+    setting("quota", "SIZE", "Store size above which writes are rejected", |it| {
         it.quota.to_string()
     })
-    .or("2GiB"),
+    .or("2GiB")
+    .under(STORAGE),
     setting(
         "retention",
         "TIME|COUNT|all",
-        "Keep this much of the keys' history: a time, a number of revisions, or `all`",
+        "History kept by automatic compaction: a duration, a number of revisions, or `all`",
         |it| retention::show(it.retention),
     )
-    .or("1h"),
-    setting(
-        "snapshot-entries",
-        "COUNT",
-        "Take a snapshot after so many entries of the log",
-        |it| it.snapshot_entries.to_string(),
-    )
-    .or("1000000"),
-    setting(
-        "corrupt-check-time",
-        "TIME",
-        "How often it is looked whether all nodes hold the same",
-        |it| duration::show(it.corrupt_check_time),
-    )
-    .or("10m"),
+    .or("1h")
+    .under(STORAGE),
+    setting("snapshot-entries", "COUNT", "Number of log entries between snapshots", |it| {
+        it.snapshot_entries.to_string()
+    })
+    .or("1000000")
+    .under(STORAGE),
+    setting("corrupt-check-time", "TIME", "How often nodes compare their data", |it| {
+        duration::show(it.corrupt_check_time)
+    })
+    .or("10m")
+    .under(STORAGE),
     setting(
         "auth-token",
         "KIND[,PART=..]",
-        "How users are known once they have signed in, for which nodes must agree: `simple`, or \
-         jwt,sign-method=EdDSA|ES256|RS256|HS256,priv-key=FILE; `ttl` is how long that lasts",
+        "Type of authentication token, the same on all nodes: `simple` or \
+         `jwt,sign-method=METHOD,priv-key=FILE`. METHOD is EdDSA, ES256, RS256 or HS256. \
+         `ttl=TIME` sets the token lifetime",
         |it| it.tokens.show(),
     )
-    .or("simple,ttl=5m"),
+    .or("simple,ttl=5m")
+    .under(ACCESS),
     setting(
         "root-password-file",
         "FILE",
-        "Make users count from the first moment on, with a user `root` whose password is the \
-         first line of this file",
+        "Enable authentication from the first start. The first line of this file is the \
+         password of the user `root`",
         |it| path(&it.security.root_password),
-    ),
+    )
+    .under(ACCESS),
     setting(
         "audit-log",
         "FILE",
-        "Append a line of JSON to this file for every administrative call and every refusal",
+        "File that gets one JSON line for each administrative call and each denied request",
         |it| path(&it.audit_log),
-    ),
+    )
+    .under(ACCESS),
     setting(
         "cors",
         "ORIGIN,..",
         "Browser origins that may call the client API, or * for all [default: none]",
         |it| it.cors.to_string(),
-    ),
+    )
+    .under(ACCESS),
     tls(
         "tls-cert",
-        "The certificate of this node in PEM, for TLS; read again when it changes",
+        "Certificate of this node in PEM format. Enables TLS; reloaded when the file changes",
         |it| path(&it.security.certificate),
     ),
-    tls("tls-key", "The private key of --tls-cert", |it| path(&it.security.key)),
-    tls("client-ca", "Let in only clients with a certificate of these authorities", |it| {
+    tls("tls-key", "Private key of --tls-cert", |it| path(&it.security.key)),
+    tls("client-ca", "Require client certificates signed by a CA in this file", |it| {
         path(&it.security.client_authorities)
     }),
-    tls("crl", "Refuse the certificates in this list, which their authorities took back", |it| {
+    tls("crl", "Certificate revocation list for clients and peers", |it| {
         path(&it.security.revoked)
     }),
     tls(
         "peer-ca",
-        "Speak to the other nodes under TLS, if they have certificates of these authorities",
+        "Use TLS between nodes, and require peer certificates signed by a CA in this file",
         |it| path(&it.security.peer_authorities),
     ),
-    tls(
-        "peer-cert",
-        "The certificate that the other nodes are shown [default: as --tls-cert]",
-        |it| path(&it.security.peer_certificate),
-    ),
-    tls("peer-key", "The private key of --peer-cert [default: as --tls-key]", |it| {
+    tls("peer-cert", "Certificate presented to peers [default: same as --tls-cert]", |it| {
+        path(&it.security.peer_certificate)
+    }),
+    tls("peer-key", "Private key of --peer-cert [default: same as --tls-key]", |it| {
         path(&it.security.peer_key)
     }),
     Setting {
         value: "true|false",
         ..tls(
             "insecure",
-            "Listen to other machines without TLS or without knowing who is there",
+            "Allow listening beyond loopback without TLS or client authentication",
             |it| it.security.is_insecure.to_string(),
         )
     }
@@ -215,12 +232,12 @@ const fn setting(
     help: &'static str,
     show: fn(&Settings) -> String,
 ) -> Setting {
-    Setting { key, default: None, show, value, help, heading: None }
+    Setting { key, default: None, show, value, help, heading: NODE }
 }
 
 /// A file of TLS.
 const fn tls(key: &'static str, help: &'static str, show: fn(&Settings) -> String) -> Setting {
-    Setting { heading: Some("TLS"), ..setting(key, "FILE", help, show) }
+    setting(key, "FILE", help, show).under(TLS)
 }
 
 fn path(path: &Option<PathBuf>) -> String {
@@ -228,6 +245,10 @@ fn path(path: &Option<PathBuf>) -> String {
 }
 
 impl Setting {
+    const fn under(self, heading: &'static str) -> Self {
+        Self { heading, ..self }
+    }
+
     const fn or(self, default: &'static str) -> Self {
         Self { default: Some(default), ..self }
     }

@@ -123,7 +123,7 @@ fn a_wrong_file_is_refused_with_the_key_and_the_nearest_one() {
         ("qouta = 7\n", "there is no setting `qouta` | did you mean `quota`?"),
         ("listen_client = 'a:1'\n", "no setting `listen_client` | did you mean `listen-client`?"),
         ("colour = 7\n", "there is no setting `colour` | the settings are name, data,"),
-        ("quota = 1.5\n", "`quota` has a value of the wrong kind | expected a text or"),
+        ("quota = 1.5\n", "`quota` has the wrong type | expected a string or"),
         ("name = 'a'\nquota = \n", ":2:9 is not valid TOML"),
         ("quota = 'much'\n", "quota cannot be `much` (file "),
     ] {
@@ -143,20 +143,20 @@ fn wrong_words_are_refused_with_their_origin() {
         (&["--listen-client", "a"], &[], "`a` is no address"),
         (&["--snapshot-entries", "0"], &[], "above zero"),
         (&["--initial-cluster", "a"], &[], "not of the form NAME=HOST:PORT"),
-        (&["--initial-cluster", "a=h:1,a=h:2"], &[], "a is named twice"),
+        (&["--initial-cluster", "a=h:1,a=h:2"], &[], "a is listed twice"),
         (&["--initial-cluster", "a=h:1,b=h:1"], &[], "the same address"),
         (&["--name", "c", "--initial-cluster", "a=h:1,b=h:2"], &[], "`c`, is not in the initial"),
-        (&["--listen-client", "0.0.0.0:1"], &[], "name one with --advertise-client"),
-        (&["--listen-client", "[::]:1"], &[], "name one with --advertise-client"),
-        (&["--listen-peer", "0.0.0.0:1"], &[], "name one with --advertise-peer"),
+        (&["--listen-client", "0.0.0.0:1"], &[], "reachable address with --advertise-client"),
+        (&["--listen-client", "[::]:1"], &[], "reachable address with --advertise-client"),
+        (&["--listen-peer", "0.0.0.0:1"], &[], "reachable address with --advertise-peer"),
         (&["--initial-cluster", "default=[::]:1"], &[], "for each node in --initial-cluster"),
         (&["--election-timeout", "400ms"], &[], "at least five times"),
         (&["--cluster-token", ""], &[], "expected a word"),
         (&["--consensus", "zab"], &[], "expected raft or paxos"),
         (&["--write-quorum", "0"], &[], "expected `majority` or a number"),
-        (&["--write-quorum", "2"], &[], "2 of 1 nodes are no write quorum"),
-        (&["--write-quorum", "2", "--join", "h:1"], &[], "does not choose its write quorum"),
-        (&["--read-lease", "yes"], &[], "expected off, on, or the greatest drift"),
+        (&["--write-quorum", "2"], &[], "invalid write quorum: 2 of 1 nodes"),
+        (&["--write-quorum", "2", "--join", "h:1"], &[], "cannot set the write quorum"),
+        (&["--read-lease", "yes"], &[], "expected off, on, or the maximum clock drift"),
     ] {
         let refusal = refusal(arguments, environment);
         assert!(refusal.contains(expected), "{arguments:?}: {refusal}");
@@ -173,7 +173,7 @@ fn other_machines_are_listened_to_under_tls_and_if_it_is_known_who_is_there() {
     let whole = [&known[..], &["--peer-ca", "a"]].concat();
     for (arguments, expected) in [
         (&away[..], "10.0.0.1:1 can be reached from other machines | without TLS"),
-        (&tls, "nothing says who may be a client"),
+        (&tls, "clients are not authenticated"),
         (&known, "10.0.0.1:2 can be reached from other machines | without TLS"),
         (&["--tls-cert", "c"], "--tls-key is missing | --tls-cert needs it"),
         (&["--tls-key", "k"], "--tls-cert is missing | --tls-key needs it"),
@@ -207,7 +207,7 @@ fn a_node_founds_a_cluster_or_joins_one() {
     assert_eq!(joined(&settings.join), "a:1,b:2");
     assert!(refusal(&join, &[]).contains("--advertise-peer"), "everywhere is nowhere");
     let both = refusal(&["--join", "a:1"], &[("ALTHING_INITIAL_CLUSTER", "default=b:1")]);
-    assert!(both.contains("cannot do both"), "{both}");
+    assert!(both.contains("cannot both bootstrap"), "{both}");
 }
 
 #[test]

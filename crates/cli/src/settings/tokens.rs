@@ -31,24 +31,24 @@ pub(super) fn parse(text: &str) -> Result<Tokens, String> {
         let (name, text) = input::pair(part).unwrap_or((part, ""));
         match &*input::normalize(name) {
             "ttl" => {
-                time =
-                    duration::parse(text).map_err(|_| "the ttl is a time, as in 5m".to_owned())?;
+                time = duration::parse(text)
+                    .map_err(|_| "ttl must be a duration such as 5m".to_owned())?;
             }
             "sign-method" if kind == "jwt" => {
                 method = Some(text.to_uppercase().replace("EDDSA", "EdDSA"))
             }
             "priv-key" if kind == "jwt" => key = Some(PathBuf::from(text)),
-            _ => return Err(format!("`{name}` is no part of {kind} tokens")),
+            _ => return Err(format!("`{name}` is not an option of {kind} tokens")),
         }
     }
     if time < Duration::from_secs(1) {
-        return Err("a token lasts a second at least".to_owned());
+        return Err("ttl must be at least 1s".to_owned());
     }
     match (kind, method, key) {
         ("simple", ..) => Ok(Tokens::Simple { time }),
         ("jwt", Some(method), Some(key)) => Ok(Tokens::Jwt { method, key, time }),
         ("jwt", ..) => Err("expected jwt,sign-method=METHOD,priv-key=FILE[,ttl=TIME]".to_owned()),
-        _ => Err("expected simple[,ttl=TIME], or jwt and its parts".to_owned()),
+        _ => Err("expected simple[,ttl=TIME], or jwt and its options".to_owned()),
     }
 }
 
@@ -73,7 +73,7 @@ impl Tokens {
             Self::Simple { time } => TokenSettings::Simple { time: *time },
             Self::Jwt { method, key, time } => {
                 let key = JwtKey::read(method, key).map_err(|error| {
-                    Failure::new(Kind::Usage, "the key of --auth-token cannot be used")
+                    Failure::new(Kind::Usage, "cannot load the key of --auth-token")
                         .cause(error)
                         .hint("EdDSA, ES256 and RS256 take a private key in PEM, HS256 a secret")
                 })?;

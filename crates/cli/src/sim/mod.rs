@@ -27,30 +27,31 @@ use crate::output::Format;
 #[derive(Args, Clone, Debug)]
 #[command(after_help = after_help())]
 pub(crate) struct SimArguments {
-    /// One seed, or the first and the last with `..` between
+    /// One seed, or an inclusive range FIRST..LAST
     #[arg(long, value_name = "SEEDS", default_value = "1..1000")]
     seeds: Seeds,
-    /// The consensus protocol
+    /// Consensus protocol
     #[arg(long, default_value = "raft", value_parser = input::one_of(&["raft", "paxos"]))]
     protocol: String,
-    /// How many nodes: 3 or 5 [default: each seed chooses]
+    /// Number of nodes [default: chosen by the seed]
     #[arg(long, value_parser = input::one_of(&["3", "5"]))]
     nodes: Option<String>,
-    /// What can go wrong: all, none, or names with commas between
+    /// Faults to inject: all, none, or a comma-separated list
     #[arg(long, value_name = "FAULTS", default_value = "all", value_parser = parse_faults)]
     faults: FaultSet,
-    /// How long things go wrong in each life, on its own clock: 2s, 10m
-    #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = duration::parse)]
-    storm: Duration,
-    /// An even load of so many requests a simulated second, on nodes as patient as a server is by
-    /// default [default: each seed chooses hectic clients and impatient nodes]
-    #[arg(long, value_name = "PER_SECOND", value_parser = parse_operations)]
-    operations: Option<NonZero<u32>>,
-    /// Fail if there is a fault or a branch of recovery that no life met; always so from 10000
-    /// lives on in which everything can go wrong
+    /// Simulated time during which faults are injected
+    #[arg(long, alias = "storm", value_name = "TIME", default_value = "2s")]
+    #[arg(value_parser = duration::parse)]
+    fault_duration: Duration,
+    /// Steady load in requests per simulated second, with the server's default timeouts [default:
+    /// the seed chooses a high load and short timeouts]
+    #[arg(long, alias = "operations", value_name = "RATE", value_parser = parse_request_rate)]
+    request_rate: Option<NonZero<u32>>,
+    /// Fail if a fault or recovery branch is never reached; implied by 10000 or more runs with all
+    /// faults
     #[arg(long)]
     coverage: bool,
-    /// How many lives at a time [default: one for each core]
+    /// Number of parallel runs [default: one per core]
     #[arg(long, value_name = "COUNT", value_parser = input::value::<NonZero<usize>>)]
     jobs: Option<NonZero<usize>>,
 }
@@ -65,7 +66,7 @@ impl FromStr for Seeds {
     fn from_str(text: &str) -> Result<Self, String> {
         let number = |text: &str| {
             input::value::<u64>(text)
-                .map_err(|_| format!("`{text}` is no seed; write 42 or 1..1000"))
+                .map_err(|_| format!("`{text}` is not a seed; write 42 or 1..1000"))
         };
         let (first, last) = text.split_once("..").unwrap_or((text, text));
         let seeds = number(first)?..=number(last.trim_start_matches('='))?;
@@ -95,21 +96,21 @@ fn after_help() -> String {
     }
     format!(
         "\
-A seed is a whole cluster's life: the real consensus, log and keyspace on a network and on disks
-that fail in every way they can, and then a time without faults in which it must work again. The
-same seed gives the same life on every machine. It ends with 1 if any life went wrong, and then
-tells what happened in it and which faults it takes.
+Each seed runs the real consensus, log and keyspace code on a simulated network and simulated disks.
+Faults are injected first; then the cluster must recover. A seed gives the same run on any machine.
+If a run fails, the command prints its trace and a minimized set of faults, and exits with 1.
 
-What can go wrong, for --faults:
+Names for --faults:
+
 {}
 
 Examples:
-  althing sim --seeds 1..1000              a thousand lives
-  althing sim --seeds 42 --nodes 5         one life, of five nodes
-  althing sim --seeds 1..1000 -o json      what they met, by class of fault
-  althing sim --faults loss,partition      lives in which only the network is bad
-  althing sim --seeds 1..20 --nodes 3 --operations 10 --storm 10m --jobs 1
-                                           long lives under an even load, on one core",
+  althing sim --seeds 1..1000              1,000 runs
+  althing sim --seeds 42 --nodes 5         one run with five nodes
+  althing sim --seeds 1..1000 -o json      coverage by kind of fault
+  althing sim --faults loss,partition      only message loss and partitions
+  althing sim --seeds 1..20 --nodes 3 --request-rate 10 --fault-duration 10m --jobs 1
+                                           long runs under steady load, on one core",
         lines.join("\n")
     )
 }
@@ -118,10 +119,10 @@ fn parse_faults(text: &str) -> Result<FaultSet, String> {
     input::value(&input::list(text).collect::<Vec<_>>().join(","))
 }
 
-fn parse_operations(text: &str) -> Result<NonZero<u32>, String> {
+fn parse_request_rate(text: &str) -> Result<NonZero<u32>, String> {
     let operations =
         input::value(text).ok().filter(|operations: &NonZero<u32>| operations.get() <= 1_000);
-    operations.ok_or_else(|| format!("`{text}` is no number from 1 to 1000"))
+    operations.ok_or_else(|| format!("`{text}` is not a number from 1 to 1000"))
 }
 
 /// As many wrong lives are told in full.
@@ -137,8 +138,8 @@ pub(crate) fn run(arguments: &SimArguments, format: Format) -> Result<Ending, Fa
             .as_ref()
             .map(|nodes| nodes.parse().expect("clap lets 3 and 5 through")),
         faults: arguments.faults,
-        storm: arguments.storm,
-        operations: arguments.operations,
+        storm: arguments.fault_duration,
+        operations: arguments.request_rate,
         trace_level: TraceLevel::OfViolations,
         ..Options::default()
     };
@@ -164,9 +165,9 @@ pub(crate) fn run(arguments: &SimArguments, format: Format) -> Result<Ending, Fa
         return Ok(Ending::Done);
     }
     let lives = report.summary.seeds;
-    Err(Failure::new(Kind::Other, format!("{lives} lives did not meet everything there is"))
-        .cause(format!("never met: {}", missing.join(", ")))
-        .hint("about 10000 lives meet everything"))
+    Err(Failure::new(Kind::Other, format!("coverage is incomplete after {lives} runs"))
+        .cause(format!("never reached: {}", missing.join(", ")))
+        .hint("full coverage takes about 10000 runs"))
 }
 
 /// Tells the first lives that went wrong, and of the very first which faults it takes.
@@ -177,14 +178,12 @@ fn went_wrong(report: &Report, options: &Options, minimises: bool) -> Failure {
     let (seed, violation) = &report.summary.failed[0];
     if minimises && let Some(least) = minimise(*seed, options, MINIMISING_LIVES) {
         let count = least.injected_faults.len();
-        eprintln_quietly(&format!(
-            "\nseed {seed} with as few faults as it takes, {count}:\n{least}"
-        ));
+        eprintln_quietly(&format!("\nseed {seed}, minimized to {count} faults:\n{least}"));
     }
     let wrong = report.summary.failed.len();
-    Failure::new(Kind::Other, format!("{wrong} of {} lives went wrong", report.summary.seeds))
+    Failure::new(Kind::Other, format!("{wrong} of {} runs failed", report.summary.seeds))
         .cause(format!("seed {seed}: {violation}"))
-        .hint(format!("live it again with `{}`", again(*seed, options)))
+        .hint(format!("reproduce it with `{}`", again(*seed, options)))
 }
 
 /// The command that lives this life again.
@@ -200,10 +199,10 @@ fn again(seed: u64, options: &Options) -> String {
         command.push_str(&format!(" --faults {}", options.faults));
     }
     if options.storm != Options::default().storm {
-        command.push_str(&format!(" --storm {}", duration::show(options.storm)));
+        command.push_str(&format!(" --fault-duration {}", duration::show(options.storm)));
     }
     if let Some(operations) = options.operations {
-        command.push_str(&format!(" --operations {operations}"));
+        command.push_str(&format!(" --request-rate {operations}"));
     }
     command
 }
@@ -254,7 +253,7 @@ fn live_all(
 fn progress(count: u64) -> ProgressBar {
     // Nothing is drawn where the standard error is no terminal.
     let bar = ProgressBar::with_draw_target(Some(count), ProgressDrawTarget::stderr());
-    let style = ProgressStyle::with_template("{bar:30} {pos}/{len} lives, {per_sec}, {eta} left");
+    let style = ProgressStyle::with_template("{bar:30} {pos}/{len} runs, {per_sec}, {eta} left");
     bar.with_style(style.expect("the template is fixed"))
 }
 
@@ -291,7 +290,7 @@ mod tests {
             ..Options::default()
         };
         let expected = "althing sim --seeds 7 --protocol paxos --nodes 5 --faults loss,pause \
-                        --storm 90s --operations 10";
+             --fault-duration 90s --request-rate 10";
         assert_eq!(again(7, &options), expected);
         assert_eq!(again(7, &Options::default()), "althing sim --seeds 7");
     }

@@ -68,7 +68,7 @@ pub(super) fn show(
             "cluster_years_per_cpu_hour": years,
         }));
     }
-    let mut table = output::table(&["met", "what it is", "times"]);
+    let mut table = output::table(&["reached", "kind", "times"]);
     for (mark, count) in summary.coverage.iter() {
         let kind = if mark.is_fault() { "fault" } else { "branch" };
         table.add_row([mark.to_string(), kind.to_string(), count.to_string()]);
@@ -77,9 +77,9 @@ pub(super) fn show(
         print(output::table_text(&table).as_bytes())?;
     }
     print_line(format!(
-        "{} lives, {} went wrong; {:.0} s simulated in {:.1} s of CPU ({rate:.0} times as fast, \
+        "{} runs, {} failed; {:.0} s simulated in {:.1} s of CPU ({rate:.0} times real time, \
          {years:.3} cluster-years per CPU-hour); {} messages, {} requests, {faults} faults, \
-         {faults_a_second:.1} a second, {} elections, {} commits; trace {trace:016x}",
+         {faults_a_second:.1} per second, {} elections, {} commits; trace {trace:016x}",
         summary.seeds,
         summary.failed.len(),
         summary.simulated.as_secs_f64(),

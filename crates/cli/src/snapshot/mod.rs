@@ -18,11 +18,11 @@ use crate::output::{self, Format, print, print_json};
 /// What there is to do with backups.
 #[derive(Debug, Subcommand)]
 pub(crate) enum SnapshotCommand {
-    /// Save the whole state of a running node to a file
+    /// Save a node's state to a snapshot file
     Save(save::SaveArguments),
-    /// Show what is in a saved file
+    /// Verify a snapshot file and print a summary
     Status(status::StatusArguments),
-    /// Found a new cluster on a saved file: make it the memory of one of its nodes
+    /// Create a node's data folder from a snapshot, to start a new cluster
     Restore(Box<restore::RestoreArguments>),
 }
 
@@ -43,13 +43,15 @@ fn show(file: &Path, summary: &BackupSummary, format: Format) -> Result<(), Fail
     match format {
         Format::Json => print_json(as_json(&name, summary)),
         Format::Raw | Format::Table => {
+            // Scripts read the raw format, so its keys never change.
+            let authentication = if format == Format::Raw { "users count" } else { "auth enabled" };
             let rows = [
                 ("file", name),
                 ("revision", summary.revision.to_string()),
                 ("compacted", summary.compacted_revision.max(0).to_string()),
                 ("keys", summary.keys.to_string()),
                 ("leases", summary.leases.to_string()),
-                ("users count", summary.has_users.to_string()),
+                (authentication, summary.has_users.to_string()),
                 ("bytes", summary.bytes.to_string()),
                 ("hash", format!("{:016x}", summary.hash)),
             ];
@@ -84,24 +86,25 @@ fn no_backup(file: &Path, error: &BackupError) -> Failure {
         BackupError::Read(cause) if cause.kind() == std::io::ErrorKind::InvalidData => {
             failure(format!("cannot use {name}"))
                 .cause(cause)
-                .hint("use the file as `althing snapshot save` wrote it")
+                .hint("use the unmodified file that `althing snapshot save` wrote")
         }
         BackupError::Read(cause) => {
             failure(format!("cannot read {name}")).cause(cause).hint("check the path")
         }
         BackupError::UnknownFormat | BackupError::Checksum | BackupError::State(_) => {
-            failure(format!("cannot use {name}")).hint("make one with `althing snapshot save FILE`")
+            failure(format!("cannot use {name}"))
+                .hint("create a snapshot with `althing snapshot save FILE`")
         }
-        BackupError::InUse => failure("a new cluster needs a new folder".to_owned())
-            .hint("name one that is not there or is empty with --data"),
-        BackupError::Settings(_) => failure("the settings contradict themselves".to_owned()),
-        BackupError::JoinNotAllowed => failure("a backup founds a cluster".to_owned())
+        BackupError::InUse => failure("the data folder is not empty".to_owned())
+            .hint("choose a new or empty folder with --data"),
+        BackupError::Settings(_) => failure("the settings are inconsistent".to_owned()),
+        BackupError::JoinNotAllowed => failure("a restored node cannot join an existing cluster".to_owned())
             .hint("instead of --join, give all members the same --initial-cluster, in `serve` too"),
-        BackupError::RevisionOverflow => failure("the revision cannot go so far ahead".to_owned())
+        BackupError::RevisionOverflow => failure("the new revision would be too large".to_owned())
             .hint("choose a smaller --bump-revision"),
         BackupError::Open(_) | BackupError::Write(_) => {
-            failure("the data folder cannot be written".to_owned())
-                .hint("make room, or name another folder with --data")
+            failure("cannot write the data folder".to_owned())
+                .hint("free disk space, or choose another folder with --data")
         }
     }
 }

@@ -15,19 +15,19 @@ use crate::settings::{self, ServeArguments};
 /// Arguments of `althing snapshot restore`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Do it once for every node of the new cluster, from the same file and with the settings that
-`althing serve` will have: the name, the folder, the token and the initial cluster. Then start them.
+Run this once for each node of the new cluster, with the same file. Use the --name, --data,
+--cluster-token and --initial-cluster that `althing serve` will use, then start the nodes.
 
-The revision goes ahead by --bump-revision, and the history before is compacted: whoever has watched
-the former cluster is told so, instead of taking new writes for those that it knows.
+The revision advances by --bump-revision and older history is compacted. Clients that watched the
+old cluster then get a compaction error instead of mistaking new revisions for known ones.
 
 Examples:
   althing snapshot restore backup.snapshot --name n1 --data /var/lib/althing/data
   althing snapshot restore backup.snapshot --config /etc/althing/althing.toml")]
 pub(crate) struct RestoreArguments {
-    /// The file
+    /// Snapshot file
     file: PathBuf,
-    /// How far ahead the revision goes; 0 keeps it, and the history
+    /// Amount to add to the revision; 0 keeps the revision and the history
     #[arg(long, value_name = "COUNT", default_value = "1000000000")]
     #[arg(value_parser = input::value::<u32>)]
     bump_revision: u32,

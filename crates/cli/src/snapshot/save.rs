@@ -25,21 +25,20 @@ use crate::signals::{Signals, exit_code};
 /// Arguments of `althing snapshot save`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Asks the first endpoint that answers, for the state as that node has it: with no majority left, the
-backup of a node that still runs is what there is. The file appears when all of it came and was
-checked; one of that name is replaced.
+Saves the local state of the first endpoint that responds, so it works without a quorum. The file is
+created or replaced only after the whole snapshot is received and verified.
 
-A node that was started again and finds no majority has no state to give. Stop it, and read its
-folder with --data: that is all its log holds, the last writes included of which nobody was told.
+A node that has restarted and has no quorum cannot serve a snapshot. Stop it and use --data. That
+snapshot contains the node's whole log, including writes that were never acknowledged.
 
 Examples:
   althing snapshot save backup.snapshot
   althing snapshot save /backup/$(date +%F).snapshot --endpoints 10.0.0.2:2379
   althing snapshot save last.snapshot --data /var/lib/althing/data")]
 pub(crate) struct SaveArguments {
-    /// The file to make
+    /// File to create or replace
     file: PathBuf,
-    /// Read the folder of a node that is stopped, in place of asking one that runs
+    /// Read the data folder of a stopped node instead of contacting a server
     #[arg(long, value_name = "FOLDER")]
     data: Option<PathBuf>,
 }
@@ -51,8 +50,8 @@ pub(super) async fn run(
     let file = arguments.file;
     // What is there is replaced, which would be the end of a device.
     if fs::metadata(&file).is_ok_and(|found| !found.is_file()) {
-        return Err(Failure::usage(format!("{} is no file", file.display()))
-            .hint("name one to make, or one to replace"));
+        return Err(Failure::usage(format!("{} is not a regular file", file.display()))
+            .hint("choose a new file, or a regular file to replace"));
     }
     if let Some(folder) = file.parent().filter(|it| !it.as_os_str().is_empty())
         && folder.try_exists().is_ok_and(|exists| !exists)
@@ -123,9 +122,9 @@ fn create(path: &Path) -> io::Result<File> {
 fn read(folder: &Path, path: &Path) -> Result<BackupSummary, Failure> {
     let mut file = create(path).map_err(|error| cannot_write(path, &error))?;
     let summary = salvage(folder, &mut file).map_err(|error| {
-        Failure::new(Kind::Other, format!("cannot read the node's folder {}", folder.display()))
+        Failure::new(Kind::Other, format!("cannot read the data folder {}", folder.display()))
             .cause(error)
-            .hint("name the folder of a node that is stopped")
+            .hint("pass the data folder of a stopped node")
     })?;
     file.sync_all().map_err(|error| cannot_write(path, &error))?;
     Ok(summary)
@@ -162,9 +161,9 @@ async fn receive(
         let answer = timeout(patience, answers.message())
             .await
             .map_err(|_| {
-                Failure::new(Kind::Unknown, "the backup broke off")
-                    .cause("the server says nothing any more")
-                    .hint("try again, or through another endpoint")
+                Failure::new(Kind::Unknown, "the snapshot transfer timed out")
+                    .cause("the server stopped sending data")
+                    .hint("try again, or use another endpoint")
             })?
             .map_err(|status| judge(&status, address, Effect::Read).0)?;
         let Some(answer) = answer else { break };
@@ -188,5 +187,5 @@ fn keep(beside: &Path, file: &Path) -> io::Result<()> {
 fn cannot_write(path: &Path, error: &io::Error) -> Failure {
     Failure::new(Kind::Other, format!("cannot write {}", path.display()))
         .cause(error)
-        .hint("make room, or choose another file")
+        .hint("free disk space, or choose another file")
 }

@@ -12,12 +12,12 @@ use crate::failure::Failure;
 /// Arguments of `althing snapshot status`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Reads the whole file and checks it, so that a backup that passes can be restored.
+Reads and verifies the whole file. A file that passes can be restored.
 
 Example:
   althing snapshot status backup.snapshot -o json")]
 pub(crate) struct StatusArguments {
-    /// The file
+    /// Snapshot file
     file: PathBuf,
 }
 

@@ -62,7 +62,7 @@ async fn refuse_pages(request: Request, next: Next) -> Response {
     if request.method() == Method::GET || !request.headers().contains_key(header::ORIGIN) {
         return next.run(request).await;
     }
-    let why = "a page in a browser asks; a proxy may take its `Origin` away";
+    let why = "browser requests are not allowed; a proxy can remove the `Origin` header";
     Refused(StatusCode::FORBIDDEN, why.to_owned()).into_response()
 }
 

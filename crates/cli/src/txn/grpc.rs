@@ -48,7 +48,7 @@ fn body(text: &str) -> Result<&RawValue, Status> {
     if text.is_empty() {
         return Ok(RawValue::NULL);
     }
-    let wrong = |error| Status::invalid_argument(format!("the body is no JSON: {error}"));
+    let wrong = |error| Status::invalid_argument(format!("the body is not valid JSON: {error}"));
     serde_json::from_str(text).map_err(wrong)
 }
 

@@ -31,49 +31,52 @@ use simulate::SimulateArguments;
 /// The commands of `althing txn`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TxnCommand {
-    /// Coordinate sagas and reservations over services that speak HTTP
+    /// Run a coordinator for sagas and TCC transactions over HTTP services
     Serve(ServeArguments),
-    /// Take a saga in, from a file of JSON or from the standard input
+    /// Submit a saga
     #[command(after_help = "\
-Example of a file; the second step waits for the first:
-  { \"steps\": [
-    { \"do\": \"http://stock/take\", \"undo\": \"http://stock/put\", \"body\": { \"item\": 7 } },
-    { \"do\": \"http://bank/charge\", \"undo\": \"http://bank/refund\" } ] }
+An `althing txn serve` on the same engine executes the saga. By default each step waits for the
+previous one.
 
-It is carried out by whoever runs `althing txn serve` on the same engine.")]
+Example:
+  althing txn submit order-17 --engine sqlite:txn.db <<'EOF'
+  { \"steps\": [
+      { \"do\": \"http://stock/take\", \"undo\": \"http://stock/put\", \"body\": { \"item\": 7 } },
+      { \"do\": \"http://bank/charge\", \"undo\": \"http://bank/refund\" } ] }
+  EOF")]
     Submit(SubmitArguments),
-    /// Show all transactions over services
+    /// List sagas and TCC transactions
     #[command(after_help = "Example:\n  althing txn list --engine sqlite:txn.db --state running")]
     List(ListArguments),
-    /// Show one, with what each service has answered
+    /// Show a transaction and the state of each step
     #[command(after_help = "Example:\n  althing txn show order-17 --engine sqlite:txn.db")]
     Show(OneArguments),
-    /// Undo a transaction that has not ended
+    /// Cancel and roll back an unfinished transaction
     #[command(after_help = "Example:\n  althing txn cancel order-17 --engine sqlite:txn.db")]
     Cancel(OneArguments),
-    /// Forget one that has ended; after a week that happens by itself
+    /// Delete the record of a finished transaction; automatic after a week
     #[command(after_help = "Example:\n  althing txn forget order-17 --engine sqlite:txn.db")]
     Forget(OneArguments),
-    /// Show what databases have prepared and hold locks for, whoever began it
+    /// List prepared (in-doubt) transactions in databases
     Orphans(OrphansArguments),
-    /// Commit or roll back by hand what a database has prepared
+    /// Commit or roll back a prepared transaction manually
     Resolve(ResolveArguments),
-    /// Resolve what the transactions of a decision log have left, as the log says
+    /// Resolve prepared transactions according to a decision log
     Sweep(SweepArguments),
-    /// Live simulated transactions under a protocol, and look who decides what
+    /// Run randomized failure simulations of a commit protocol
     Simulate(SimulateArguments),
 }
 
 /// Arguments of `althing txn submit`.
 #[derive(Args, Debug)]
 pub(crate) struct SubmitArguments {
-    /// Its name. The same name again is the same transaction
+    /// Transaction ID; submitting the same saga again has no effect
     id: String,
-    /// The file; `-` is the standard input
+    /// JSON file with the saga; `-` reads standard input
     #[arg(default_value = "-")]
     file: PathBuf,
-    /// Undo it if it has not ended after so long, as in 30s or 5m
-    #[arg(long, value_name = "DURATION", value_parser = duration::parse)]
+    /// Roll back the saga if it has not finished within this time
+    #[arg(long, value_name = "TIME", value_parser = duration::parse)]
     undo_after: Option<std::time::Duration>,
     #[command(flatten)]
     engine: EngineArguments,
@@ -82,7 +85,7 @@ pub(crate) struct SubmitArguments {
 /// Arguments of `althing txn list`.
 #[derive(Args, Debug)]
 pub(crate) struct ListArguments {
-    /// Only those in this state: open, running, done or undone
+    /// List only transactions in this state
     #[arg(long, value_parser = input::one_of(&["open", "running", "done", "undone"]))]
     state: Option<String>,
     #[command(flatten)]
@@ -92,7 +95,7 @@ pub(crate) struct ListArguments {
 /// One transaction.
 #[derive(Args, Debug)]
 pub(crate) struct OneArguments {
-    /// Its name
+    /// Transaction ID
     id: String,
     #[command(flatten)]
     engine: EngineArguments,
@@ -153,7 +156,7 @@ async fn submit(global: &GlobalArguments, arguments: SubmitArguments) -> Result<
 fn read_plan(id: &str, file: &Path) -> Result<String, Failure> {
     let is_stdin = file.as_os_str() == "-";
     let absent = || {
-        Failure::usage("there is no saga on the standard input")
+        Failure::usage("no saga on standard input")
             .cause(format!("`{id}` is the ID of the saga, and no file follows it"))
             .hint("althing txn submit ID FILE")
     };
@@ -170,7 +173,7 @@ fn read_plan(id: &str, file: &Path) -> Result<String, Failure> {
 }
 
 fn invalid_plan(cause: impl std::fmt::Display) -> Failure {
-    Failure::usage("the saga cannot be read")
+    Failure::usage("invalid saga")
         .cause(redact(&cause.to_string()))
         .hint("`althing txn submit --help` has an example")
 }

@@ -15,9 +15,9 @@ use crate::output::{self, Format, print, print_escaped, print_json, print_line, 
 /// Which databases.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Databases {
-    /// A database under the name that it has in decision logs: NAME=postgres://USER@HOST/DB or
-    /// NAME=mysql://USER@HOST/DB; several with spaces between, or the option again. Where it has a
-    /// password, say it in the environment: everybody on this machine can read a command line
+    /// Database as NAME=postgres://USER@HOST/DB or NAME=mysql://USER@HOST/DB, with the NAME used in
+    /// decision logs. Repeat the option or separate with spaces. Put URLs with passwords in the
+    /// environment: other users can read command lines
     #[arg(
         long = "database",
         value_name = "NAME=URL",
@@ -31,7 +31,7 @@ pub(crate) struct Databases {
 /// Arguments of `althing txn orphans`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-With --older-than it ends with 1 if there is anything so old, so that a check can call it.
+With --older-than, exits with 1 if any transaction is listed, for use in monitoring.
 
 Examples:
   althing txn orphans --database bank=postgres://app@db1/bank --database shop=mysql://app@db2/shop
@@ -39,8 +39,9 @@ Examples:
 pub(crate) struct OrphansArguments {
     #[command(flatten)]
     databases: Databases,
-    /// Only what has been prepared for so long, where the database knows it (MySQL does not)
-    #[arg(long, value_parser = crate::duration::parse)]
+    /// List only transactions prepared at least this long ago; MySQL reports no age, so all are
+    /// listed
+    #[arg(long, value_name = "TIME", value_parser = crate::duration::parse)]
     older_than: Option<Duration>,
 }
 
@@ -48,20 +49,20 @@ pub(crate) struct OrphansArguments {
 #[derive(Args, Debug)]
 #[command(group = ArgGroup::new("ending").args(["commit", "rollback"]).required(true))]
 #[command(after_help = "\
-Nothing asks whether the other parts of the transaction end in the same way: look there first. What
-Althing has prepared is better left to `althing txn sweep`, which knows.
+This does not check the other participants: make sure that they have the same outcome. For
+transactions that Althing prepared, use `althing txn sweep`, which reads the decision log.
 
 Example:
   althing txn resolve --database bank=postgres://postgres@db1/bank 'old-job-17' --rollback")]
 pub(crate) struct ResolveArguments {
     #[command(flatten)]
     databases: Databases,
-    /// The name, as `althing txn orphans` shows it
+    /// Name of the prepared transaction, as shown by `althing txn orphans`
     name: String,
-    /// Commit it
+    /// Commit the transaction
     #[arg(long)]
     commit: bool,
-    /// Roll it back
+    /// Roll back the transaction
     #[arg(long)]
     rollback: bool,
 }
@@ -69,13 +70,13 @@ pub(crate) struct ResolveArguments {
 /// Arguments of `althing txn sweep`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-The program that the log belongs to does the same by itself while it runs.
+The application that owns the decision log does this automatically while it runs.
 
 Example:
   althing txn sweep --log file:/var/lib/app/decisions --database bank=postgres://db1/bank \\
     --database shop=mysql://db2/shop")]
 pub(crate) struct SweepArguments {
-    /// The decision log: file:FOLDER, or etcd://HOST/NAME, which shuts out whoever has it
+    /// Decision log: file:FOLDER, or etcd://HOST/NAME, which fences the log's current owner
     #[arg(long, value_name = "URL")]
     log: String,
     #[command(flatten)]
@@ -94,8 +95,8 @@ impl Databases {
         for text in self.databases.iter().flat_map(|text| entries(text)) {
             let (name, url) =
                 text.split_once('=').filter(|(name, _)| !name.contains(':')).ok_or_else(|| {
-                    Failure::usage("a database is given as NAME=URL")
-                        .hint("as in bank=postgres://db1/bank")
+                    Failure::usage("expected a database as NAME=URL")
+                        .hint("for example bank=postgres://db1/bank")
                 })?;
             databases.push(
                 match url.split_once(':').map(|(scheme, _)| input::normalize(scheme)).as_deref() {
@@ -104,8 +105,10 @@ impl Databases {
                     }
                     Some("mysql") => Database::MySql(MySql::connect(name, url).await?),
                     _ => {
-                        return Err(Failure::usage(format!("the URL of {name} names no database"))
-                            .hint("it begins with postgres:// or mysql://"));
+                        return Err(Failure::usage(format!(
+                            "unsupported URL for the database {name}"
+                        ))
+                        .hint("use a URL that begins with postgres:// or mysql://"));
                     }
                 },
             );
@@ -193,7 +196,7 @@ pub(super) async fn show(
             }
         }
         Format::Table => {
-            let mut table = output::table(&["database", "for", "name"]);
+            let mut table = output::table(&["database", "age", "name"]);
             for (database, prepared) in &found {
                 let age = seconds(prepared).map_or_else(|| "-".to_owned(), |age| format!("{age}s"));
                 table.add_row([database, &age, &prepared.name()]);
@@ -221,7 +224,7 @@ pub(super) async fn resolve(
     }
     match &found[..] {
         [] => {
-            let message = format!("nothing is prepared under the name `{name}`");
+            let message = format!("there is no prepared transaction `{name}`");
             Err(Failure::new(Kind::NotFound, message))
         }
         [(database, name)] => {
@@ -233,7 +236,7 @@ pub(super) async fn resolve(
         several => {
             let names: Vec<&str> = several.iter().map(|(database, _)| database.name()).collect();
             Err(Failure::usage(format!("`{name}` is prepared in {}", names.join(", ")))
-                .hint("name one of them with --database, and then the next"))
+                .hint("resolve it in one --database at a time"))
         }
     }
 }
@@ -253,11 +256,11 @@ pub(super) async fn sweep(
     let transactions = opening.open().await?;
     let findings = transactions.sweep().await?;
     let why = |kind: &DoubtKind| match kind {
-        DoubtKind::Unreachable(why) => format!("it was not resolved: {why}"),
-        DoubtKind::Foreign => "another log or program has to resolve it".to_owned(),
-        DoubtKind::Lost => "it was committed, and the database has lost it".to_owned(),
-        DoubtKind::NoDatabase => "its database was not named".to_owned(),
-        _ => "it is in doubt".to_owned(),
+        DoubtKind::Unreachable(why) => format!("not resolved: {why}"),
+        DoubtKind::Foreign => "belongs to another decision log or application".to_owned(),
+        DoubtKind::Lost => "committed, but the database has lost it".to_owned(),
+        DoubtKind::NoDatabase => "its database was not given with --database".to_owned(),
+        _ => "in doubt".to_owned(),
     };
     if global.format() == Format::Json {
         let doubt = |doubt: &Doubt| {

@@ -24,7 +24,9 @@ const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 pub(super) fn count() -> Result<PrometheusHandle, Failure> {
     let builder = PrometheusBuilder::new().set_buckets(BUCKETS);
     let installed = builder.and_then(PrometheusBuilder::install_recorder);
-    installed.map_err(|error| Failure::new(Kind::Other, "nothing can be counted").cause(error))
+    installed.map_err(|error| {
+        Failure::new(Kind::Other, "cannot install the metrics recorder").cause(error)
+    })
 }
 
 /// Sums up what was counted, for ever.
@@ -51,7 +53,7 @@ async fn ready(State(coordinator): State<Coordinator>) -> (StatusCode, String) {
     let trouble = match asked {
         Ok(Ok(_)) => return (StatusCode::OK, "ok\n".to_owned()),
         Ok(Err(error)) => error.to_string(),
-        Err(_) => format!("it has not answered in {PATIENCE:?}"),
+        Err(_) => format!("timed out after {PATIENCE:?}"),
     };
-    (StatusCode::SERVICE_UNAVAILABLE, format!("the engine: {trouble}\n"))
+    (StatusCode::SERVICE_UNAVAILABLE, format!("the engine is unavailable: {trouble}\n"))
 }

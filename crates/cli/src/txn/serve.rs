@@ -21,19 +21,22 @@ const PARTING: Duration = Duration::from_secs(5);
 /// Arguments of `althing txn serve`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-It keeps what it has to remember on the engine, so that any number of them can run on one: one calls
-the services, all take requests, and when it dies another one goes on. GET /openapi.json describes
-the requests; the same over gRPC, at the same address, is in crates/cli/proto/transactions.proto.
-For monitoring there are /metrics, /livez and /readyz, which is well while the engine answers.
+All state is stored on the engine, so several coordinators can share it. All accept requests, one
+calls the services, and another takes over if that one fails.
+
+GET /openapi.json describes the HTTP API. The same address serves the gRPC API defined in
+crates/cli/proto/transactions.proto, and /metrics, /livez and /readyz. /readyz succeeds while the
+engine responds.
 
 Examples:
   althing txn serve --engine sqlite:txn.db
   althing txn serve --engine etcd://a,b,c --listen 0.0.0.0:7070
   curl -X POST localhost:7070/v1/transactions -H 'content-type: application/json' -d '{
-    \"id\": \"order-17\", \"kind\": \"saga\", \"steps\": [
-      { \"do\": \"http://stock/take\", \"undo\": \"http://stock/put-back\" } ] }'")]
+    \"id\": \"order-17\", \"kind\": \"saga\",
+    \"steps\": [ { \"do\": \"http://stock/take\", \"undo\": \"http://stock/put-back\" } ] }'")]
 pub(crate) struct ServeArguments {
-    /// Where it takes requests. Whoever reaches it can make it call any address
+    /// Address to listen on. There is no authentication: any client can make the coordinator call
+    /// any URL
     #[arg(long, value_name = "HOST:PORT", default_value = "127.0.0.1:7070")]
     #[arg(value_parser = input::value::<SocketAddr>)]
     listen: SocketAddr,
@@ -59,12 +62,12 @@ async fn serve(global: &GlobalArguments, arguments: ServeArguments) -> Result<Ou
     let althing = engine.connect(global).await?;
     let coordinator = Coordinator::new(&althing);
     let listener = TcpListener::bind(listen).await.map_err(|error| {
-        Failure::new(Kind::Other, format!("cannot listen at {listen}")).cause(error)
+        Failure::new(Kind::Other, format!("cannot listen on {listen}")).cause(error)
     })?;
     let address = listener.local_addr().map_err(|error| {
-        Failure::new(Kind::Other, format!("cannot listen at {listen}")).cause(error)
+        Failure::new(Kind::Other, format!("cannot listen on {listen}")).cause(error)
     })?;
-    eprintln!("transactions are taken in at http://{address}/v1/transactions");
+    eprintln!("serving transactions at http://{address}/v1/transactions");
     let mut signals = Signals::listen()?;
     let probes = probes::routes(coordinator.clone(), metrics.clone());
     let service = axum::serve(listener, api::routes(coordinator.clone()).merge(probes));
@@ -76,7 +79,6 @@ async fn serve(global: &GlobalArguments, arguments: ServeArguments) -> Result<Ou
     };
     // Another one goes on at once, and not when a lease has run out.
     let _ = tokio::time::timeout(PARTING, althing.close()).await;
-    served
-        .map_err(|error| Failure::new(Kind::Other, "cannot take requests any more").cause(error))?;
+    served.map_err(|error| Failure::new(Kind::Other, "the HTTP server failed").cause(error))?;
     Ok(Outcome::Done)
 }

@@ -17,7 +17,7 @@ pub(super) fn list(format: Format, found: &[Status]) -> Result<Outcome, Failure>
             }
         }
         Format::Table => {
-            let mut table = output::table(&["name", "kind", "state", "settled", "trouble"]);
+            let mut table = output::table(&["name", "kind", "state", "settled", "last error"]);
             for status in found {
                 let (kind, done, all) = progress(&status.transaction.work);
                 let settled = format!("{done}/{all}");

@@ -13,24 +13,23 @@ use crate::sim::Seeds;
 /// Arguments of `althing txn simulate`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-A seed is the life of one transaction among three to five parties, with messages that are lost,
-late and repeated, a network that comes apart, and crashes. It ends with 1 if anybody decided
-otherwise than another, or waits for ever.
+Each seed runs one transaction among three to five participants, with lost, delayed and duplicated
+messages, network partitions and crashes. Exits with 1 if participants decide differently or one
+blocks forever.
 
-Examples, each of which says something about its protocol:
-  althing txn simulate two-phase --without-coordinator     some wait for ever
-  althing txn simulate paxos-commit --without-coordinator  nobody does
-  althing txn simulate three-phase                         both sides of a division decide
-  althing txn simulate quorum-three-phase                  only one does")]
+Examples:
+  althing txn simulate two-phase --without-coordinator     some participants block
+  althing txn simulate paxos-commit --without-coordinator  no participant blocks
+  althing txn simulate three-phase                         both sides of a partition decide
+  althing txn simulate quorum-three-phase                  only one side decides")]
 pub(crate) struct SimulateArguments {
-    /// The protocol of atomic commitment
+    /// Atomic commit protocol
     #[arg(value_parser = input::variant::<Name>())]
     protocol: Name,
-    /// One seed, or the first and the last with `..` between
+    /// One seed, or an inclusive range FIRST..LAST
     #[arg(long, value_name = "SEEDS", default_value = "1..1000")]
     seeds: Seeds,
-    /// Let whoever began the transaction die in the middle of it and never come back, and nothing
-    /// else go wrong
+    /// Crash the coordinator permanently during the commit, and inject no other faults
     #[arg(long)]
     without_coordinator: bool,
 }
@@ -88,11 +87,11 @@ pub(super) fn run(
         }))?;
     } else {
         let wrong = wrong.len();
-        print_line(format!("{lives} transactions, {committed} committed, {wrong} wrong"))?;
+        print_line(format!("{lives} transactions, {committed} committed, {wrong} failed"))?;
         print_line(format!("{messages} messages, {faults} faults"))?;
     }
     let ending = interruption.finish().unwrap_or(Outcome::Done);
     let Some(first) = wrong.first() else { return Ok(ending) };
-    let message = format!("{} of {lives} transactions went wrong", wrong.len());
+    let message = format!("{} of {lives} transactions failed", wrong.len());
     Err(Failure::new(Kind::Other, message).cause(first.to_string().replace('\n', "; ")))
 }

@@ -13,8 +13,8 @@ use crate::output::{Format, print, print_json, print_line};
 /// What there is to do with users as a whole.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
-From `enable` on nobody may do anything without a right to it. There must be a user root that has
-the role root, which may do everything.
+With authentication enabled, requests need a user with the required permission. Before enabling it,
+create the user `root` with the role `root`, which has full access.
 
 Examples:
   althing user add root
@@ -22,11 +22,11 @@ Examples:
   althing auth enable
   althing --user root auth status -o json")]
 pub(crate) enum AuthCommand {
-    /// Let users count from now on
+    /// Enable authentication
     Enable,
-    /// Let everybody do everything from now on
+    /// Disable authentication
     Disable,
-    /// Show whether users count
+    /// Show whether authentication is enabled
     Status,
 }
 
@@ -41,7 +41,7 @@ pub(crate) async fn run(
             change(&client, |mut stub| async move { stub.auth_enable(AuthEnableRequest {}).await })
                 .await?;
             let document = json!({ "enabled": true });
-            print(&show::done(format, "users count from now on", "enabled", document))?;
+            print(&show::done(format, "authentication enabled", "enabled", document))?;
         }
         AuthCommand::Disable => {
             let call = |mut stub: super::AuthClient<_>| async move {
@@ -49,7 +49,7 @@ pub(crate) async fn run(
             };
             change(&client, call).await?;
             let document = json!({ "enabled": false });
-            let text = "everybody may do everything from now on";
+            let text = "authentication disabled";
             print(&show::done(format, text, "disabled", document))?;
         }
         AuthCommand::Status => {
@@ -64,9 +64,9 @@ pub(crate) async fn run(
                 Format::Json => print_json(json!({ "enabled": enabled, "revision": revision }))?,
                 Format::Raw => print_line(if enabled { "enabled" } else { "disabled" })?,
                 Format::Table if enabled => {
-                    print_line(format!("users count; they were changed {revision} times"))?;
+                    print_line(format!("authentication enabled, auth revision {revision}"))?;
                 }
-                Format::Table => print_line("users don't count: everybody may do everything")?,
+                Format::Table => print_line("authentication disabled")?,
             }
         }
     }

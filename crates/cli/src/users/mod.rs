@@ -28,7 +28,9 @@ where
 {
     let made = client.call(Effect::Write, |channel| call(stub(channel))).await;
     made.map_err(|failure| match failure.kind {
-        Kind::Unknown => failure.hint("`althing user list` and `role list` show what there is"),
+        Kind::Unknown => {
+            failure.hint("`althing user list` and `althing role list` show the current state")
+        }
         _ => failure,
     })
 }

@@ -6,11 +6,8 @@ use crate::failure::Failure;
 /// What a right allows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Access {
-    /// To read
     Read,
-    /// To write and delete
     Write,
-    /// Both
     Readwrite,
 }
 
@@ -28,16 +25,16 @@ impl Access {
 /// The keys that a right is to.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct RangeArguments {
-    /// The key, or the first key of a range
+    /// Key, or first key of the range
     #[arg(value_name = "KEY", allow_hyphen_values = true)]
     key: String,
-    /// The first key after the range
+    /// End of the range, exclusive
     #[arg(value_name = "END")]
     end: Option<String>,
-    /// Every key that begins with KEY; with an empty KEY, all keys
+    /// Select all keys that begin with KEY; all keys if KEY is empty
     #[arg(long, conflicts_with = "end")]
     prefix: bool,
-    /// Every key from KEY on
+    /// Select KEY and all keys after it
     #[arg(long, conflicts_with_all = ["end", "prefix"])]
     from_key: bool,
 }
@@ -57,7 +54,7 @@ impl RangeArguments {
         };
         if key.is_empty() && !self.prefix && !self.from_key {
             return Err(Failure::usage("the key is empty")
-                .hint("name a key, or say --prefix \"\" for all keys"));
+                .hint("give a key, or use --prefix \"\" for all keys"));
         }
         if self.end.is_some() && end <= key {
             return Err(Failure::usage("the range ends before it begins")

@@ -17,45 +17,45 @@ use crate::output::print;
 /// What there is to do with roles.
 #[derive(Debug, Subcommand)]
 pub(crate) enum RoleCommand {
-    /// Add a role, without rights
+    /// Add a role without permissions
     #[command(after_help = "Example:\n  althing role add reader")]
     Add {
-        /// The role
+        /// Role name
         name: String,
     },
-    /// Show the rights of a role
+    /// Show a role's permissions
     #[command(after_help = "Example:\n  althing role get reader -o json")]
     Get {
-        /// The role
+        /// Role name
         name: String,
     },
-    /// List the roles
+    /// List roles
     List,
-    /// Delete a role, and take it away from whoever has it
+    /// Delete a role and revoke it from all users
     #[command(after_help = "Example:\n  althing role delete reader")]
     Delete {
-        /// The role
+        /// Role name
         name: String,
     },
-    /// Grant a right to a role
+    /// Grant a role a permission on a key or range
     GrantPermission(GrantArguments),
-    /// Take a right away from a role; the same keys as when it was granted
+    /// Revoke a permission; the range must match the granted one
     RevokePermission(RevokeArguments),
 }
 
 /// Arguments of `althing role grant-permission`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-What is granted for the same keys already is changed to this.
+Replaces any permission that the role has for the same key range.
 
 Examples:
   althing role grant-permission reader read config/ --prefix
   althing role grant-permission worker readwrite jobs/ --prefix
   althing role grant-permission worker write status")]
 pub(crate) struct GrantArguments {
-    /// The role
+    /// Role name
     role: String,
-    /// To do what
+    /// Permission type; `write` includes deleting
     #[arg(value_parser = input::variant::<Access>())]
     access: Access,
     #[command(flatten)]
@@ -68,7 +68,7 @@ pub(crate) struct GrantArguments {
 Example:
   althing role revoke-permission reader config/ --prefix")]
 pub(crate) struct RevokeArguments {
-    /// The role
+    /// Role name
     role: String,
     #[command(flatten)]
     range: RangeArguments,
@@ -141,7 +141,7 @@ async fn execute(global: &GlobalArguments, command: RoleCommand) -> Result<Outco
                     async move { stub.role_revoke_permission(request).await }
                 })
                 .await?;
-                let text = format!("role {role} has one right less");
+                let text = format!("permission revoked from role {role}");
                 show::done(format, &text, &role, json!({ "role": role }))
             }
         };

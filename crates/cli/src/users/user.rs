@@ -21,26 +21,26 @@ use crate::output::print;
 pub(crate) enum UserCommand {
     /// Add a user
     Add(AddArguments),
-    /// Show the roles of a user
+    /// Show a user's roles
     #[command(after_help = "Example:\n  althing user get ann -o json")]
     Get {
-        /// The user
+        /// User name
         name: String,
     },
-    /// List the users
+    /// List users
     List,
     /// Delete a user
     #[command(after_help = "Example:\n  althing user delete ann")]
     Delete {
-        /// The user
+        /// User name
         name: String,
     },
-    /// Give a user another password; whoever is signed in with the old one is not any more
+    /// Change a user's password and invalidate the user's tokens
     Passwd(PasswordArguments),
     /// Grant a role to a user
     #[command(after_help = "Example:\n  althing user grant-role ann reader")]
     GrantRole(RoleArguments),
-    /// Take a role away from a user
+    /// Revoke a role from a user
     #[command(after_help = "Example:\n  althing user revoke-role ann reader")]
     RevokeRole(RoleArguments),
 }
@@ -48,19 +48,19 @@ pub(crate) enum UserCommand {
 /// Arguments of `althing user add`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-The new user has no rights before it has a role. Its password is asked for, twice, or read from a
-file, and never stands on the command line.
+A new user has no permissions until it is granted a role. The password is prompted for or read from
+a file; it is never passed on the command line.
 
 Examples:
   althing user add ann
   althing user add ann --new-password-file ann.password
-  althing user add ann --no-password          known by its certificate alone")]
+  althing user add ann --no-password          authenticate by client certificate only")]
 pub(crate) struct AddArguments {
-    /// The user
+    /// User name
     name: String,
     #[command(flatten)]
     password: NewPassword,
-    /// Give it no password
+    /// Create the user without a password
     #[arg(long, conflicts_with = "new_password_file")]
     no_password: bool,
 }
@@ -72,7 +72,7 @@ Examples:
   althing --user root user passwd ann
   althing --user root user passwd ann --new-password-file -  < ann.password")]
 pub(crate) struct PasswordArguments {
-    /// The user
+    /// User name
     name: String,
     #[command(flatten)]
     password: NewPassword,
@@ -81,16 +81,16 @@ pub(crate) struct PasswordArguments {
 /// A user and a role.
 #[derive(Args, Debug)]
 pub(crate) struct RoleArguments {
-    /// The user
+    /// User name
     name: String,
-    /// The role
+    /// Role name
     role: String,
 }
 
 /// Where a new password comes from.
 #[derive(Args, Debug)]
 struct NewPassword {
-    /// The file whose first line is the new password; `-` is the standard input
+    /// File whose first line is the new password; `-` reads standard input
     #[arg(long, value_name = "FILE")]
     new_password_file: Option<PathBuf>,
 }
@@ -100,10 +100,10 @@ impl NewPassword {
         let password = match &self.new_password_file {
             Some(path) => first_line(path)?,
             None => {
-                let question = format!("New password of {name}: ");
+                let question = format!("New password for {name}: ");
                 let typed = ask(&question, "--new-password-file FILE")?;
-                if *typed != *ask("The same again: ", "--new-password-file FILE")? {
-                    return Err(Failure::new(Kind::Other, "the two passwords differ"));
+                if *typed != *ask("Repeat the password: ", "--new-password-file FILE")? {
+                    return Err(Failure::new(Kind::Other, "the passwords do not match"));
                 }
                 typed
             }
@@ -163,7 +163,7 @@ async fn execute(global: &GlobalArguments, command: UserCommand) -> Result<Outco
         }
         UserCommand::Passwd(PasswordArguments { name, password }) => {
             set_password(client, &name, &password.find(&name)?).await?;
-            let text = format!("user {name} has another password");
+            let text = format!("password of user {name} changed");
             show::done(format, &text, &name, user(&name))
         }
         UserCommand::GrantRole(RoleArguments { name, role }) => {
@@ -173,7 +173,7 @@ async fn execute(global: &GlobalArguments, command: UserCommand) -> Result<Outco
                 async move { stub.user_grant_role(request).await }
             })
             .await?;
-            let text = format!("user {name} has the role {role}");
+            let text = format!("role {role} granted to user {name}");
             show::done(format, &text, &role, json!({ "user": name, "role": role }))
         }
         UserCommand::RevokeRole(RoleArguments { name, role }) => {
@@ -183,7 +183,7 @@ async fn execute(global: &GlobalArguments, command: UserCommand) -> Result<Outco
                 async move { stub.user_revoke_role(request).await }
             })
             .await?;
-            let text = format!("user {name} has the role {role} no more");
+            let text = format!("role {role} revoked from user {name}");
             show::done(format, &text, &role, json!({ "user": name, "role": role }))
         }
     };

@@ -93,7 +93,7 @@ impl<'de> Deserialize<'de> for Bytes {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let value = Value::deserialize(deserializer)?;
         let bytes = bytes_from_json(&value);
-        bytes.map(Self).ok_or_else(|| de::Error::custom("expected a text or {\"b64\": \"..\"}"))
+        bytes.map(Self).ok_or_else(|| de::Error::custom("expected a string or {\"b64\": \"..\"}"))
     }
 }
 
@@ -114,9 +114,8 @@ impl Comparison {
     fn compare(self) -> Result<Compare, String> {
         let value = match self.value {
             Value::Number(number) => number.to_string().into_bytes(),
-            other => {
-                bytes_from_json(&other).ok_or("a value is a text, {\"b64\": ..} or a number")?
-            }
+            other => bytes_from_json(&other)
+                .ok_or("a value must be a string, {\"b64\": ..} or a number")?,
         };
         text::compare(&self.target, self.key.0, &self.op, &value)
     }
@@ -172,7 +171,7 @@ mod tests {
             (r#"{"sucess": []}"#, "unknown field `sucess`, expected one of `compare`"),
             (r#"{"success": [{"puts": {}}]}"#, "unknown variant `puts`"),
             (r#"{"success": [{"put": {"key": "a"}}]}"#, "missing field `value`"),
-            (r#"{"success": [{"put": {"key": 1, "value": ""}}]}"#, "expected a text"),
+            (r#"{"success": [{"put": {"key": 1, "value": ""}}]}"#, "expected a string"),
             (r#"{"success": [{"get": {"key": ""}}]}"#, "the key is empty"),
             (
                 r#"{"success": [{"get": {"key": "a", "prefix": true, "from_key": true}}]}"#,

@@ -21,25 +21,26 @@ use crate::output::{Format, print, print_json};
 /// Arguments of `althing kv txn`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-A transaction is three lists, a line each, with an empty line after each list: comparisons, what to
-do if all of them hold, what to do otherwise. Exit code 4 says that the second was done.
+The text form has three lists, separated by empty lines: comparisons, operations to run if all
+comparisons succeed, and operations to run otherwise. Exits with 4 if a comparison fails.
 
   comparisons   version|create|mod|value|lease (\"KEY\") =|!=|<|> \"VALUE\"
   operations    put KEY VALUE, get KEY [options of kv get], del KEY [options of kv del]
 
-As JSON: {\"compare\": [{\"key\": .., \"target\": \"version\", \"op\": \"=\", \"value\": 0}],
-\"success\": [{\"put\": {\"key\": .., \"value\": ..}}],
-\"failure\": [{\"get\": {\"key\": ..}}]}, with \"delete\" and \"txn\" besides, and
-{\"b64\": \"..\"} for a key or value that is not text.
+The JSON form also accepts `delete` and nested `txn` operations, and `{\"b64\": \"..\"}` for binary
+keys and values:
+
+  {\"compare\": [{\"key\": .., \"target\": \"version\", \"op\": \"=\", \"value\": 0}],
+   \"success\": [{\"put\": {\"key\": .., \"value\": ..}}], \"failure\": [{\"get\": {\"key\": ..}}]}
 
 Examples:
   printf 'version(\"job\") = \"0\"\\n\\nput job mine\\n\\nget job\\n' | althing kv txn
   althing kv txn swap.json -o json")]
 pub(crate) struct TxnArguments {
-    /// The file with the transaction, as text or as JSON; `-` is the standard input
+    /// File with the transaction, as text or JSON; `-` reads standard input
     #[arg(default_value = "-")]
     file: PathBuf,
-    /// Accepted for etcdctl's sake: prompts are shown wherever the input is a terminal
+    /// Ignored, for compatibility with etcdctl; prompts appear if the input is a terminal
     #[arg(short, long, hide = true)]
     interactive: bool,
 }
@@ -73,9 +74,9 @@ fn parse(input: &str) -> Result<TxnRequest, Failure> {
         text::parse(input)
     };
     parsed.map_err(|cause| {
-        Failure::usage("the transaction cannot be read")
+        Failure::usage("invalid transaction")
             .cause(cause)
-            .hint("`althing kv txn --help` shows both forms")
+            .hint("`althing kv txn --help` describes the text and JSON forms")
     })
 }
 

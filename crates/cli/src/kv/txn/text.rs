@@ -33,7 +33,7 @@ pub(super) fn parse(input: &str) -> Result<TxnRequest, String> {
             (0, line) => request.compare.push(comparison(line).map_err(wrong)?),
             (1, line) => request.success.push(operation(line).map_err(wrong)?),
             (2, line) => request.failure.push(operation(line).map_err(wrong)?),
-            (_, _) => return Err(wrong("there are three lists, and this is a fourth".to_owned())),
+            (_, _) => return Err(wrong("a transaction has only three lists".to_owned())),
         }
     }
     // etcdctl accepts this form, so it is not an error.
@@ -55,11 +55,11 @@ pub(super) fn compare(
         "!=" => CompareResult::NotEqual,
         ">" => CompareResult::Greater,
         "<" => CompareResult::Less,
-        _ => return Err(format!("`{relation}` is no relation; write =, !=, < or >")),
+        _ => return Err(format!("`{relation}` is not a comparison operator; write =, !=, < or >")),
     };
     let number = || {
         let text = String::from_utf8_lossy(value);
-        input::normalize(&text).parse::<i64>().map_err(|_| format!("`{text}` is no whole number"))
+        input::normalize(&text).parse::<i64>().map_err(|_| format!("`{text}` is not an integer"))
     };
     let (target, given) = match &*input::normalize(target) {
         "ver" | "version" => (CompareTarget::Version, TargetUnion::Version(number()?)),
@@ -179,7 +179,7 @@ fn word(text: &str, ends: impl Fn(char) -> bool) -> Result<Option<(String, &str)
     match characters.next() {
         None => Ok(None),
         Some((_, '\'')) => {
-            let (inside, rest) = text[1..].split_once('\'').ok_or("a quote is not closed")?;
+            let (inside, rest) = text[1..].split_once('\'').ok_or("unclosed quote")?;
             Ok(Some((inside.to_owned(), rest)))
         }
         Some((_, '"')) => {
@@ -191,7 +191,7 @@ fn word(text: &str, ends: impl Fn(char) -> bool) -> Result<Option<(String, &str)
                     _ => out.push(c),
                 }
             }
-            Err("a quote is not closed".to_owned())
+            Err("unclosed quote".to_owned())
         }
         Some(_) => {
             let end = text.find(ends).unwrap_or(text.len());
@@ -210,7 +210,9 @@ fn word(text: &str, ends: impl Fn(char) -> bool) -> Result<Option<(String, &str)
 
 fn escape(characters: &mut std::str::CharIndices<'_>) -> Result<char, String> {
     let unknown = |c: char| {
-        format!("`\\{c}` is no escape that stands for text; the JSON form takes {{\"b64\": ..}}")
+        format!(
+            "unsupported escape `\\{c}`; for binary data use the JSON form with {{\"b64\": ..}}"
+        )
     };
     match characters.next().map(|(_, c)| c) {
         Some('n') => Ok('\n'),
@@ -223,7 +225,7 @@ fn escape(characters: &mut std::str::CharIndices<'_>) -> Result<char, String> {
         }
         Some(c @ ('"' | '\\' | '\'')) => Ok(c),
         Some(c) => Err(unknown(c)),
-        None => Err("a quote is not closed".to_owned()),
+        None => Err("unclosed quote".to_owned()),
     }
 }
 
@@ -272,15 +274,15 @@ mod tests {
     #[test]
     fn what_cannot_be_read_is_named_with_its_line() {
         for (text, expected) in [
-            ("mod(\"a\") > \"x\"\n", "line 1: `x` is no whole number"),
-            ("mod(\"a\") ~ \"1\"\n", "line 1: `~` is no relation"),
+            ("mod(\"a\") > \"x\"\n", "line 1: `x` is not an integer"),
+            ("mod(\"a\") ~ \"1\"\n", "line 1: `~` is not a comparison operator"),
             ("size(\"a\") = \"1\"\n", "line 1: `size` cannot be compared"),
             ("mod(\"\") = \"1\"\n", "line 1: the key is empty"),
             ("a = b\n", "line 1: a comparison looks like"),
             ("\nput a\n", "line 2: the following required arguments"),
             ("\nfetch a\n", "line 2: unrecognized subcommand 'fetch'"),
             ("\nget ''\n", "line 2: the key is empty"),
-            ("\n\n\nget a\n", "line 4: there are three lists"),
+            ("\n\n\nget a\n", "line 4: a transaction has only three lists"),
         ] {
             let error = parse(text).expect_err(text);
             assert!(error.starts_with(expected), "{text:?}: {error}");

@@ -55,7 +55,7 @@ impl Change {
             let node = parse(text, "--reweight")?;
             if !text.contains('=') {
                 let message = format!("`{text}` in --reweight has no weight");
-                return Err(Failure::usage(message).hint("write NAME=WEIGHT, commas between"));
+                return Err(Failure::usage(message).hint("write NAME=WEIGHT, separated by commas"));
             }
             let position = find(&positions, &mut changed, node.label(), "--reweight")?;
             change.planned[position].after = Some(node.weight());
@@ -78,7 +78,7 @@ impl Change {
     ) -> Result<(), Failure> {
         let name = node.label().to_owned();
         if positions.insert(name.clone(), self.planned.len()).is_some() {
-            let message = format!("the node `{name}` in {option} is there already");
+            let message = format!("duplicate node `{name}` in {option}");
             return Err(Failure::usage(message));
         }
         self.planned.push(Planned { name, before, after });
@@ -123,8 +123,9 @@ fn find(
     option: &str,
 ) -> Result<usize, Failure> {
     let Some(&position) = positions.get(name) else {
-        let message = format!("there is no node `{name}`, which {option} names");
-        return Err(Failure::usage(message).hint("its name stands before the @, or is its address"));
+        let message = format!("unknown node `{name}` in {option}");
+        return Err(Failure::usage(message)
+            .hint("use the name before the @, or the address if the node has no name"));
     };
     if std::mem::replace(&mut changed[position], true) {
         return Err(Failure::usage(format!("the node `{name}` is changed twice")));
@@ -193,15 +194,15 @@ mod tests {
     #[test]
     fn what_contradicts_itself_is_named() {
         for (nodes, add, remove, reweight, wrong) in [
-            ("a,a", None, None, None, "`a` in --nodes is there already"),
-            ("a,b", Some("b"), None, None, "`b` in --add is there already"),
-            ("a,b", Some("c,c"), None, None, "`c` in --add is there already"),
-            ("a,b", None, Some("c"), None, "no node `c`, which --remove names"),
+            ("a,a", None, None, None, "duplicate node `a` in --nodes"),
+            ("a,b", Some("b"), None, None, "duplicate node `b` in --add"),
+            ("a,b", Some("c,c"), None, None, "duplicate node `c` in --add"),
+            ("a,b", None, Some("c"), None, "unknown node `c` in --remove"),
             ("a,b", None, Some("a,a"), None, "`a` is changed twice"),
             ("a,b", None, Some("a"), Some("a=2"), "`a` is changed twice"),
-            ("a,b", None, None, Some("c=2"), "no node `c`, which --reweight names"),
+            ("a,b", None, None, Some("c=2"), "unknown node `c` in --reweight"),
             ("a,b", None, None, Some("a"), "`a` in --reweight has no weight"),
-            ("a,b", None, None, Some("a=x"), "`a=x` in --reweight cannot be read"),
+            ("a,b", None, None, Some("a=x"), "invalid node `a=x` in --reweight"),
             ("a", None, Some("a"), None, "no node has a weight above 0 after the change"),
             ("a=0", Some("b"), None, None, "no node has a weight above 0 before the change"),
         ] {

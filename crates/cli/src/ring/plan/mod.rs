@@ -24,11 +24,15 @@ const KEYS_MAX: u64 = 1_000_000_000;
 /// Arguments of `althing ring plan`.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "\
-Shares and moves are exact, computed from the arcs of both rings. Keys are counted beside them to
-show how far chance is from that, and how many would move if a key's owner were the rest of its hash
-divided by the sum of weights. The raw format has a line for each node, `node NAME WEIGHT WEIGHT
-SHARE SHARE KEYS KEYS`, before and after; for each move, `move FROM TO SHARE KEYS`; and at the end
-`moved SHARE KEYS` and `modulo SHARE KEYS`.
+Shares and moves are computed exactly from the hash ranges of both rings. Sample keys show the
+random deviation from those shares, and how many keys modulo hashing would move.
+
+Raw output has these lines; pairs of values are before and after the change:
+
+  node NAME WEIGHT WEIGHT SHARE SHARE KEYS KEYS
+  move FROM TO SHARE KEYS
+  moved SHARE KEYS
+  modulo SHARE KEYS
 
 Examples:
   althing ring plan --nodes a=1,b=2 --add c=1
@@ -37,16 +41,16 @@ Examples:
 pub(crate) struct PlanArguments {
     #[command(flatten)]
     nodes: NodeArguments,
-    /// Nodes that come
+    /// Nodes to add
     #[arg(long, value_name = "NODE,..")]
     add: Option<String>,
-    /// Names of nodes that go
+    /// Names of nodes to remove
     #[arg(long, value_name = "NAME,..")]
     remove: Option<String>,
-    /// Nodes that get another weight
+    /// New weights of existing nodes
     #[arg(long, value_name = "NAME=WEIGHT,..")]
     reweight: Option<String>,
-    /// How many keys to count, up to a billion; none with 0
+    /// Number of sample keys, from 0 to one billion
     #[arg(
         long,
         value_name = "COUNT",
@@ -54,7 +58,7 @@ pub(crate) struct PlanArguments {
         value_parser = Tolerant(clap::value_parser!(u64).range(..=KEYS_MAX))
     )]
     keys: u64,
-    /// Points of the ring for each unit of weight
+    /// Points per unit of weight
     #[arg(
         long,
         value_name = "COUNT",
@@ -97,10 +101,10 @@ fn ring(
         .nodes()
         .filter_map(|(id, planned)| Some(althing_ring::Node::new(id).weight(weight(planned)?)));
     Ring::with(settings, RapidHash, nodes).map_err(|error| {
-        let failure = Failure::usage("these nodes make no ring").cause(error);
+        let failure = Failure::usage("cannot build a ring from these nodes").cause(error);
         match error {
             RingError::TooManyPoints { .. } => {
-                failure.hint("smaller weights in the same proportion, or fewer --points")
+                failure.hint("scale the weights down, or use fewer --points")
             }
             _ => failure,
         }

@@ -32,7 +32,7 @@ pub(super) fn picture(change: &Change, study: &Study, shown: &[usize]) -> String
         text.push_str(format!("{:width$}  {bar}", name(node)).trim_end());
         text.push('\n');
     }
-    text.push_str(&format!("{:width$}  █ stays  ▒ comes  ░ goes\n", ""));
+    text.push_str(&format!("{:width$}  █ kept  ▒ gained  ░ lost\n", ""));
     if study.keys > 0 {
         text.push('\n');
         for (label, share) in [("ring", study.moved().share), ("modulo", study.modulo.share)] {

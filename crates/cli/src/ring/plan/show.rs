@@ -107,14 +107,14 @@ fn as_text(change: &Change, study: &Study) -> String {
     text.push_str(&and_more(study.moves.len().saturating_sub(ROWS_MAX), "moves"));
     let moved = study.moved();
     text.push_str(&format!(
-        "\n{} of all hashes move, in {} ranges; fair shares alone would move {}\n",
+        "\n{} of all hashes move, in {} ranges; an ideal ring would move {}\n",
         percent(moved.share),
         study.ranges,
         percent(study.fair),
     ));
     if study.keys > 0 {
         text.push_str(&format!(
-            "of {} keys {} move; {} would by modulo hashing\n",
+            "of {} keys {} move; modulo hashing would move {}\n",
             grouped(study.keys),
             grouped(moved.keys),
             grouped(study.modulo.keys),
@@ -142,8 +142,8 @@ fn nodes_table(change: &Change, study: &Study, shown: &[usize]) -> String {
         let weight = match (before, after) {
             (Some(before), Some(after)) if before == after => before.to_string(),
             (Some(before), Some(after)) => format!("{before} to {after}"),
-            (Some(before), None) => format!("{before}, goes"),
-            (None, Some(after)) => format!("{after}, comes"),
+            (Some(before), None) => format!("{before}, removed"),
+            (None, Some(after)) => format!("{after}, added"),
             (None, None) => unreachable!("a node of the plan is on one side of it"),
         };
         rows.add_row([
@@ -176,7 +176,7 @@ fn and_more(hidden: usize, what: &str) -> String {
     if hidden == 0 {
         return String::new();
     }
-    format!("and {} more {what}; `-o json` has them all\n", grouped(hidden as u64))
+    format!("and {} more {what}; `-o json` shows all\n", grouped(hidden as u64))
 }
 
 /// A share with two digits behind the point, or with five where two would show little of it.
