@@ -1,10 +1,10 @@
-//! Money between PostgreSQL and MariaDB, on servers that this program starts; with `--chaos` while
-//! the servers and the coordinator are killed again and again.
+//! Transfers money between a PostgreSQL and a MariaDB server that this program starts. With
+//! `--chaos` it repeatedly kills the servers and the coordinator.
 //!
 //!     cargo run --release --example bank -- --seconds 60 --clients 100 --chaos
 //!
-//! At the end it looks whether every transfer is in both databases or in neither, whether the sum
-//! is what it was, and whether anything stayed prepared. It ends with 1 if anything is off.
+//! At the end it checks that every transfer is in both databases or in neither, that the total is
+//! unchanged, and that no transaction is still prepared. It exits with 1 if a check fails.
 
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
@@ -35,11 +35,11 @@ fn main() -> ExitCode {
         return code;
     }
     let arguments = Arguments::parse();
-    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let runtime = tokio::runtime::Runtime::new().expect("the runtime starts");
     runtime.block_on(async {
         tokio::select! {
             code = run(&arguments) => code,
-            // The servers end with what is dropped here.
+            // Dropping the `run` future stops the servers.
             _ = tokio::signal::ctrl_c() => ExitCode::from(130),
         }
     })
@@ -85,7 +85,7 @@ async fn run(arguments: &Arguments) -> ExitCode {
                 _ => restart(&mut bank.mysql),
             }
         }
-        // Whoever dies, it has to go on.
+        // Transfers must resume after any crash.
         let killed = Instant::now();
         while transfers(&bank).await == before {
             if killed.elapsed() > PATIENCE {

@@ -1,4 +1,4 @@
-//! `althing alarm`: what is wrong with members, as the cluster has been told.
+//! `althing alarm`: lists, raises and clears cluster alarms.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::input;
 use crate::output::{self, Format, print, print_json, print_line};
 use crate::status::list_members;
 
-/// What there is to do with alarms.
+/// Subcommands of `althing alarm`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum AlarmCommand {
     /// List active alarms
@@ -30,7 +30,7 @@ pub(crate) enum AlarmCommand {
     Clear(SomeAlarms),
 }
 
-/// One alarm.
+/// Arguments of `althing alarm raise`.
 #[derive(Args, Debug)]
 pub(crate) struct OneAlarm {
     /// `nospace` rejects writes that need space; `corrupt` rejects all writes
@@ -41,7 +41,7 @@ pub(crate) struct OneAlarm {
     member: Option<u64>,
 }
 
-/// Those of the alarms that are raised.
+/// Arguments of `althing alarm clear`.
 #[derive(Args, Debug)]
 pub(crate) struct SomeAlarms {
     /// Clear only alarms of this kind
@@ -67,7 +67,7 @@ impl From<Kind> for AlarmType {
     }
 }
 
-/// Does it.
+/// Runs an `althing alarm` subcommand.
 pub(crate) async fn run(
     global: &GlobalArguments,
     command: AlarmCommand,
@@ -78,7 +78,7 @@ pub(crate) async fn run(
         AlarmCommand::Raise(OneAlarm { kind, member }) => {
             let (kind, member_id) = (kind.into(), member.unwrap_or(0));
             match &set(&client, AlarmAction::Activate, kind, member_id).await?[..] {
-                // It was raised before.
+                // An empty response means that the alarm was already active.
                 [] => vec![AlarmMember { member_id, alarm: kind.into() }],
                 raised => raised.to_vec(),
             }
@@ -89,14 +89,14 @@ pub(crate) async fn run(
     show(&alarms, &names, global.format()).map(|()| Outcome::Done)
 }
 
-/// What the members are called; nothing where that cannot be had, since the numbers tell as well.
+/// Returns member names by ID. Returns an empty map on failure, because the output also shows IDs.
 async fn names(client: &Client) -> BTreeMap<u64, String> {
     let members = client.call(Effect::Read, list_members).await.map(|answer| answer.members);
     members.unwrap_or_default().into_iter().map(|member| (member.id, member.name)).collect()
 }
 
-/// Clears those that are meant, and returns them. The cluster clears one alarm of one member at a
-/// time.
+/// Clears the alarms that match the filter and returns them. The API clears one alarm of one member
+/// per request.
 async fn clear(client: &Client, some: &SomeAlarms) -> Result<Vec<AlarmMember>, Failure> {
     let raised = ask(client, AlarmRequest::default(), Effect::Read).await?;
     let (mut cleared, mut unchanged) = (Vec::new(), Vec::new());
@@ -114,7 +114,7 @@ async fn clear(client: &Client, some: &SomeAlarms) -> Result<Vec<AlarmMember>, F
     if !unchanged.is_empty() {
         let left = ask(client, AlarmRequest::default(), Effect::Read).await?;
         if unchanged.iter().any(|alarm| left.contains(alarm)) {
-            // Others are over when somebody says so; this one says how things are.
+            // A member's NOSPACE alarm cannot be cleared while the member is still over its quota.
             return Err(Failure::new(failure::Kind::Other, "a member is still out of space")
                 .hint("delete keys and run `althing compact`, or restart with a larger --quota"));
         }
@@ -141,7 +141,7 @@ async fn ask(
     Ok(client.call(effect, call).await?.alarms)
 }
 
-/// What is raised, or what was raised or cleared just now.
+/// Prints the listed, raised or cleared alarms.
 fn show(
     alarms: &[AlarmMember],
     names: &BTreeMap<u64, String>,

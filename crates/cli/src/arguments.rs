@@ -1,4 +1,4 @@
-//! The command line: what there is to say, and the help that teaches it.
+//! The clap definition of the top-level commands and the global options.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -45,7 +45,7 @@ pub(crate) struct Arguments {
     pub(crate) command: Command,
 }
 
-/// What there is to do.
+/// The top-level commands. `help::GROUPS` sets their order in the help.
 #[derive(Debug, Subcommand)]
 pub(crate) enum Command {
     /// Run a local cluster for development
@@ -119,7 +119,7 @@ pub(crate) enum Command {
     },
 }
 
-/// What every command takes.
+/// Options that every command accepts.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct GlobalArguments {
     /// Servers to try, in order [default: 127.0.0.1:2379]
@@ -157,17 +157,18 @@ pub(crate) struct GlobalArguments {
 }
 
 impl GlobalArguments {
-    /// The shape of the output.
+    /// Returns the output format, which by default depends on whether standard output is a
+    /// terminal.
     pub(crate) fn format(&self) -> Format {
         self.output.unwrap_or_else(Format::automatic)
     }
 
-    /// How long to wait for an answer.
+    /// Returns the timeout of one request.
     pub(crate) const fn timeout(&self) -> Duration {
         self.timeout
     }
 
-    /// The client of the cluster that the user means.
+    /// Builds a cluster client from the options and the environment. May prompt for a password.
     pub(crate) fn client(&self) -> Result<Client, Failure> {
         let sources = [
             ("--endpoints", self.endpoints.clone()),

@@ -18,7 +18,7 @@ fn parse_with(grammar: clap::Command, words: &[OsString]) -> Result<Arguments, c
     Arguments::from_arg_matches(&grammar.try_get_matches_from(words)?)
 }
 
-/// No option is a digit, so a negative number is always a name or a value.
+/// Accepts negative numbers as positional arguments. No option is named by a digit.
 fn allow_negative_names(grammar: clap::Command) -> clap::Command {
     grammar
         .mut_args(|it| if it.is_positional() { it.allow_negative_numbers(true) } else { it })

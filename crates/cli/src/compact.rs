@@ -1,4 +1,4 @@
-//! `althing compact`: forget history.
+//! `althing compact`: deletes old key history.
 
 use althing_etcd_api::etcdserverpb::{CompactionRequest, RangeRequest};
 use clap::Args;
@@ -34,7 +34,7 @@ pub(crate) struct CompactArguments {
     keep: Option<i64>,
 }
 
-/// Compacts, and says up to where.
+/// Compacts the history and prints the compaction revision.
 pub(crate) async fn run(
     global: &GlobalArguments,
     arguments: CompactArguments,
@@ -44,13 +44,13 @@ pub(crate) async fn run(
         (Some(revision), _) => revision,
         (None, keep) => present(&client).await?.saturating_sub(keep.unwrap_or(0)),
     };
-    // Of a keyspace that is younger than what is to be kept, nothing is forgotten.
+    // There is nothing to compact if the store has fewer revisions than `--keep`.
     if revision > 0 {
         let request = CompactionRequest { revision, physical: false };
         let compacted = client
             .call(Effect::Write, |channel| async move { kv::stub(channel).compact(request).await });
         match compacted.await {
-            // More was forgotten already, and what is to be kept is kept.
+            // An earlier compaction already reached this revision, which satisfies `--keep`.
             Err(failure) if arguments.keep.is_some() && failure.message.contains("compacted") => {}
             compacted => _ = compacted?,
         }
@@ -63,7 +63,7 @@ pub(crate) async fn run(
     Ok(Outcome::Done)
 }
 
-/// The newest revision.
+/// Returns the store's current revision.
 async fn present(client: &Client) -> Result<i64, Failure> {
     let any = RangeRequest { key: b"\0".to_vec().into(), limit: 1, ..RangeRequest::default() };
     let ask = |channel| {

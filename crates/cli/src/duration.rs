@@ -1,4 +1,4 @@
-//! Lengths of time as people write them: `150ms`, `5s`, `2m`, `1h`.
+//! Parses and formats durations such as `150ms`, `5s`, `2m` and `1h`.
 
 use std::time::Duration;
 
@@ -49,7 +49,7 @@ fn expected(text: &str) -> String {
     format!("`{text}` is not a duration; write for example 150ms, 5s or 2m")
 }
 
-/// The shortest form that [`parse`] reads back.
+/// Formats a duration in seconds or milliseconds, in a form that [`parse`] accepts.
 pub(crate) fn show(duration: Duration) -> String {
     let milliseconds = duration.as_millis();
     if milliseconds.is_multiple_of(1000) {

@@ -1,4 +1,4 @@
-//! Where something is held: on the cluster that the endpoints name, or on the engine of a URL.
+//! The `--engine` option: connects the library to the cluster or to an engine URL.
 
 use std::time::{Duration, Instant};
 
@@ -14,7 +14,7 @@ use crate::lease::id;
 use crate::output::{Format, warn};
 use crate::status::ask_status;
 
-/// Which engine.
+/// The `--engine` option.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct EngineArguments {
     /// Use this engine instead of the cluster: redis://HOST, postgres://USER@HOST/DB,
@@ -25,24 +25,24 @@ pub(crate) struct EngineArguments {
 }
 
 impl EngineArguments {
-    /// Whether there is a URL.
+    /// Returns whether an engine URL was given.
     pub(crate) fn is_named(&self) -> bool {
         self.engine.is_some()
     }
 
-    /// The lease of something that is held, as `althing lease` shows those of the cluster.
+    /// Formats the guard's lease ID. On the cluster it uses the format of `althing lease`.
     pub(crate) fn lease(&self, guard: &Guard) -> String {
         let id = id::parse(guard.lease()).ok().filter(|_| self.engine.is_none());
         id.map_or_else(|| guard.lease().to_owned(), id::show)
     }
 
-    /// Opens it.
+    /// Connects to the engine with one attempt.
     pub(crate) async fn connect(&self, global: &GlobalArguments) -> Result<Althing, Failure> {
         self.target(global)?.connect(global, Duration::MAX).await
     }
 
-    /// Opens it, and retries for `limit` while it is unreachable. Also returns the time that was
-    /// left for the attempt that succeeded.
+    /// Connects to the engine, retrying for `limit` while it is unreachable. Also returns the time
+    /// that was left for the successful attempt.
     pub(crate) async fn connect_within(
         &self,
         global: &GlobalArguments,
@@ -81,23 +81,24 @@ impl EngineArguments {
     }
 }
 
-/// The pause between two attempts to open an engine.
+/// The pause between two connection attempts.
 const RETRY_PAUSE: Duration = Duration::from_millis(250);
 
-/// What to open. It is resolved once, because that can prompt for a password.
+/// The cluster or engine to connect to. It is resolved once, because that can prompt for a
+/// password.
 enum Target {
     Cluster(Client),
     Engine(EngineUrl),
 }
 
 impl Target {
-    /// One attempt. It ends after `limit` if that is shorter than the timeout of a request.
+    /// Makes one connection attempt, limited by both `limit` and the request timeout.
     async fn connect(&self, global: &GlobalArguments, limit: Duration) -> Result<Althing, Failure> {
         let url = match self {
             Self::Engine(url) => url,
             Self::Cluster(client) => {
                 let began = Instant::now();
-                // This URL has the limit of a request in it.
+                // This URL already contains the request timeout.
                 let opened = open(client.engine_url(), limit).await;
                 let Err(failure) = opened else { return opened };
                 let rest = limit.min(global.timeout()).saturating_sub(began.elapsed());
@@ -116,7 +117,7 @@ impl Target {
     }
 }
 
-/// What is wrong is worth so much more time, whatever the limit is.
+/// Minimum time for diagnosing a failed connection, even if the deadline has passed.
 const LAST_QUESTION: Duration = Duration::from_secs(1);
 
 async fn open(url: EngineUrl, limit: Duration) -> Result<Althing, Failure> {
@@ -129,8 +130,8 @@ async fn open(url: EngineUrl, limit: Duration) -> Result<Althing, Failure> {
     Ok(althing?)
 }
 
-/// Why the cluster cannot be asked for anything, as every other command says it. The library names
-/// options of a URL, which nobody has written here.
+/// Diagnoses a failed connection with the command's own client. The library's errors name URL
+/// options, which the user did not write.
 async fn in_own_words(client: &Client, limit: Duration) -> Option<Failure> {
     match timeout(limit, client.call(Effect::Read, ask_status)).await.ok()? {
         Ok(status) if status.leader == 0 => Some(
@@ -144,7 +145,7 @@ async fn in_own_words(client: &Client, limit: Duration) -> Option<Failure> {
     }
 }
 
-/// The library's errors, in the words and the exit codes of a command.
+/// Maps a library error to a message and an exit code.
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
         let kind = match error.kind() {

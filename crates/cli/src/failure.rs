@@ -1,40 +1,39 @@
-//! What went wrong, in the words and the exit code the user sees.
+//! The error type of all commands, with its exit code and its text and JSON forms.
 
 use std::fmt;
 use std::io::{IsTerminal as _, Write as _};
 
 use crate::output::{Format, json_text, printable, redact_arguments};
 
-/// Why a command ended, as a script sees it. The numbers are a promise and never change.
+/// The class of a failure. The values are the exit codes, which must never change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// None of the others: the server refused the request, a file cannot be read.
+    /// Any other error, such as a rejected request or an unreadable file.
     Other = 1,
-    /// The command line or a setting is wrong. Nothing was tried.
+    /// The command line or a setting is invalid. No request was sent.
     Usage = 2,
-    /// The key, the lease or the leader that was asked for does not exist.
+    /// The requested key, lease, member or other object does not exist.
     NotFound = 3,
-    /// The comparison of a transaction did not hold.
+    /// A comparison in a transaction failed.
     CompareFailed = 4,
-    /// No endpoint could be reached. Nothing was done.
+    /// No endpoint is reachable. The request had no effect.
     Unreachable = 5,
-    /// No answer in time, or the connection broke after the request was sent: a write may have
-    /// happened or not.
+    /// The request timed out, or the connection broke after it was sent. A write may have happened.
     Unknown = 6,
-    /// The cluster has no leader that a quorum follows. Nothing was done.
+    /// The cluster has no leader. The request had no effect.
     NoLeader = 7,
-    /// Whoever asks has no right to that, or did not prove who they are. Nothing was done.
+    /// Authentication failed or permission was denied. The request had no effect.
     Denied = 8,
-    /// The lock or the leadership ended before what it protects did.
+    /// The lock or the leadership was lost before it was released.
     Lost = 9,
-    /// The lock was not obtained in the time that was given. Nothing was done.
+    /// The lock was not acquired in time.
     Busy = 10,
-    /// The cluster does without this node: it was removed, or has forgotten what it promised. To
-    /// start it again is of no use.
+    /// This node was removed from the cluster, or its data was rolled back. Restarting does not
+    /// help.
     Removed = 11,
 }
 
-/// A command that did not succeed: one line, perhaps its cause, perhaps the next step.
+/// A failed command: a one-line message, an optional cause and an optional next step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Failure {
     pub(crate) kind: Kind,
@@ -52,19 +51,19 @@ impl Failure {
         Self::new(Kind::Usage, message)
     }
 
-    /// Adds why it happened.
+    /// Sets the underlying cause, printed after `cause:`.
     pub(crate) fn cause(mut self, cause: impl fmt::Display) -> Self {
         self.cause = Some(cause.to_string());
         self
     }
 
-    /// Adds what the user could do next.
+    /// Sets the suggested next step, printed after `try:`.
     pub(crate) fn hint(mut self, hint: impl Into<String>) -> Self {
         self.hint = Some(hint.into());
         self
     }
 
-    /// Tells the user, on the standard error, as text or as one line of JSON.
+    /// Prints the failure to standard error, as text or as one line of JSON, with secrets redacted.
     pub(crate) fn report(&self, format: Format) {
         let safe = Self {
             kind: self.kind,
@@ -73,7 +72,7 @@ impl Failure {
             hint: self.hint.as_deref().map(redact_arguments),
         };
         let text = if format == Format::Json { safe.as_json() } else { safe.as_text(is_painted()) };
-        // Where even the standard error is closed there is nobody left to tell.
+        // A closed standard error leaves no other way to report.
         let _ = writeln!(std::io::stderr(), "{text}");
     }
 
@@ -99,13 +98,13 @@ impl Failure {
     }
 }
 
-/// Colour is for people: a terminal, and nobody who said `NO_COLOR`.
+/// Returns whether to use colour: standard error is a terminal and `NO_COLOR` is unset or empty.
 pub(crate) fn is_painted() -> bool {
     let is_refused = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
     std::io::stderr().is_terminal() && !is_refused
 }
 
-/// The deepest source of an error, which names what the system said.
+/// Returns the message of the innermost source of `error`, usually the operating system's.
 pub(crate) fn root_cause(error: &dyn std::error::Error) -> String {
     let mut deepest = error;
     while let Some(source) = deepest.source() {

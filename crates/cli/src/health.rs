@@ -1,4 +1,4 @@
-//! `althing health`: whether each endpoint can serve, for people and for probes.
+//! `althing health`: checks whether each endpoint can serve requests.
 
 use std::time::{Duration, Instant};
 
@@ -28,7 +28,7 @@ Examples:
   althing health --endpoints 10.0.0.1:2379,10.0.0.2:2379 -o json")]
 pub(crate) struct HealthArguments {}
 
-/// Asks every endpoint at once.
+/// Checks all endpoints concurrently and prints the results.
 pub(crate) async fn run(global: &GlobalArguments, _: HealthArguments) -> Result<Outcome, Failure> {
     let client = global.client()?;
     let mut questions = JoinSet::new();
@@ -43,11 +43,11 @@ pub(crate) async fn run(global: &GlobalArguments, _: HealthArguments) -> Result<
     verdict(&all).map(|()| Outcome::Done)
 }
 
-/// How one endpoint is.
+/// The result of checking one endpoint.
 struct Health {
     endpoint: Address,
     took: Duration,
-    /// What could not be looked at, if it is well.
+    /// For a healthy endpoint, a note on any check that was skipped, or an empty string.
     outcome: Result<&'static str, Failure>,
 }
 
@@ -112,14 +112,14 @@ impl Health {
     }
 }
 
-/// The alarm that is among the errors of a member's status, as etcd writes it there.
+/// Extracts the alarm type from an entry of etcd's `StatusResponse::errors`.
 fn alarm_in(error: &str) -> Option<String> {
     let (_, kind) = error.split_once("alarm:")?;
     Some(kind.trim().to_owned())
 }
 
-/// An answer, or nothing where the user has no right to one: that was found out as the answer would
-/// have been, by asking the other nodes.
+/// Maps a denied request to `None`. A denial still shows that the endpoint is healthy, because the
+/// server contacts a quorum before it checks permissions.
 fn answered<T>(answer: Result<T, Failure>) -> Result<Option<T>, Failure> {
     match answer {
         Ok(answer) => Ok(Some(answer)),

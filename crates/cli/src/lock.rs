@@ -1,4 +1,4 @@
-//! `althing lock`: hold a lock, and run a command under it.
+//! `althing lock`: acquires a lock and runs a command while holding it.
 
 use std::ffi::OsString;
 use std::time::Duration;
@@ -61,14 +61,14 @@ pub(crate) struct LockArguments {
     pub(crate) command: Vec<OsString>,
 }
 
-/// Holds the lock.
+/// Acquires the lock and holds it until the command exits or a signal arrives.
 pub(crate) async fn run(
     global: &GlobalArguments,
     arguments: LockArguments,
 ) -> Result<Outcome, Failure> {
     let mut wait = arguments.wait;
     let althing = wait.connect(global, &arguments.engine).await?;
-    // Before this there is nothing to be given back, and a signal may end us as any program.
+    // Until here there is nothing to release, so signals keep their default action.
     let mut signals = Signals::listen_to_all()?;
     let request = althing.lock(&arguments.name).acquire().lease(arguments.lease);
     let held = match Held::acquire(althing, wait.limit(request), &mut signals).await {

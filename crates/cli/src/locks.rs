@@ -1,4 +1,4 @@
-//! `althing locks`: who holds what, and who waits for it.
+//! `althing locks`: lists resources with their holders and waiters.
 
 use std::io::{self, Write as _};
 use std::time::Duration;
@@ -39,7 +39,7 @@ pub(crate) struct LocksArguments {
     engine: EngineArguments,
 }
 
-/// Shows them.
+/// Prints the wait queues that match the filters.
 pub(crate) async fn run(
     global: &GlobalArguments,
     arguments: LocksArguments,
@@ -57,7 +57,7 @@ pub(crate) async fn run(
             }
             shown
         }
-        // Who may not see all, or an engine that knows no names, can be asked about one.
+        // Listing is denied or unsupported, but looking up one exact name may work.
         Err(error)
             if !arguments.prefix.is_empty()
                 && matches!(error.kind(), ErrorKind::Denied | ErrorKind::Unsupported) =>
@@ -65,14 +65,14 @@ pub(crate) async fn run(
             let shown = of_one_name(&althing, &arguments).await?.ok_or(error)?;
             if global.format() == Format::Table {
                 let name = printable(arguments.prefix.as_bytes());
-                // Where nobody listens there is nobody to tell.
+                // A closed standard error must not stop the command.
                 let _ = writeln!(io::stderr(), "cannot list all names; showing only `{name}`");
             }
             shown
         }
         Err(error) => return Err(error.into()),
     };
-    // One may have emptied since.
+    // A queue may have become empty since it was listed.
     let shown: Vec<_> = shown.into_iter().filter(|(_, places)| !places.is_empty()).collect();
     match global.format() {
         Format::Json => print_json(as_json(&shown)),
@@ -90,8 +90,8 @@ impl LocksArguments {
 
 type Listing = Vec<(Resource, Vec<(Member, State)>)>;
 
-/// Whatever has exactly the name that was given; `None` where nothing is to be seen of that. A
-/// right to the locks of a name need not be one to everything that can have it.
+/// Looks up the prefix as an exact name, for each selected kind. Skips kinds that are denied,
+/// because permissions can differ by kind. Returns `None` if the lookup is inconclusive.
 async fn of_one_name(
     althing: &Althing,
     arguments: &LocksArguments,
@@ -105,12 +105,12 @@ async fn of_one_name(
             Err(failure) => return Err(failure),
         }
     }
-    // What is meant as a beginning says nothing of those that begin with it.
+    // An argument that ends in `/` is meant as a prefix, so finding nothing proves nothing.
     let is_name = !arguments.prefix.ends_with('/');
     Ok(seen.filter(|seen| is_name || seen.iter().any(|(_, places)| !places.is_empty())))
 }
 
-/// What somebody does in a line.
+/// A member's state in its wait queue: `holds`, `waits`, `there` or `in line`.
 type State = &'static str;
 
 async fn places(althing: &Althing, line: &Resource) -> Result<Vec<(Member, State)>, Failure> {
@@ -169,7 +169,7 @@ fn as_raw(lines: &[(Resource, Vec<(Member, State)>)]) -> String {
     text
 }
 
-/// A time that is gone, in its largest unit: `41s`, `7m`, `3h`, `12d`.
+/// Formats an age in its largest unit, rounded down: `41s`, `7m`, `3h`, `12d`.
 fn rounded(age: Duration) -> String {
     match age.as_secs() {
         seconds @ 0..60 => format!("{seconds}s"),

@@ -1,8 +1,8 @@
-//! The `althing` command: parse, do, exit code.
+//! The `althing` command: parses the arguments, runs a command and sets the exit code.
 //!
-//! Every command is a module that takes its arguments and gives back an [`Outcome`] or a
-//! [`failure::Failure`]; what it finds goes to the standard output, everything else to the standard
-//! error. Nothing in here decides anything about the store: that is the node's.
+//! Each command is a module that takes its arguments and returns an [`Outcome`] or a
+//! [`failure::Failure`]. Results go to standard output and everything else to standard error. Store
+//! logic belongs in `althing-node`, not here.
 
 mod alarm;
 mod arguments;
@@ -49,19 +49,19 @@ use crate::arguments::{Arguments, Command, GlobalArguments};
 use crate::failure::{Failure, Kind};
 use crate::output::{Format, print, print_json, print_line};
 
-/// A server allocates several times a request; the system's allocator takes a tenth of its time for
-/// that, and stalls when a large keyspace is freed.
+/// A server allocates several times per request. The system allocator spends a tenth of the
+/// server's time on that, and stalls when a large keyspace is freed.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// How a command that worked ends.
+/// The result of a command that has no error to print.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Outcome {
-    /// As asked.
+    /// Exit with 0.
     Done,
-    /// A transaction took its second branch, which a script wants to know.
+    /// A transaction ran its failure branch. Exit with 4.
     CompareFailed,
-    /// As the command did that was run, or by a signal: 128 and its number.
+    /// Exit with this code, such as a child command's, or 128 + N after signal N.
     Exit(u8),
 }
 
@@ -122,14 +122,14 @@ fn run(arguments: Arguments) -> Result<Outcome, Failure> {
     }
 }
 
-/// Runs one command to its end. One thread is enough for one request.
+/// Runs a command to completion on a single-threaded runtime.
 fn wait<T>(command: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| {
         Failure::new(Kind::Other, "cannot start the async runtime").cause(error)
     })?;
     let outcome = runtime.block_on(command);
-    // What still blocks was given up on; the process must not wait for it.
+    // Blocking tasks that are still running were abandoned and must not delay the exit.
     runtime.shutdown_background();
     outcome
 }

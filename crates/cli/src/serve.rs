@@ -1,4 +1,4 @@
-//! `althing serve`: one node, until it is told to stop or its storage fails.
+//! `althing serve`: runs one node until a shutdown signal or a fatal error.
 
 use std::fs::{File, OpenOptions};
 use std::net::TcpListener;
@@ -25,7 +25,7 @@ use crate::settings::Settings;
 use crate::signals::Signals;
 use crate::traces::Traces;
 
-/// Runs the node that these settings describe.
+/// Sets up logging and tracing, then runs the node.
 pub(crate) async fn run(settings: Settings) -> Result<Outcome, Failure> {
     let audit = settings.audit_log.as_deref().map(open_audit_log).transpose()?;
     let traces = Traces::begin()?;
@@ -50,11 +50,11 @@ async fn serve(settings: Settings) -> Result<Outcome, Failure> {
     node_settings.root_password = root_password;
     node_settings.limits.connections = connections(node_settings.limits.connections, 1);
     let name = node_settings.name.clone();
-    // Recovery may take a while, and whoever waits for it may lose patience.
+    // Recovery can be slow, so a shutdown signal must be able to interrupt it.
     let starting = tokio::task::spawn_blocking(|| Node::start(node_settings, listeners));
     let started = tokio::select! {
         started = starting => started.unwrap_or(Err(NodeError::Panicked)),
-        // It has begun nothing that others rely on.
+        // The node is not serving yet, so it needs no graceful shutdown.
         _ = stop.received() => {
             tracing::info!("stopped during startup");
             return Ok(Outcome::Done);
@@ -68,7 +68,7 @@ async fn serve(settings: Settings) -> Result<Outcome, Failure> {
     );
     let is_monitored = metrics.is_some();
     if let Some(listener) = metrics {
-        // It ends with this process: whoever watches sees the node until then.
+        // The listener runs until the process exits, so metrics stay available during shutdown.
         let served = serve_monitoring(listener, node.handle().clone(), std::future::pending());
         tokio::spawn(async move {
             let ended = served.await;
@@ -78,33 +78,33 @@ async fn serve(settings: Settings) -> Result<Outcome, Failure> {
     tokio::select! {
         ended = node.ended() => {
             if is_monitored && matches!(ended, Err(NodeError::StorageFailed(_))) {
-                // So long that whoever monitors it is told why, before it is started again.
+                // Stay up for one scrape, so that monitoring sees the failure before a restart.
                 let _ = timeout(SCRAPE_MAX, stop.received()).await;
             }
             ended.map_err(|error| failure(&data, &error))?;
         }
         _ = stop.received() => tracing::info!("shutting down"),
     }
-    // The others need not find out that their leader is gone. If none of them can lead, they will.
+    // Transfer leadership first, so that the other nodes need not wait for an election timeout.
     tokio::select! {
         _ = node.handle().resign() => {}
         _ = stop.received() => return Err(impatient()),
     }
     let stopping = tokio::task::spawn_blocking(|| node.stop());
     tokio::select! {
-        // A node that panicked has said so.
+        // A panic has already been printed, so the result is ignored.
         _ = stopping => Ok(Outcome::Done),
         _ = stop.received() => Err(impatient()),
     }
 }
 
-/// The end of a process that was told to stop while it could not stop in order. What was
-/// acknowledged is safe all the same.
+/// Returns the error for a second signal that aborts a graceful shutdown. Acknowledged writes are
+/// still durable.
 pub(crate) fn impatient() -> Failure {
     Failure::new(Kind::Other, "forced shutdown: did not wait for requests in progress")
 }
 
-/// The settings of the node, in its own words.
+/// Converts the command's settings to the node's.
 pub(crate) fn node_settings(settings: Settings, tokens: TokenSettings) -> althing_node::Settings {
     let members = settings
         .initial_cluster
@@ -135,13 +135,13 @@ pub(crate) fn node_settings(settings: Settings, tokens: TokenSettings) -> althin
     }
 }
 
-/// As many connections of clients as each of `nodes` in this process can have, up to `wanted`: the
-/// system limits how many files are open, and the log needs some of them.
+/// Raises the open file limit and returns the client connection limit for each of `nodes` nodes in
+/// this process, at most `wanted`. Some file descriptors are reserved for the log and other uses.
 pub(crate) fn connections(wanted: usize, nodes: usize) -> usize {
     const OTHERS: u64 = 256;
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
-    // Where it cannot be raised the former limit is what there is.
+    // Keep the current limit if it cannot be raised.
     let files = setrlimit(Resource::Nofile, raised).map_or(limit.current, |()| limit.maximum);
     let share = files.unwrap_or(u64::MAX).saturating_sub(OTHERS) / nodes as u64;
     let possible = usize::try_from(share).unwrap_or(usize::MAX).max(1);
@@ -154,13 +154,13 @@ pub(crate) fn connections(wanted: usize, nodes: usize) -> usize {
     possible.min(wanted)
 }
 
-/// Logs go to the standard error; `ALTHING_LOG` chooses what, as in `althing_node=debug`, and
-/// without it this level and what is above. The audit's part of them goes to a file, too.
+/// Installs the global logger, which writes to standard error. `ALTHING_LOG` sets the filter, and
+/// `level` is the default. Audit events also go to the `audit` file.
 pub(crate) fn log_to_stderr_from(level: &str, audit: Option<File>, traces: &Traces) {
     logs(level, audit, traces).init();
 }
 
-/// Takes what is logged and traced, and nothing besides.
+/// Builds a subscriber that enables only the events and spans that are logged or exported.
 fn logs(level: &str, audit: Option<File>, traces: &Traces) -> impl Subscriber + Send + Sync {
     let chosen = std::env::var("ALTHING_LOG").ok();
     let chosen = chosen.map(|text| input::list(&text).collect::<Vec<_>>().join(","));
@@ -176,7 +176,7 @@ fn logs(level: &str, audit: Option<File>, traces: &Traces) -> impl Subscriber + 
     subscriber.with(to_stderr.with_filter(chosen)).with(to_file)
 }
 
-/// For its owner alone: it names users.
+/// Opens the audit log for appending. A new file gets mode 0600, because it contains user names.
 fn open_audit_log(path: &Path) -> Result<File, Failure> {
     let file = OpenOptions::new().create(true).append(true).mode(0o600).open(path);
     file.map_err(|error| {
@@ -186,7 +186,7 @@ fn open_audit_log(path: &Path) -> Result<File, Failure> {
     })
 }
 
-/// Binds a socket, so that a wrong address is told before anything else happens.
+/// Binds a listener. An error names `flag` as the setting to change.
 pub(crate) fn bind(address: &Address, flag: &str) -> Result<TcpListener, Failure> {
     TcpListener::bind(address.to_string()).map_err(|error| {
         let hint = match error.kind() {
@@ -201,7 +201,7 @@ pub(crate) fn bind(address: &Address, flag: &str) -> Result<TcpListener, Failure
     })
 }
 
-/// A node's end, with what its user can do about it.
+/// Converts a node's fatal error to a failure with a next step.
 pub(crate) fn failure(data: &Path, error: &NodeError) -> Failure {
     let folder = data.display();
     let (message, hint) = match error {
@@ -272,7 +272,7 @@ pub(crate) fn failure(data: &Path, error: &NodeError) -> Failure {
     Failure::new(Kind::Other, format!("{message} ({folder})")).cause(error).hint(hint)
 }
 
-/// Longer than whoever monitors a node leaves between two looks.
+/// Time to stay up after a storage failure. It exceeds the usual metrics scrape interval.
 const SCRAPE_MAX: Duration = Duration::from_secs(75);
 
 const UNUSABLE: &str = "the data folder cannot be used";
@@ -280,8 +280,9 @@ const ANEW: &str = "run `althing member remove` and `althing member add`, then s
                     with --join and an empty --data; restore a single-node cluster with \
                     `althing snapshot restore`";
 
-/// What is wrong with a data folder, and what to do. An empty one in its place would found another
-/// cluster where clients look for this one, and is advised only where the member comes back anew.
+/// Returns the message and hint for a data folder that cannot be opened. An empty folder would
+/// bootstrap a different cluster at the same address, so it is suggested only together with
+/// `--join`.
 fn unusable(error: &OpenError) -> (&'static str, &'static str) {
     match error {
         OpenError::OtherCluster { .. } | OpenError::OtherNode { .. } => (

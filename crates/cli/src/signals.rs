@@ -1,4 +1,4 @@
-//! The signals that ask a command to end, and the exit codes that tell how one ended.
+//! Signal handling, and the exit codes of processes that a signal ended.
 
 use std::os::unix::process::ExitStatusExt as _;
 use std::process::ExitStatus;
@@ -85,13 +85,12 @@ const fn bit(signal: Signal) -> u64 {
     1 << (signal.as_raw() - 1)
 }
 
-/// The exit code of a command that a signal ended, as shells show it.
+/// Returns 128 + N for signal N, as shells do.
 pub(crate) fn exit_code(signal: Signal) -> u8 {
     u8::try_from(128 + signal.as_raw()).unwrap_or(u8::MAX)
 }
 
-/// The exit code that shells show: the command's own, or 128 and the number of the signal that
-/// ended it.
+/// Returns a process's exit code, or 128 + N if signal N ended it.
 pub(crate) fn ending_code(status: ExitStatus) -> u8 {
     let code = status.code().or_else(|| status.signal().map(|signal| 128 + signal));
     code.and_then(|code| u8::try_from(code).ok()).unwrap_or(u8::MAX)

@@ -1,4 +1,4 @@
-//! `althing status`: every node of the cluster in one table.
+//! `althing status`: shows the state of every node in the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -41,7 +41,7 @@ pub(crate) struct StatusArguments {
     watch: Option<Duration>,
 }
 
-/// Shows the cluster once or for ever.
+/// Prints the status once, or repeatedly with `--watch`.
 pub(crate) async fn run(
     global: &GlobalArguments,
     arguments: StatusArguments,
@@ -53,7 +53,7 @@ pub(crate) async fn run(
         return cluster.require_leader().map(|()| Outcome::Done);
     };
     loop {
-        // A cluster that cannot be reached for a while is what a watcher wants to see, not an end.
+        // With `--watch`, report an unreachable cluster and keep polling.
         match Cluster::ask(&client).await {
             Ok(cluster) => {
                 let format = global.format();
@@ -68,7 +68,7 @@ pub(crate) async fn run(
     }
 }
 
-/// What every member said of itself, in ascending order of their names.
+/// The status that each member reported, sorted by name.
 struct Cluster {
     id: u64,
     nodes: Vec<Node>,
@@ -96,7 +96,7 @@ impl Cluster {
         Ok(Self { id: best.header.map_or(0, |header| header.cluster_id), nodes })
     }
 
-    /// The leader's number, as most nodes of the newest term know it; `None` where there is none.
+    /// Returns the ID of the leader that most nodes in the highest term report, if any.
     fn leader(&self) -> Option<u64> {
         let statuses = || self.nodes.iter().filter_map(|node| node.status.as_ref().ok());
         let term = statuses().map(|status| status.raft_term).max()?;
@@ -107,20 +107,20 @@ impl Cluster {
         votes.into_iter().max_by_key(|(_, count)| *count).map(|(leader, _)| leader)
     }
 
-    /// How far the log is known to be committed.
+    /// Returns the highest commit index that any node reports.
     fn commit(&self) -> u64 {
         let statuses = self.nodes.iter().filter_map(|node| node.status.as_ref().ok());
         statuses.map(|status| status.raft_index).max().unwrap_or(0)
     }
 
-    /// By which protocol the nodes agree, if they say so.
+    /// Returns the consensus protocol, if a node reports it.
     fn consensus(&self) -> Option<&str> {
         let mut statuses = self.nodes.iter().filter_map(|node| node.status.as_ref().ok());
         let told = statuses.find(|status| !status.consensus.is_empty());
         told.map(|status| &*status.consensus)
     }
 
-    /// How many voters must hold a write and how many elect, if the nodes say so.
+    /// Returns the sizes of the write quorum and the election quorum, if a node reports them.
     fn quorums(&self) -> Option<(u32, u32)> {
         let mut statuses = self.nodes.iter().filter_map(|node| node.status.as_ref().ok());
         let told = statuses.find(|status| status.write_quorum > 0);
@@ -156,7 +156,7 @@ impl Cluster {
         table.add_rows(self.rows());
         (2..=6).for_each(|numeric| table.align_right(numeric));
         let mut text = output::table_text(&table);
-        // Both are a majority otherwise, which is what everybody expects.
+        // Equal quorums are plain majorities and need no mention.
         if let Some((write, elect)) = self.quorums().filter(|(write, elect)| write != elect) {
             text += &format!("write quorum {write}, election quorum {elect}\n");
         }
@@ -164,7 +164,7 @@ impl Cluster {
         text
     }
 
-    /// The alarms that any node tells of, in the words of etcd, with the members' names.
+    /// Returns one line for each alarm that any node reports, with the member's name.
     fn alarms(&self) -> BTreeSet<String> {
         let statuses = self.nodes.iter().filter_map(|node| node.status.as_ref().ok());
         let alarm = |error: &String| {
@@ -194,18 +194,18 @@ impl Cluster {
     }
 }
 
-/// Who belongs to the cluster, as the endpoints say.
+/// The member list, as collected from the endpoints.
 struct Lists {
-    /// What the one says that knows the most: one that has just started, and reaches nobody, does
-    /// not know where clients find the others.
+    /// The most complete response. A node that has just started and reaches no peer does not know
+    /// the other members' client addresses.
     best: MemberListResponse,
-    /// At which endpoints members were met, by their numbers.
+    /// The endpoint at which each member responded, by member ID.
     addresses: BTreeMap<u64, Address>,
 }
 
 impl Lists {
     async fn ask(client: &Client) -> Result<Self, Failure> {
-        // First, for what is wrong if nobody answers.
+        // Try the endpoints with failover first, which gives a useful error if none responds.
         let mut best = client.call(Effect::Read, list_members).await?;
         let mut addresses = BTreeMap::new();
         if best.members.iter().all(|member| !member.own_urls().is_empty()) {
@@ -228,7 +228,7 @@ impl Lists {
     }
 }
 
-/// How much a list tells: how many members' addresses it has, and how new it is.
+/// Ranks a member list by its number of client addresses, then by its term.
 fn worth(list: &MemberListResponse) -> (usize, u64) {
     let is_found = |member: &&Member| !member.own_urls().is_empty();
     let term = list.header.map_or(0, |header| header.raft_term);
@@ -300,7 +300,7 @@ impl Node {
         node
     }
 
-    /// The name, or the number of a member that has not started yet.
+    /// Returns the member's name, or its ID if it has not started yet.
     fn name(&self) -> String {
         if self.member.name.is_empty() {
             format!("{:x}", self.member.id)
@@ -317,7 +317,7 @@ fn lag(status: &StatusResponse, commit: u64) -> u64 {
 pub(crate) async fn list_members(
     channel: crate::transport::Channel,
 ) -> Result<tonic::Response<MemberListResponse>, tonic::Status> {
-    // Not linearizable: a cluster without a leader has members too.
+    // The read is not linearizable, so it also works without a leader.
     ClusterClient::new(channel).member_list(MemberListRequest { linearizable: false }).await
 }
 
@@ -352,14 +352,14 @@ mod tests {
         assert_eq!(roles, ["follower", "follower", "leader"]);
         let lags: Vec<_> = cluster.rows().into_iter().map(|row| row[5].clone()).collect();
         assert_eq!(lags, ["1", "3", "0"]);
-        cluster.require_leader().expect("there is one");
+        cluster.require_leader().expect("the cluster has a leader");
     }
 
     #[test]
     fn an_alarm_is_shown_with_the_name_of_its_member() {
         let mut cluster = Cluster { id: 1, nodes: vec![node(1, 5, 1, 9, 9), node(2, 5, 1, 9, 9)] };
         for node in &mut cluster.nodes {
-            let errors = &mut node.status.as_mut().expect("it answered").errors;
+            let errors = &mut node.status.as_mut().expect("the node responded").errors;
             errors
                 .extend(["memberID:2 alarm:CORRUPT ", "etcdserver: no leader"].map(str::to_owned));
         }

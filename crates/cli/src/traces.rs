@@ -1,5 +1,5 @@
-//! Traces of requests, sent to the collector of OpenTelemetry that `OTEL_EXPORTER_OTLP_ENDPOINT`
-//! names. The other variables of that standard count as well, such as `OTEL_SERVICE_NAME`.
+//! Exports request traces to the OpenTelemetry collector at `OTEL_EXPORTER_OTLP_ENDPOINT`. The
+//! other standard variables, such as `OTEL_SERVICE_NAME`, also apply.
 
 use althing_node::client::TRACES_TARGET;
 use opentelemetry::trace::TracerProvider as _;
@@ -13,16 +13,15 @@ use tracing_subscriber::registry::LookupSpan;
 
 use crate::failure::{Failure, Kind};
 
-/// Says where the collector is.
+/// The environment variable with the collector's address.
 const ENDPOINT: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";
 
-/// Collects traces and sends them now and then, as many as there is room for: what the collector
-/// does not take in time is left out.
+/// Exports spans in batches from a bounded queue. Spans are dropped if the collector is too slow.
 #[derive(Default)]
 pub(crate) struct Traces(Option<SdkTracerProvider>);
 
 impl Traces {
-    /// Must be called where a tokio runtime is, which sends them.
+    /// Starts the exporter if a collector is configured. Must be called within a tokio runtime.
     pub(crate) fn begin() -> Result<Self, Failure> {
         if std::env::var_os(ENDPOINT).is_none_or(|endpoint| endpoint.is_empty()) {
             return Ok(Self(None));
@@ -43,7 +42,7 @@ impl Traces {
         Ok(Self(Some(provider)))
     }
 
-    /// What takes the spans of requests; `None` where nobody collects them.
+    /// Returns the tracing layer that exports request spans, or `None` if there is no collector.
     pub(crate) fn layer<S>(&self) -> Option<impl Layer<S> + use<S>>
     where
         S: Subscriber + for<'span> LookupSpan<'span>,
@@ -53,7 +52,7 @@ impl Traces {
         Some(tracing_opentelemetry::layer().with_tracer(tracer).with_filter(ours))
     }
 
-    /// Sends what is left.
+    /// Flushes the remaining spans and stops the exporter.
     pub(crate) async fn end(self) {
         let Some(provider) = self.0 else { return };
         let ended = tokio::task::spawn_blocking(move || provider.shutdown()).await;

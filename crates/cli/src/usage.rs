@@ -41,7 +41,7 @@ fn wants_json() -> bool {
     format.is_some_and(|format| input::normalize(&format) == "json")
 }
 
-/// Names the equivalent of a command of etcdctl.
+/// Suggests the equivalent command if the user typed one of etcdctl's.
 fn etcdctl_command(error: &clap::Error) -> Option<Failure> {
     let typed = error.get(ContextKind::InvalidSubcommand)?.to_string();
     let is_top_level = error.get(ContextKind::Usage)?.to_string().contains("althing [OPTIONS]");

@@ -1,3 +1,5 @@
+//! A certificate authority (CA) stored in a folder, and the certificates it issues.
+
 use std::fs::{File, OpenOptions};
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -14,44 +16,45 @@ use crate::failure::{Failure, Kind};
 use crate::input;
 use crate::transport::key_fault;
 
-/// Clocks differ: a certificate is good from so long before it was made.
+/// Certificates are backdated by this much to tolerate clock skew.
 const EARLIER: Duration = Duration::hours(1);
 
-/// Who vouches for nodes and clients: a certificate and its key in a folder.
+/// A certificate authority, stored as `ca.crt` and `ca.key` in a folder.
 pub(crate) struct Authority {
     folder: PathBuf,
     issuer: Issuer<'static, KeyPair>,
 }
 
-/// A certificate and its key, as files.
+/// The paths of a certificate and its private key.
 pub(crate) struct Pair {
     pub(crate) certificate: PathBuf,
     pub(crate) key: PathBuf,
 }
 
-/// What a certificate says about whom it is for.
+/// The node or client that a certificate identifies.
 pub(crate) enum Subject<'a> {
-    /// A node that is found under these names and addresses.
+    /// A node, whose certificate is valid for both server and client authentication.
     Node {
-        /// Its name, which names the files.
+        /// The common name, also used for the file names.
         name: &'a str,
         /// DNS names and IP addresses.
         hosts: &'a [String],
     },
-    /// A client of this name.
+    /// A client, whose certificate is valid for client authentication only.
     Client {
-        /// Its name, which names the files too.
+        /// The common name, also used for the file names.
         name: &'a str,
     },
 }
 
 impl Authority {
-    /// Makes an authority in `folder`, which may be missing but must not hold one.
+    /// Creates a CA in `folder`, and the folder if needed. Fails if the folder already has a CA.
     pub(crate) fn make(folder: &Path, days: i64) -> Result<Self, Failure> {
         std::fs::create_dir_all(folder).map_err(|error| cannot("create", folder, &error))?;
         let key = KeyPair::generate().map_err(refused)?;
         let mut params = CertificateParams::default();
-        // Two authorities of one name would be taken for each other, and found to be lying.
+        // The name must be unique: TLS finds an issuer by name, and would report a bad signature if
+        // two CAs shared one.
         let id = u32::from_be_bytes(*params.key_identifier(&key).first_chunk().unwrap_or(&[0; 4]));
         params.distinguished_name.push(DnType::CommonName, format!("Althing authority {id:08x}"));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
@@ -63,7 +66,7 @@ impl Authority {
         Ok(Self { folder: folder.to_owned(), issuer: Issuer::new(params, key) })
     }
 
-    /// The authority that was made in `folder`.
+    /// Loads the CA from `folder`.
     pub(crate) fn open(folder: &Path) -> Result<Self, Failure> {
         let pair = pair(folder, "ca");
         let hint = "create a certificate authority with `althing certificate authority`";
@@ -78,12 +81,12 @@ impl Authority {
         Ok(Self { folder: folder.to_owned(), issuer })
     }
 
-    /// The file that says whom to trust.
+    /// Returns the path of the CA certificate.
     pub(crate) fn certificate(&self) -> PathBuf {
         pair(&self.folder, "ca").certificate
     }
 
-    /// Vouches for `subject`, with a new key.
+    /// Issues a certificate with a new key for `subject`.
     pub(crate) fn issue(
         &self,
         subject: &Subject<'_>,
@@ -91,7 +94,7 @@ impl Authority {
         replaces: bool,
     ) -> Result<Pair, Failure> {
         let (name, hosts, usages) = match subject {
-            // A node is a server to clients, and both to other nodes.
+            // A node is also a TLS client when it connects to its peers.
             Subject::Node { name, hosts } => (
                 name,
                 *hosts,
@@ -128,8 +131,7 @@ fn pair(folder: &Path, name: &str) -> Pair {
     }
 }
 
-/// Writes both files whole, the key for its owner alone. What is there already stays, unless it
-/// `may_replace` it.
+/// Writes both files, the key with mode 0600. Fails if one exists, unless `may_replace` is set.
 fn write(pair: &Pair, certificate: &str, key: &str, may_replace: bool) -> Result<(), Failure> {
     for path in [&pair.key, &pair.certificate] {
         if path.exists() && !may_replace {
@@ -144,7 +146,7 @@ fn write(pair: &Pair, certificate: &str, key: &str, may_replace: bool) -> Result
     Ok(())
 }
 
-/// Under another name first: a node that reads its files again must never see half of one.
+/// Writes a temporary file and renames it, so a node that reloads the file never reads half of it.
 fn write_whole(path: &Path, text: &str, mode: u32) -> std::io::Result<()> {
     let beside = path.with_added_extension("new");
     if beside.exists() {

@@ -1,4 +1,4 @@
-//! `althing certificate`: what a cluster needs for TLS, without another tool.
+//! `althing certificate`: creates a CA and TLS certificates for nodes and clients.
 
 mod authority;
 
@@ -15,10 +15,10 @@ use crate::failure::Failure;
 use crate::input;
 use crate::output::{Format, print_escaped, print_json, print_line};
 
-/// Every certificate of a node is good for these too, so that it can be asked where it runs.
+/// Every node certificate includes these hosts, so local clients can connect.
 pub(crate) const OWN_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
-/// What `althing certificate` can do.
+/// Subcommands of `althing certificate`.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
 Create the certificate authority (CA) once, then a certificate for each node and client. Keep ca.key
@@ -68,7 +68,7 @@ pub(crate) enum CertificateCommand {
     },
 }
 
-/// Where the files are.
+/// The `--folder` option.
 #[derive(Args, Debug)]
 pub(crate) struct Place {
     /// Folder of the certificate authority and the certificates
@@ -76,7 +76,7 @@ pub(crate) struct Place {
     folder: PathBuf,
 }
 
-/// How long a certificate is good, and whether it follows another.
+/// Options for issuing a node or client certificate.
 #[derive(Args, Debug)]
 pub(crate) struct Validity {
     /// Validity period in days
@@ -87,7 +87,7 @@ pub(crate) struct Validity {
     replace: bool,
 }
 
-/// Makes what was asked for, and says where it is.
+/// Creates the certificate and prints the paths of its files.
 pub(crate) fn run(command: &CertificateCommand, format: Format) -> Result<Outcome, Failure> {
     let pair = match command {
         CertificateCommand::Authority { place, days } => {

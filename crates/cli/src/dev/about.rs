@@ -1,3 +1,5 @@
+//! The summary that `althing dev` prints once its cluster is ready.
+
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -10,7 +12,7 @@ use crate::client::HTTPS;
 use crate::failure::Failure;
 use crate::output::{self, Format, print, print_json, print_line};
 
-/// What a developer wants to know about the cluster.
+/// The nodes, addresses and settings of a running development cluster.
 pub(super) struct About<'a> {
     pub(super) lines: &'a [(String, String, String)],
     pub(super) nodes: &'a [(PathBuf, Node)],
@@ -20,7 +22,7 @@ pub(super) struct About<'a> {
 }
 
 impl About<'_> {
-    /// Tells it, with what to paste into a shell to use it.
+    /// Prints the summary, with shell commands for connecting to the cluster.
     pub(super) fn present(&self, ready: Duration, format: Format) -> Result<(), Failure> {
         let milliseconds = ready.as_millis();
         if format == Format::Json {
@@ -79,7 +81,7 @@ impl About<'_> {
     }
 
     fn endpoints(&self) -> Vec<String> {
-        // Without TLS the bare address is what every tool takes.
+        // Without TLS, an address without a scheme works with every tool.
         let scheme = if self.certificates.is_some() { HTTPS } else { "" };
         self.lines.iter().map(|(_, client, _)| format!("{scheme}{client}")).collect()
     }

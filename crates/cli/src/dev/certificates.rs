@@ -1,3 +1,5 @@
+//! Generates the TLS certificates for `althing dev --tls`.
+
 use std::path::{Path, PathBuf};
 
 use althing_node::TlsFiles;
@@ -6,22 +8,22 @@ use crate::certificate::{Authority, OWN_HOSTS, Pair, Subject};
 use crate::failure::Failure;
 use crate::output::shell_word;
 
-/// What the cluster and its clients show each other.
+/// The TLS files of a development cluster.
 pub(super) struct Certificates {
-    /// Whom to trust.
+    /// The CA certificate.
     pub(super) authority: PathBuf,
-    /// For every node, towards clients and other nodes.
+    /// Shared by all nodes, for both client and peer connections.
     pub(super) node: TlsFiles,
-    /// For every client.
+    /// Shared by all clients.
     pub(super) client: Pair,
 }
 
 impl Certificates {
-    /// Made in a folder within `folder`, by the authority that an earlier run left there if any.
-    /// Certificates are made anew each time, so that none is too old.
+    /// Issues certificates in `folder/certificates`, reusing the CA of an earlier run if there is
+    /// one. Each start issues new certificates, so that old ones do not expire in use.
     pub(super) fn make(folder: &Path) -> Result<Self, Failure> {
         const DAYS: i64 = 365;
-        // What is printed of it may be used from another folder.
+        // The printed paths must work from any working directory.
         let folder = std::path::absolute(folder).unwrap_or_else(|_| folder.to_owned());
         let folder = folder.join("certificates");
         let authority = match Authority::open(&folder) {
@@ -40,7 +42,7 @@ impl Certificates {
         Ok(Self { authority: authority.certificate(), node, client })
     }
 
-    /// What a shell needs to be a client.
+    /// Returns the shell `export` lines that configure TLS for `etcdctl` and `althing`.
     pub(super) fn exports(&self) -> String {
         let (authority, certificate) = (quoted(&self.authority), quoted(&self.client.certificate));
         let key = quoted(&self.client.key);
@@ -54,7 +56,7 @@ impl Certificates {
     }
 }
 
-/// As a shell reads it as one word.
+/// Quotes a path for the shell.
 fn quoted(path: &Path) -> String {
     shell_word(&path.to_string_lossy())
 }

@@ -1,4 +1,4 @@
-//! `althing dev`: a whole cluster on this machine, from one command.
+//! `althing dev`: runs a development cluster in one process.
 
 mod about;
 mod certificates;
@@ -80,13 +80,13 @@ impl FromStr for Ports {
     }
 }
 
-/// What `--consensus` takes.
+/// Returns the value parser of `--consensus`.
 fn consensus() -> impl TypedValueParser<Value = Consensus> {
     let names = input::one_of(&Consensus::ALL.map(Consensus::name));
-    names.map(|name| name.parse().expect("it is one of the names"))
+    names.map(|name| name.parse().expect("clap accepts only known protocol names"))
 }
 
-/// By how many millionths a clock may be off, if leaders read by lease.
+/// The maximum clock drift for lease reads, in ppm. `None` disables lease reads.
 #[derive(Clone, Copy, Debug)]
 struct ReadLease(Option<u32>);
 
@@ -98,7 +98,7 @@ impl FromStr for ReadLease {
     }
 }
 
-/// One node that is about to start.
+/// The name, data folder and bound listeners of a node that has not started yet.
 struct Plan {
     name: String,
     data: PathBuf,
@@ -107,7 +107,7 @@ struct Plan {
     peer: String,
 }
 
-/// Runs a cluster until it is told to stop or a node fails.
+/// Runs the cluster until a shutdown signal arrives or a node fails.
 pub(crate) async fn run(arguments: &DevArguments, format: Format) -> Result<Outcome, Failure> {
     let traces = Traces::begin()?;
     serve::log_to_stderr_from("warn", None, &traces);
@@ -120,7 +120,7 @@ async fn run_cluster(arguments: &DevArguments, format: Format) -> Result<Outcome
     let mut stop = Signals::listen()?;
     let started = Instant::now();
     let folder = Folder::new(arguments.data.as_deref())?;
-    let count = arguments.nodes.parse::<u16>().expect("clap lets only numbers through");
+    let count = arguments.nodes.parse::<u16>().expect("clap accepts only 1, 3 and 5");
     let plans = plan(count, arguments.ports, folder.path())?;
     let certificates = arguments.tls.then(|| Certificates::make(folder.path())).transpose()?;
     let members: Vec<MemberAddress> = plans
@@ -148,12 +148,12 @@ async fn run_cluster(arguments: &DevArguments, format: Format) -> Result<Outcome
         failed = first_failure(&mut nodes) => return Err(failed),
         _ = stop.received() => {}
     }
-    // All at once: one after the other, those that are left would elect each other.
+    // Stop all nodes concurrently. Otherwise the remaining nodes would start elections.
     let stopping: Vec<_> =
         nodes.into_iter().map(|(_, node)| tokio::task::spawn_blocking(|| node.stop())).collect();
     for node in stopping {
         tokio::select! {
-            // A node that panicked has said so.
+            // A panic has already been printed, so the result is ignored.
             _ = node => {}
             _ = stop.received() => return Err(serve::impatient()),
         }
@@ -166,11 +166,11 @@ async fn run_cluster(arguments: &DevArguments, format: Format) -> Result<Outcome
 
 fn eprint_line(text: &str) {
     use std::io::Write as _;
-    // Where the terminal is gone there is nobody left to tell.
+    // A closed standard error must not stop the command.
     let _ = writeln!(std::io::stderr(), "{}", printable(text.as_bytes()));
 }
 
-/// Where the nodes keep their data.
+/// The parent folder of the nodes' data folders.
 enum Folder {
     Kept(PathBuf),
     Temporary(TempDir),
@@ -209,7 +209,7 @@ impl Folder {
     }
 }
 
-/// Finds a place for every node before any of them starts.
+/// Binds the ports of all nodes before any node starts.
 fn plan(count: u16, ports: Ports, folder: &Path) -> Result<Vec<Plan>, Failure> {
     (0..count)
         .map(|position| {
@@ -267,7 +267,7 @@ fn settings(
     settings
 }
 
-/// Starts all nodes at once, for they found the cluster together.
+/// Starts all nodes concurrently, because bootstrapping waits for the other initial members.
 async fn start(
     plans: Vec<Plan>,
     settings: impl Fn(&Plan) -> Settings,
@@ -285,13 +285,14 @@ async fn start(
     }
     let mut nodes = Vec::new();
     while let Some(started) = starting.join_next().await {
-        nodes.push(started.expect("what starts a node does not panic")?);
+        nodes.push(started.expect("starting a node does not panic")?);
     }
     nodes.sort_by(|(one, ..), (other, ..)| one.cmp(other));
     Ok(nodes.into_iter().map(|(_, data, node)| (data, node)).collect())
 }
 
-/// Every node has caught up with a leader. On a machine whose disk is busy that takes a few tries.
+/// Waits until every node can serve a linearizable read. A busy disk can make this take several
+/// attempts.
 async fn are_ready(handles: Vec<Handle>) -> Result<(), Failure> {
     const PATIENCE: Duration = Duration::from_secs(60);
     let started = Instant::now();
@@ -307,7 +308,7 @@ async fn are_ready(handles: Vec<Handle>) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The first node that ends by itself.
+/// Waits until any node stops unexpectedly and returns its error.
 async fn first_failure(nodes: &mut [(PathBuf, Node)]) -> Failure {
     let waiting = nodes.iter_mut().map(|(data, node)| {
         Box::pin(async {
@@ -318,7 +319,7 @@ async fn first_failure(nodes: &mut [(PathBuf, Node)]) -> Failure {
     first(waiting.collect()).await
 }
 
-/// What the first of these futures gives; there is at least one.
+/// Returns the output of the first future to complete. `futures` must not be empty.
 async fn first<F: Future + Unpin>(mut futures: Vec<F>) -> F::Output {
     std::future::poll_fn(move |context| {
         for future in &mut futures {

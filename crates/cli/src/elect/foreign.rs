@@ -1,4 +1,4 @@
-//! Who leads on an engine that is named by a URL.
+//! `althing elect --leader` and `--observe` on an engine given by `--engine`.
 
 use althing::Member;
 use serde_json::{Value, json};
@@ -11,7 +11,7 @@ use crate::output::{Format, json_bytes, json_text, print_part, printable};
 
 use super::observe::nobody;
 
-/// Prints who leads; unless that is all, also everybody who does from then on.
+/// Prints the current leader and, unless `is_once` is set, every later change of leader.
 pub(crate) async fn run(
     global: &GlobalArguments,
     engine: &EngineArguments,
@@ -24,7 +24,7 @@ pub(crate) async fn run(
     loop {
         let leader = match observer.next().await {
             Ok(leader) => leader,
-            // An engine that is away for a while has not told us everything yet.
+            // Keep observing during a temporary outage of the engine.
             Err(error) if error.is_transient() && !is_first => {
                 Failure::from(error).report(global.format());
                 tokio::time::sleep(global.timeout()).await;
@@ -32,7 +32,7 @@ pub(crate) async fn run(
             }
             Err(error) => return Err(error.into()),
         };
-        // Where nobody leads yet there is nothing to tell.
+        // Print nothing if there is no leader at the start.
         let is_news = leader.is_some() || !is_first;
         if is_news && !print_part(&shown(leader, global.format()))? {
             return Ok(Outcome::Done);

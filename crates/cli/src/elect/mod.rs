@@ -1,4 +1,4 @@
-//! `althing elect`: stand for an election, and run a command while leading; or see who leads.
+//! `althing elect`: campaigns in an election and runs a command as leader, or shows the leader.
 
 mod foreign;
 mod observe;
@@ -66,7 +66,7 @@ pub(crate) struct ElectArguments {
     pub(crate) command: Vec<OsString>,
 }
 
-/// Does it.
+/// Campaigns if a value is given. Otherwise prints or observes the leader.
 pub(crate) async fn run(
     global: &GlobalArguments,
     arguments: ElectArguments,

@@ -1,4 +1,4 @@
-//! `althing elect --leader` and `--observe`: who leads, now or from now on.
+//! `althing elect --leader` and `--observe` on the cluster, using the etcd API.
 
 use althing_etcd_api::etcdserverpb::{RangeRequest, WatchCreateRequest};
 use althing_etcd_api::mvccpb::KeyValue;
@@ -15,7 +15,7 @@ use crate::output::{Format, json_bytes, json_text, print, print_part, printable,
 use crate::watch;
 use crate::watch::follow::{End, Following, Told};
 
-/// Prints who leads at present.
+/// Prints the current leader.
 pub(crate) async fn leader(
     client: &Client,
     name: &str,
@@ -26,14 +26,14 @@ pub(crate) async fn leader(
     print(&shown(Some(leader), format)).map(|()| Outcome::Done)
 }
 
-/// The failure of who asks for a leader where there is none.
+/// Returns the error for an election without a leader.
 pub(super) fn nobody(name: &str) -> Failure {
     let message = format!("the election `{name}` has no leader");
     let hint = format!("`althing elect --observe {}` waits for a leader", shell_word(name));
     Failure::new(Kind::NotFound, message).hint(hint)
 }
 
-/// Prints who leads, and everybody who does from then on, and also when nobody does.
+/// Prints the current leader and every later change, including the loss of the last candidate.
 pub(crate) async fn observe(
     client: &Client,
     name: &str,
@@ -54,7 +54,7 @@ pub(crate) async fn observe(
             following.open().await.map_err(watch::failure)?;
         }
         if last.as_ref().map(Option::as_ref) != Some(roll.leader()) {
-            // Where nobody leads yet there is nothing to tell.
+            // Print nothing if there is no leader at the start.
             let is_news = last.is_some() || roll.leader().is_some();
             if is_news && !print_part(&shown(roll.leader(), format))? {
                 return Ok(Outcome::Done);
@@ -70,7 +70,7 @@ pub(crate) async fn observe(
                         }
                     }
                 }
-                // The present is still there to be read.
+                // The watch fell behind a compaction. Read the current candidates and start again.
                 Err(End::Compacted { .. }) => break,
                 Err(End::Refused(failure)) => return Err(failure),
             }
@@ -79,12 +79,12 @@ pub(crate) async fn observe(
     }
 }
 
-/// The keys of those who stand for election.
+/// Returns the key range of the election's candidates.
 fn keys(name: &str) -> Result<Keys, Failure> {
     Keys::new(format!("{name}/").as_bytes(), None, true, false)
 }
 
-/// Who stands for election, and the revision at which that was so.
+/// Reads the current candidates and the revision of that read.
 async fn candidates(client: &Client, keys: &Keys) -> Result<(Roll, i64), Failure> {
     let request = RangeRequest {
         key: keys.key.clone().into(),
@@ -99,7 +99,7 @@ async fn candidates(client: &Client, keys: &Keys) -> Result<(Roll, i64), Failure
     Ok((Roll::new(&keys.key, response.kvs), revision(response.header.as_ref())))
 }
 
-/// A leader, or that there is none.
+/// Formats the leader, or its absence, as one line of output.
 fn shown(leader: Option<&KeyValue>, format: Format) -> Vec<u8> {
     let mut line = match (format, leader) {
         (Format::Json, Some(pair)) => json_text(json!({

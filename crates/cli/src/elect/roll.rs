@@ -1,28 +1,28 @@
-//! Who leads, derived from what happens to the keys of an election.
+//! Derives the leader of an election from watch events on its keys.
 
 use std::collections::BTreeMap;
 
 use althing_etcd_api::mvccpb::event::EventType;
 use althing_etcd_api::mvccpb::{Event, KeyValue};
 
-/// The candidates of an election, in the order in which they came. The first one leads.
+/// The candidates of an election, ordered by create revision. The first one is the leader.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Roll {
-    /// What their keys begin with, as do those of whatever has a longer name.
+    /// The election's key prefix. Keys of resources with longer names share it.
     prefix: Vec<u8>,
     candidates: BTreeMap<i64, KeyValue>,
 }
 
 impl Roll {
-    /// The candidates among these keys.
+    /// Collects the candidates among `pairs` and ignores other keys.
     pub(crate) fn new(prefix: &[u8], pairs: impl IntoIterator<Item = KeyValue>) -> Self {
         let mut roll = Self { prefix: prefix.to_vec(), candidates: BTreeMap::new() };
         pairs.into_iter().for_each(|pair| roll.enter(pair));
         roll
     }
 
-    /// Takes a key in if it is a candidate's: it is named after the lease that it hangs on, and
-    /// after that ours say that it is an election.
+    /// Inserts `pair` if it is a candidate's key: the prefix, then the key's lease ID in hex, then
+    /// either nothing (etcd's clients) or `.election.` and more (Althing's library).
     fn enter(&mut self, pair: KeyValue) {
         let lease = format!("{:x}", pair.lease);
         let place = pair.key.strip_prefix(&self.prefix[..]);
@@ -33,12 +33,10 @@ impl Roll {
         }
     }
 
-    /// Who leads.
     pub(crate) fn leader(&self) -> Option<&KeyValue> {
         self.candidates.values().next()
     }
 
-    /// Takes in what happened to one key.
     pub(crate) fn apply(&mut self, event: &Event) {
         let Some(pair) = &event.kv else { return };
         match event.r#type() {
@@ -47,8 +45,8 @@ impl Roll {
         }
     }
 
-    /// Takes in what happened, in order, and gives back who led after each revision in which that
-    /// changed: who it is, or what they say about themselves.
+    /// Applies `events` in order. Returns the leader after each revision that changed the leader or
+    /// its value.
     pub(crate) fn changes(&mut self, events: &[Event]) -> Vec<Option<KeyValue>> {
         let revision = |event: &Event| event.kv.as_ref().map_or(0, |pair| pair.mod_revision);
         let mut changes = Vec::new();
@@ -70,7 +68,7 @@ mod tests {
     fn put(key: &'static str, value: &'static str, created: i64, revision: i64) -> Event {
         let pair = KeyValue {
             key: key.into(),
-            // As the last digit of its key says.
+            // The last digit of the key is the lease ID.
             lease: key.bytes().last().map_or(0, |digit| i64::from(digit - b'0')),
             value: value.into(),
             create_revision: created,
@@ -95,7 +93,7 @@ mod tests {
     fn who_came_first_leads_until_it_leaves() {
         let mut roll = Roll::new(b"e/", []);
         assert_eq!(told(&mut roll, &[put("e/1", "a", 5, 5), put("e/2", "b", 6, 6)]), ["a"]);
-        // A proclamation of the leader is told, one of another candidate is not.
+        // A new value of the leader is reported. A new value of another candidate is not.
         assert_eq!(told(&mut roll, &[put("e/2", "b2", 6, 7), put("e/1", "a2", 5, 8)]), ["a2"]);
         assert_eq!(told(&mut roll, &[delete("e/1", 9)]), ["b2"]);
         assert_eq!(told(&mut roll, &[delete("e/2", 10)]), ["-"]);
@@ -104,12 +102,13 @@ mod tests {
 
     #[test]
     fn what_only_begins_alike_does_not_stand() {
-        let pairs = ["e/job/1", "e/2", "e/3"].map(|key| put(key, key, 1, 1).kv.expect("a pair"));
+        let pairs = ["e/job/1", "e/2", "e/3"]
+            .map(|key| put(key, key, 1, 1).kv.expect("the event has a key"));
         let [job, mut lock, untied] = pairs;
         lock.key = "e/2.lock.77".into();
         let roll = Roll::new(b"e/", [job, lock, KeyValue { lease: 0, ..untied }]);
         assert_eq!(roll.leader(), None);
-        let mut ours = put("e/4", "ann", 9, 9).kv.expect("a pair");
+        let mut ours = put("e/4", "ann", 9, 9).kv.expect("the event has a key");
         ours.key = "e/4.election.77".into();
         assert!(Roll::new(b"e/", [ours]).leader().is_some());
     }
@@ -121,7 +120,7 @@ mod tests {
             put("e/1", "a", 5, 5),
             delete("e/1", 6),
             put("e/2", "b", 7, 7),
-            // In one revision: the lease of b ends, and c comes.
+            // In one revision, the lease of b expires and c campaigns.
             delete("e/2", 8),
             put("e/3", "c", 8, 8),
         ];

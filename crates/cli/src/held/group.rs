@@ -1,4 +1,4 @@
-//! The process group of a command.
+//! Tracks the process group of the child command, and kills it if this process crashes.
 
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::process::CommandExt as _;
@@ -11,8 +11,9 @@ use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 /// The first argument of a watchdog process.
 const WATCHDOG: &str = "--kill-a-group-at-end-of-input";
 
-/// A process that kills a group if this process dies. It reads a pipe, which the kernel closes
-/// even after SIGKILL. Dropping it leaves the group running.
+/// A process that kills a process group if this process crashes. It waits for end of file on a
+/// pipe, which the kernel closes even after SIGKILL. Dropping the watchdog leaves the group
+/// running.
 #[derive(Debug)]
 pub(super) struct Watchdog(Child);
 
@@ -27,16 +28,16 @@ impl Watchdog {
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().map(Self)
     }
 
-    /// Names the group to kill.
+    /// Sends the watchdog the ID of the group to kill.
     pub(super) fn watch(&mut self, group: Pid) -> io::Result<()> {
-        let pipe = self.0.stdin.as_mut().expect("it was started with a pipe");
+        let pipe = self.0.stdin.as_mut().expect("the watchdog's standard input is a pipe");
         pipe.write_all(&group.as_raw_nonzero().get().to_be_bytes())
     }
 }
 
 impl Drop for Watchdog {
     fn drop(&mut self) {
-        // Both fail only if it has already ended.
+        // Both calls fail only if the watchdog has already exited.
         let _ = self.0.kill();
         let _ = self.0.wait();
     }
@@ -58,8 +59,8 @@ pub(crate) fn run_if_watchdog() -> Option<ExitCode> {
     Some(ExitCode::SUCCESS)
 }
 
-/// Whether a process of the group still runs. Zombies do not count: in a container without an init
-/// process they stay forever.
+/// Returns whether any process of the group is running. Zombies are ignored, because in a container
+/// without an init process they are never reaped.
 pub(super) fn is_running(group: Pid) -> bool {
     if test_kill_process_group(group) == Err(Errno::SRCH) {
         return false;
@@ -68,7 +69,7 @@ pub(super) fn is_running(group: Pid) -> bool {
     let processes = std::fs::read_dir("/proc").into_iter().flatten().flatten();
     let states = processes.filter_map(|process| {
         let stat = std::fs::read_to_string(process.path().join("stat")).ok()?;
-        // The state, the parent and the group follow the name.
+        // In `stat`, the state, the parent ID and the group ID follow the process name.
         let mut fields = stat.rsplit_once(") ")?.1.split(' ');
         let is_running = fields.next()? != "Z";
         (fields.nth(1)? == group).then_some(is_running)

@@ -1,19 +1,18 @@
-//! A command that dies with us.
+//! Makes the kernel kill the child command when this process exits.
 //!
-//! Whoever kills this process with a signal that it cannot catch kills no command with it, and that
-//! command would run on after the lease has ended. On Linux a process can ask to die with its
-//! parent, and only for itself. So this program is started once more in between: it asks, and then
-//! becomes the command.
+//! If this process receives SIGKILL, its child would keep running after the lease expires. On
+//! Linux, `PR_SET_PDEATHSIG` prevents that, but a process can set it only for itself. So this
+//! program starts itself as a wrapper, which sets the signal and then executes the command.
 
 use std::ffi::OsString;
 use std::process::ExitCode;
 
 use tokio::process::Command;
 
-/// `program` with `arguments`, to be started so that it dies with us where the system can do that.
+/// Returns a command that runs `program` through the wrapper, or directly if `/proc` is missing.
 #[cfg(target_os = "linux")]
 pub(crate) fn command(program: &OsString, arguments: &[OsString]) -> Command {
-    // The file may have been replaced while it runs; this name still means the running one.
+    // This path stays valid if an upgrade replaces the program's file.
     const OURSELVES: &str = "/proc/self/exe";
     let mut command = Command::new(OURSELVES);
     if std::path::Path::new(OURSELVES).exists() {
@@ -25,7 +24,7 @@ pub(crate) fn command(program: &OsString, arguments: &[OsString]) -> Command {
     command
 }
 
-/// `program` with `arguments`.
+/// Returns a command that runs `program` directly. Only Linux has a parent-death signal.
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn command(program: &OsString, arguments: &[OsString]) -> Command {
     let mut command = Command::new(program);
@@ -33,8 +32,8 @@ pub(crate) fn command(program: &OsString, arguments: &[OsString]) -> Command {
     command
 }
 
-/// Becomes the command, where this process was started for that; comes back only with a failure,
-/// and with nothing where it was not.
+/// Acts as the wrapper if this process was started as one, and returns `None` otherwise. The
+/// wrapper returns an exit code only if it cannot execute the command.
 #[cfg(target_os = "linux")]
 pub(crate) fn run_if_leashed() -> Option<ExitCode> {
     use std::os::unix::process::CommandExt as _;
@@ -51,7 +50,7 @@ pub(crate) fn run_if_leashed() -> Option<ExitCode> {
     let parent = arguments.next().and_then(|text| text.to_str()?.parse().ok());
     let program = arguments.next()?;
     let asked = set_parent_process_death_signal(Some(Signal::KILL));
-    // Had the parent died before we asked, nobody would tell us.
+    // If the parent exited before the signal was set, the signal would never arrive.
     if asked.is_err() || getppid() != parent.and_then(Pid::from_raw) {
         return Some(ExitCode::from(CANNOT_RUN));
     }
@@ -62,17 +61,17 @@ pub(crate) fn run_if_leashed() -> Option<ExitCode> {
     Some(ExitCode::from(if is_missing { NOT_FOUND } else { CANNOT_RUN }))
 }
 
-/// Nobody is started for that here.
+/// Returns `None`, because the wrapper is used only on Linux.
 #[cfg(not(target_os = "linux"))]
 pub(crate) fn run_if_leashed() -> Option<ExitCode> {
     None
 }
 
-/// The first argument of the process in between.
+/// The first argument of a wrapper process.
 #[cfg(target_os = "linux")]
 const WORD: &str = "--become-a-command-that-dies-with";
 
-/// What shells say of a command that cannot be run, and of one that does not exist.
+/// The shell's exit codes for a command that cannot be run and for one that does not exist.
 #[cfg(target_os = "linux")]
 const CANNOT_RUN: u8 = 126;
 #[cfg(target_os = "linux")]

@@ -1,4 +1,4 @@
-//! Something that is held while a command runs, or until Ctrl-C.
+//! Holds a lock or leadership while a command runs, or until a signal. Used by `lock` and `elect`.
 
 mod group;
 mod leash;
@@ -25,10 +25,10 @@ use crate::output::Format;
 use crate::signals::{Signals, exit_code};
 use under::Under;
 
-/// How to find out who is before us.
+/// The hint for finding the current holder.
 const WHO: &str = "`althing locks NAME`, with the same --engine, shows the holder";
 
-/// Tells whoever sits there why nothing happens.
+/// Prints a notice on a terminal after one second of waiting. Never returns.
 async fn say_that_it_waits() -> Infallible {
     tokio::time::sleep(Duration::from_secs(1)).await;
     if std::io::stderr().is_terminal() {
@@ -37,18 +37,18 @@ async fn say_that_it_waits() -> Infallible {
     std::future::pending().await
 }
 
-/// Signals that come no later than this after the end of a command were meant for it.
+/// Signals within this time of starting the release are ignored, as they were meant for the child.
 const COMMANDS_OWN: Duration = Duration::from_secs(1);
 
-/// How the wait for something ended.
+/// The result of waiting for a lock or leadership.
 #[derive(Debug)]
 pub(crate) enum Acquired {
     Held(Held),
-    /// A signal asked to end while waiting; this is the exit code for that.
+    /// A signal interrupted the wait. Contains the exit code.
     Interrupted(u8),
 }
 
-/// Something that is held, until it is given back or lost.
+/// An acquired lock or leadership, with the connection that renews its lease.
 #[derive(Debug)]
 pub(crate) struct Held {
     althing: Althing,
@@ -56,7 +56,8 @@ pub(crate) struct Held {
 }
 
 impl Held {
-    /// Waits for what is wished. Whatever ends the wait otherwise, nothing is left behind.
+    /// Waits until `request` is granted. On an error or a signal, closes the connection, which
+    /// removes the request from the wait queue.
     pub(crate) async fn acquire(
         althing: Althing,
         request: Acquire,
@@ -85,7 +86,8 @@ impl Held {
         &self.guard
     }
 
-    /// What a command finds in its environment: variables that begin with `prefix`.
+    /// Returns the environment variables for the child command, with names that begin with
+    /// `prefix`.
     pub(crate) fn variables(&self, prefix: &str, lease: String) -> Vec<(String, OsString)> {
         let variables = [
             ("TOKEN", Some(self.guard.token().to_string())),
@@ -98,15 +100,15 @@ impl Held {
         variables.into_iter().filter_map(named).collect()
     }
 
-    /// Holds on until a signal asks to end, and gives it back then; at once, if whoever wants it
-    /// could not be `told`.
+    /// Holds the lock until a signal arrives or the lock is lost, then releases it. Releases it
+    /// immediately if `printed`, the result of printing the token, is an error.
     pub(crate) async fn until_a_signal(
         self,
         told: Result<(), Failure>,
         signals: &mut Signals,
     ) -> Result<Outcome, Failure> {
         if let Err(failure) = told {
-            // That is what the user must hear.
+            // The output error matters more than an error of the release.
             let _ = self.give_back(signals).await;
             return Err(failure);
         }
@@ -117,8 +119,8 @@ impl Held {
         self.give_back(signals).await.map(|()| Outcome::Done)
     }
 
-    /// Runs `command` with these variables in its environment, and gives back what is held when it
-    /// ends. Where it is lost before, the command is ended, and gone before another can hold it.
+    /// Runs `command` with `variables` in its environment and releases the lock when it exits. If
+    /// the lock is lost first, terminates the command before another process can acquire the lock.
     pub(crate) async fn run(
         self,
         command: &[OsString],
@@ -128,7 +130,7 @@ impl Held {
         let mut under = match Under::start(command, variables) {
             Ok(under) => under,
             Err(failure) => {
-                // That the command cannot be run is what the user must hear.
+                // The start error matters more than an error of the release.
                 let _ = self.give_back(signals).await;
                 return Err(failure);
             }
@@ -151,7 +153,7 @@ impl Held {
         drop(under);
         match self.give_back(signals).await {
             Err(failure) if failure.kind == Kind::Lost => Err(failure),
-            // The command has done its work, and what it held ends with its lease.
+            // The command has finished, and the lock will expire with its lease.
             Err(failure) => {
                 failure.report(Format::Table);
                 Ok(Outcome::Exit(code))
@@ -160,8 +162,8 @@ impl Held {
         }
     }
 
-    /// Gives it back, and ends the lease also where it was lost before, which is the error then. It
-    /// takes as long as no server answers, but for a signal.
+    /// Releases the lock and revokes the lease. Fails with `Kind::Lost` if the lock was already
+    /// lost. Waits for an unresponsive server until a signal interrupts it.
     async fn give_back(self, signals: &mut Signals) -> Result<(), Failure> {
         let hint = "protect writes with the fencing token, and reject older tokens";
         let releasing = async {
@@ -170,7 +172,8 @@ impl Held {
             released
         };
         let impatience = async {
-            // The terminal tells the command of its Ctrl-C, and us: that one was not about this.
+            // A terminal sends Ctrl-C to both the child and this process. That signal must not
+            // abort the release.
             let passing = async {
                 loop {
                     signals.received().await;

@@ -1,4 +1,4 @@
-//! A command that runs under something that is held, and must not outlive it.
+//! The child command that runs under a lock and must not outlive it.
 
 use std::ffi::OsString;
 use std::fs::File;
@@ -17,34 +17,34 @@ use crate::output::{Format, warn};
 use crate::signals::{ending_code, is_shutdown};
 use althing::clock;
 
-/// The pause between two looks at the processes that a command has left behind.
+/// The initial interval for polling whether the child's process group is still running.
 const LOOK: Duration = Duration::from_millis(20);
-/// The longest such pause.
+/// The maximum polling interval.
 const LOOK_MAX: Duration = Duration::from_millis(500);
 
-/// The command.
+/// A running child command.
 #[derive(Debug)]
 pub(crate) struct Under {
     child: Child,
     id: Pid,
-    /// Whether it leads a process group of its own, so that its children can be reached too.
+    /// Whether the command has its own process group, so that signals also reach its children.
     ///
-    /// It does not where it has to do with a terminal: where that is its input, or where we are in
-    /// front there. A group in the background could not ask for anything, and with the same one
-    /// Ctrl-C and Ctrl-Z mean both of us, so that it never goes on while we are stopped.
+    /// It has none if standard input is a terminal or this process is in the terminal's foreground.
+    /// A background group could not read the terminal. A shared group also makes Ctrl-C and Ctrl-Z
+    /// reach both processes, so Ctrl-Z does not leave the command running without lease renewals.
     has_group: bool,
-    /// Whether a signal was forwarded to it.
+    /// Whether a signal was forwarded to the command.
     is_signalled: bool,
     _watchdog: Option<Watchdog>,
 }
 
 impl Under {
-    /// Starts it.
+    /// Starts `command`, which must not be empty, with `variables` added to its environment.
     pub(crate) fn start(
         command: &[OsString],
         variables: &[(String, OsString)],
     ) -> Result<Self, Failure> {
-        let [program, arguments @ ..] = command else { unreachable!("a command has a name") };
+        let [program, arguments @ ..] = command else { unreachable!("the command is not empty") };
         let has_group = !(std::io::stdin().is_terminal() || is_in_front());
         let mut leashed = leash::command(program, arguments);
         leashed.envs(variables.iter().map(|(name, value)| (name, value))).kill_on_drop(true);
@@ -58,17 +58,17 @@ impl Under {
         let mut watchdog = has_group.then(Watchdog::start).transpose().map_err(failed)?;
         let child = leashed.spawn().map_err(failed)?;
         let id = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
-        let id = id.expect("a process that was not waited for has a number");
+        let id = id.expect("a child has a process ID until it is reaped");
         if let Some(watchdog) = &mut watchdog {
             watchdog.watch(id).map_err(failed)?;
         }
         Ok(Self { child, id, has_group, is_signalled: false, _watchdog: watchdog })
     }
 
-    /// Waits for its end and returns its exit code. A signal can end a script while its current
-    /// step continues, so after a signal this waits for the whole group.
+    /// Waits for the command to exit and returns its exit code. A signal can end a script while its
+    /// current step continues, so after a signal this waits for the whole process group.
     pub(crate) async fn ended(&mut self) -> u8 {
-        let status = self.child.wait().await.expect("a child of ours can be waited for");
+        let status = self.child.wait().await.expect("waiting for an own child succeeds");
         let waits = self.has_group && (self.is_signalled || status.code().is_none());
         let mut pause = LOOK;
         while waits && group::is_running(self.id) {
@@ -81,7 +81,7 @@ impl Under {
         ending_code(status)
     }
 
-    /// Passes a signal on, except for a Ctrl-C that the terminal has delivered already.
+    /// Forwards a signal, except for a Ctrl-C that the terminal has already delivered.
     pub(crate) fn forward(&mut self, signal: Signal) {
         self.is_signalled = true;
         if !is_shutdown(signal) && self.child.id().is_some() {
@@ -91,11 +91,13 @@ impl Under {
         } else if self.has_group || signal != Signal::INT || !is_in_front() {
             self.send(signal);
         }
-        // A stopped command, such as one that waits for the terminal, would not notice.
+        // A stopped command, such as one that waits for the terminal, must resume to handle the
+        // signal.
         self.send(Signal::CONT);
     }
 
-    /// Tells it to end, and kills it, and what it started, after `grace`, which may be nothing.
+    /// Sends SIGTERM, then SIGKILL once the command has exited or `grace` has passed. `grace` may
+    /// be zero. Both signals go to the process group if there is one.
     pub(crate) async fn end_within(&mut self, grace: Duration) {
         let deadline = clock::now() + grace;
         self.send(Signal::TERM);
@@ -108,7 +110,7 @@ impl Under {
             tokio::time::sleep(LOOK).await;
         }
         if self.send(Signal::KILL) {
-            // After that signal nothing can keep it.
+            // SIGKILL cannot be caught, so this wait ends.
             let _ = self.child.wait().await;
         } else {
             Failure::new(
@@ -121,7 +123,7 @@ impl Under {
         }
     }
 
-    /// Whether we may.
+    /// Sends `signal` to the command or its group. Returns `false` if permission is denied.
     fn send(&self, signal: Signal) -> bool {
         let sent = if self.has_group {
             kill_process_group(self.id, signal)
@@ -130,12 +132,12 @@ impl Under {
         } else {
             Ok(())
         };
-        // Where nobody is left there is nobody to tell.
+        // Other errors mean that the processes have already exited.
         sent != Err(Errno::PERM)
     }
 }
 
-/// Whether there is a terminal, and it listens to us.
+/// Returns whether this process is in the foreground process group of its controlling terminal.
 fn is_in_front() -> bool {
     File::open("/dev/tty").is_ok_and(|terminal| tcgetpgrp(terminal).ok() == Some(getpgrp()))
 }
@@ -144,8 +146,8 @@ fn is_in_front() -> bool {
 mod tests {
     use super::*;
 
-    /// A command that ignores the word to end, as does the process that it starts; for a minute, so
-    /// that a test that fails leaves nothing behind.
+    /// Returns a command that ignores SIGTERM and starts a child that does too. Both exit after a
+    /// minute, so a failed test leaves no processes behind.
     fn stubborn(marker: &std::path::Path) -> [OsString; 3] {
         let stay = "i=0; while [ $i -lt 6000 ]; do sleep 0.01; i=$((i + 1)); done";
         let script = format!(
@@ -163,23 +165,27 @@ mod tests {
         let mut command = tokio::process::Command::new(program);
         command.args(arguments).process_group(0).kill_on_drop(true);
         let child = command.spawn().expect("a shell");
-        let id = Pid::from_raw(child.id().expect("it runs").try_into().expect("small"));
-        let id = id.expect("not zero");
+        let id =
+            Pid::from_raw(child.id().expect("the child is running").try_into().expect("small"));
+        let id = id.expect("a process ID is not zero");
         let mut under = Under { child, id, has_group: true, is_signalled: false, _watchdog: None };
         while !marker.exists() {
             tokio::time::sleep(LOOK).await;
         }
         let grace = Duration::from_millis(200);
         let ended = tokio::time::timeout(Duration::from_secs(30), under.end_within(grace)).await;
-        ended.expect("it is killed");
-        let child = std::fs::read_to_string(&marker).expect("a number");
+        ended.expect("the command is killed");
+        let child =
+            std::fs::read_to_string(&marker).expect("the marker holds the grandchild's process ID");
         let stat = format!("/proc/{}/stat", child.trim());
         let gone = async {
-            // What was killed may wait for whoever has inherited it to take note.
+            // A killed process stays a zombie until its new parent reaps it.
             while std::fs::read_to_string(&stat).is_ok_and(|stat| !stat.contains(") Z ")) {
                 tokio::time::sleep(LOOK).await;
             }
         };
-        tokio::time::timeout(Duration::from_secs(30), gone).await.expect("its child is killed");
+        tokio::time::timeout(Duration::from_secs(30), gone)
+            .await
+            .expect("the grandchild is killed");
     }
 }

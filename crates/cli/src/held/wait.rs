@@ -27,7 +27,7 @@ pub(crate) struct WaitArguments {
 }
 
 impl WaitArguments {
-    /// Opens the engine. Failed attempts use up a part of the wait.
+    /// Connects to the engine. Time spent on failed attempts is subtracted from `--wait`.
     pub(crate) async fn connect(
         &mut self,
         global: &GlobalArguments,
@@ -39,7 +39,7 @@ impl WaitArguments {
         Ok(althing)
     }
 
-    /// Applies the limit to a request.
+    /// Applies `--wait` or `--no-wait` to a request.
     pub(crate) fn limit(self, acquire: Acquire) -> Acquire {
         match self.wait {
             Some(limit) => acquire.within(limit),

@@ -8,7 +8,7 @@ use zeroize::Zeroizing;
 
 use super::BOM;
 
-/// The largest text that a command reads.
+/// Maximum size of an input file, in bytes.
 const BYTES_MAX: u64 = 64 << 20;
 
 /// Reads UTF-8 without its byte order mark. Lines of the result end with LF or CR LF.

@@ -1,4 +1,4 @@
-//! Reads text as people save and type it, for all commands.
+//! Lenient parsing of hand-written text: files, lists, keywords and numbers.
 
 mod file;
 mod json;
@@ -23,7 +23,7 @@ pub(crate) fn trim(text: &str) -> &str {
     text.trim_matches(|c: char| c.is_whitespace() || c == '\u{feff}')
 }
 
-/// A keyword or a number: trimmed, in lower case, and without `_` between digits.
+/// Normalizes a keyword or a number: trims it, lowercases it and removes `_` between digits.
 pub(crate) fn normalize(text: &str) -> String {
     let text = trim(text);
     let is_digit = |c: char| c.is_ascii_digit();
@@ -40,7 +40,7 @@ pub(crate) fn has_split_number(text: &str) -> bool {
     neighbours.any(|(left, right)| left.ends_with(is_digit) && right.starts_with(is_digit))
 }
 
-/// The items of a list with commas or line ends between them. Skips comments and empty items.
+/// Splits a list at commas and line ends. Skips comments and empty items.
 pub(crate) fn list(text: &str) -> impl Iterator<Item = &str> {
     let lines = text.split(['\n', '\r']).map(trim).map(without_comment);
     lines.flat_map(|line| line.split(',')).map(trim).filter(|item| !item.is_empty())
@@ -56,13 +56,13 @@ pub(crate) fn is_comment(line: &str) -> bool {
     ["#", "//", "```"].iter().any(|start| trim(line).starts_with(start))
 }
 
-/// An environment variable without a trailing line end. A blank variable counts as unset.
+/// Returns an environment variable without a trailing line end. A blank variable counts as unset.
 pub(crate) fn variable(name: &str) -> Option<String> {
     let value = std::env::var(name).ok().filter(|value| !trim(value).is_empty())?;
     Some(value.trim_end_matches(['\r', '\n']).to_owned())
 }
 
-/// A comment starts with a `#` at the start of a word.
+/// Removes a comment, which starts with a `#` at the start of a word.
 fn without_comment(line: &str) -> &str {
     let starts_word = |at: &usize| *at == 0 || line[..*at].ends_with(char::is_whitespace);
     line.match_indices('#').map(|(at, _)| at).find(starts_word).map_or(line, |at| &line[..at])

@@ -1,4 +1,4 @@
-//! `althing kv del`.
+//! `althing kv del`: deletes a key or a range.
 
 use althing_etcd_api::etcdserverpb::DeleteRangeRequest;
 use clap::Args;
@@ -28,7 +28,7 @@ pub(crate) struct DeleteArguments {
     prev: bool,
 }
 
-/// Deletes the keys.
+/// Deletes the keys and prints how many there were.
 pub(crate) async fn run(
     global: &GlobalArguments,
     arguments: DeleteArguments,

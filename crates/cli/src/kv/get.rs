@@ -1,4 +1,4 @@
-//! `althing kv get`.
+//! `althing kv get` and `althing kv list`: read a key or a range.
 
 use std::io::IsTerminal as _;
 
@@ -36,7 +36,7 @@ pub(crate) struct GetArguments {
     options: RangeOptions,
 }
 
-/// How to read a range.
+/// Options of a range read, shared with `get` in a transaction.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct RangeOptions {
     /// Maximum number of keys; 0 for no limit
@@ -67,7 +67,7 @@ pub(crate) struct RangeOptions {
     pub(crate) serializable: bool,
 }
 
-/// By what to sort.
+/// The values of `--sort-by`.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum SortBy {
     Key,
@@ -77,7 +77,7 @@ pub(crate) enum SortBy {
     Value,
 }
 
-/// In which order.
+/// The values of `--order`.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub(crate) enum Order {
     Ascend,
@@ -85,7 +85,7 @@ pub(crate) enum Order {
 }
 
 impl RangeOptions {
-    /// The request for the range of `keys`.
+    /// Builds the range request for `keys`.
     pub(crate) fn request(&self, keys: &KeyArguments) -> Result<RangeRequest, Failure> {
         let range = keys.keys()?;
         let target = match self.sort_by.unwrap_or(SortBy::Key) {
@@ -115,7 +115,7 @@ impl RangeOptions {
     }
 }
 
-/// Reads the keys.
+/// Reads and prints the keys. Fails with `Kind::NotFound` if a single key is missing.
 pub(crate) async fn run(
     global: &GlobalArguments,
     arguments: GetArguments,
@@ -167,7 +167,7 @@ fn show(
         }
         Format::Raw if is_single && !options.keys_only => {
             print(response.kvs.first().map_or(&[], |pair| &pair.value[..]))?;
-            // Bytes alone in a pipe; on a terminal the prompt needs a line of its own.
+            // A pipe gets the exact bytes. A terminal needs a newline before the prompt.
             if std::io::stdout().is_terminal() { print(b"\n") } else { Ok(()) }
         }
         Format::Raw => print(&show::pairs_raw(&response.kvs, options.keys_only)),

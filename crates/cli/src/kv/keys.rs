@@ -1,4 +1,4 @@
-//! Which keys a command means.
+//! Converts key, prefix and range arguments to etcd's key range.
 
 use clap::Args;
 
@@ -20,16 +20,16 @@ pub(crate) struct KeyArguments {
     pub(crate) from_key: bool,
 }
 
-/// A range as it goes over the wire.
+/// A key range as the etcd API encodes it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Keys {
     pub(crate) key: Vec<u8>,
-    /// Empty for the one key; one zero byte for no end.
+    /// The exclusive end. Empty selects only `key`; a single zero byte means unbounded.
     pub(crate) range_end: Vec<u8>,
 }
 
 impl KeyArguments {
-    /// The range; an error for an empty key where one must be named.
+    /// Returns the selected range. Fails if the key is empty without `--prefix` or `--from-key`.
     pub(crate) fn keys(&self) -> Result<Keys, Failure> {
         Keys::new(
             self.key.as_bytes(),
@@ -39,19 +39,19 @@ impl KeyArguments {
         )
     }
 
-    /// The words that precede the key in a denial.
+    /// Describes the access for a "permission denied" message, such as `read the range from`.
     pub(crate) fn access(&self, verb: &str) -> String {
         if self.is_single() { verb.to_owned() } else { format!("{verb} the range from") }
     }
 
-    /// Whether exactly one key is meant, so that its absence is worth an exit code.
+    /// Returns whether the arguments select a single key and not a range.
     pub(crate) fn is_single(&self) -> bool {
         self.range_end.is_none() && !self.prefix && !self.from_key
     }
 }
 
 impl Keys {
-    /// The range that the arguments of a command or of a transaction's operation mean.
+    /// Builds a range from at most one of `range_end`, `is_prefix` and `is_from`.
     pub(crate) fn new(
         key: &[u8],
         range_end: Option<&[u8]>,
@@ -66,7 +66,7 @@ impl Keys {
             let failure = Failure::usage("the key is empty");
             return Err(failure.hint("use --prefix with an empty key to select all keys"));
         }
-        // The least key there is: an empty one cannot be stored.
+        // Keys cannot be empty, so the smallest key is one zero byte.
         let first = if key.is_empty() { vec![0] } else { key.to_vec() };
         let range_end = match range_end {
             Some(end) => end.to_vec(),
@@ -78,7 +78,7 @@ impl Keys {
     }
 }
 
-/// The first key that does not begin with `prefix`, or "no end" where there is none.
+/// Returns the first key after all keys with `prefix`, or a zero byte (unbounded) if there is none.
 fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     let Some(last) = prefix.iter().rposition(|byte| *byte != 0xff) else { return vec![0] };
     let mut end = prefix[..=last].to_vec();

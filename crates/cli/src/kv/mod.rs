@@ -16,7 +16,7 @@ use crate::client::ANSWER_BYTES_MAX;
 use crate::failure::Failure;
 use crate::transport::Channel;
 
-/// What there is to do with keys.
+/// Subcommands of `althing kv`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum KvCommand {
     /// Write a key
@@ -36,7 +36,7 @@ pub(crate) enum KvCommand {
     Txn(txn::TxnArguments),
 }
 
-/// Does it.
+/// Runs an `althing kv` subcommand.
 pub(crate) async fn run(global: &GlobalArguments, command: KvCommand) -> Result<Outcome, Failure> {
     match command {
         KvCommand::Put(arguments) => put::run(global, arguments).await,
@@ -47,7 +47,7 @@ pub(crate) async fn run(global: &GlobalArguments, command: KvCommand) -> Result<
     }
 }
 
-/// The service, over a connection.
+/// Returns a gRPC client for the KV service, with raised message size limits.
 pub(crate) fn stub(channel: Channel) -> KvClient<Channel> {
     KvClient::new(channel)
         .max_decoding_message_size(ANSWER_BYTES_MAX)

@@ -1,4 +1,4 @@
-//! `althing kv put`.
+//! `althing kv put`: writes a key.
 
 use std::io::Read as _;
 
@@ -14,7 +14,7 @@ use crate::input;
 use crate::lease;
 use crate::output::{Format, print, print_json, print_line, warn};
 
-/// A value longer than this is not read to its end: no server takes it.
+/// Maximum bytes read from standard input. No server accepts a larger value.
 const VALUE_BYTES_MAX: u64 = 64 << 20;
 
 /// Arguments of `althing kv put`.
@@ -41,7 +41,7 @@ pub(crate) struct PutArguments {
     prev: bool,
 }
 
-/// Writes the key.
+/// Writes the key and prints the new revision.
 pub(crate) async fn run(
     global: &GlobalArguments,
     arguments: PutArguments,

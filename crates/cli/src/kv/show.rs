@@ -1,4 +1,4 @@
-//! Answers about keys, in each of the output's shapes.
+//! Formats KV responses as tables, JSON and raw text.
 
 use althing_etcd_api::etcdserverpb::response_op::Response;
 use althing_etcd_api::etcdserverpb::{
@@ -10,17 +10,16 @@ use serde_json::{Value, json};
 use crate::lease;
 use crate::output::{self, json_bytes, printable_cut};
 
-/// Columns of a value in a table; `-o raw` shows all of it.
+/// Maximum width of a value in a table, in characters. `-o raw` prints the whole value.
 pub(crate) const VALUE_COLUMNS_MAX: usize = 60;
-/// Columns of a key in a table.
+/// Maximum width of a key in a table, in characters.
 pub(crate) const KEY_COLUMNS_MAX: usize = 80;
 
-/// The store's revision at the time of the answer.
+/// Returns the store revision of a response, or 0 if it has no header.
 pub(crate) fn revision(header: Option<&ResponseHeader>) -> i64 {
     header.map_or(0, |header| header.revision)
 }
 
-/// One pair as JSON.
 pub(crate) fn pair_json(pair: &KeyValue) -> Value {
     json!({
         "key": json_bytes(&pair.key),
@@ -32,7 +31,7 @@ pub(crate) fn pair_json(pair: &KeyValue) -> Value {
     })
 }
 
-/// Pairs as a table; without their values where those were not asked for.
+/// Formats key-value pairs as a table.
 pub(crate) fn pairs_table(pairs: &[KeyValue], keys_only: bool) -> String {
     let headings = ["key", "value", "revision", "version"];
     let mut table = if keys_only {
@@ -51,7 +50,7 @@ pub(crate) fn pairs_table(pairs: &[KeyValue], keys_only: bool) -> String {
     output::table_text(&table)
 }
 
-/// Pairs as bytes: a line each with a tab between key and value, nothing escaped.
+/// Formats key-value pairs as `KEY<tab>VALUE` lines, without escaping.
 pub(crate) fn pairs_raw(pairs: &[KeyValue], keys_only: bool) -> Vec<u8> {
     let mut out = Vec::new();
     for pair in pairs {
@@ -65,7 +64,6 @@ pub(crate) fn pairs_raw(pairs: &[KeyValue], keys_only: bool) -> Vec<u8> {
     out
 }
 
-/// The answer to a read as JSON.
 pub(crate) fn range_json(response: &RangeResponse) -> Value {
     json!({
         "revision": revision(response.header.as_ref()),
@@ -75,7 +73,6 @@ pub(crate) fn range_json(response: &RangeResponse) -> Value {
     })
 }
 
-/// The answer to a write as JSON.
 pub(crate) fn put_json(response: &PutResponse) -> Value {
     json!({
         "revision": revision(response.header.as_ref()),
@@ -83,7 +80,6 @@ pub(crate) fn put_json(response: &PutResponse) -> Value {
     })
 }
 
-/// The answer to a deletion as JSON.
 pub(crate) fn delete_json(response: &DeleteRangeResponse) -> Value {
     json!({
         "revision": revision(response.header.as_ref()),
@@ -92,7 +88,6 @@ pub(crate) fn delete_json(response: &DeleteRangeResponse) -> Value {
     })
 }
 
-/// The answer to a transaction as JSON.
 pub(crate) fn txn_json(response: &TxnResponse) -> Value {
     let responses = response.responses.iter().filter_map(|one| one.response.as_ref());
     let responses = responses.map(|response| match response {
@@ -108,7 +103,7 @@ pub(crate) fn txn_json(response: &TxnResponse) -> Value {
     })
 }
 
-/// The answer to a transaction as lines: which branch was taken, then each operation's answer.
+/// Formats a transaction response: `SUCCESS` or `FAILURE`, then the result of each operation.
 pub(crate) fn txn_text(response: &TxnResponse, is_table: bool) -> Vec<u8> {
     let branch = if response.succeeded { "SUCCESS" } else { "FAILURE" };
     let mut out = format!("{branch}\n").into_bytes();

@@ -1,4 +1,4 @@
-//! `althing member add`.
+//! `althing member add`: adds a member and prints the command that starts it.
 
 use std::time::Duration;
 
@@ -55,7 +55,7 @@ pub(crate) struct AddArguments {
     wait: Option<Duration>,
 }
 
-/// Adds it, says how to start it, and waits for it if that was asked for.
+/// Adds the member, prints its start command and, with `--wait`, waits for it to catch up.
 pub(super) async fn run(
     client: &Client,
     members: Members,
@@ -73,7 +73,7 @@ pub(super) async fn run(
         is_learner: arguments.learner,
         is_witness: arguments.witness,
     };
-    // First, so that whoever is told of a failure can rely on it that nothing was done.
+    // Read the status before the change, so that a failed read leaves the cluster unchanged.
     let consensus = client.call(Effect::Read, ask_status).await?.consensus;
     let added = change(client, |mut stub: Stub| {
         let request = request.clone();
@@ -105,7 +105,7 @@ pub(super) async fn run(
     Ok(Outcome::Done)
 }
 
-/// The command line that starts the new node, word by word.
+/// Builds the `althing serve` command for the new node, as a list of arguments.
 fn command(members: &Members, consensus: &str, arguments: &AddArguments) -> Vec<String> {
     let AddArguments { name, peer, client, .. } = arguments;
     let peers = members.all().iter().filter_map(|member| member.peer_ur_ls.first());
@@ -130,7 +130,7 @@ fn command(members: &Members, consensus: &str, arguments: &AddArguments) -> Vec<
     set("--listen-client", &client);
     set("--listen-peer", &peer.to_string());
     set("--join", &peers.join(","));
-    // It is one for all members; the default needs no word.
+    // All members must use the same protocol. Raft is the default and needs no flag.
     if consensus == "paxos" {
         set("--consensus", consensus);
     }
@@ -145,7 +145,7 @@ fn command(members: &Members, consensus: &str, arguments: &AddArguments) -> Vec<
     words
 }
 
-/// The command in lines that can be pasted into a shell.
+/// Formats a command for pasting into a shell, with one option per line.
 fn lines(command: &[String]) -> String {
     let mut text = String::from(" ");
     for word in command {
@@ -157,7 +157,7 @@ fn lines(command: &[String]) -> String {
     text
 }
 
-/// Waits until the member has caught up, or votes.
+/// Waits until the member is a voter if `votes` is set, and otherwise until it has caught up.
 async fn wait(
     client: &Client,
     added: &pb::Member,
@@ -168,7 +168,7 @@ async fn wait(
     let bar = spinner();
     let mut seen = "the member has not started".to_owned();
     while Instant::now() < deadline {
-        // A cluster that cannot be asked for a moment is asked again.
+        // Keep polling while the cluster is temporarily unavailable.
         match look(client, added.id).await {
             Ok(State { is_learner, is_near, .. })
                 if (votes && !is_learner) || (!votes && is_near) =>
@@ -192,7 +192,7 @@ async fn wait(
         .hint("`althing status` shows its progress; `althing member remove` removes it"))
 }
 
-/// How far a new member is.
+/// The replication progress of a new member.
 struct State {
     is_learner: bool,
     is_near: bool,
@@ -211,16 +211,16 @@ async fn look(client: &Client, id: u64) -> Result<State, Failure> {
     let here = client.call(Effect::Read, ask_status).await?;
     let there = client.only(address).call(Effect::Read, ask_status).await?;
     let (has, of) = (there.raft_applied_index, here.raft_index.max(there.raft_index));
-    // etcd's measure for a learner that may be promoted.
+    // Like etcd, treat a learner as caught up at 90% of the log.
     let is_near = has.saturating_mul(10) >= of.saturating_mul(9);
     Ok(State { is_learner, is_near, told: format!("the member has applied {has} of {of} entries") })
 }
 
 fn spinner() -> ProgressBar {
-    // Nothing is drawn where the standard error is no terminal.
+    // The spinner is hidden if standard error is not a terminal.
     let bar = ProgressBar::with_draw_target(None, ProgressDrawTarget::stderr());
     let style = ProgressStyle::with_template("{spinner} {msg} ({elapsed})");
-    bar.with_style(style.expect("the template is fixed"))
+    bar.with_style(style.expect("the template is valid"))
 }
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! `althing member`: who belongs to the cluster, and who leads it.
+//! `althing member`: changes cluster membership and transfers leadership.
 
 mod add;
 mod show;
@@ -15,7 +15,7 @@ use crate::arguments::GlobalArguments;
 use crate::client::{Address, Client, Effect};
 use crate::failure::{Failure, Kind};
 
-/// What there is to do with members.
+/// Subcommands of `althing member`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum MemberCommand {
     /// List members
@@ -48,7 +48,7 @@ Examples:
     MoveLeader(Who),
 }
 
-/// One member.
+/// The argument that selects one member.
 #[derive(Args, Debug)]
 pub(crate) struct Who {
     /// Member name or ID, as shown by `althing member list`
@@ -56,7 +56,7 @@ pub(crate) struct Who {
     who: String,
 }
 
-/// Does it, and shows the members afterwards.
+/// Runs an `althing member` subcommand and prints the resulting member list.
 pub(crate) async fn run(
     global: &GlobalArguments,
     command: MemberCommand,
@@ -73,7 +73,8 @@ pub(crate) async fn run(
             let removed = change(&client, |mut stub: Stub| async move {
                 stub.member_remove(pb::MemberRemoveRequest { id }).await
             });
-            // Whoever is asked may be the one that was removed, and answers nothing more.
+            // Use the list in the response: the endpoint may be the removed member, which then
+            // stops.
             Members::new(removed.await?.members)
         }
         MemberCommand::Update { who, peer } => {
@@ -105,7 +106,7 @@ pub(crate) async fn run(
 
 type Stub = ClusterClient<crate::transport::Channel>;
 
-/// Asks for a change. One whose answer is lost may have been made.
+/// Sends a membership change. If the response is lost, the change may have been applied.
 async fn change<T, F>(client: &Client, request: impl Fn(Stub) -> F) -> Result<T, Failure>
 where
     F: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
@@ -121,7 +122,8 @@ fn open(failure: Failure) -> Failure {
     }
 }
 
-/// Finds who leads, which only that one can hand on, and asks it to.
+/// Transfers leadership to member `id`. The request goes to the leader, as no other member accepts
+/// it.
 async fn lead(client: &Client, members: &Members, id: u64) -> Result<(), Failure> {
     let status = client
         .call(Effect::Read, |channel| async move {
@@ -142,7 +144,7 @@ async fn lead(client: &Client, members: &Members, id: u64) -> Result<(), Failure
     moved.await.map(|_| ()).map_err(open)
 }
 
-/// What a refusal of the cluster to change its members means to whoever asked.
+/// Returns the failure kind and the hint for one of etcd's membership error texts.
 pub(crate) fn advice(refusal: &str) -> Option<(Kind, &'static str)> {
     Some(match refusal {
         "member not found" => (Kind::NotFound, "`althing member list` shows all members"),

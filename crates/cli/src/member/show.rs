@@ -1,4 +1,4 @@
-//! The members as they are shown.
+//! The member list: fetching, lookup by name or ID, and output.
 
 use althing_etcd_api::etcdserverpb as pb;
 use pb::cluster_client::ClusterClient;
@@ -8,11 +8,11 @@ use crate::client::{Client, Effect, HTTPS};
 use crate::failure::{Failure, Kind};
 use crate::output::{self, Format, print, print_json, raw_row};
 
-/// All members, in ascending order of their names.
+/// All members, sorted by name.
 pub(super) struct Members(Vec<pb::Member>);
 
 impl Members {
-    /// As the cluster has them by now.
+    /// Fetches the member list with a linearizable read.
     pub(super) async fn ask(client: &Client) -> Result<Self, Failure> {
         let request = pb::MemberListRequest { linearizable: true };
         let list = client.call(Effect::Read, |channel| async move {
@@ -30,7 +30,7 @@ impl Members {
         &self.0
     }
 
-    /// The one that is meant by a name or an id.
+    /// Finds a member by name or, failing that, by hexadecimal ID.
     pub(super) fn find(&self, who: &str) -> Result<&pb::Member, Failure> {
         let is_named = |member: &&pb::Member| !who.is_empty() && member.name == who;
         let mut named = self.0.iter().filter(is_named);
@@ -50,7 +50,7 @@ impl Members {
         })
     }
 
-    /// What the members' peer URLs begin with: all have TLS, or none.
+    /// Returns the URL scheme of the peer addresses. Either all members use TLS or none does.
     pub(super) fn scheme(&self) -> &'static str {
         let mut urls = self.0.iter().flat_map(|member| &member.peer_ur_ls);
         if urls.any(|url| url.starts_with(HTTPS)) { HTTPS } else { "http://" }
@@ -87,7 +87,7 @@ pub(super) fn as_json(member: &pb::Member) -> Value {
     })
 }
 
-/// A member's id, as every command takes it.
+/// Formats a member ID in hexadecimal, as all commands accept it.
 pub(super) fn id(member: &pb::Member) -> String {
     format!("{:x}", member.id)
 }
@@ -129,7 +129,7 @@ mod tests {
         let find = |who: &str| members.find(who).map(|member| member.id);
         assert_eq!(find("n1"), Ok(0xab));
         assert_eq!(find("cd"), Ok(0xcd));
-        assert_eq!(find("ab"), Ok(0xef), "a name counts before an id");
+        assert_eq!(find("ab"), Ok(0xef), "a name takes precedence over an ID");
         assert_eq!(find("").map_err(|failure| failure.kind), Err(Kind::NotFound));
         let twins = Members::new(vec![member(1, "n1"), member(2, "n1")]);
         assert_eq!(twins.find("n1").map_err(|failure| failure.kind), Err(Kind::Usage));

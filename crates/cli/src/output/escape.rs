@@ -16,7 +16,7 @@ pub(crate) fn is_unprintable(c: char) -> bool {
         || FILLERS.contains(&c)
 }
 
-/// Bytes for people: what cannot be printed is escaped.
+/// Converts bytes to text, escaping invalid UTF-8 and unprintable characters.
 pub(crate) fn printable(bytes: &[u8]) -> String {
     let mut text = String::new();
     for chunk in bytes.utf8_chunks() {
@@ -34,9 +34,9 @@ pub(crate) fn printable(bytes: &[u8]) -> String {
     text
 }
 
-/// [`printable`], cut after `columns_max` characters.
+/// Like [`printable`], but truncates to `columns_max` characters.
 pub(crate) fn printable_cut(bytes: &[u8], columns_max: usize) -> String {
-    // A character takes at most four bytes, so that the rest cannot matter.
+    // A character has at most four bytes, so later bytes cannot appear in the result.
     let text = printable(&bytes[..bytes.len().min(columns_max.saturating_mul(4) + 4)]);
     if text.chars().count() <= columns_max {
         return text;

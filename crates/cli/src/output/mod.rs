@@ -1,4 +1,4 @@
-//! How results are shown: for people, for programs, for pipes.
+//! Output formats, and writing to standard output and standard error.
 
 mod escape;
 mod secret;
@@ -16,7 +16,7 @@ pub(crate) use self::secret::{redact, redact_arguments, redact_login};
 pub(crate) use self::table::{raw_row, table, table_text};
 use crate::failure::{Failure, Kind};
 
-/// The shape of what goes to the standard output.
+/// The format of standard output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Format {
     /// Aligned columns; long values are truncated
@@ -28,18 +28,18 @@ pub(crate) enum Format {
 }
 
 impl Format {
-    /// What is right where the user did not say: columns on a terminal, bare values in a pipe.
+    /// Returns the default format: a table on a terminal and raw otherwise.
     pub(crate) fn automatic() -> Self {
         if std::io::stdout().is_terminal() { Self::Table } else { Self::Raw }
     }
 }
 
-/// Writes a result. A reader that left early, as `head` does, is no failure.
+/// Writes to standard output. A closed pipe, as with `head`, is not an error.
 pub(crate) fn print(bytes: &[u8]) -> Result<(), Failure> {
     print_part(bytes).map(|_| ())
 }
 
-/// Writes a part of a result that has no end; `false` where the reader has left.
+/// Writes part of a stream to standard output. Returns `false` if the pipe is closed.
 pub(crate) fn print_part(bytes: &[u8]) -> Result<bool, Failure> {
     let mut out = std::io::stdout().lock();
     match out.write_all(bytes).and_then(|()| out.flush()) {
@@ -51,7 +51,7 @@ pub(crate) fn print_part(bytes: &[u8]) -> Result<bool, Failure> {
     }
 }
 
-/// Writes a result and ends its line.
+/// Writes `text` and a newline to standard output.
 pub(crate) fn print_line(text: impl std::fmt::Display) -> Result<(), Failure> {
     print(format!("{text}\n").as_bytes())
 }
@@ -61,7 +61,7 @@ pub(crate) fn print_json(document: impl std::fmt::Display) -> Result<(), Failure
     print_line(json_text(document))
 }
 
-/// Writes one line that may contain text from users.
+/// Writes one line of untrusted text, escaping unprintable characters.
 pub(crate) fn print_escaped(text: &str) -> Result<(), Failure> {
     print_line(printable(text.as_bytes()))
 }
@@ -72,7 +72,7 @@ pub(crate) fn warn(text: &str) {
     let _ = writeln!(std::io::stderr(), "warning: {}", printable(text.as_bytes()));
 }
 
-/// Bytes in JSON: text where they are UTF-8, otherwise `{"b64": ".."}`.
+/// Encodes bytes as a JSON string if they are UTF-8, and as `{"b64": ".."}` otherwise.
 pub(crate) fn json_bytes(bytes: &[u8]) -> Value {
     match str::from_utf8(bytes) {
         Ok(text) => json!(text),
@@ -80,7 +80,7 @@ pub(crate) fn json_bytes(bytes: &[u8]) -> Value {
     }
 }
 
-/// The reverse of [`json_bytes`]; `None` where the value is neither of the two.
+/// Reverses [`json_bytes`]. Returns `None` for any other JSON value.
 pub(crate) fn bytes_from_json(value: &Value) -> Option<Vec<u8>> {
     match value {
         Value::String(text) => Some(text.clone().into_bytes()),
@@ -89,7 +89,7 @@ pub(crate) fn bytes_from_json(value: &Value) -> Option<Vec<u8>> {
     }
 }
 
-/// Bytes with a unit, as in `41.3 MiB`.
+/// Formats a byte count with a binary unit, as in `41.3 MiB`.
 pub(crate) fn size(bytes: u64) -> String {
     const UNITS: [&str; 5] = ["B", "KiB", "MiB", "GiB", "TiB"];
     let mut amount = bytes as f64;

@@ -4,7 +4,7 @@ use comfy_table::CellAlignment;
 
 use super::printable;
 
-/// Rows below a heading.
+/// A text table that escapes every cell.
 pub(crate) struct Table(comfy_table::Table);
 
 impl Table {
@@ -26,7 +26,7 @@ impl Table {
     }
 }
 
-/// An empty table with a heading for each column, and no lines drawn, so that it can be pasted.
+/// Returns an empty table with these column headings. It has no borders, so it is easy to paste.
 pub(crate) fn table(headings: &[&str]) -> Table {
     let mut table = comfy_table::Table::new();
     table.load_style(comfy_table::presets::NOTHING);
@@ -34,13 +34,13 @@ pub(crate) fn table(headings: &[&str]) -> Table {
     Table(table)
 }
 
-/// The table as lines without the blanks that pad it at both ends.
+/// Renders the table without leading and trailing padding.
 pub(crate) fn table_text(table: &Table) -> String {
     let trim = |line: String| format!("{}\n", line.strip_prefix(' ').unwrap_or(&line).trim_end());
     table.0.lines().map(trim).collect()
 }
 
-/// One line with tabs between its cells. A cell cannot add a row or a column.
+/// Formats a tab-separated line. Cells are escaped, so they cannot add a row or a column.
 pub(crate) fn raw_row(cells: &[String]) -> String {
     let cells: Vec<String> = cells.iter().map(|cell| printable(cell.as_bytes())).collect();
     cells.join("\t") + "\n"

@@ -1,4 +1,4 @@
-//! `althing ring`: which node owns a key, and what moves when the nodes change.
+//! `althing ring`: key lookup and change planning on a consistent-hash ring.
 
 mod nodes;
 mod owner;
@@ -10,7 +10,7 @@ use crate::Outcome;
 use crate::failure::Failure;
 use crate::output::Format;
 
-/// What there is to ask about a ring.
+/// Subcommands of `althing ring`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum RingCommand {
     /// Print the node that owns each key on standard input
@@ -19,7 +19,7 @@ pub(crate) enum RingCommand {
     Plan(plan::PlanArguments),
 }
 
-/// Answers it.
+/// Runs an `althing ring` subcommand.
 pub(crate) fn run(command: &RingCommand, format: Format) -> Result<Outcome, Failure> {
     match command {
         RingCommand::Owner(arguments) => owner::run(arguments, format),

@@ -1,4 +1,4 @@
-//! The nodes that a command is about, from its arguments or from a file.
+//! Parses the node list of `althing ring`, from `--nodes` or `--nodes-file`.
 
 use std::net::Ipv6Addr;
 use std::path::PathBuf;
@@ -17,7 +17,7 @@ const HEADINGS: [&str; 6] = ["address", "host", "hostname", "name", "node", "ser
 const HINT: &str =
     "write host:port, host:port=weight or name@host:port=weight, separated by commas";
 
-/// Where the nodes are named.
+/// The two alternative sources of the node list.
 #[derive(Args, Clone, Debug)]
 #[group(required = true, multiple = false)]
 pub(super) struct NodeArguments {
@@ -30,7 +30,7 @@ pub(super) struct NodeArguments {
 }
 
 impl NodeArguments {
-    /// All nodes, in the order in which they stand there.
+    /// Returns the nodes in the order given.
     pub(super) fn read(&self) -> Result<Vec<Server>, Failure> {
         match (&self.nodes, &self.nodes_file) {
             (Some(list), _) => parse_list(list, "--nodes"),
@@ -41,12 +41,12 @@ impl NodeArguments {
                 })?;
                 parse_list(&text, &source)
             }
-            (None, None) => unreachable!("clap asks for one of the two"),
+            (None, None) => unreachable!("clap requires --nodes or --nodes-file"),
         }
     }
 }
 
-/// One node; an error names it and where it stood.
+/// Parses one node. An error names the node and `source`, its option or file.
 pub(super) fn parse(text: &str, source: &str) -> Result<Server, Failure> {
     let parts = text.split_inclusive(['=', '@']).flat_map(|part| {
         let (word, separator) = part.split_at(part.trim_end_matches(['=', '@']).len());
@@ -84,8 +84,8 @@ fn parse_list(text: &str, source: &str) -> Result<Vec<Server>, Failure> {
     Ok(nodes)
 }
 
-/// Why this is not a name, a host with a port, or a socket. A ring accepts any text as a node, and
-/// would assign keys to it.
+/// Returns why `server` is not a valid name, `host:port` or socket path, or `None` if it is valid.
+/// The ring itself accepts any text as a node and would assign keys to it.
 fn fault(server: &Server) -> Option<&'static str> {
     let is_punctuation = |c: char| match c {
         ';' | '"' | '\'' | '`' | '|' => true,

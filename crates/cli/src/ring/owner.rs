@@ -1,4 +1,4 @@
-//! `althing ring owner`: keys come in, owners go out.
+//! `althing ring owner`: prints the owner of each key on standard input.
 
 use std::io::{self, BufRead, BufReader, BufWriter, ErrorKind, Read as _, Write};
 
@@ -13,7 +13,7 @@ use crate::failure::{Failure, Kind};
 use crate::input;
 use crate::output::{Format, json_bytes, json_text, printable, warn};
 
-/// Bytes of a key. What is longer is no key, but a file without ends of lines.
+/// Maximum key length in bytes. A longer line suggests a file without line ends.
 const KEY_BYTES_MAX: usize = 1 << 20;
 
 /// Arguments of `althing ring owner`.
@@ -39,7 +39,7 @@ pub(crate) struct OwnerArguments {
     points: Option<u32>,
 }
 
-/// The formats by the names that they have on the command line.
+/// The values of `--format`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Points {
     /// Althing's native ring
@@ -58,7 +58,7 @@ enum Points {
 }
 
 impl Points {
-    /// The format of a program that is not Althing.
+    /// Returns the matching third-party format, or `None` for Althing's native ring.
     fn foreign(self) -> Option<ServerFormat> {
         match self {
             Self::Althing => None,
@@ -71,7 +71,7 @@ impl Points {
     }
 }
 
-/// Who can be asked.
+/// A ring in either the native or a third-party format.
 enum Owners {
     Ring(Box<Ring<String>>),
     Continuum(Continuum),
@@ -117,17 +117,17 @@ impl Owners {
     }
 }
 
-/// Tells the owners of all keys on the standard input.
+/// Prints the owner of each key on standard input.
 pub(crate) fn run(arguments: &OwnerArguments, format: Format) -> Result<Outcome, Failure> {
     let owners = Owners::of(arguments)?;
     let mut keys = Keys::new(io::stdin().lock());
     let mut out = BufWriter::new(io::stdout().lock());
     let told = tell(&owners, &mut keys, &mut out, format);
-    // What was found before an error is as true as without it.
+    // Results from before an input error are still valid, so flush them.
     let flushed = out.flush().map_err(Stop::Output);
     match told.and(flushed) {
         Ok(()) => Ok(Outcome::Done),
-        // A reader that left early, as `head` does, is no failure.
+        // A closed pipe, as with `head`, is not an error.
         Err(Stop::Output(error)) if error.kind() == ErrorKind::BrokenPipe => Ok(Outcome::Done),
         Err(Stop::Output(error)) => {
             Err(Failure::new(Kind::Other, "cannot write to standard output").cause(error))
@@ -136,7 +136,7 @@ pub(crate) fn run(arguments: &OwnerArguments, format: Format) -> Result<Outcome,
     }
 }
 
-/// Why it ends before the keys do.
+/// An error that ends the lookup before the end of the input.
 enum Stop {
     Input(Failure),
     Output(io::Error),
@@ -150,7 +150,8 @@ fn tell<R: io::Read>(
 ) -> Result<(), Stop> {
     loop {
         if keys.would_wait() {
-            // Whoever writes a key and waits for its owner gets it now.
+            // Flush before blocking, in case the caller waits for each result before sending the
+            // next key.
             out.flush().map_err(Stop::Output)?;
         }
         let Some((line, key)) = keys.next().map_err(Stop::Input)? else { return Ok(()) };
@@ -176,7 +177,7 @@ fn write_owner(out: &mut impl Write, key: &[u8], owner: &str, format: Format) ->
     }
 }
 
-/// The lines of an input, one at a time in one buffer.
+/// Reads one key per line, reusing one buffer.
 struct Keys<R> {
     input: BufReader<R>,
     line: Vec<u8>,
@@ -188,13 +189,13 @@ impl<R: io::Read> Keys<R> {
         Self { input: BufReader::with_capacity(1 << 16, input), line: Vec::new(), number: 0 }
     }
 
-    /// Whether nothing is left of what was read ahead.
+    /// Returns whether the read buffer is empty, so that the next read may block.
     fn would_wait(&self) -> bool {
         self.input.buffer().is_empty()
     }
 
-    /// The number of the next line, from 1, and the key in it, which ends with LF, CR LF, or the
-    /// input.
+    /// Returns the next line number, counted from 1, and its key. A key ends at LF, CR LF or the
+    /// end of the input.
     fn next(&mut self) -> Result<Option<(u64, &[u8])>, Failure> {
         self.line.clear();
         self.number += 1;
@@ -274,7 +275,8 @@ mod tests {
         foreign.sort();
         assert_eq!(foreign, ServerFormat::ALL);
         for points in Points::value_variants() {
-            let name = points.to_possible_value().expect("none is hidden").get_name().to_owned();
+            let name =
+                points.to_possible_value().expect("no format is hidden").get_name().to_owned();
             let expected = points.foreign().map_or("althing", ServerFormat::name);
             assert_eq!(name, expected);
         }

@@ -1,4 +1,4 @@
-//! Reads the TOML file of settings.
+//! Reads the TOML config file.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,7 +11,7 @@ use crate::failure::Failure;
 use crate::input;
 use crate::output::{is_unprintable, warn};
 
-/// Each setting in the file, with its value in the form that its flag takes.
+/// Returns each setting in the file, with its value in the syntax of the matching flag.
 pub(super) fn read(path: &Path) -> Result<BTreeMap<&'static str, String>, Failure> {
     let name = path.display();
     let text = input::read_file(path).map_err(|error| {
@@ -34,7 +34,7 @@ pub(super) fn read(path: &Path) -> Result<BTreeMap<&'static str, String>, Failur
     Ok(settings)
 }
 
-/// Names the position. It does not quote the line, which may contain a secret.
+/// Reports a syntax error by position. It does not quote the line, which may contain a secret.
 fn syntax_error(path: &Path, text: &str, error: &toml::de::Error) -> Failure {
     let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
     let number = before.split('\n').count();
@@ -95,7 +95,7 @@ fn entry(key: &str, value: Value) -> Result<(&'static str, String), Failure> {
     })
 }
 
-/// One line of the table `[initial-cluster]`, as `NAME=HOST:PORT`.
+/// Converts one entry of the table `[initial-cluster]` to `NAME=HOST:PORT`.
 fn member((name, address): (String, Value)) -> Result<String, Failure> {
     if setting(&name.replace('_', "-")).is_some() {
         return Err(Failure::usage(format!("the setting `{name}` is below [initial-cluster]"))

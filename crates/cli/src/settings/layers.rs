@@ -1,4 +1,4 @@
-//! Where a setting's words come from: flag, environment, file, default, in this order.
+//! Merges the sources of settings by precedence: flag, environment, config file, default.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,7 +12,7 @@ use crate::output::redact_login;
 
 const SECRET: &str = "a setting takes no password or key; secrets are read from files";
 
-/// Where a setting was named.
+/// The source of a setting's value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Origin {
     Flag(&'static str),
@@ -32,17 +32,17 @@ impl fmt::Display for Origin {
     }
 }
 
-/// The words that count, each with its origin.
+/// The effective value of each setting, unparsed, with its source.
 #[derive(Debug)]
 pub(super) struct Layers(BTreeMap<&'static str, (String, Origin)>);
 
 impl Layers {
-    /// Looks in every place. Fails on a file that cannot be read or holds what no setting is.
+    /// Reads all sources. Fails if the config file is unreadable or has an unknown key.
     pub(super) fn read(
         arguments: &ServeArguments,
         environment: impl Fn(&str) -> Option<String>,
     ) -> Result<Self, Failure> {
-        // A variable that is set to nothing is how scripts say "not set".
+        // Scripts often unset a variable by making it empty.
         let environment =
             |variable: &str| environment(variable).filter(|value| !input::trim(value).is_empty());
         let mut found = BTreeMap::new();
@@ -69,17 +69,17 @@ impl Layers {
         Ok(Self(found))
     }
 
-    /// The setting, which has a default; an error names where the wrong words came from.
+    /// Parses a setting that has a default. An error names the source of the invalid value.
     pub(super) fn get<T>(
         &self,
         key: &'static str,
         parse: impl FnOnce(&str) -> Result<T, String>,
     ) -> Result<T, Failure> {
         let found = self.find(key, parse)?;
-        Ok(found.expect("a setting that is asked for in this way has a default"))
+        Ok(found.expect("`get` is called only for settings with a default"))
     }
 
-    /// The setting, if any place names it.
+    /// Parses a setting, or returns `None` if it is not set.
     pub(super) fn find<T>(
         &self,
         key: &'static str,
@@ -107,7 +107,7 @@ impl Layers {
         parsed.map(Some)
     }
 
-    /// Where the setting came from.
+    /// Returns the source of a setting's effective value.
     pub(super) fn origin(&self, key: &str) -> Origin {
         self.0.get(key).map_or(Origin::Default, |(_, origin)| origin.clone())
     }

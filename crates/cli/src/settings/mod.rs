@@ -1,7 +1,7 @@
-//! What one node is told: `althing serve`'s flags, the environment, a file, the defaults.
+//! The settings of `althing serve`, from flags, the environment, a config file and the defaults.
 //!
-//! Of each setting the first of these that names it counts. [`layers`] finds it and remembers where
-//! it came from, this module turns the words into a checked [`Settings`].
+//! Earlier sources in that list take precedence. [`layers`] picks each value and records its
+//! source. This module parses the values into a validated [`Settings`].
 
 mod file;
 mod layers;
@@ -33,7 +33,7 @@ use crate::failure::Failure;
 use crate::input;
 use crate::output::{self, Format, is_unprintable, print, print_json, warn};
 
-/// Arguments of `althing serve`. All of them may be missing, since other places can name them too.
+/// Arguments of `althing serve`. All are optional, because other sources can supply them.
 #[derive(Args, Clone, Debug, Default)]
 #[command(after_help = "\
 Flags override environment variables, which override the config file. For --listen-client, the
@@ -60,60 +60,54 @@ pub(crate) struct ServeArguments {
     check: bool,
 }
 
-/// Everything one node is told, checked.
+/// The validated settings of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Settings {
-    /// The name of this node; a key of `initial_cluster`.
+    /// The node's name. A key of `initial_cluster`, unless the node joins.
     pub(crate) name: String,
-    /// The folder of its log and snapshots.
+    /// The folder for the log and snapshots.
     pub(crate) data: PathBuf,
-    /// Where to listen for clients.
     pub(crate) listen_client: Address,
-    /// Where to listen for the other nodes.
     pub(crate) listen_peer: Address,
-    /// Where monitoring is told how this node is, besides the port for clients.
+    /// An additional listener for metrics and health checks.
     pub(crate) listen_metrics: Option<Address>,
-    /// Where clients find this node; never an address that means "everywhere".
+    /// The address that clients use to reach this node. Never a wildcard address.
     pub(crate) advertise_client: Address,
-    /// Where the nodes find each other, by name.
-    /// Empty for a node that joins.
+    /// The peer address of each initial member, by name. Empty if the node joins.
     pub(crate) initial_cluster: BTreeMap<String, Address>,
-    /// Where the members listen for their peers whose cluster this node joins; empty for one that
-    /// founds its own.
+    /// Peer addresses of the cluster to join. Empty if the node is an initial member.
     pub(crate) join: Vec<Address>,
-    /// Where the other nodes find one that joins; never an address that means "everywhere".
+    /// The address that peers use to reach a joining or single node.
     pub(crate) advertise_peer: Address,
-    /// Names the cluster.
+    /// The cluster's name, which keeps nodes of different clusters apart.
     pub(crate) cluster_token: String,
-    /// How the nodes agree.
     pub(crate) consensus: Consensus,
-    /// How many voters must hold a write, where that is no majority.
+    /// The number of voters that must store a write. `None` means a majority.
     pub(crate) write_quorum: Option<NonZero<u8>>,
     /// At least five times `heartbeat_interval`.
     pub(crate) election_timeout: Duration,
-    /// How often a leader says that it is there.
     pub(crate) heartbeat_interval: Duration,
-    /// By how many millionths a clock may be off, if leaders read by lease.
+    /// The maximum clock drift for lease reads, in ppm. `None` disables lease reads.
     pub(crate) lease_drift: Option<u32>,
-    /// Bytes of the store above which writes are refused.
+    /// The store size in bytes above which writes are rejected.
     pub(crate) quota: u64,
-    /// How much history is kept.
+    /// The history that automatic compaction keeps.
     pub(crate) retention: Retention,
-    /// Entries of the log between two snapshots; not zero.
+    /// The number of log entries between snapshots. Never zero.
     pub(crate) snapshot_entries: u64,
-    /// How often the leader looks whether all nodes hold the same.
+    /// The interval at which the leader compares the members' data.
     pub(crate) corrupt_check_time: Duration,
-    /// How users are known once they have signed in.
+    /// The type and lifetime of authentication tokens.
     pub(crate) tokens: Tokens,
-    /// Where administrative calls and refusals are written down.
+    /// The file that records administrative calls and denied requests.
     pub(crate) audit_log: Option<PathBuf>,
     /// The browser origins that may call the client API.
     pub(crate) cors: AllowedOrigins,
-    /// What connections are under, and who may connect.
+    /// TLS files and the initial root password.
     pub(crate) security: Security,
 }
 
-/// The settings that count, unless they were only to be shown.
+/// Returns the effective settings. With `--check`, prints them and returns `None`.
 pub(crate) fn resolve(
     arguments: &ServeArguments,
     format: Format,
@@ -169,7 +163,7 @@ impl Settings {
         settings.check().map(|()| settings)
     }
 
-    /// These values are valid, but so small that a unit is probably missing.
+    /// Warns about valid values that are so small that a unit is probably missing.
     fn warn_of_missing_units(&self) {
         if let bytes @ ..65_536 = self.quota {
             warn(&format!("quota is only {bytes} bytes; add a unit such as MiB or GiB"));
@@ -179,7 +173,7 @@ impl Settings {
         }
     }
 
-    /// What no setting can be wrong about alone.
+    /// Validates the constraints between settings.
     fn check(&self) -> Result<(), Failure> {
         self.check_cluster()?;
         if self.advertise_client.is_everywhere() {
@@ -202,7 +196,7 @@ impl Settings {
         self.security.check(&self.listen_client, &self.listen_peer)
     }
 
-    /// Whether the node founds a cluster or joins one, and how it is found.
+    /// Validates the settings for bootstrapping or joining a cluster.
     fn check_cluster(&self) -> Result<(), Failure> {
         if !self.join.is_empty() {
             if !self.initial_cluster.is_empty() {
@@ -252,13 +246,13 @@ impl Settings {
         Ok(())
     }
 
-    /// Each setting in the words that would set it.
+    /// Returns each setting's key and its effective value in flag syntax.
     fn words(&self) -> Vec<(&'static str, String)> {
         SETTINGS.iter().map(|setting| (setting.key, (setting.show)(self))).collect()
     }
 }
 
-/// The address of a node is remembered by the others, and by those who come later.
+/// Rejects a wildcard peer address, because the cluster stores it for other members to connect to.
 fn can_be_found(address: &Address, hint: &str) -> Result<(), Failure> {
     if !address.is_everywhere() {
         return Ok(());
@@ -280,7 +274,7 @@ fn addresses(text: &str) -> Result<Vec<Address>, String> {
     input::list(text).map(Address::peer).collect()
 }
 
-/// Reads the name of a node or a cluster.
+/// Parses the name of a node or a cluster.
 pub(crate) fn word(text: &str) -> Result<String, String> {
     if text.contains(is_unprintable) {
         return Err("expected a word without control or invisible characters".to_owned());

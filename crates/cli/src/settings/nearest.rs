@@ -1,15 +1,14 @@
-//! The word a person probably meant.
+//! Suggests a known key for a misspelled one.
 
-/// The one of `known` that is nearest to `word`; `None` where none is near.
+/// Returns the entry of `known` that is most similar to `word`, or `None` if none is similar.
 pub(super) fn nearest(word: &str, known: &[&'static str]) -> Option<&'static str> {
     let word = word.to_lowercase().replace('_', "-");
     let (distance, near) = known.iter().map(|known| (distance(&word, known), *known)).min()?;
-    // More than half of the letters wrong is another word, not a slip.
+    // A word that differs in more than half of its letters is not a typo.
     (distance * 2 <= near.len().max(word.len())).then_some(near)
 }
 
-/// How many letters must be added, taken away or changed to make one word of the other
-/// (Levenshtein's distance).
+/// Returns the Levenshtein distance between two words.
 fn distance(one: &str, other: &str) -> usize {
     let other: Vec<char> = other.chars().collect();
     let mut row: Vec<usize> = (0..=other.len()).collect();

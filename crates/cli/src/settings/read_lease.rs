@@ -1,14 +1,13 @@
-//! Whether leaders read by lease: `off`, `on`, or by how many millionths a clock may be off.
+//! Parses `--read-lease`: `off`, `on`, or the maximum clock drift in ppm.
 
 use crate::input;
 
-/// What `on` counts on: a hundredth, twenty times what a clock that is kept right is moved by.
+/// The drift in ppm that `on` assumes: 1%, twenty times the maximum slew rate of NTP.
 const DRIFT_USUAL: u32 = 10_000;
-/// With clocks that are worse no lease would last from one heartbeat to the next.
+/// Maximum drift in ppm. With more, a lease would expire between two heartbeats.
 const DRIFT_MAX: u32 = 500_000;
 
-/// Reads a word; the drift in millionths, if there are to be leases. An error says what was
-/// expected.
+/// Returns the drift in ppm, or `None` if lease reads are off.
 pub(crate) fn parse(text: &str) -> Result<Option<u32>, String> {
     let text = input::normalize(text);
     match &*text {
@@ -22,7 +21,7 @@ pub(crate) fn parse(text: &str) -> Result<Option<u32>, String> {
     })
 }
 
-/// The form that [`parse`] reads back.
+/// Formats the setting in a form that [`parse`] accepts.
 pub(super) fn show(drift: Option<u32>) -> String {
     drift.map_or_else(|| "off".to_owned(), |drift| drift.to_string())
 }

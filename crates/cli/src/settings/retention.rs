@@ -1,11 +1,11 @@
-//! How much history to keep, as people write it: `1h` or `30m` of it, `10000` revisions, or `all`.
+//! Parses `--retention`: a duration such as `1h`, a number of revisions, or `all`.
 
 use althing_node::Retention;
 
 use crate::duration;
 use crate::input;
 
-/// Reads a time, a number of revisions, or `all`. An error says what was expected.
+/// Parses the setting. A number without a unit counts revisions.
 pub(super) fn parse(text: &str) -> Result<Retention, String> {
     let expected = || "expected a duration such as 1h, a number of revisions, or `all`".to_owned();
     let normal = input::normalize(text);
@@ -19,7 +19,7 @@ pub(super) fn parse(text: &str) -> Result<Retention, String> {
     duration::parse(text).map(Retention::Time).map_err(|cause| format!("{}: {cause}", expected()))
 }
 
-/// The form that [`parse`] reads back.
+/// Formats the setting in a form that [`parse`] accepts.
 pub(super) fn show(retention: Retention) -> String {
     match retention {
         Retention::All => "all".to_owned(),

@@ -1,4 +1,4 @@
-//! What a node's connections are under, and what it takes to listen to other machines.
+//! TLS and authentication settings, and the rules for listening beyond loopback.
 
 use std::path::PathBuf;
 
@@ -11,7 +11,7 @@ use crate::credentials::first_line;
 use crate::failure::Failure;
 use crate::input;
 
-/// The files of TLS and of the first user, and whether to do without.
+/// The paths of the TLS files and the root password file, and the `--insecure` flag.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Security {
     pub(super) root_password: Option<PathBuf>,
@@ -42,7 +42,7 @@ impl Security {
         })
     }
 
-    /// The password of the first user, if users are to count from the first moment on.
+    /// Reads the root password if `--root-password-file` is set. Fails if the password is empty.
     pub(crate) fn root_password(&self) -> Result<Option<Zeroizing<String>>, Failure> {
         let Some(path) = &self.root_password else { return Ok(None) };
         let password = first_line(path)?;
@@ -55,7 +55,7 @@ impl Security {
         Ok(Some(password))
     }
 
-    /// TLS for clients, if there is to be any.
+    /// Returns the TLS files for client connections, or `None` if they do not use TLS.
     pub(crate) fn client(&self) -> Option<TlsFiles> {
         Some(TlsFiles {
             certificate: self.certificate.clone()?,
@@ -65,7 +65,7 @@ impl Security {
         })
     }
 
-    /// TLS between the nodes, if there is to be any.
+    /// Returns the TLS files for peer connections, or `None` if they do not use TLS.
     pub(crate) fn peer(&self) -> Option<TlsFiles> {
         let authorities = Some(self.peer_authorities.clone()?);
         Some(TlsFiles {
@@ -76,7 +76,8 @@ impl Security {
         })
     }
 
-    /// Which files need which others, and what may listen to other machines.
+    /// Checks that the TLS settings are complete. Unless `--insecure` is set, also requires TLS and
+    /// authentication on addresses beyond loopback.
     pub(super) fn check(&self, client: &Address, peer: &Address) -> Result<(), Failure> {
         self.check_pairs()?;
         if self.is_insecure {

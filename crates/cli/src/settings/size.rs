@@ -1,4 +1,4 @@
-//! Amounts of bytes as people write them: `512MiB`, `2GiB`.
+//! Parses sizes such as `512MiB` and `2GiB`.
 
 use crate::input;
 

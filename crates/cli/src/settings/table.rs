@@ -1,6 +1,6 @@
-//! Every setting of `althing serve`: its flag, of which the variable and the line of the file
-//! follow, its default, its help and the words that would set it. What a word means is said where
-//! it is read, in [`Settings::new`] and [`super::Security::read`].
+//! The table of all `althing serve` settings. Flags, environment variables, config file keys, help
+//! and the configuration page derive from it. [`Settings::new`] and [`super::Security::read`] parse
+//! the values.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -10,13 +10,13 @@ use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 use super::{Settings, joined, read_lease, retention};
 use crate::duration;
 
-/// One setting.
+/// The definition of one setting.
 pub(super) struct Setting {
-    /// What it is called: as a flag behind two dashes, in the file as it is.
+    /// The key in the config file, and the flag's name without `--`.
     pub(super) key: &'static str,
-    /// Missing where it depends on another setting, or where nothing is set.
+    /// `None` if there is no default or if it depends on another setting.
     pub(super) default: Option<&'static str>,
-    /// The words that would set it to what counts.
+    /// Formats the effective value in flag syntax.
     pub(super) show: fn(&Settings) -> String,
     pub(super) value: &'static str,
     pub(super) help: &'static str,
@@ -29,7 +29,7 @@ const STORAGE: &str = "Storage";
 const ACCESS: &str = "Access control";
 const TLS: &str = "TLS";
 
-/// In the order in which they are shown.
+/// All settings, in the order in which `--check` prints them.
 pub(super) const SETTINGS: [Setting; 31] = [
     setting("name", "NAME", "Name of this node, as listed in --initial-cluster", |it| {
         it.name.clone()
@@ -235,7 +235,7 @@ const fn setting(
     Setting { key, default: None, show, value, help, heading: NODE }
 }
 
-/// A file of TLS.
+/// Defines a TLS setting whose value is a file.
 const fn tls(key: &'static str, help: &'static str, show: fn(&Settings) -> String) -> Setting {
     setting(key, "FILE", help, show).under(TLS)
 }
@@ -253,7 +253,7 @@ impl Setting {
         Self { default: Some(default), ..self }
     }
 
-    /// The variable of the environment.
+    /// Returns the name of the setting's environment variable.
     pub(super) fn variable(&self) -> String {
         format!("ALTHING_{}", self.key.replace('-', "_").to_uppercase())
     }
@@ -261,7 +261,7 @@ impl Setting {
     fn argument(&self) -> Arg {
         let argument = Arg::new(self.key).long(self.key).value_name(self.value);
         match (self.key, self.default) {
-            // Bare, it says yes.
+            // `--insecure` without a value means true.
             ("insecure", _) => {
                 argument.help(self.help).num_args(0..=1).default_missing_value("true")
             }
@@ -273,7 +273,7 @@ impl Setting {
     }
 }
 
-/// The words that were given for settings on the command line.
+/// The unparsed values of the settings given as flags, by key.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Words(pub(super) BTreeMap<&'static str, String>);
 

@@ -1,3 +1,5 @@
+//! Tests of the precedence, parsing and validation of settings.
+
 use super::*;
 use crate::failure::Kind;
 
@@ -26,7 +28,7 @@ fn file(text: &str) -> tempfile::NamedTempFile {
 }
 
 fn refusal(arguments: &[&str], environment: &[(&str, &str)]) -> String {
-    let failure = resolve(arguments, environment).expect_err("the settings are wrong");
+    let failure = resolve(arguments, environment).expect_err("the settings are invalid");
     assert_eq!(failure.kind, Kind::Usage);
     let parts = [Some(failure.message), failure.cause, failure.hint];
     parts.into_iter().flatten().collect::<Vec<_>>().join(" | ")
@@ -34,7 +36,7 @@ fn refusal(arguments: &[&str], environment: &[(&str, &str)]) -> String {
 
 #[test]
 fn nothing_said_is_one_node_on_loopback() {
-    let (settings, layers) = resolve(&[], &[]).expect("the defaults are right");
+    let (settings, layers) = resolve(&[], &[]).expect("the defaults are valid");
     assert_eq!(
         settings.words().into_iter().map(|(_, value)| value).collect::<Vec<_>>(),
         [
@@ -79,10 +81,10 @@ fn nothing_said_is_one_node_on_loopback() {
 #[test]
 fn a_flag_counts_before_the_environment_before_the_file_before_the_default() {
     let file = file("quota = 7\nsnapshot-entries = 7\nelection-timeout = '7s'\n");
-    let path = file.path().to_str().expect("the path is text");
+    let path = file.path().to_str().expect("the path is UTF-8");
     let environment = [("ALTHING_QUOTA", "8"), ("ALTHING_SNAPSHOT_ENTRIES", "8")];
     let (settings, layers) =
-        resolve(&["--config", path, "--quota", "9"], &environment).expect("all are right");
+        resolve(&["--config", path, "--quota", "9"], &environment).expect("the settings are valid");
     let found = (settings.quota, settings.snapshot_entries, settings.election_timeout.as_secs());
     assert_eq!(found, (9, 8, 7));
     assert_eq!(settings.heartbeat_interval, Duration::from_millis(100));
@@ -99,9 +101,9 @@ fn a_flag_counts_before_the_environment_before_the_file_before_the_default() {
 #[test]
 fn the_environment_can_name_the_file_and_an_empty_variable_says_nothing() {
     let file = file("name = 'a'\n");
-    let path = file.path().to_str().expect("the path is text");
+    let path = file.path().to_str().expect("the path is UTF-8");
     let environment = [("ALTHING_CONFIG", path), ("ALTHING_NAME", "")];
-    let (settings, _) = resolve(&[], &environment).expect("all are right");
+    let (settings, _) = resolve(&[], &environment).expect("the settings are valid");
     assert_eq!(settings.name, "a");
 }
 
@@ -110,7 +112,7 @@ fn the_cluster_is_a_list_or_a_table() {
     let list = file("name = 'a'\ninitial-cluster = 'a=h:1,b=h:2'\n");
     let table = file("name = 'a'\n[initial-cluster]\nb = 'h:2'\na = 'h:1'\n");
     let read = |file: &tempfile::NamedTempFile| {
-        let path = file.path().to_str().expect("the path is text");
+        let path = file.path().to_str().expect("the path is UTF-8");
         resolve(&["--config", path], &[]).expect("well formed").0
     };
     assert_eq!(read(&list), read(&table));
@@ -128,7 +130,7 @@ fn a_wrong_file_is_refused_with_the_key_and_the_nearest_one() {
         ("quota = 'much'\n", "quota cannot be `much` (file "),
     ] {
         let file = file(text);
-        let path = file.path().to_str().expect("the path is text");
+        let path = file.path().to_str().expect("the path is UTF-8");
         let refusal = refusal(&["--config", path], &[]);
         assert!(refusal.contains(expected), "{text:?}: {refusal}");
     }
@@ -162,7 +164,7 @@ fn wrong_words_are_refused_with_their_origin() {
         assert!(refusal.contains(expected), "{arguments:?}: {refusal}");
     }
     let everywhere = ["--listen-client", "0.0.0.0:1", "--advertise-client", "h:1", "--insecure"];
-    resolve(&everywhere, &[]).expect("clients know where to go");
+    resolve(&everywhere, &[]).expect("the advertised address is not a wildcard");
 }
 
 #[test]
@@ -187,25 +189,25 @@ fn other_machines_are_listened_to_under_tls_and_if_it_is_known_who_is_there() {
         let refusal = refusal(arguments, &[]);
         assert!(refusal.contains(expected), "{arguments:?}: {refusal}");
     }
-    let (settings, _) = resolve(&whole, &[]).expect("all that it takes");
+    let (settings, _) = resolve(&whole, &[]).expect("the TLS settings are complete");
     let (client, peer) = (settings.security.client(), settings.security.peer());
     assert_eq!(client, peer, "one certificate serves both");
     let users = [&tls[..], &["--peer-ca", "a", "--root-password-file", "p"]].concat();
-    resolve(&users, &[]).expect("users are known by their passwords");
-    resolve(&[&away[..], &["--insecure"]].concat(), &[]).expect("they were told");
+    resolve(&users, &[]).expect("passwords authenticate the clients");
+    resolve(&[&away[..], &["--insecure"]].concat(), &[]).expect("--insecure allows it");
     let file = file("listen-client = '10.0.0.1:1'\ninsecure = true\n");
-    let path = file.path().to_str().expect("the path is text");
-    resolve(&["--config", path], &[]).expect("they were told in the file");
+    let path = file.path().to_str().expect("the path is UTF-8");
+    resolve(&["--config", path], &[]).expect("`insecure` in the file allows it");
 }
 
 #[test]
 fn a_node_founds_a_cluster_or_joins_one() {
     let join = ["--name", "n4", "--join", "a:1,b:2", "--listen-peer", "0.0.0.0:3", "--insecure"];
-    let (settings, _) =
-        resolve(&[&join[..], &["--advertise-peer", "c:3"]].concat(), &[]).expect("it can be found");
-    assert_eq!(settings.initial_cluster.len(), 0, "it is told who the members are");
+    let (settings, _) = resolve(&[&join[..], &["--advertise-peer", "c:3"]].concat(), &[])
+        .expect("the advertised address is not a wildcard");
+    assert_eq!(settings.initial_cluster.len(), 0, "a joining node has no initial cluster");
     assert_eq!(joined(&settings.join), "a:1,b:2");
-    assert!(refusal(&join, &[]).contains("--advertise-peer"), "everywhere is nowhere");
+    assert!(refusal(&join, &[]).contains("--advertise-peer"), "a wildcard address is rejected");
     let both = refusal(&["--join", "a:1"], &[("ALTHING_INITIAL_CLUSTER", "default=b:1")]);
     assert!(both.contains("cannot both bootstrap"), "{both}");
 }

@@ -1,5 +1,4 @@
-//! How users are known once they have signed in, as etcd's flag says it: `simple`, or `jwt` with
-//! its parts.
+//! Parses `--auth-token` in etcd's syntax: `simple` or `jwt`, followed by options.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -10,19 +9,20 @@ use crate::duration;
 use crate::failure::{Failure, Kind};
 use crate::input;
 
-/// What tokens are like.
+/// The type and lifetime of authentication tokens.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Tokens {
-    /// Without meaning; each lasts so long after its last use.
+    /// Opaque tokens that expire `ttl` after their last use.
     Simple { time: Duration },
-    /// Signed, by this method, with the key in this file; each lasts so long.
+    /// JWTs signed by `method` with the key in the file `key`. They expire `ttl` after being
+    /// issued.
     Jwt { method: String, key: PathBuf, time: Duration },
 }
 
-/// As in etcd.
+/// The default token lifetime, the same as etcd's.
 const TIME: Duration = Duration::from_secs(300);
 
-/// Reads the kind and its parts. An error says what was expected.
+/// Parses the token type and its comma-separated options.
 pub(super) fn parse(text: &str) -> Result<Tokens, String> {
     let mut parts = input::list(text);
     let kind = &*input::normalize(parts.next().unwrap_or_default());
@@ -53,7 +53,7 @@ pub(super) fn parse(text: &str) -> Result<Tokens, String> {
 }
 
 impl Tokens {
-    /// The form that [`parse`] reads back.
+    /// Formats the setting in a form that [`parse`] accepts.
     pub(super) fn show(&self) -> String {
         match self {
             Self::Simple { time } => format!("simple,ttl={}", duration::show(*time)),
@@ -64,10 +64,10 @@ impl Tokens {
         }
     }
 
-    /// What a node is told, with the key read.
+    /// Converts to the node's token settings, loading the signing key.
     ///
     /// # Errors
-    /// The key cannot be read, or is none of the method.
+    /// Fails if the key is unreadable or does not match the signing method.
     pub(crate) fn settings(&self) -> Result<TokenSettings, Failure> {
         Ok(match self {
             Self::Simple { time } => TokenSettings::Simple { time: *time },

@@ -1,4 +1,4 @@
-//! `althing sim`: lives many simulated lives of a cluster and tells what they met.
+//! `althing sim`: runs cluster simulations in parallel and reports failures and coverage.
 
 mod report;
 
@@ -56,7 +56,7 @@ pub(crate) struct SimArguments {
     jobs: Option<NonZero<usize>>,
 }
 
-/// Which lives are lived.
+/// An inclusive range of seeds. Each seed is one simulation run.
 #[derive(Clone, Debug)]
 pub(crate) struct Seeds(pub(crate) RangeInclusive<u64>);
 
@@ -77,9 +77,9 @@ impl FromStr for Seeds {
     }
 }
 
-/// As many lives must have met everything there is to meet.
+/// From this number of runs on, every fault and recovery branch must be reached.
 const COVERED_BY: u64 = 10_000;
-/// As many lives are spent on finding out which faults it takes.
+/// Maximum number of runs spent on minimizing the faults of a failed seed.
 const MINIMISING_LIVES: u32 = 1_000;
 
 fn after_help() -> String {
@@ -125,10 +125,11 @@ fn parse_request_rate(text: &str) -> Result<NonZero<u32>, String> {
     operations.ok_or_else(|| format!("`{text}` is not a number from 1 to 1000"))
 }
 
-/// As many wrong lives are told in full.
+/// Maximum number of failed runs whose trace is printed.
 const TOLD_MAX: usize = 3;
 
-/// Lives the lives.
+/// Runs the simulations and prints the report. Fails on a violation or on required coverage that is
+/// missing.
 pub(crate) fn run(arguments: &SimArguments, format: Format) -> Result<Ending, Failure> {
     let Seeds(seeds) = &arguments.seeds;
     let options = Options {
@@ -136,7 +137,7 @@ pub(crate) fn run(arguments: &SimArguments, format: Format) -> Result<Ending, Fa
         nodes: arguments
             .nodes
             .as_ref()
-            .map(|nodes| nodes.parse().expect("clap lets 3 and 5 through")),
+            .map(|nodes| nodes.parse().expect("clap accepts only 3 and 5")),
         faults: arguments.faults,
         storm: arguments.fault_duration,
         operations: arguments.request_rate,
@@ -170,7 +171,8 @@ pub(crate) fn run(arguments: &SimArguments, format: Format) -> Result<Ending, Fa
         .hint("full coverage takes about 10000 runs"))
 }
 
-/// Tells the first lives that went wrong, and of the very first which faults it takes.
+/// Prints the traces of the first failed runs and, if `minimises` is set, a minimized version of
+/// the first one. Returns the failure to report.
 fn went_wrong(report: &Report, options: &Options, minimises: bool) -> Failure {
     for outcome in &report.told {
         eprintln_quietly(&outcome.to_string());
@@ -186,7 +188,7 @@ fn went_wrong(report: &Report, options: &Options, minimises: bool) -> Failure {
         .hint(format!("reproduce it with `{}`", again(*seed, options)))
 }
 
-/// The command that lives this life again.
+/// Returns the command that reproduces a run.
 fn again(seed: u64, options: &Options) -> String {
     let mut command = format!("althing sim --seeds {seed}");
     if options.consensus == Consensus::Paxos {
@@ -251,15 +253,15 @@ fn live_all(
 }
 
 fn progress(count: u64) -> ProgressBar {
-    // Nothing is drawn where the standard error is no terminal.
+    // The bar is hidden if standard error is not a terminal.
     let bar = ProgressBar::with_draw_target(Some(count), ProgressDrawTarget::stderr());
     let style = ProgressStyle::with_template("{bar:30} {pos}/{len} runs, {per_sec}, {eta} left");
-    bar.with_style(style.expect("the template is fixed"))
+    bar.with_style(style.expect("the template is valid"))
 }
 
 fn eprintln_quietly(text: &str) {
     use std::io::Write as _;
-    // Where the terminal is gone there is nobody left to tell.
+    // A closed standard error must not stop the command.
     let _ = writeln!(std::io::stderr(), "{text}");
 }
 

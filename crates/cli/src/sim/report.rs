@@ -1,4 +1,4 @@
-//! What came of many lives, as a table or as JSON.
+//! Prints the summary of many simulation runs as text or JSON.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,17 +10,17 @@ use serde_json::json;
 use crate::failure::Failure;
 use crate::output::{self, Format, print, print_json, print_line};
 
-/// What came of all of them.
+/// The combined results of all runs.
 #[derive(Default)]
 pub(super) struct Report {
     pub(super) summary: Summary,
-    /// The lives that went wrong, told in full; the first few of them.
+    /// The first few failed runs, with their traces.
     pub(super) told: Vec<Outcome>,
-    /// The hashes of all lives, in whatever order they ended.
+    /// A combination of all runs' trace hashes that does not depend on completion order.
     pub(super) trace: u64,
 }
 
-/// What this process has used so far, of all cores together.
+/// Returns the CPU time that this process has used, summed over all threads.
 pub(super) fn cpu_time() -> Duration {
     let used = clock_gettime(ClockId::ProcessCPUTime);
     Duration::new(used.tv_sec.unsigned_abs(), used.tv_nsec.unsigned_abs() as u32)
@@ -32,7 +32,7 @@ pub(super) fn show(
     cpu: Duration,
     format: Format,
 ) -> Result<(), Failure> {
-    /// A cluster-year for each hour of one core is 8,766 simulated hours in that hour.
+    /// Converts the speed-up over real time to cluster-years per CPU-hour.
     const HOURS_A_YEAR: f64 = 8_766.0;
     let Report { summary, trace, .. } = report;
     let rate = summary.simulated.as_secs_f64() / cpu.as_secs_f64().max(1e-9);

@@ -1,4 +1,4 @@
-//! `althing snapshot`: backups of a cluster, and clusters founded on them.
+//! `althing snapshot`: saves, verifies and restores backups of a cluster.
 
 mod restore;
 mod save;
@@ -15,7 +15,7 @@ use crate::arguments::GlobalArguments;
 use crate::failure::{Failure, Kind};
 use crate::output::{self, Format, print, print_json};
 
-/// What there is to do with backups.
+/// Subcommands of `althing snapshot`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum SnapshotCommand {
     /// Save a node's state to a snapshot file
@@ -26,7 +26,7 @@ pub(crate) enum SnapshotCommand {
     Restore(Box<restore::RestoreArguments>),
 }
 
-/// Does it.
+/// Runs an `althing snapshot` subcommand.
 pub(crate) async fn run(
     global: &GlobalArguments,
     command: SnapshotCommand,

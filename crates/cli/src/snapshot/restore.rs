@@ -1,3 +1,5 @@
+//! `althing snapshot restore`: creates a node's data folder from a backup.
+
 use std::fs::File;
 use std::path::PathBuf;
 

@@ -1,3 +1,5 @@
+//! `althing snapshot save`: writes a backup from a running node or a stopped node's data folder.
+
 use std::fs::{self, File, OpenOptions};
 use std::io::{self, IsTerminal as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -48,7 +50,7 @@ pub(super) async fn run(
     arguments: SaveArguments,
 ) -> Result<Outcome, Failure> {
     let file = arguments.file;
-    // What is there is replaced, which would be the end of a device.
+    // The final rename replaces the target, which would destroy a device file.
     if fs::metadata(&file).is_ok_and(|found| !found.is_file()) {
         return Err(Failure::usage(format!("{} is not a regular file", file.display()))
             .hint("choose a new file, or a regular file to replace"));
@@ -60,7 +62,7 @@ pub(super) async fn run(
         return Err(Failure::new(Kind::Other, message).hint("create it, or choose another file"));
     }
     forget_parts(&file);
-    // Of its own, for the backup before this one may not have ended.
+    // The process ID keeps the name unique if an earlier backup is still running.
     let beside = file.with_added_extension(format!("{}.part", std::process::id()));
     let saved = match &arguments.data {
         Some(folder) => read(folder, &beside),
@@ -80,14 +82,14 @@ pub(super) async fn run(
         Ok(summary)
     });
     if kept.is_err() {
-        // What is there of it is of no use.
+        // A partial backup is useless.
         let _ = fs::remove_file(&beside);
     }
     show(&file, &kept?, global.format()).map(|()| Outcome::Done)
 }
 
-/// Removes what processes that are gone have begun beside a backup: it holds every key. Others may
-/// be at it on another machine, and write.
+/// Removes temporary files of crashed backups to `file`, because they contain keys. A file must
+/// also be a day old, because its writer may run on another machine.
 fn forget_parts(file: &Path) {
     const SILENCE_MIN: Duration = Duration::from_secs(86_400);
     let is_left = |part: &Path| {
@@ -102,14 +104,13 @@ fn forget_parts(file: &Path) {
     let beside = fs::read_dir(folder.unwrap_or_else(|| Path::new("."))).into_iter().flatten();
     for part in beside.flatten().map(|entry| entry.path()) {
         if is_left(&part) == Some(true) {
-            // One that cannot be removed is in nobody's way.
+            // A file that cannot be removed does not affect this backup.
             let _ = fs::remove_file(part);
         }
     }
 }
 
-/// A new file that nobody else can read: all keys will be in it, and what passwords are checked
-/// against.
+/// Creates a new file with mode 0600, because a backup contains all keys and password hashes.
 fn create(path: &Path) -> io::Result<File> {
     match fs::remove_file(path) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -118,7 +119,7 @@ fn create(path: &Path) -> io::Result<File> {
     OpenOptions::new().write(true).create_new(true).mode(0o600).open(path)
 }
 
-/// Makes it of the folder of a node that is stopped.
+/// Writes a backup to `path` from the data folder of a stopped node.
 fn read(folder: &Path, path: &Path) -> Result<BackupSummary, Failure> {
     let mut file = create(path).map_err(|error| cannot_write(path, &error))?;
     let summary = salvage(folder, &mut file).map_err(|error| {
@@ -130,7 +131,7 @@ fn read(folder: &Path, path: &Path) -> Result<BackupSummary, Failure> {
     Ok(summary)
 }
 
-/// Asks a node for it.
+/// Downloads a backup to `path` from a running node.
 async fn fetch(client: &Client, path: &Path) -> Result<BackupSummary, Failure> {
     let answers = client
         .call(Effect::Read, |channel| async move {
@@ -143,8 +144,8 @@ async fn fetch(client: &Client, path: &Path) -> Result<BackupSummary, Failure> {
     receive(answers, path, &client.endpoints()[0], client.timeout()).await
 }
 
-/// Writes what comes, and checks it. A server that is silent for longer than `patience` is given
-/// up.
+/// Writes the snapshot stream to `path` and verifies it. Fails if no message arrives within
+/// `idle_timeout`.
 async fn receive(
     mut answers: Streaming<SnapshotResponse>,
     path: &Path,

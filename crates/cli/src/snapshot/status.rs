@@ -1,3 +1,5 @@
+//! `althing snapshot status`: verifies a backup and prints its summary.
+
 use std::fs::File;
 use std::path::PathBuf;
 

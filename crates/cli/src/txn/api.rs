@@ -1,4 +1,4 @@
-//! What `althing txn serve` takes over HTTP. `description.json` tells the same to programs.
+//! The HTTP API of `althing txn serve`. `description.json` is its OpenAPI description.
 
 use std::time::Duration;
 
@@ -19,13 +19,13 @@ use super::grpc;
 use super::list_json;
 use crate::output::redact;
 
-/// The longest request, in bytes.
+/// Maximum size of a request body, in bytes.
 pub(super) const BODY_BYTES_MAX: usize = 1 << 20;
 
-/// Reservations are cancelled if nobody decides within so long, unless a request says otherwise.
+/// The default time after which an undecided TCC transaction is cancelled.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A transaction to begin.
+/// The body of `POST /v1/transactions`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Beginning {
@@ -35,7 +35,7 @@ struct Beginning {
     timeout_seconds: Option<u64>,
 }
 
-/// Every route.
+/// Returns the router for the HTTP and gRPC APIs.
 pub(super) fn routes(coordinator: Coordinator) -> Router {
     Router::new()
         .route(
@@ -56,8 +56,8 @@ pub(super) fn routes(coordinator: Coordinator) -> Router {
         .with_state(coordinator)
 }
 
-/// Browsers say which page asks, and only they do. Any page could decide transactions on the
-/// machine of whoever looks at it.
+/// Rejects requests other than GET that have an `Origin` header, which only browsers send.
+/// Otherwise any web page could confirm or cancel transactions through its visitor's browser.
 async fn refuse_pages(request: Request, next: Next) -> Response {
     if request.method() == Method::GET || !request.headers().contains_key(header::ORIGIN) {
         return next.run(request).await;
@@ -82,7 +82,7 @@ async fn errors_as_json(response: Response) -> Response {
     Refused(status, why).into_response()
 }
 
-/// An error as its status and a sentence.
+/// An error response: an HTTP status and a message.
 struct Refused(StatusCode, String);
 
 impl From<Error> for Refused {

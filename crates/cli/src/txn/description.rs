@@ -1,4 +1,6 @@
-/// What `/openapi.json` answers.
+//! The OpenAPI description of `althing txn serve`.
+
+/// The body of `GET /openapi.json`.
 pub(super) const DESCRIPTION: &str = include_str!("description.json");
 
 #[cfg(test)]

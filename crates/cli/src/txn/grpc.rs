@@ -1,4 +1,4 @@
-//! What `althing txn serve` takes over gRPC: the same as over HTTP.
+//! The gRPC API of `althing txn serve`, which mirrors the HTTP API.
 
 use std::time::Duration;
 
@@ -14,15 +14,15 @@ use self::protocol::{
 };
 use super::api::{BODY_BYTES_MAX, TIMEOUT};
 
-#[allow(warnings, reason = "it is generated")]
+#[allow(warnings, reason = "generated code")]
 mod protocol {
     tonic::include_proto!("althing.transactions.v1");
 }
 
-/// The path of every method begins with this.
+/// The route that matches every gRPC method.
 pub(super) const PATH: &str = "/althing.transactions.v1.Transactions/{method}";
 
-/// The service of a coordinator.
+/// Returns the gRPC service for `coordinator`.
 pub(super) fn service(coordinator: Coordinator) -> TransactionsServer<Service> {
     TransactionsServer::new(Service(coordinator)).max_decoding_message_size(BODY_BYTES_MAX)
 }
@@ -52,7 +52,7 @@ fn body(text: &str) -> Result<&RawValue, Status> {
     serde_json::from_str(text).map_err(wrong)
 }
 
-/// The step as JSON. It is built as text, which keeps numbers exact.
+/// Converts a step to JSON. It is built as text, which keeps numbers exact.
 fn step(step: protocol::Step) -> Result<String, Status> {
     let (action, undo, body) = (json!(step.r#do), json!(step.undo), body(&step.body)?);
     let after = json!(step.after.map(|steps| steps.places));

@@ -1,5 +1,5 @@
-//! `althing txn`: transactions over services, coordinated here; and what transactions have left
-//! prepared in databases, whoever began them.
+//! `althing txn`: coordinates sagas and TCC transactions, and resolves prepared transactions in
+//! databases.
 
 mod api;
 mod description;
@@ -28,7 +28,7 @@ use orphans::{OrphansArguments, ResolveArguments, SweepArguments};
 use serve::ServeArguments;
 use simulate::SimulateArguments;
 
-/// The commands of `althing txn`.
+/// Subcommands of `althing txn`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum TxnCommand {
     /// Run a coordinator for sagas and TCC transactions over HTTP services
@@ -92,7 +92,7 @@ pub(crate) struct ListArguments {
     engine: EngineArguments,
 }
 
-/// One transaction.
+/// The arguments that select one transaction.
 #[derive(Args, Debug)]
 pub(crate) struct OneArguments {
     /// Transaction ID
@@ -101,7 +101,7 @@ pub(crate) struct OneArguments {
     engine: EngineArguments,
 }
 
-/// Does what the command says.
+/// Runs an `althing txn` subcommand.
 pub(crate) async fn run(global: &GlobalArguments, command: TxnCommand) -> Result<Outcome, Failure> {
     match command {
         TxnCommand::Serve(arguments) => serve::run(global, arguments).await,
@@ -178,7 +178,7 @@ fn invalid_plan(cause: impl std::fmt::Display) -> Failure {
         .hint("`althing txn submit --help` has an example")
 }
 
-/// Says what was done to whoever reads JSON; to people, silence says that it worked.
+/// Prints `what` if the format is JSON. The other formats print nothing on success.
 fn done(global: &GlobalArguments, what: &serde_json::Value) -> Result<Outcome, Failure> {
     if global.format() == Format::Json {
         print_json(what)?;

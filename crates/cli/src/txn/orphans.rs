@@ -1,4 +1,4 @@
-//! What databases have prepared. Whoever began it may be gone for good, and the locks stay.
+//! Lists and resolves prepared transactions, which keep their locks if their coordinator crashes.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::failure::{Failure, Kind};
 use crate::input;
 use crate::output::{self, Format, print, print_escaped, print_json, print_line, printable};
 
-/// Which databases.
+/// The `--database` option.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Databases {
     /// Database as NAME=postgres://USER@HOST/DB or NAME=mysql://USER@HOST/DB, with the NAME used in
@@ -83,7 +83,7 @@ pub(crate) struct SweepArguments {
     databases: Databases,
 }
 
-/// A database of either kind.
+/// A connection to PostgreSQL or MySQL.
 enum Database {
     Postgres(Postgres),
     MySql(MySql),
@@ -162,7 +162,7 @@ fn refused(database: &str, refusal: &Refusal) -> Failure {
     Failure::new(kind, format!("{database} refused: {refusal}"))
 }
 
-/// Shows what is prepared.
+/// Lists the prepared transactions of all databases.
 pub(super) async fn show(
     global: &GlobalArguments,
     arguments: OrphansArguments,
@@ -207,7 +207,7 @@ pub(super) async fn show(
     Ok(if older_than.is_some() && !found.is_empty() { Outcome::Exit(1) } else { Outcome::Done })
 }
 
-/// Ends one by hand.
+/// Commits or rolls back one prepared transaction.
 pub(super) async fn resolve(
     global: &GlobalArguments,
     arguments: ResolveArguments,
@@ -241,7 +241,7 @@ pub(super) async fn resolve(
     }
 }
 
-/// Ends all that a log knows of.
+/// Resolves all prepared transactions that belong to a decision log.
 pub(super) async fn sweep(
     global: &GlobalArguments,
     arguments: SweepArguments,

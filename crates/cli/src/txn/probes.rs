@@ -1,4 +1,4 @@
-//! What monitoring asks of `althing txn serve`.
+//! The `/livez`, `/readyz` and `/metrics` routes of `althing txn serve`.
 
 use std::time::Duration;
 
@@ -11,16 +11,17 @@ use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 
 use crate::failure::{Failure, Kind};
 
-/// Within so long the engine has to answer a probe.
+/// Maximum time for the engine to respond to a readiness check.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// How often measured times are summed up, which would pile up where nobody asks for them.
+/// The interval for aggregating histogram samples, which would otherwise accumulate between
+/// scrapes.
 const UPKEEP: Duration = Duration::from_secs(5);
-/// The upper bounds of measured times, in seconds: a service may take ten for an answer.
+/// Histogram bucket bounds in seconds. A service call can take up to ten seconds.
 const BUCKETS: &[f64] = &[0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
-/// The media type of the metrics.
+/// The content type of Prometheus's text format.
 const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
 
-/// Has everything counted from now on that this program does.
+/// Installs the global Prometheus recorder.
 pub(super) fn count() -> Result<PrometheusHandle, Failure> {
     let builder = PrometheusBuilder::new().set_buckets(BUCKETS);
     let installed = builder.and_then(PrometheusBuilder::install_recorder);
@@ -29,7 +30,7 @@ pub(super) fn count() -> Result<PrometheusHandle, Failure> {
     })
 }
 
-/// Sums up what was counted, for ever.
+/// Aggregates histogram samples periodically. Never returns.
 pub(super) async fn keep_up(metrics: PrometheusHandle) {
     loop {
         tokio::time::sleep(UPKEEP).await;
@@ -37,7 +38,7 @@ pub(super) async fn keep_up(metrics: PrometheusHandle) {
     }
 }
 
-/// Every route.
+/// Returns the router for the health checks and metrics.
 pub(super) fn routes(coordinator: Coordinator, metrics: PrometheusHandle) -> Router {
     let page = async move || ([(header::CONTENT_TYPE, METRICS)], metrics.render());
     Router::new()
@@ -47,7 +48,7 @@ pub(super) fn routes(coordinator: Coordinator, metrics: PrometheusHandle) -> Rou
         .with_state(coordinator)
 }
 
-/// Whether transactions can be taken in, which takes the engine.
+/// Reports ready if the engine responds, because accepting a transaction needs the engine.
 async fn ready(State(coordinator): State<Coordinator>) -> (StatusCode, String) {
     let asked = tokio::time::timeout(PATIENCE, coordinator.status("readyz")).await;
     let trouble = match asked {

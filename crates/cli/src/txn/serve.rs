@@ -1,3 +1,5 @@
+//! `althing txn serve`: runs a coordinator for sagas and TCC transactions.
+
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -15,7 +17,7 @@ use crate::serve::log_to_stderr_from;
 use crate::signals::Signals;
 use crate::traces::Traces;
 
-/// The engine may take so long to hear that the services are not called from here any more.
+/// Maximum time for resigning as the active coordinator at shutdown.
 const PARTING: Duration = Duration::from_secs(5);
 
 /// Arguments of `althing txn serve`.
@@ -44,7 +46,7 @@ pub(crate) struct ServeArguments {
     engine: EngineArguments,
 }
 
-/// Serves until it is told to end.
+/// Serves requests until a shutdown signal arrives.
 pub(super) async fn run(
     global: &GlobalArguments,
     arguments: ServeArguments,
@@ -77,7 +79,7 @@ async fn serve(global: &GlobalArguments, arguments: ServeArguments) -> Result<Ou
         served = service => served,
         _ = signals.received() => Ok(()),
     };
-    // Another one goes on at once, and not when a lease has run out.
+    // Resigning lets a standby coordinator take over without waiting for the lease to expire.
     let _ = tokio::time::timeout(PARTING, althing.close()).await;
     served.map_err(|error| Failure::new(Kind::Other, "the HTTP server failed").cause(error))?;
     Ok(Outcome::Done)

@@ -1,3 +1,5 @@
+//! The output of `althing txn list` and `althing txn show`.
+
 use althing::services::{Operation, Status, Trouble, Work};
 
 use super::list_json;
@@ -5,7 +7,7 @@ use crate::Outcome;
 use crate::failure::Failure;
 use crate::output::{self, Format, print, print_escaped, print_json, print_line, redact};
 
-/// Shows many, a line each.
+/// Prints one line per transaction.
 pub(super) fn list(format: Format, found: &[Status]) -> Result<Outcome, Failure> {
     match format {
         Format::Json => {
@@ -31,7 +33,7 @@ pub(super) fn list(format: Format, found: &[Status]) -> Result<Outcome, Failure>
     Ok(Outcome::Done)
 }
 
-/// Shows one, with what each service has answered.
+/// Prints one transaction with the state of each step or reservation.
 pub(super) fn one(format: Format, status: &Status) -> Result<Outcome, Failure> {
     if format == Format::Json {
         print_json(status.to_json())?;
@@ -43,7 +45,8 @@ pub(super) fn one(format: Format, status: &Status) -> Result<Outcome, Failure> {
             for (number, step) in saga.steps.iter().enumerate() {
                 let answered = |about: &&(Operation, usize, bool)| about.1 == number;
                 let word = match answers.iter().rfind(answered) {
-                    // Whoever refused is the reason; that it is undone, too, is a precaution.
+                    // A refused step caused the rollback, so show that. It is undone too, but only
+                    // as a precaution.
                     _ if answers.contains(&(Operation::Do, number, true)) => "refused",
                     None => "open",
                     Some((Operation::Undo, ..)) => "undone",
@@ -74,7 +77,8 @@ const fn past(operation: Operation) -> &'static str {
     }
 }
 
-/// What it is, and how many of how many parts have answered.
+/// Returns the transaction's kind, its number of settled branches, and its total number of
+/// branches.
 fn progress(work: &Work) -> (&'static str, usize, usize) {
     match work {
         Work::Saga { saga, answers, .. } => {

@@ -1,3 +1,5 @@
+//! `althing txn simulate`: simulates atomic commit protocols under faults.
+
 use althing_sim::commitment::{Options, Outcome as Life, Protocol, run as live};
 use clap::{Args, ValueEnum};
 use serde_json::json;
@@ -34,7 +36,7 @@ pub(crate) struct SimulateArguments {
     without_coordinator: bool,
 }
 
-/// The protocols, by the names that they have on a command line.
+/// The command-line names of the commit protocols.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Name {
     TwoPhase,
@@ -43,7 +45,7 @@ enum Name {
     PaxosCommit,
 }
 
-/// Lives the lives, and tells the first that went wrong.
+/// Runs the simulations, prints a summary and reports the first failed run.
 pub(super) fn run(
     global: &GlobalArguments,
     arguments: SimulateArguments,

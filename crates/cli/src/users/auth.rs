@@ -1,4 +1,4 @@
-//! `althing auth`: whether users count.
+//! `althing auth`: enables and disables authentication.
 
 use althing_etcd_api::etcdserverpb::{AuthDisableRequest, AuthEnableRequest, AuthStatusRequest};
 use clap::Subcommand;
@@ -10,7 +10,7 @@ use crate::arguments::GlobalArguments;
 use crate::failure::Failure;
 use crate::output::{Format, print, print_json, print_line};
 
-/// What there is to do with users as a whole.
+/// Subcommands of `althing auth`.
 #[derive(Debug, Subcommand)]
 #[command(after_help = "\
 With authentication enabled, requests need a user with the required permission. Before enabling it,
@@ -30,7 +30,7 @@ pub(crate) enum AuthCommand {
     Status,
 }
 
-/// Does it.
+/// Runs an `althing auth` subcommand.
 pub(crate) async fn run(
     global: &GlobalArguments,
     command: AuthCommand,

@@ -1,4 +1,4 @@
-//! `althing user`, `althing role` and `althing auth`: who may do what.
+//! `althing user`, `althing role` and `althing auth`: authentication and permissions.
 
 pub(crate) mod auth;
 mod permission;
@@ -13,12 +13,12 @@ use crate::client::{Client, Effect};
 use crate::failure::{Failure, Kind};
 use crate::transport::Channel;
 
-/// The service, over a connection.
+/// Returns a gRPC client for the Auth service.
 fn stub(channel: Channel) -> AuthClient<Channel> {
     AuthClient::new(channel)
 }
 
-/// Calls; a change whose outcome is not known is not made again.
+/// Sends a write request. It is not retried if its outcome is unknown.
 async fn change<T, F>(
     client: &Client,
     call: impl Fn(AuthClient<Channel>) -> F,
@@ -35,7 +35,7 @@ where
     })
 }
 
-/// Calls what changes nothing.
+/// Sends a read-only request, which is safe to retry.
 async fn look<T, F>(client: &Client, call: impl Fn(AuthClient<Channel>) -> F) -> Result<T, Failure>
 where
     F: Future<Output = Result<Response<T>, Status>>,

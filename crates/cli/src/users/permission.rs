@@ -1,9 +1,11 @@
+//! Parses and formats permissions: an access type and a key range.
+
 use althing_etcd_api::authpb::{Permission, permission::Type};
 use clap::{Args, ValueEnum};
 
 use crate::failure::Failure;
 
-/// What a right allows.
+/// The access type of a permission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Access {
     Read,
@@ -12,7 +14,7 @@ pub(crate) enum Access {
 }
 
 impl Access {
-    /// What a message says.
+    /// Returns the name of a permission's access type.
     pub(crate) fn of(permission: &Permission) -> &'static str {
         match permission.perm_type() {
             Type::Read => "read",
@@ -22,7 +24,7 @@ impl Access {
     }
 }
 
-/// The keys that a right is to.
+/// The key range of a permission.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct RangeArguments {
     /// Key, or first key of the range
@@ -40,9 +42,9 @@ pub(crate) struct RangeArguments {
 }
 
 impl RangeArguments {
-    /// Key and range end, as the API names them.
+    /// Returns the key and the range end as the etcd API encodes them.
     pub(crate) fn range(&self) -> Result<(Vec<u8>, Vec<u8>), Failure> {
-        // No key is shorter than this one, and etcd knows no empty one.
+        // Keys cannot be empty, so the smallest key is one zero byte.
         let is_all = self.key.is_empty() && (self.prefix || self.from_key);
         let key = if is_all { vec![0] } else { self.key.clone().into_bytes() };
         let end = match &self.end {
@@ -64,7 +66,7 @@ impl RangeArguments {
     }
 }
 
-/// The first key after all that begin with `prefix`; a zero byte where there is none.
+/// Returns the first key after all keys with `prefix`, or a zero byte (unbounded) if there is none.
 fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     match prefix.iter().rposition(|byte| *byte < u8::MAX) {
         Some(last) => {
@@ -76,7 +78,7 @@ fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     }
 }
 
-/// A right's keys, for people.
+/// Formats the key range of a permission for display.
 pub(crate) fn keys_of(permission: &Permission) -> String {
     let show = crate::output::printable;
     let (key, end) = (&permission.key, &permission.range_end);
@@ -106,7 +108,7 @@ mod tests {
             (arguments("a", None, false, true), "a", "\0", "a and all after it"),
             (arguments("", None, true, false), "\0", "\0", "all keys"),
         ] {
-            let (found, found_end) = given.range().expect("it is a range");
+            let (found, found_end) = given.range().expect("the range is valid");
             assert_eq!((found.as_slice(), found_end.as_slice()), (key.as_bytes(), end.as_bytes()));
             let (key, range_end) = (found.into(), found_end.into());
             assert_eq!(keys_of(&Permission { perm_type: 0, key, range_end }), shown);

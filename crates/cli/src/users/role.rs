@@ -1,4 +1,4 @@
-//! `althing role`.
+//! `althing role`: manages roles and their permissions.
 
 use althing_etcd_api::authpb::{Permission, permission::Type};
 use althing_etcd_api::etcdserverpb as pb;
@@ -14,7 +14,7 @@ use crate::failure::Failure;
 use crate::input;
 use crate::output::print;
 
-/// What there is to do with roles.
+/// Subcommands of `althing role`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum RoleCommand {
     /// Add a role without permissions
@@ -74,7 +74,7 @@ pub(crate) struct RevokeArguments {
     range: RangeArguments,
 }
 
-/// Does it.
+/// Runs an `althing role` subcommand.
 pub(crate) async fn run(
     global: &GlobalArguments,
     command: RoleCommand,

@@ -1,4 +1,4 @@
-//! Results in their three shapes.
+//! Formats the output of the user, role and auth commands.
 
 use althing_etcd_api::authpb::Permission;
 use serde_json::{Value, json};
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::permission::{Access, keys_of};
 use crate::output::{self, Format, json_bytes, json_text, printable};
 
-/// What was done, to whom.
+/// Formats a completed change: `text` for a table, `name` for raw output, `document` for JSON.
 pub(crate) fn done(format: Format, text: &str, name: &str, document: Value) -> Vec<u8> {
     match format {
         Format::Json => line(json_text(document)),
@@ -15,7 +15,7 @@ pub(crate) fn done(format: Format, text: &str, name: &str, document: Value) -> V
     }
 }
 
-/// Names below a heading, one a line.
+/// Formats a list of names, one per line. A table has `heading` above them.
 pub(crate) fn names(format: Format, heading: &str, names: &[String]) -> Vec<u8> {
     match format {
         Format::Json => line(json_text(json!({ heading: names }))),
@@ -24,7 +24,8 @@ pub(crate) fn names(format: Format, heading: &str, names: &[String]) -> Vec<u8> 
     }
 }
 
-/// A role and its rights. Raw output is what, key and range end, with tabs between.
+/// Formats a role's permissions. Raw output has the access type, key and range end, separated by
+/// tabs.
 pub(crate) fn rights(format: Format, role: &str, rights: &[Permission]) -> Vec<u8> {
     match format {
         Format::Json => {

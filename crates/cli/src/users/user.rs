@@ -1,4 +1,4 @@
-//! `althing user`.
+//! `althing user`: manages users, their passwords and their roles.
 
 use std::path::PathBuf;
 
@@ -16,7 +16,7 @@ use crate::credentials::{ask, first_line};
 use crate::failure::{Failure, Kind};
 use crate::output::print;
 
-/// What there is to do with users.
+/// Subcommands of `althing user`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum UserCommand {
     /// Add a user
@@ -78,7 +78,7 @@ pub(crate) struct PasswordArguments {
     password: NewPassword,
 }
 
-/// A user and a role.
+/// Arguments of `althing user grant-role` and `revoke-role`.
 #[derive(Args, Debug)]
 pub(crate) struct RoleArguments {
     /// User name
@@ -87,7 +87,7 @@ pub(crate) struct RoleArguments {
     role: String,
 }
 
-/// Where a new password comes from.
+/// The source of a new password: a file, or a prompt by default.
 #[derive(Args, Debug)]
 struct NewPassword {
     /// File whose first line is the new password; `-` reads standard input
@@ -115,7 +115,7 @@ impl NewPassword {
     }
 }
 
-/// Does it.
+/// Runs an `althing user` subcommand.
 pub(crate) async fn run(
     global: &GlobalArguments,
     command: UserCommand,

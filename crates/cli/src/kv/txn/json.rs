@@ -1,4 +1,4 @@
-//! Transactions as JSON, for programs and for keys that are not text.
+//! Parses the JSON form of a transaction, which also supports binary keys and values.
 
 use althing_etcd_api::etcdserverpb::request_op::Request;
 use althing_etcd_api::etcdserverpb::{
@@ -11,7 +11,7 @@ use super::text;
 use crate::kv::keys::Keys;
 use crate::output::bytes_from_json;
 
-/// Reads one transaction. An error names the field or the place.
+/// Parses one transaction. An error names the field or the position.
 pub(super) fn parse(input: &str) -> Result<TxnRequest, String> {
     let txn: Txn = serde_json::from_str(input).map_err(|error| error.to_string())?;
     txn.request()
@@ -189,7 +189,7 @@ mod tests {
         let json = r#"{"success": [{"put": {"key": {"b64": "/wA="}, "value": ""}}]}"#;
         let request = parse(json).expect("well formed");
         let Some(Request::RequestPut(put)) = &request.success[0].request else {
-            panic!("the one operation is a put")
+            panic!("the operation is a put")
         };
         assert_eq!(&put.key[..], b"\xff\0");
     }

@@ -1,4 +1,4 @@
-//! `althing kv txn`.
+//! `althing kv txn`: reads a transaction as text or JSON and runs it.
 
 mod json;
 mod text;
@@ -45,7 +45,7 @@ pub(crate) struct TxnArguments {
     interactive: bool,
 }
 
-/// Runs the transaction.
+/// Runs the transaction and prints its results.
 pub(crate) async fn run(
     global: &GlobalArguments,
     arguments: TxnArguments,
@@ -80,7 +80,7 @@ fn parse(input: &str) -> Result<TxnRequest, Failure> {
     })
 }
 
-/// Whether it changes nothing, so that it may be sent twice.
+/// Returns whether the transaction is read-only, and therefore safe to retry.
 fn is_read(request: &TxnRequest) -> bool {
     let is_read = |operation: &RequestOp| match &operation.request {
         Some(Request::RequestRange(_)) | None => true,
@@ -102,7 +102,7 @@ fn read(arguments: &TxnArguments) -> Result<String, Failure> {
     input::read_file_or_stdin(&arguments.file).map_err(failed)
 }
 
-/// Asks a person for the three lists.
+/// Prompts for the comparisons, the success operations and the failure operations.
 fn converse(mut input: impl BufRead) -> std::io::Result<String> {
     let mut text = String::new();
     for list in ["compares", "success requests (get, put, del)", "failure requests (get, put, del)"]

@@ -1,4 +1,4 @@
-//! Transactions as lines of text, in the form that etcdctl reads.
+//! Parses the text form of a transaction, as used by etcdctl.
 
 use althing_etcd_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use althing_etcd_api::etcdserverpb::request_op::Request;
@@ -13,8 +13,8 @@ use crate::kv::keys::KeyArguments;
 use crate::lease::id;
 use crate::output::{is_unprintable, warn};
 
-/// Reads three lists with an empty line after each; what is missing at the end is empty. An error
-/// names the line.
+/// Parses three lists, each ended by an empty line. Missing lists are empty. An error names the
+/// line.
 pub(super) fn parse(input: &str) -> Result<TxnRequest, String> {
     let mut request = TxnRequest::default();
     let mut list = 0;
@@ -43,7 +43,7 @@ pub(super) fn parse(input: &str) -> Result<TxnRequest, String> {
     Ok(request)
 }
 
-/// One comparison, with its relation and its value given as words.
+/// Builds a comparison from its target, operator and value as the user wrote them.
 pub(super) fn compare(
     target: &str,
     key: Vec<u8>,
@@ -66,7 +66,7 @@ pub(super) fn compare(
         "c" | "create" => (CompareTarget::Create, TargetUnion::CreateRevision(number()?)),
         "m" | "mod" => (CompareTarget::Mod, TargetUnion::ModRevision(number()?)),
         "val" | "value" => (CompareTarget::Value, TargetUnion::Value(value.to_vec().into())),
-        // As all of our commands show it; none is zero.
+        // Lease IDs are hexadecimal, as in all commands. 0 means no lease.
         "lease" => {
             let text = String::from_utf8_lossy(value);
             let lease = if text == "0" { 0 } else { id::parse(&text)? };
@@ -89,7 +89,7 @@ pub(super) fn compare(
     })
 }
 
-/// `target("key") relation "value"`.
+/// Parses `target("key") operator "value"`.
 fn comparison(line: &str) -> Result<Compare, String> {
     let shape = || "a comparison looks like mod(\"KEY\") > \"VALUE\"".to_owned();
     let (target, rest) = line.split_once('(').ok_or_else(shape)?;
@@ -109,7 +109,7 @@ fn is_quote(c: char) -> bool {
     matches!(c, '"' | '\'')
 }
 
-/// An operation, with the options of the command of its name.
+/// An operation in a transaction, with the options of the `althing kv` command of the same name.
 #[derive(Debug, Parser)]
 #[command(no_binary_name = true, disable_help_flag = true, disable_help_subcommand = true)]
 enum Operation {
@@ -172,8 +172,8 @@ fn words(mut line: &str) -> Result<Vec<String>, String> {
     Ok(words)
 }
 
-/// The first word and what follows it. Quotes hold everything together, and double ones read
-/// escapes; without them it goes on until a character `ends` it.
+/// Splits off the first word and returns it with the rest. A word is quoted, with escapes in double
+/// quotes, or extends to the first character for which `ends` is true.
 fn word(text: &str, ends: impl Fn(char) -> bool) -> Result<Option<(String, &str)>, String> {
     let mut characters = text.char_indices();
     match characters.next() {

@@ -1,4 +1,4 @@
-//! The nodes before and after, from what the command line says.
+//! Computes the nodes and weights before and after `--add`, `--remove` and `--reweight`.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -10,13 +10,13 @@ use super::super::nodes::parse;
 use crate::failure::Failure;
 use crate::input;
 
-/// All nodes of the plan in their order: those that were there, then those that come.
+/// A change to a ring: the existing nodes in order, followed by the added ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Change {
     planned: Vec<Planned>,
 }
 
-/// A node of the plan, with its weight on both sides; `None` where it is not there.
+/// A node with its weight before and after the change. `None` means that it is not in the ring.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Planned {
     pub(super) name: String,
@@ -24,8 +24,8 @@ pub(super) struct Planned {
     pub(super) after: Option<u32>,
 }
 
-/// A node's name with its position in the plan, by which keys are counted. Only the name says where
-/// its points are, so that the ring is the one of the name alone.
+/// A ring node ID that also carries the node's index in the plan, for counting keys. Hashing and
+/// comparison use only the name, so the ring equals one built from plain names.
 #[derive(Clone, Debug)]
 pub(super) struct Numbered {
     name: String,
@@ -33,7 +33,7 @@ pub(super) struct Numbered {
 }
 
 impl Change {
-    /// Takes the lists of the options apart. Each node may be in one of them.
+    /// Parses the three change lists. Each node may appear in only one of them.
     pub(super) fn new(
         nodes: Vec<Server>,
         add: Option<&str>,
@@ -85,7 +85,7 @@ impl Change {
         Ok(())
     }
 
-    /// On both sides somebody has to own the keys.
+    /// Checks that some node has a positive weight both before and after the change.
     fn check(&self) -> Result<(), Failure> {
         let has_weight = |weight: Option<u32>| weight.is_some_and(|weight| weight > 0);
         for (side, is_owned) in [
@@ -99,12 +99,12 @@ impl Change {
         Ok(())
     }
 
-    /// The nodes of the plan, in order.
+    /// Returns the existing nodes, followed by the added ones.
     pub(super) fn planned(&self) -> &[Planned] {
         &self.planned
     }
 
-    /// The same, each with what a ring knows it by.
+    /// Returns each node with its ring ID.
     pub(super) fn nodes(&self) -> impl Iterator<Item = (Numbered, &Planned)> {
         let numbered =
             |(number, planned): (usize, &Planned)| Numbered { name: planned.name.clone(), number };

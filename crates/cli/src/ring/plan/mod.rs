@@ -1,4 +1,4 @@
-//! `althing ring plan`: what would move if the nodes changed, before anything does.
+//! `althing ring plan`: previews which keys a change of nodes would move.
 
 mod change;
 mod picture;
@@ -18,7 +18,7 @@ use crate::output::Format;
 use change::{Change, Numbered};
 use study::Study;
 
-/// Keys that are thrown at the ring at most.
+/// Maximum number of sample keys.
 const KEYS_MAX: u64 = 1_000_000_000;
 
 /// Arguments of `althing ring plan`.
@@ -68,7 +68,7 @@ pub(crate) struct PlanArguments {
     points: u32,
 }
 
-/// Makes the plan.
+/// Analyzes the change and prints the result.
 pub(crate) fn run(arguments: &PlanArguments, format: Format) -> Result<Outcome, Failure> {
     let change = Change::new(
         arguments.nodes.read()?,
@@ -90,7 +90,7 @@ pub(crate) fn run(arguments: &PlanArguments, format: Format) -> Result<Outcome, 
     Ok(interruption.finish().unwrap_or(Outcome::Done))
 }
 
-/// The ring of one side of the change.
+/// Builds the ring before or after the change, depending on which weight `weight` selects.
 fn ring(
     change: &Change,
     points: u32,
@@ -112,9 +112,9 @@ fn ring(
 }
 
 fn progress(count: u64) -> ProgressBar {
-    // Nothing is drawn where the standard error is no terminal.
+    // The bar is hidden if standard error is not a terminal.
     let bar = ProgressBar::with_draw_target(Some(count), ProgressDrawTarget::stderr());
     let style =
         ProgressStyle::with_template("{bar:30} {human_pos} of {human_len} keys, {eta} left");
-    bar.with_style(style.expect("the template is fixed"))
+    bar.with_style(style.expect("the template is valid"))
 }

@@ -1,17 +1,17 @@
-//! The plan as a picture of characters.
+//! Draws the result of `althing ring plan` as a text bar chart.
 
 use super::change::Change;
 use super::show::percent;
 use super::study::Study;
 
-/// Columns of the longest bar.
+/// Width of the longest bar, in characters.
 const COLUMNS: f64 = 48.0;
 
-/// Columns of a name, beyond which it is cut.
+/// Maximum width of a node name, in characters.
 const NAME_COLUMNS_MAX: usize = 20;
 
-/// A bar for each of these nodes: what stays with it, what comes to it, what goes from it. Then the
-/// moves of the ring beside those of modulo hashing.
+/// Draws a bar for each node in `shown`, with the share that it keeps, gains and loses. Two more
+/// bars compare the share that moves on the ring with modulo hashing.
 pub(super) fn picture(change: &Change, study: &Study, shown: &[usize]) -> String {
     let mut gained = vec![0.0; change.planned().len()];
     let mut lost = gained.clone();
@@ -43,8 +43,8 @@ pub(super) fn picture(change: &Change, study: &Study, shown: &[usize]) -> String
     text
 }
 
-/// Pieces one behind the other. Their ends are rounded, not their lengths, so that the whole is as
-/// long as it should be.
+/// Draws a stacked bar. It rounds the end of each segment, not its length, so that rounding errors
+/// do not accumulate.
 fn bar(pieces: &[(char, f64)], longest: f64) -> String {
     let mut bar = String::new();
     let (mut end, mut drawn) = (0.0, 0);
@@ -65,7 +65,7 @@ mod tests {
     fn a_bar_is_as_long_as_its_pieces_together() {
         assert_eq!(bar(&[('a', 0.5), ('b', 0.25)], 1.0), "a".repeat(24) + &"b".repeat(12));
         assert_eq!(bar(&[('a', 0.0), ('b', 0.0)], 1.0), "");
-        // Three pieces of half a column are two columns, not none and not three.
+        // Three segments of half a column take two columns, not zero or three.
         let half = 0.5 / COLUMNS;
         assert_eq!(bar(&[('a', half), ('b', half), ('c', half)], 1.0).chars().count(), 2);
     }

@@ -1,4 +1,4 @@
-//! The plan as tables and a picture, as lines, or as JSON.
+//! Prints the result of `althing ring plan` as tables with a chart, as raw lines or as JSON.
 
 use serde_json::{Value, json};
 
@@ -8,10 +8,9 @@ use super::study::{Amount, Study};
 use crate::failure::Failure;
 use crate::output::{Format, print, print_json, printable_cut, table, table_text};
 
-/// Rows of a table. Nobody reads a thousand; the other formats have them all.
+/// Maximum rows of a table. The raw and JSON formats are complete.
 const ROWS_MAX: usize = 24;
 
-/// Shows a plan.
 pub(super) fn show(change: &Change, study: &Study, format: Format) -> Result<(), Failure> {
     match format {
         Format::Json => print_json(as_json(change, study)),
@@ -123,7 +122,7 @@ fn as_text(change: &Change, study: &Study) -> String {
     text + "\n" + &picture(change, study, &shown)
 }
 
-/// The nodes that a table shows: all or, of many, those whose share changes most, in their order.
+/// Returns the indexes of the nodes to show, in order: up to `ROWS_MAX` whose share changes most.
 fn shown(study: &Study) -> Vec<usize> {
     let mut nodes: Vec<usize> = (0..study.before.len()).collect();
     if nodes.len() > ROWS_MAX {
@@ -144,7 +143,7 @@ fn nodes_table(change: &Change, study: &Study, shown: &[usize]) -> String {
             (Some(before), Some(after)) => format!("{before} to {after}"),
             (Some(before), None) => format!("{before}, removed"),
             (None, Some(after)) => format!("{after}, added"),
-            (None, None) => unreachable!("a node of the plan is on one side of it"),
+            (None, None) => unreachable!("a node exists before or after the change"),
         };
         rows.add_row([
             printable_cut(name.as_bytes(), 40),
@@ -179,13 +178,13 @@ fn and_more(hidden: usize, what: &str) -> String {
     format!("and {} more {what}; `-o json` shows all\n", grouped(hidden as u64))
 }
 
-/// A share with two digits behind the point, or with five where two would show little of it.
+/// Formats a share as a percentage with two decimals, or five if it is below 0.1%.
 pub(super) fn percent(share: f64) -> String {
     let digits = if share > 0.0 && share < 0.001 { 5 } else { 2 };
     format!("{:.digits$} %", share * 100.0)
 }
 
-/// A number with a comma before every three digits, as in `1,000,000`.
+/// Formats a number with thousands separators, as in `1,000,000`.
 fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::new();

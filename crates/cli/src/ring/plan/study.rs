@@ -1,4 +1,4 @@
-//! What a change does: exactly, by the arcs of both rings, and to keys that are counted.
+//! Computes the effect of a ring change, exactly from the hash ranges and by sampling keys.
 
 use std::collections::BTreeMap;
 
@@ -6,14 +6,14 @@ use althing_ring::{Placement as _, Ring};
 
 use super::change::{Change, Numbered};
 
-/// A share of all hashes, from 0 to 1, and the keys that were counted in it.
+/// A fraction of the hash space, from 0 to 1, and the number of sample keys in it.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub(super) struct Amount {
     pub(super) share: f64,
     pub(super) keys: u64,
 }
 
-/// What goes from one node to another, by their positions in the plan.
+/// The portion that moves between two nodes, identified by their indexes in the plan.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Moved {
     pub(super) from: usize,
@@ -21,30 +21,30 @@ pub(super) struct Moved {
     pub(super) amount: Amount,
 }
 
-/// All figures of a plan.
+/// The computed effect of a ring change.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct Study {
-    /// How many keys were counted.
+    /// The number of sampled keys.
     pub(super) keys: u64,
-    /// What each node owns, in the order of the plan.
+    /// The portion that each node owns, by index in the plan.
     pub(super) before: Vec<Amount>,
     pub(super) after: Vec<Amount>,
-    /// What moves, the most first.
+    /// The moves between pairs of nodes, largest first.
     pub(super) moves: Vec<Moved>,
-    /// How many ranges of hashes these moves are.
+    /// The number of contiguous hash ranges that change owner.
     pub(super) ranges: usize,
-    /// The largest share for its weight, over the mean.
+    /// The peak-to-mean load: the highest ratio of a node's share to its fair share by weight.
     pub(super) peak_before: f64,
     pub(super) peak_after: f64,
-    /// What has to move where each node owns exactly what its weight is worth.
+    /// The share that would move if every node owned exactly its fair share by weight.
     pub(super) fair: f64,
-    /// What moves if the owner of a key is the rest of its hash divided by all weights.
+    /// The portion that would move if the owner were `hash % total_weight`.
     pub(super) modulo: Amount,
 }
 
 impl Study {
-    /// Studies a change between two rings with so many keys; `progress` is told now and then how
-    /// many are done, and stops the count by returning `false`.
+    /// Compares two rings and samples `keys` keys. Calls `progress` periodically with the number of
+    /// keys done, and stops sampling if it returns `false`.
     pub(super) fn new(
         change: &Change,
         before: &Ring<Numbered>,
@@ -89,7 +89,7 @@ impl Study {
         study
     }
 
-    /// All that moves.
+    /// Returns the sum of all moves.
     pub(super) fn moved(&self) -> Amount {
         let amounts = self.moves.iter().map(|moved| moved.amount);
         amounts.fold(Amount::default(), |sum, amount| Amount {
@@ -116,8 +116,8 @@ impl Study {
                 break;
             }
             let hash = before.hash(number.to_le_bytes());
-            let from = before.owner_of(hash).expect("a node has weight").number;
-            let to = after.owner_of(hash).expect("a node has weight").number;
+            let from = before.owner_of(hash).expect("some node has a positive weight").number;
+            let to = after.owner_of(hash).expect("some node has a positive weight").number;
             self.before[from].keys += 1;
             self.after[to].keys += 1;
             if from != to {
@@ -144,7 +144,7 @@ fn share_of(hashes: u128) -> f64 {
     hashes as f64 / (u64::MAX as f64 + 1.0)
 }
 
-/// The node of each bucket, a bucket for each unit of weight.
+/// Returns the node index of each bucket for modulo hashing, with one bucket per unit of weight.
 fn buckets(change: &Change, weight: impl Fn(&super::change::Planned) -> Option<u32>) -> Vec<u32> {
     let numbered = (0_u32..).zip(change.planned());
     numbered
@@ -154,7 +154,7 @@ fn buckets(change: &Change, weight: impl Fn(&super::change::Planned) -> Option<u
         .collect()
 }
 
-/// What each node would own if all went by weight.
+/// Returns each node's weight as a fraction of the total weight.
 fn fair_shares(weights: &[Option<u32>]) -> Vec<f64> {
     let total: f64 = weights.iter().flatten().map(|weight| f64::from(*weight)).sum();
     weights.iter().map(|weight| f64::from(weight.unwrap_or(0)) / total).collect()
