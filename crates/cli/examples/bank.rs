@@ -70,7 +70,7 @@ async fn run(arguments: &Arguments) -> ExitCode {
     let began = Instant::now();
     let duration = Duration::from_secs(arguments.seconds);
     let mut kills = [0; 3];
-    let mut told = Instant::now();
+    let mut last_report = Instant::now();
     while began.elapsed() < duration {
         let before = transfers(&bank).await;
         if arguments.chaos {
@@ -96,8 +96,8 @@ async fn run(arguments: &Arguments) -> ExitCode {
         }
         let pause = Duration::from_millis(rand::random_range(0..2_000));
         tokio::time::sleep(pause.min(duration.saturating_sub(began.elapsed()))).await;
-        if told.elapsed() > Duration::from_secs(5) {
-            told = Instant::now();
+        if last_report.elapsed() > Duration::from_secs(5) {
+            last_report = Instant::now();
             println!("{:>4} s: {} transfers", began.elapsed().as_secs(), transfers(&bank).await);
         }
     }

@@ -24,31 +24,31 @@ pub(crate) enum AlarmCommand {
     List,
     /// Raise an alarm to stop the cluster from accepting writes
     #[command(after_help = "Example:\n  althing alarm raise corrupt")]
-    Raise(OneAlarm),
+    Raise(RaiseArguments),
     /// Clear alarms after fixing their cause
     #[command(after_help = "Example:\n  althing alarm clear nospace")]
-    Clear(SomeAlarms),
+    Clear(ClearArguments),
 }
 
 /// Arguments of `althing alarm raise`.
 #[derive(Args, Debug)]
-pub(crate) struct OneAlarm {
+pub(crate) struct RaiseArguments {
     /// `nospace` rejects writes that need space; `corrupt` rejects all writes
     #[arg(value_parser = input::variant::<Kind>())]
     kind: Kind,
     /// ID of the affected member, in hex [default: none]
-    #[arg(long, value_name = "ID", value_parser = member)]
+    #[arg(long, value_name = "ID", value_parser = parse_member_id)]
     member: Option<u64>,
 }
 
 /// Arguments of `althing alarm clear`.
 #[derive(Args, Debug)]
-pub(crate) struct SomeAlarms {
+pub(crate) struct ClearArguments {
     /// Clear only alarms of this kind
     #[arg(value_parser = input::variant::<Kind>())]
     kind: Option<Kind>,
     /// Clear only alarms of this member ID, in hex
-    #[arg(long, value_name = "ID", value_parser = member)]
+    #[arg(long, value_name = "ID", value_parser = parse_member_id)]
     member: Option<u64>,
 }
 
@@ -74,16 +74,16 @@ pub(crate) async fn run(
 ) -> Result<Outcome, Failure> {
     let client = global.client()?;
     let alarms = match command {
-        AlarmCommand::List => ask(&client, AlarmRequest::default(), Effect::Read).await?,
-        AlarmCommand::Raise(OneAlarm { kind, member }) => {
+        AlarmCommand::List => send_request(&client, AlarmRequest::default(), Effect::Read).await?,
+        AlarmCommand::Raise(RaiseArguments { kind, member }) => {
             let (kind, member_id) = (kind.into(), member.unwrap_or(0));
-            match &set(&client, AlarmAction::Activate, kind, member_id).await?[..] {
+            match &set_alarm(&client, AlarmAction::Activate, kind, member_id).await?[..] {
                 // An empty response means that the alarm was already active.
                 [] => vec![AlarmMember { member_id, alarm: kind.into() }],
                 raised => raised.to_vec(),
             }
         }
-        AlarmCommand::Clear(some) => clear(&client, &some).await?,
+        AlarmCommand::Clear(filter) => clear(&client, &filter).await?,
     };
     let names = if alarms.is_empty() { BTreeMap::new() } else { names(&client).await };
     show(&alarms, &names, global.format()).map(|()| Outcome::Done)
@@ -91,20 +91,20 @@ pub(crate) async fn run(
 
 /// Returns member names by ID. Returns an empty map on failure, because the output also shows IDs.
 async fn names(client: &Client) -> BTreeMap<u64, String> {
-    let members = client.call(Effect::Read, list_members).await.map(|answer| answer.members);
+    let members = client.call(Effect::Read, list_members).await.map(|response| response.members);
     members.unwrap_or_default().into_iter().map(|member| (member.id, member.name)).collect()
 }
 
 /// Clears the alarms that match the filter and returns them. The API clears one alarm of one member
 /// per request.
-async fn clear(client: &Client, some: &SomeAlarms) -> Result<Vec<AlarmMember>, Failure> {
-    let raised = ask(client, AlarmRequest::default(), Effect::Read).await?;
+async fn clear(client: &Client, filter: &ClearArguments) -> Result<Vec<AlarmMember>, Failure> {
+    let raised = send_request(client, AlarmRequest::default(), Effect::Read).await?;
     let (mut cleared, mut unchanged) = (Vec::new(), Vec::new());
     for AlarmMember { member_id, alarm } in raised {
-        let is_of_kind = some.kind.is_none_or(|kind| AlarmType::from(kind) as i32 == alarm);
-        if is_of_kind && some.member.is_none_or(|member| member == member_id) {
+        let is_of_kind = filter.kind.is_none_or(|kind| AlarmType::from(kind) as i32 == alarm);
+        if is_of_kind && filter.member.is_none_or(|member| member == member_id) {
             let kind = AlarmType::try_from(alarm).unwrap_or_default();
-            let done = set(client, AlarmAction::Deactivate, kind, member_id).await?;
+            let done = set_alarm(client, AlarmAction::Deactivate, kind, member_id).await?;
             if done.is_empty() {
                 unchanged.push(AlarmMember { member_id, alarm });
             }
@@ -112,7 +112,7 @@ async fn clear(client: &Client, some: &SomeAlarms) -> Result<Vec<AlarmMember>, F
         }
     }
     if !unchanged.is_empty() {
-        let left = ask(client, AlarmRequest::default(), Effect::Read).await?;
+        let left = send_request(client, AlarmRequest::default(), Effect::Read).await?;
         if unchanged.iter().any(|alarm| left.contains(alarm)) {
             // A member's NOSPACE alarm cannot be cleared while the member is still over its quota.
             return Err(Failure::new(failure::Kind::Other, "a member is still out of space")
@@ -122,17 +122,17 @@ async fn clear(client: &Client, some: &SomeAlarms) -> Result<Vec<AlarmMember>, F
     Ok(cleared)
 }
 
-async fn set(
+async fn set_alarm(
     client: &Client,
     action: AlarmAction,
     kind: AlarmType,
     member_id: u64,
 ) -> Result<Vec<AlarmMember>, Failure> {
     let request = AlarmRequest { action: action.into(), member_id, alarm: kind.into() };
-    ask(client, request, Effect::Write).await
+    send_request(client, request, Effect::Write).await
 }
 
-async fn ask(
+async fn send_request(
     client: &Client,
     request: AlarmRequest,
     effect: Effect,
@@ -178,7 +178,7 @@ fn show(
     }
 }
 
-fn member(text: &str) -> Result<u64, String> {
+fn parse_member_id(text: &str) -> Result<u64, String> {
     let text = &input::normalize(text);
     let digits = text.strip_prefix("0x").unwrap_or(text);
     u64::from_str_radix(digits, 16).map_err(|_| "expected a hexadecimal number".to_owned())

@@ -175,8 +175,8 @@ impl GlobalArguments {
             ("ALTHING_ENDPOINTS", input::variable("ALTHING_ENDPOINTS")),
             ("ETCDCTL_ENDPOINTS", input::variable("ETCDCTL_ENDPOINTS")),
         ];
-        let said = sources.into_iter().find_map(|(name, value)| Some((name, value?)));
-        let (source, list) = said.unwrap_or_else(|| ("default", "127.0.0.1:2379".to_owned()));
+        let given = sources.into_iter().find_map(|(name, value)| Some((name, value?)));
+        let (source, list) = given.unwrap_or_else(|| ("default", "127.0.0.1:2379".to_owned()));
         let (endpoints, is_secure) = Address::endpoints(&list).map_err(|cause| {
             Failure::usage(format!("invalid endpoints in {source}")).cause(cause)
         })?;

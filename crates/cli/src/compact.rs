@@ -42,7 +42,7 @@ pub(crate) async fn run(
     let client = global.client()?;
     let revision = match (arguments.revision, arguments.keep) {
         (Some(revision), _) => revision,
-        (None, keep) => present(&client).await?.saturating_sub(keep.unwrap_or(0)),
+        (None, keep) => current_revision(&client).await?.saturating_sub(keep.unwrap_or(0)),
     };
     // There is nothing to compact if the store has fewer revisions than `--keep`.
     if revision > 0 {
@@ -64,12 +64,12 @@ pub(crate) async fn run(
 }
 
 /// Returns the store's current revision.
-async fn present(client: &Client) -> Result<i64, Failure> {
-    let any = RangeRequest { key: b"\0".to_vec().into(), limit: 1, ..RangeRequest::default() };
-    let ask = |channel| {
-        let any = any.clone();
-        async move { kv::stub(channel).range(any).await }
+async fn current_revision(client: &Client) -> Result<i64, Failure> {
+    let request = RangeRequest { key: b"\0".to_vec().into(), limit: 1, ..RangeRequest::default() };
+    let send = |channel| {
+        let request = request.clone();
+        async move { kv::stub(channel).range(request).await }
     };
-    let answer = client.call(Effect::Read, ask).await?;
-    Ok(answer.header.map_or(0, |header| header.revision))
+    let response = client.call(Effect::Read, send).await?;
+    Ok(response.header.map_or(0, |header| header.revision))
 }

@@ -9,24 +9,24 @@ const TOO_SHORT: &str = "the time must be at least 1ms";
 
 /// Reads numbers with units, such as `1.5s`, `1h30m` or `7 days`. A bare number is seconds.
 pub(crate) fn parse(text: &str) -> Result<Duration, String> {
-    if input::trim(text).strip_suffix('M').is_some_and(is_bare) {
+    if input::trim(text).strip_suffix('M').is_some_and(has_no_unit) {
         return Err("`M` can mean minutes or months; write `m` or `months`".to_owned());
     }
-    let normal = input::normalize(text) + if is_bare(text) { "s" } else { "" };
-    let duration = humantime::parse_duration(&normal).map_err(|_| expected(text))?;
+    let normal = input::normalize(text) + if has_no_unit(text) { "s" } else { "" };
+    let duration = humantime::parse_duration(&normal).map_err(|_| invalid_duration(text))?;
     match u64::try_from(duration.as_millis()) {
         Ok(0) => Err(TOO_SHORT.to_owned()),
         Ok(milliseconds) if !input::has_split_number(text) => {
             Ok(Duration::from_millis(milliseconds))
         }
-        _ => Err(expected(text)),
+        _ => Err(invalid_duration(text)),
     }
 }
 
 /// Reads a setting whose bare number means milliseconds in etcd.
 pub(crate) fn parse_etcd_timer(text: &str) -> Result<Duration, String> {
     let duration = parse(text)?;
-    if is_bare(text) && duration > Duration::from_secs(60) {
+    if has_no_unit(text) && duration > Duration::from_secs(60) {
         let reason = "a bare number means milliseconds in etcd and seconds here";
         return Err(format!("{reason}; write {text}ms or {text}s"));
     }
@@ -41,11 +41,11 @@ pub(crate) fn parse_wait(text: &str) -> Result<Duration, String> {
     })
 }
 
-fn is_bare(text: &str) -> bool {
+fn has_no_unit(text: &str) -> bool {
     !text.contains(char::is_alphabetic)
 }
 
-fn expected(text: &str) -> String {
+fn invalid_duration(text: &str) -> String {
     format!("`{text}` is not a duration; write for example 150ms, 5s or 2m")
 }
 

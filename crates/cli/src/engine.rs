@@ -12,7 +12,7 @@ use crate::client::{Client, Effect, PERMISSION_DENIED};
 use crate::failure::{Failure, Kind, root_cause};
 use crate::lease::id;
 use crate::output::{Format, warn};
-use crate::status::ask_status;
+use crate::status::fetch_status;
 
 /// The `--engine` option.
 #[derive(Args, Clone, Debug, Default)]
@@ -26,7 +26,7 @@ pub(crate) struct EngineArguments {
 
 impl EngineArguments {
     /// Returns whether an engine URL was given.
-    pub(crate) fn is_named(&self) -> bool {
+    pub(crate) fn has_url(&self) -> bool {
         self.engine.is_some()
     }
 
@@ -102,8 +102,8 @@ impl Target {
                 let opened = open(client.engine_url(), limit).await;
                 let Err(failure) = opened else { return opened };
                 let rest = limit.min(global.timeout()).saturating_sub(began.elapsed());
-                let rest = rest.max(LAST_QUESTION);
-                return Err(in_own_words(client, rest).await.unwrap_or(failure));
+                let rest = rest.max(DIAGNOSIS_TIME_MIN);
+                return Err(diagnose_cluster(client, rest).await.unwrap_or(failure));
             }
         };
         let althing = open(url.clone(), limit.min(global.timeout())).await?;
@@ -118,7 +118,7 @@ impl Target {
 }
 
 /// Minimum time for diagnosing a failed connection, even if the deadline has passed.
-const LAST_QUESTION: Duration = Duration::from_secs(1);
+const DIAGNOSIS_TIME_MIN: Duration = Duration::from_secs(1);
 
 async fn open(url: EngineUrl, limit: Duration) -> Result<Althing, Failure> {
     let opened = timeout(limit, Althing::open(url)).await;
@@ -132,8 +132,8 @@ async fn open(url: EngineUrl, limit: Duration) -> Result<Althing, Failure> {
 
 /// Diagnoses a failed connection with the command's own client. The library's errors name URL
 /// options, which the user did not write.
-async fn in_own_words(client: &Client, limit: Duration) -> Option<Failure> {
-    match timeout(limit, client.call(Effect::Read, ask_status)).await.ok()? {
+async fn diagnose_cluster(client: &Client, limit: Duration) -> Option<Failure> {
+    match timeout(limit, client.call(Effect::Read, fetch_status)).await.ok()? {
         Ok(status) if status.leader == 0 => Some(
             Failure::new(Kind::NoLeader, "the cluster has no leader")
                 .hint("`althing status` shows which nodes are up; a majority is required"),

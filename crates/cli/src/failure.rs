@@ -71,7 +71,8 @@ impl Failure {
             cause: self.cause.as_deref().map(redact_arguments),
             hint: self.hint.as_deref().map(redact_arguments),
         };
-        let text = if format == Format::Json { safe.as_json() } else { safe.as_text(is_painted()) };
+        let text =
+            if format == Format::Json { safe.as_json() } else { safe.as_text(uses_colour()) };
         // A closed standard error leaves no other way to report.
         let _ = writeln!(std::io::stderr(), "{text}");
     }
@@ -85,8 +86,8 @@ impl Failure {
         }))
     }
 
-    fn as_text(&self, is_painted: bool) -> String {
-        let (red, plain) = if is_painted { ("\u{1b}[1;31m", "\u{1b}[0m") } else { ("", "") };
+    fn as_text(&self, uses_colour: bool) -> String {
+        let (red, plain) = if uses_colour { ("\u{1b}[1;31m", "\u{1b}[0m") } else { ("", "") };
         let mut text = format!("{red}error:{plain} {}", printable(self.message.as_bytes()));
         if let Some(cause) = &self.cause {
             text.push_str(&format!("\ncause: {}", printable(cause.as_bytes())));
@@ -99,9 +100,9 @@ impl Failure {
 }
 
 /// Returns whether to use colour: standard error is a terminal and `NO_COLOR` is unset or empty.
-pub(crate) fn is_painted() -> bool {
-    let is_refused = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
-    std::io::stderr().is_terminal() && !is_refused
+pub(crate) fn uses_colour() -> bool {
+    let is_disabled = std::env::var_os("NO_COLOR").is_some_and(|value| !value.is_empty());
+    std::io::stderr().is_terminal() && !is_disabled
 }
 
 /// Returns the message of the innermost source of `error`, usually the operating system's.
@@ -128,7 +129,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_is_left_out_or_null() {
+    fn a_missing_cause_or_hint_is_omitted_or_null() {
         let failure = Failure::usage("no");
         assert_eq!(failure.as_text(false), "error: no");
         assert_eq!(failure.as_json(), r#"{"cause":null,"code":2,"hint":null,"message":"no"}"#);

@@ -14,7 +14,7 @@ use crate::client::{Address, Client, Effect};
 use crate::failure::{Failure, Kind};
 use crate::kv;
 use crate::output::{self, Format, print, print_json, raw_row};
-use crate::status::ask_status;
+use crate::status::fetch_status;
 
 /// Arguments of `althing health`.
 #[derive(Args, Debug)]
@@ -31,52 +31,52 @@ pub(crate) struct HealthArguments {}
 /// Checks all endpoints concurrently and prints the results.
 pub(crate) async fn run(global: &GlobalArguments, _: HealthArguments) -> Result<Outcome, Failure> {
     let client = global.client()?;
-    let mut questions = JoinSet::new();
+    let mut checks = JoinSet::new();
     for (position, endpoint) in client.endpoints().iter().enumerate() {
         let (client, endpoint) = (client.only(endpoint.clone()), endpoint.clone());
-        questions.spawn(async move { (position, Health::ask(&client, endpoint).await) });
+        checks.spawn(async move { (position, EndpointHealth::measure(&client, endpoint).await) });
     }
-    let mut answers = questions.join_all().await;
-    answers.sort_by_key(|(position, _)| *position);
-    let all: Vec<Health> = answers.into_iter().map(|(_, health)| health).collect();
+    let mut results = checks.join_all().await;
+    results.sort_by_key(|(position, _)| *position);
+    let all: Vec<EndpointHealth> = results.into_iter().map(|(_, health)| health).collect();
     show(&all, global.format())?;
-    verdict(&all).map(|()| Outcome::Done)
+    require_all_healthy(&all).map(|()| Outcome::Done)
 }
 
 /// The result of checking one endpoint.
-struct Health {
+struct EndpointHealth {
     endpoint: Address,
     took: Duration,
     /// For a healthy endpoint, a note on any check that was skipped, or an empty string.
     outcome: Result<&'static str, Failure>,
 }
 
-impl Health {
-    async fn ask(client: &Client, endpoint: Address) -> Self {
+impl EndpointHealth {
+    async fn measure(client: &Client, endpoint: Address) -> Self {
         let start = Instant::now();
-        let outcome = Self::examine(client).await;
+        let outcome = Self::check(client).await;
         Self { endpoint, took: start.elapsed(), outcome }
     }
 
-    async fn examine(client: &Client) -> Result<&'static str, Failure> {
+    async fn check(client: &Client) -> Result<&'static str, Failure> {
         let any = RangeRequest { key: b"health".to_vec().into(), ..RangeRequest::default() };
         let read = |channel| {
             let any = any.clone();
             async move { kv::stub(channel).range(any).await }
         };
-        answered(client.call(Effect::Read, read).await)?;
+        ignore_denial(client.call(Effect::Read, read).await)?;
         let list = |channel| async move {
             MaintenanceClient::new(channel).alarm(AlarmRequest::default()).await
         };
-        let names: Vec<String> = match answered(client.call(Effect::Read, list).await)? {
-            Some(answer) => {
-                let alarms = answer.alarms.iter();
+        let names: Vec<String> = match ignore_denial(client.call(Effect::Read, list).await)? {
+            Some(response) => {
+                let alarms = response.alarms.iter();
                 let alarms = alarms.filter_map(|alarm| AlarmType::try_from(alarm.alarm).ok());
                 alarms.map(|alarm| alarm.as_str_name().to_owned()).collect()
             }
             // Older servers list alarms for root only, but show them in every user's status.
-            None => match answered(client.call(Effect::Read, ask_status).await)? {
-                Some(status) => status.errors.iter().filter_map(|it| alarm_in(it)).collect(),
+            None => match ignore_denial(client.call(Effect::Read, fetch_status).await)? {
+                Some(status) => status.errors.iter().filter_map(|it| parse_alarm(it)).collect(),
                 None => return Ok("alarms not checked: authentication required"),
             },
         };
@@ -86,9 +86,9 @@ impl Health {
         Err(Failure::new(Kind::Other, format!("alarm: {}", names.join(", "))))
     }
 
-    fn why(&self) -> String {
+    fn detail(&self) -> String {
         match &self.outcome {
-            Ok(unseen) => (*unseen).to_owned(),
+            Ok(note) => (*note).to_owned(),
             Err(failure) => match &failure.cause {
                 Some(cause) => format!("{}: {cause}", failure.message),
                 None => failure.message.clone(),
@@ -101,58 +101,59 @@ impl Health {
             "endpoint": self.endpoint.to_string(),
             "healthy": self.outcome.is_ok(),
             "took_milliseconds": self.took.as_millis(),
-            "why": Some(self.why()).filter(|why| !why.is_empty()),
+            "why": Some(self.detail()).filter(|detail| !detail.is_empty()),
         })
     }
 
     fn row(&self) -> [String; 4] {
         let word = if self.outcome.is_ok() { "healthy" } else { "unhealthy" };
         let took = format!("{} ms", self.took.as_millis());
-        [self.endpoint.to_string(), word.to_owned(), took, self.why()]
+        [self.endpoint.to_string(), word.to_owned(), took, self.detail()]
     }
 }
 
 /// Extracts the alarm type from an entry of etcd's `StatusResponse::errors`.
-fn alarm_in(error: &str) -> Option<String> {
+fn parse_alarm(error: &str) -> Option<String> {
     let (_, kind) = error.split_once("alarm:")?;
     Some(kind.trim().to_owned())
 }
 
 /// Maps a denied request to `None`. A denial still shows that the endpoint is healthy, because the
 /// server contacts a quorum before it checks permissions.
-fn answered<T>(answer: Result<T, Failure>) -> Result<Option<T>, Failure> {
-    match answer {
-        Ok(answer) => Ok(Some(answer)),
+fn ignore_denial<T>(response: Result<T, Failure>) -> Result<Option<T>, Failure> {
+    match response {
+        Ok(response) => Ok(Some(response)),
         Err(failure) if failure.kind == Kind::Denied => Ok(None),
         Err(failure) => Err(failure),
     }
 }
 
-fn show(all: &[Health], format: Format) -> Result<(), Failure> {
+fn show(all: &[EndpointHealth], format: Format) -> Result<(), Failure> {
     match format {
-        Format::Json => {
-            print_json(json!({ "endpoints": all.iter().map(Health::as_json).collect::<Vec<_>>() }))
-        }
+        Format::Json => print_json(
+            json!({ "endpoints": all.iter().map(EndpointHealth::as_json).collect::<Vec<_>>() }),
+        ),
         Format::Raw => {
             let lines = all.iter().map(|health| raw_row(&health.row()));
             print(lines.collect::<String>().as_bytes())
         }
         Format::Table => {
             let mut table = output::table(&["endpoint", "health", "took", "detail"]);
-            table.add_rows(all.iter().map(Health::row));
+            table.add_rows(all.iter().map(EndpointHealth::row));
             print(output::table_text(&table).as_bytes())
         }
     }
 }
 
-fn verdict(all: &[Health]) -> Result<(), Failure> {
-    let well = all.iter().filter(|health| health.outcome.is_ok()).count();
-    if well == all.len() {
+fn require_all_healthy(all: &[EndpointHealth]) -> Result<(), Failure> {
+    let healthy = all.iter().filter(|health| health.outcome.is_ok()).count();
+    if healthy == all.len() {
         return Ok(());
     }
-    let is_gone = |failure: &Failure| failure.kind == Kind::Unreachable;
-    let all_gone = all.iter().all(|health| health.outcome.as_ref().is_err_and(is_gone));
-    let kind = if all_gone { Kind::Unreachable } else { Kind::Other };
-    let failure = Failure::new(kind, format!("{well} of {} endpoints are healthy", all.len()));
+    let is_unreachable = |failure: &Failure| failure.kind == Kind::Unreachable;
+    let all_unreachable =
+        all.iter().all(|health| health.outcome.as_ref().is_err_and(is_unreachable));
+    let kind = if all_unreachable { Kind::Unreachable } else { Kind::Other };
+    let failure = Failure::new(kind, format!("{healthy} of {} endpoints are healthy", all.len()));
     Err(failure.hint("`althing status` shows every node of the cluster"))
 }

@@ -10,7 +10,7 @@ use crate::output::warn;
 use crate::signals::{Signals, exit_code};
 
 /// Signals within this time count as one. `timeout` sends its signal twice.
-const REPEAT: Duration = Duration::from_secs(1);
+const DUPLICATE_WINDOW: Duration = Duration::from_secs(1);
 
 /// Records the first shutdown signal. A later signal ends the process.
 #[derive(Default)]
@@ -25,7 +25,7 @@ impl Interruption {
         let (sender, started) = mpsc::sync_channel(1);
         std::thread::spawn(move || {
             // The receiver waits for the one message, so sending cannot fail.
-            let failed = crate::wait(async {
+            let failed = crate::block_on(async {
                 let (signals, this) = (Signals::listen()?, Arc::new(Self::default()));
                 let _ = sender.send(Ok(this.clone()));
                 std::process::exit(this.record(signals).await.into())
@@ -54,7 +54,7 @@ impl Interruption {
         if !self.is_finished.load(Ordering::Relaxed) {
             self.exit_code.get_or_init(|| code);
             let first = Instant::now();
-            while first.elapsed() < REPEAT {
+            while first.elapsed() < DUPLICATE_WINDOW {
                 signals.received().await;
             }
         }

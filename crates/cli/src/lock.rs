@@ -10,9 +10,9 @@ use serde_json::json;
 use crate::arguments::GlobalArguments;
 use crate::engine::EngineArguments;
 use crate::failure::Failure;
-use crate::held::{Acquired, Held, WaitArguments};
 use crate::output::{Format, json_text, print_line, printable};
 use crate::signals::Signals;
+use crate::with_lock::{Acquired, HeldLock, WaitArguments};
 use crate::{Outcome, duration};
 
 /// Arguments of `althing lock`.
@@ -71,22 +71,22 @@ pub(crate) async fn run(
     // Until here there is nothing to release, so signals keep their default action.
     let mut signals = Signals::listen_to_all()?;
     let request = althing.lock(&arguments.name).acquire().lease(arguments.lease);
-    let held = match Held::acquire(althing, wait.limit(request), &mut signals).await {
+    let held = match HeldLock::acquire(althing, wait.limit(request), &mut signals).await {
         Ok(Acquired::Held(held)) => held,
         Ok(Acquired::Interrupted(code)) => return Ok(Outcome::Exit(code)),
         Err(failure) => return wait.failed(failure, global.format()),
     };
     let lease = arguments.engine.lease(held.guard());
     if arguments.command.is_empty() {
-        let line = shown(held.guard(), &lease, &arguments.name, global.format());
-        return held.until_a_signal(print_line(line), &mut signals).await;
+        let line = format_holder(held.guard(), &lease, &arguments.name, global.format());
+        return held.hold_until_signal(print_line(line), &mut signals).await;
     }
     let mut variables = held.variables("ALTHING_LOCK", lease);
     variables.push(("ALTHING_LOCK_NAME".to_owned(), arguments.name.into()));
     held.run(&arguments.command, &variables, &mut signals).await
 }
 
-fn shown(guard: &Guard, lease: &str, name: &str, format: Format) -> String {
+fn format_holder(guard: &Guard, lease: &str, name: &str, format: Format) -> String {
     let (token, key) = (guard.token(), guard.key());
     match format {
         Format::Json => {

@@ -33,7 +33,7 @@ pub(crate) struct LocksArguments {
     #[arg(default_value = "")]
     prefix: String,
     /// List only this kind: lock, rwlock, semaphore, election, group or barrier
-    #[arg(long, value_parser = kind)]
+    #[arg(long, value_parser = parse_kind)]
     kind: Option<Kind>,
     #[command(flatten)]
     engine: EngineArguments,
@@ -45,39 +45,40 @@ pub(crate) async fn run(
     arguments: LocksArguments,
 ) -> Result<Outcome, Failure> {
     let althing = arguments.engine.connect(global).await?;
-    let shown = match althing.lines().await {
-        Ok(lines) => {
-            let is_wanted = |line: &Resource| {
-                line.name().starts_with(&arguments.prefix) && arguments.is_wanted(line.kind())
+    let listing = match althing.lines().await {
+        Ok(resources) => {
+            let is_wanted = |resource: &Resource| {
+                resource.name().starts_with(&arguments.prefix)
+                    && arguments.is_wanted(resource.kind())
             };
-            let mut shown = Vec::new();
-            for line in lines.into_iter().filter(is_wanted) {
-                let places = places(&althing, &line).await?;
-                shown.push((line, places));
+            let mut listing = Vec::new();
+            for resource in resources.into_iter().filter(is_wanted) {
+                let members = members_with_state(&althing, &resource).await?;
+                listing.push((resource, members));
             }
-            shown
+            listing
         }
         // Listing is denied or unsupported, but looking up one exact name may work.
         Err(error)
             if !arguments.prefix.is_empty()
                 && matches!(error.kind(), ErrorKind::Denied | ErrorKind::Unsupported) =>
         {
-            let shown = of_one_name(&althing, &arguments).await?.ok_or(error)?;
+            let listing = look_up_exact_name(&althing, &arguments).await?.ok_or(error)?;
             if global.format() == Format::Table {
                 let name = printable(arguments.prefix.as_bytes());
                 // A closed standard error must not stop the command.
                 let _ = writeln!(io::stderr(), "cannot list all names; showing only `{name}`");
             }
-            shown
+            listing
         }
         Err(error) => return Err(error.into()),
     };
     // A queue may have become empty since it was listed.
-    let shown: Vec<_> = shown.into_iter().filter(|(_, places)| !places.is_empty()).collect();
+    let listing: Vec<_> = listing.into_iter().filter(|(_, members)| !members.is_empty()).collect();
     match global.format() {
-        Format::Json => print_json(as_json(&shown)),
-        Format::Table => print(as_table(&shown).as_bytes()),
-        Format::Raw => print(as_raw(&shown).as_bytes()),
+        Format::Json => print_json(as_json(&listing)),
+        Format::Table => print(as_table(&listing).as_bytes()),
+        Format::Raw => print(as_raw(&listing).as_bytes()),
     }?;
     Ok(Outcome::Done)
 }
@@ -92,85 +93,88 @@ type Listing = Vec<(Resource, Vec<(Member, State)>)>;
 
 /// Looks up the prefix as an exact name, for each selected kind. Skips kinds that are denied,
 /// because permissions can differ by kind. Returns `None` if the lookup is inconclusive.
-async fn of_one_name(
+async fn look_up_exact_name(
     althing: &Althing,
     arguments: &LocksArguments,
 ) -> Result<Option<Listing>, Failure> {
     let mut seen: Option<Listing> = None;
     for kind in Kind::ALL.into_iter().filter(|kind| arguments.is_wanted(*kind)) {
-        let line = Resource::new(kind, &arguments.prefix)?;
-        match places(althing, &line).await {
-            Ok(places) => seen.get_or_insert_default().push((line, places)),
+        let resource = Resource::new(kind, &arguments.prefix)?;
+        match members_with_state(althing, &resource).await {
+            Ok(members) => seen.get_or_insert_default().push((resource, members)),
             Err(failure) if failure.kind == failure::Kind::Denied => {}
             Err(failure) => return Err(failure),
         }
     }
     // An argument that ends in `/` is meant as a prefix, so finding nothing proves nothing.
     let is_name = !arguments.prefix.ends_with('/');
-    Ok(seen.filter(|seen| is_name || seen.iter().any(|(_, places)| !places.is_empty())))
+    Ok(seen.filter(|seen| is_name || seen.iter().any(|(_, members)| !members.is_empty())))
 }
 
 /// A member's state in its wait queue: `holds`, `waits`, `there` or `in line`.
 type State = &'static str;
 
-async fn places(althing: &Althing, line: &Resource) -> Result<Vec<(Member, State)>, Failure> {
-    let places = althing.places(line.kind(), line.name()).await?;
-    let readers = places.iter().take_while(|place| place.is_shared).count();
-    let state = |position: usize| match line.kind() {
+async fn members_with_state(
+    althing: &Althing,
+    resource: &Resource,
+) -> Result<Vec<(Member, State)>, Failure> {
+    let members = althing.places(resource.kind(), resource.name()).await?;
+    let readers = members.iter().take_while(|member| member.is_shared).count();
+    let state = |position: usize| match resource.kind() {
         Kind::Lock | Kind::Election if position == 0 => "holds",
         Kind::ReadWriteLock if position < readers.max(1) => "holds",
         Kind::Lock | Kind::Election | Kind::ReadWriteLock | Kind::Barrier => "waits",
         Kind::Group => "there",
         Kind::Semaphore => "in line",
     };
-    let states: Vec<State> = (0..places.len()).map(state).collect();
-    Ok(places.into_iter().zip(states).collect())
+    let states: Vec<State> = (0..members.len()).map(state).collect();
+    Ok(members.into_iter().zip(states).collect())
 }
 
-fn as_json(lines: &[(Resource, Vec<(Member, State)>)]) -> Value {
-    let place = |(place, state): &(Member, State)| {
+fn as_json(resources: &[(Resource, Vec<(Member, State)>)]) -> Value {
+    let member = |(member, state): &(Member, State)| {
         json!({
-            "token": place.token.number(),
+            "token": member.token.number(),
             "state": state,
-            "owner": json_bytes(&place.payload),
-            "seconds": place.age.map(|age| age.as_secs()),
+            "owner": json_bytes(&member.payload),
+            "seconds": member.age.map(|age| age.as_secs()),
         })
     };
-    let line = |(line, places): &(Resource, Vec<(Member, State)>)| {
-        let places: Vec<Value> = places.iter().map(place).collect();
-        json!({ "kind": line.kind().word(), "name": line.name(), "places": places })
+    let resource = |(resource, members): &(Resource, Vec<(Member, State)>)| {
+        let members: Vec<Value> = members.iter().map(member).collect();
+        json!({ "kind": resource.kind().word(), "name": resource.name(), "places": members })
     };
-    json!({ "lines": lines.iter().map(line).collect::<Vec<_>>() })
+    json!({ "lines": resources.iter().map(resource).collect::<Vec<_>>() })
 }
 
-fn as_table(lines: &[(Resource, Vec<(Member, State)>)]) -> String {
+fn as_table(resources: &[(Resource, Vec<(Member, State)>)]) -> String {
     const OWNER_COLUMNS_MAX: usize = 40;
     let mut table = output::table(&["kind", "name", "state", "owner", "age", "token"]);
-    for (line, places) in lines {
-        for (place, state) in places {
-            let age = place.age.map_or_else(|| "-".to_owned(), rounded);
-            let owner = printable_cut(&place.payload, OWNER_COLUMNS_MAX);
-            let (kind, token) = (line.kind().word(), place.token.to_string());
-            table.add_row([kind, line.name(), state, &owner, &age, &token]);
+    for (resource, members) in resources {
+        for (member, state) in members {
+            let age = member.age.map_or_else(|| "-".to_owned(), format_age);
+            let owner = printable_cut(&member.payload, OWNER_COLUMNS_MAX);
+            let (kind, token) = (resource.kind().word(), member.token.to_string());
+            table.add_row([kind, resource.name(), state, &owner, &age, &token]);
         }
     }
     output::table_text(&table)
 }
 
-fn as_raw(lines: &[(Resource, Vec<(Member, State)>)]) -> String {
+fn as_raw(resources: &[(Resource, Vec<(Member, State)>)]) -> String {
     let mut text = String::new();
-    for (line, places) in lines {
-        for (place, state) in places {
-            let (kind, name) = (line.kind().word(), line.name());
-            let owner = printable(&place.payload);
-            text.push_str(&format!("{kind}\t{name}\t{state}\t{}\t{owner}\n", place.token));
+    for (resource, members) in resources {
+        for (member, state) in members {
+            let (kind, name) = (resource.kind().word(), resource.name());
+            let owner = printable(&member.payload);
+            text.push_str(&format!("{kind}\t{name}\t{state}\t{}\t{owner}\n", member.token));
         }
     }
     text
 }
 
 /// Formats an age in its largest unit, rounded down: `41s`, `7m`, `3h`, `12d`.
-fn rounded(age: Duration) -> String {
+fn format_age(age: Duration) -> String {
     match age.as_secs() {
         seconds @ 0..60 => format!("{seconds}s"),
         seconds @ 60..3600 => format!("{}m", seconds / 60),
@@ -179,6 +183,6 @@ fn rounded(age: Duration) -> String {
     }
 }
 
-fn kind(word: &str) -> Result<Kind, String> {
+fn parse_kind(word: &str) -> Result<Kind, String> {
     input::value(word).map_err(|error: althing::Error| error.message().to_owned())
 }

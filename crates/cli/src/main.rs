@@ -17,7 +17,6 @@ mod elect;
 mod engine;
 mod failure;
 mod health;
-mod held;
 mod help;
 mod input;
 mod interruption;
@@ -41,6 +40,7 @@ mod txn;
 mod usage;
 mod users;
 mod watch;
+mod with_lock;
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -66,7 +66,7 @@ enum Outcome {
 }
 
 fn main() -> ExitCode {
-    if let Some(code) = held::run_if_leashed().or_else(held::run_if_watchdog) {
+    if let Some(code) = with_lock::run_if_wrapper().or_else(with_lock::run_if_watchdog) {
         return code;
     }
     let arguments = match command_line::parse() {
@@ -88,30 +88,30 @@ fn main() -> ExitCode {
 fn run(arguments: Arguments) -> Result<Outcome, Failure> {
     let global = &arguments.global;
     match arguments.command {
-        Command::Dev(dev) => wait(dev::run(&dev, global.format())),
+        Command::Dev(dev) => block_on(dev::run(&dev, global.format())),
         Command::Serve(serve) => match settings::resolve(&serve, global.format())? {
-            Some(settings) => wait(serve::run(settings)),
+            Some(settings) => block_on(serve::run(settings)),
             None => Ok(Outcome::Done),
         },
-        Command::Kv(command) => wait(kv::run(global, command)),
-        Command::Watch(arguments) => wait(watch::run(global, arguments)),
-        Command::Lease(command) => wait(lease::run(global, command)),
-        Command::Lock(arguments) => wait(lock::run(global, arguments)),
-        Command::Locks(arguments) => wait(locks::run(global, arguments)),
-        Command::Elect(arguments) => wait(elect::run(global, arguments)),
-        Command::Txn(command) => wait(txn::run(global, command)),
-        Command::Health(arguments) => wait(health::run(global, arguments)),
-        Command::Alarm(command) => wait(alarm::run(global, command)),
-        Command::Snapshot(command) => wait(snapshot::run(global, command)),
-        Command::Compact(arguments) => wait(compact::run(global, arguments)),
+        Command::Kv(command) => block_on(kv::run(global, command)),
+        Command::Watch(arguments) => block_on(watch::run(global, arguments)),
+        Command::Lease(command) => block_on(lease::run(global, command)),
+        Command::Lock(arguments) => block_on(lock::run(global, arguments)),
+        Command::Locks(arguments) => block_on(locks::run(global, arguments)),
+        Command::Elect(arguments) => block_on(elect::run(global, arguments)),
+        Command::Txn(command) => block_on(txn::run(global, command)),
+        Command::Health(arguments) => block_on(health::run(global, arguments)),
+        Command::Alarm(command) => block_on(alarm::run(global, command)),
+        Command::Snapshot(command) => block_on(snapshot::run(global, command)),
+        Command::Compact(arguments) => block_on(compact::run(global, arguments)),
         Command::Certificate(command) => certificate::run(&command, global.format()),
         Command::Ring(command) => ring::run(&command, global.format()),
         Command::Sim(sim) => sim::run(&sim, global.format()),
-        Command::Member(command) => wait(member::run(global, command)),
-        Command::Status(status) => wait(status::run(global, status)),
-        Command::User(command) => wait(users::user::run(global, command)),
-        Command::Role(command) => wait(users::role::run(global, command)),
-        Command::Auth(command) => wait(users::auth::run(global, command)),
+        Command::Member(command) => block_on(member::run(global, command)),
+        Command::Status(status) => block_on(status::run(global, status)),
+        Command::User(command) => block_on(users::user::run(global, command)),
+        Command::Role(command) => block_on(users::role::run(global, command)),
+        Command::Auth(command) => block_on(users::auth::run(global, command)),
         Command::Version => version(global),
         Command::Completions { shell } => {
             let mut script = Vec::new();
@@ -123,7 +123,7 @@ fn run(arguments: Arguments) -> Result<Outcome, Failure> {
 }
 
 /// Runs a command to completion on a single-threaded runtime.
-fn wait<T>(command: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+fn block_on<T>(command: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| {
         Failure::new(Kind::Other, "cannot start the async runtime").cause(error)
@@ -135,11 +135,11 @@ fn wait<T>(command: impl Future<Output = Result<T, Failure>>) -> Result<T, Failu
 }
 
 fn manual(folder: &Path) -> Result<Outcome, Failure> {
-    let cannot = |error| {
+    let write_error = |error| {
         Failure::new(Kind::Other, format!("cannot write to {}", folder.display())).cause(error)
     };
-    std::fs::create_dir_all(folder).map_err(cannot)?;
-    clap_mangen::generate_to(help::grammar(), folder).map_err(cannot)?;
+    std::fs::create_dir_all(folder).map_err(write_error)?;
+    clap_mangen::generate_to(help::grammar(), folder).map_err(write_error)?;
     Ok(Outcome::Done)
 }
 

@@ -19,7 +19,7 @@ use tracing_subscriber::{EnvFilter, Layer as _, fmt};
 
 use crate::Outcome;
 use crate::client::Address;
-use crate::failure::{Failure, Kind, is_painted};
+use crate::failure::{Failure, Kind, uses_colour};
 use crate::input;
 use crate::settings::Settings;
 use crate::signals::Signals;
@@ -28,10 +28,10 @@ use crate::traces::Traces;
 /// Sets up logging and tracing, then runs the node.
 pub(crate) async fn run(settings: Settings) -> Result<Outcome, Failure> {
     let audit = settings.audit_log.as_deref().map(open_audit_log).transpose()?;
-    let traces = Traces::begin()?;
-    log_to_stderr_from("info", audit, &traces);
+    let traces = Traces::start()?;
+    init_logging("info", audit, &traces);
     let outcome = serve(settings).await;
-    traces.end().await;
+    traces.shutdown().await;
     outcome
 }
 
@@ -48,7 +48,7 @@ async fn serve(settings: Settings) -> Result<Outcome, Failure> {
     let root_password = settings.security.root_password()?;
     let mut node_settings = node_settings(settings, tokens);
     node_settings.root_password = root_password;
-    node_settings.limits.connections = connections(node_settings.limits.connections, 1);
+    node_settings.limits.connections = connection_limit(node_settings.limits.connections, 1);
     let name = node_settings.name.clone();
     // Recovery can be slow, so a shutdown signal must be able to interrupt it.
     let starting = tokio::task::spawn_blocking(|| Node::start(node_settings, listeners));
@@ -79,7 +79,7 @@ async fn serve(settings: Settings) -> Result<Outcome, Failure> {
         ended = node.ended() => {
             if is_monitored && matches!(ended, Err(NodeError::StorageFailed(_))) {
                 // Stay up for one scrape, so that monitoring sees the failure before a restart.
-                let _ = timeout(SCRAPE_MAX, stop.received()).await;
+                let _ = timeout(LAST_SCRAPE_WAIT, stop.received()).await;
             }
             ended.map_err(|error| failure(&data, &error))?;
         }
@@ -88,19 +88,19 @@ async fn serve(settings: Settings) -> Result<Outcome, Failure> {
     // Transfer leadership first, so that the other nodes need not wait for an election timeout.
     tokio::select! {
         _ = node.handle().resign() => {}
-        _ = stop.received() => return Err(impatient()),
+        _ = stop.received() => return Err(forced_shutdown()),
     }
     let stopping = tokio::task::spawn_blocking(|| node.stop());
     tokio::select! {
         // A panic has already been printed, so the result is ignored.
         _ = stopping => Ok(Outcome::Done),
-        _ = stop.received() => Err(impatient()),
+        _ = stop.received() => Err(forced_shutdown()),
     }
 }
 
 /// Returns the error for a second signal that aborts a graceful shutdown. Acknowledged writes are
 /// still durable.
-pub(crate) fn impatient() -> Failure {
+pub(crate) fn forced_shutdown() -> Failure {
     Failure::new(Kind::Other, "forced shutdown: did not wait for requests in progress")
 }
 
@@ -137,13 +137,13 @@ pub(crate) fn node_settings(settings: Settings, tokens: TokenSettings) -> althin
 
 /// Raises the open file limit and returns the client connection limit for each of `nodes` nodes in
 /// this process, at most `wanted`. Some file descriptors are reserved for the log and other uses.
-pub(crate) fn connections(wanted: usize, nodes: usize) -> usize {
-    const OTHERS: u64 = 256;
+pub(crate) fn connection_limit(wanted: usize, nodes: usize) -> usize {
+    const RESERVED_FILES: u64 = 256;
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
     // Keep the current limit if it cannot be raised.
     let files = setrlimit(Resource::Nofile, raised).map_or(limit.current, |()| limit.maximum);
-    let share = files.unwrap_or(u64::MAX).saturating_sub(OTHERS) / nodes as u64;
+    let share = files.unwrap_or(u64::MAX).saturating_sub(RESERVED_FILES) / nodes as u64;
     let possible = usize::try_from(share).unwrap_or(usize::MAX).max(1);
     if possible < wanted {
         tracing::warn!(
@@ -156,24 +156,28 @@ pub(crate) fn connections(wanted: usize, nodes: usize) -> usize {
 
 /// Installs the global logger, which writes to standard error. `ALTHING_LOG` sets the filter, and
 /// `level` is the default. Audit events also go to the `audit` file.
-pub(crate) fn log_to_stderr_from(level: &str, audit: Option<File>, traces: &Traces) {
-    logs(level, audit, traces).init();
+pub(crate) fn init_logging(level: &str, audit: Option<File>, traces: &Traces) {
+    log_subscriber(level, audit, traces).init();
 }
 
 /// Builds a subscriber that enables only the events and spans that are logged or exported.
-fn logs(level: &str, audit: Option<File>, traces: &Traces) -> impl Subscriber + Send + Sync {
-    let chosen = std::env::var("ALTHING_LOG").ok();
-    let chosen = chosen.map(|text| input::list(&text).collect::<Vec<_>>().join(","));
-    let chosen = chosen.and_then(|text| EnvFilter::try_new(text).ok());
-    let chosen = chosen.unwrap_or_else(|| EnvFilter::new(level));
-    let to_stderr = fmt::layer().with_ansi(is_painted()).with_writer(std::io::stderr);
-    let is_audit = filter_fn(|about| about.target() == AUDIT_TARGET);
+fn log_subscriber(
+    level: &str,
+    audit: Option<File>,
+    traces: &Traces,
+) -> impl Subscriber + Send + Sync {
+    let log_filter = std::env::var("ALTHING_LOG").ok();
+    let log_filter = log_filter.map(|text| input::list(&text).collect::<Vec<_>>().join(","));
+    let log_filter = log_filter.and_then(|text| EnvFilter::try_new(text).ok());
+    let log_filter = log_filter.unwrap_or_else(|| EnvFilter::new(level));
+    let to_stderr = fmt::layer().with_ansi(uses_colour()).with_writer(std::io::stderr);
+    let is_audit = filter_fn(|metadata| metadata.target() == AUDIT_TARGET);
     let to_file = audit.map(|file| {
         let lines = fmt::layer().json().flatten_event(true).with_target(false);
         lines.with_writer(Mutex::new(file)).with_filter(is_audit)
     });
     let subscriber = tracing_subscriber::registry().with(traces.layer());
-    subscriber.with(to_stderr.with_filter(chosen)).with(to_file)
+    subscriber.with(to_stderr.with_filter(log_filter)).with(to_file)
 }
 
 /// Opens the audit log for appending. A new file gets mode 0600, because it contains user names.
@@ -227,8 +231,8 @@ pub(crate) fn failure(data: &Path, error: &NodeError) -> Failure {
                 "start with --consensus {found}, or choose an empty folder with --data"
             ));
         }
-        NodeError::Open(error) => unusable(error),
-        NodeError::Snapshot(_) => (UNUSABLE, ANEW),
+        NodeError::Open(error) => explain_open_error(error),
+        NodeError::Snapshot(_) => (UNUSABLE_FOLDER, REJOIN_HINT),
         NodeError::Founder(_) => (
             "an initial member cannot be started with --join",
             "start it with --initial-cluster, as before; if it was removed and added again, use \
@@ -273,29 +277,31 @@ pub(crate) fn failure(data: &Path, error: &NodeError) -> Failure {
 }
 
 /// Time to stay up after a storage failure. It exceeds the usual metrics scrape interval.
-const SCRAPE_MAX: Duration = Duration::from_secs(75);
+const LAST_SCRAPE_WAIT: Duration = Duration::from_secs(75);
 
-const UNUSABLE: &str = "the data folder cannot be used";
-const ANEW: &str = "run `althing member remove` and `althing member add`, then start the node \
-                    with --join and an empty --data; restore a single-node cluster with \
-                    `althing snapshot restore`";
+const UNUSABLE_FOLDER: &str = "the data folder cannot be used";
+const REJOIN_HINT: &str = "run `althing member remove` and `althing member add`, then start the \
+                           node with --join and an empty --data; restore a single-node cluster \
+                           with `althing snapshot restore`";
 
 /// Returns the message and hint for a data folder that cannot be opened. An empty folder would
 /// bootstrap a different cluster at the same address, so it is suggested only together with
 /// `--join`.
-fn unusable(error: &OpenError) -> (&'static str, &'static str) {
+fn explain_open_error(error: &OpenError) -> (&'static str, &'static str) {
     match error {
         OpenError::OtherCluster { .. } | OpenError::OtherNode { .. } => (
             "the data folder belongs to another member",
             "start it with its original --name, --initial-cluster, --cluster-token and \
              --write-quorum, or with --join if it joined",
         ),
-        OpenError::Disk(_) => (UNUSABLE, "free disk space or repair the disk"),
+        OpenError::Disk(_) => (UNUSABLE_FOLDER, "free disk space or repair the disk"),
         OpenError::InUse { .. } => {
-            (UNUSABLE, "stop the other process, or choose another folder with --data")
+            (UNUSABLE_FOLDER, "stop the other process, or choose another folder with --data")
         }
-        OpenError::NewerFormat { .. } => (UNUSABLE, "start it with the version that wrote it"),
-        _ => (UNUSABLE, ANEW),
+        OpenError::NewerFormat { .. } => {
+            (UNUSABLE_FOLDER, "start it with the version that wrote it")
+        }
+        _ => (UNUSABLE_FOLDER, REJOIN_HINT),
     }
 }
 
@@ -308,8 +314,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_has_no_span_where_nobody_collects_traces() {
-        with_default(logs("info", None, &Traces::default()), || {
+    fn a_request_has_no_span_without_a_trace_collector() {
+        with_default(log_subscriber("info", None, &Traces::default()), || {
             assert!(trace_span!(target: TRACES_TARGET, "request").is_disabled());
             assert!(!tracing::info_span!("log").is_disabled());
         });

@@ -13,7 +13,7 @@ use crate::failure::{Failure, Kind};
 const SHUTDOWN: [Signal; 3] = [Signal::INT, Signal::TERM, Signal::HUP];
 
 /// Other signals that end a process by default and that a handler can safely survive.
-const OTHERS: &[Signal] = &[
+const FORWARDED: &[Signal] = &[
     Signal::QUIT,
     Signal::USR1,
     Signal::USR2,
@@ -41,7 +41,7 @@ impl Signals {
 
     /// Handles all signals that a holder forwards to its command.
     pub(crate) fn listen_to_all() -> Result<Self, Failure> {
-        Self::listen_to(&[&SHUTDOWN, OTHERS].concat())
+        Self::listen_to(&[&SHUTDOWN, FORWARDED].concat())
     }
 
     /// Waits for the next signal.

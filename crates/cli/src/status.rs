@@ -48,13 +48,13 @@ pub(crate) async fn run(
 ) -> Result<Outcome, Failure> {
     let client = global.client()?;
     let Some(pause) = arguments.watch else {
-        let cluster = Cluster::ask(&client).await?;
+        let cluster = Cluster::fetch(&client).await?;
         print(cluster.text(global.format()).as_bytes())?;
         return cluster.require_leader().map(|()| Outcome::Done);
     };
     loop {
         // With `--watch`, report an unreachable cluster and keep polling.
-        match Cluster::ask(&client).await {
+        match Cluster::fetch(&client).await {
             Ok(cluster) => {
                 let format = global.format();
                 let clear: &[u8] = if format == Format::Table { b"\x1b[H\x1b[2J" } else { b"" };
@@ -81,15 +81,15 @@ struct Node {
 }
 
 impl Cluster {
-    async fn ask(client: &Client) -> Result<Self, Failure> {
-        let Lists { best, addresses } = Lists::ask(client).await?;
-        let mut questions = JoinSet::new();
+    async fn fetch(client: &Client) -> Result<Self, Failure> {
+        let Discovery { best, addresses } = Discovery::fetch(client).await?;
+        let mut requests = JoinSet::new();
         for member in best.members {
             let address = member.own_urls().iter().find_map(|url| url.parse::<Address>().ok());
             let address = address.or_else(|| addresses.get(&member.id).cloned());
-            questions.spawn(Node::ask(client.clone(), member, address));
+            requests.spawn(Node::fetch(client.clone(), member, address));
         }
-        let mut nodes = questions.join_all().await;
+        let mut nodes = requests.join_all().await;
         nodes.sort_by(|one, other| {
             (&one.member.name, one.member.id).cmp(&(&other.member.name, other.member.id))
         });
@@ -116,15 +116,15 @@ impl Cluster {
     /// Returns the consensus protocol, if a node reports it.
     fn consensus(&self) -> Option<&str> {
         let mut statuses = self.nodes.iter().filter_map(|node| node.status.as_ref().ok());
-        let told = statuses.find(|status| !status.consensus.is_empty());
-        told.map(|status| &*status.consensus)
+        let reported = statuses.find(|status| !status.consensus.is_empty());
+        reported.map(|status| &*status.consensus)
     }
 
     /// Returns the sizes of the write quorum and the election quorum, if a node reports them.
     fn quorums(&self) -> Option<(u32, u32)> {
         let mut statuses = self.nodes.iter().filter_map(|node| node.status.as_ref().ok());
-        let told = statuses.find(|status| status.write_quorum > 0);
-        told.map(|status| (status.write_quorum, status.election_quorum))
+        let reported = statuses.find(|status| status.write_quorum > 0);
+        reported.map(|status| (status.write_quorum, status.election_quorum))
     }
 
     fn require_leader(&self) -> Result<(), Failure> {
@@ -169,8 +169,8 @@ impl Cluster {
         let statuses = self.nodes.iter().filter_map(|node| node.status.as_ref().ok());
         let alarm = |error: &String| {
             let (member, kind) = error.strip_prefix("memberID:")?.split_once(" alarm:")?;
-            let is_it = |node: &&Node| node.member.id.to_string() == member;
-            let name = self.nodes.iter().find(is_it).map_or_else(|| member.to_owned(), Node::name);
+            let has_id = |node: &&Node| node.member.id.to_string() == member;
+            let name = self.nodes.iter().find(has_id).map_or_else(|| member.to_owned(), Node::name);
             Some(printable(format!("{name}: alarm {}", kind.trim()).as_bytes()))
         };
         statuses.flat_map(|status| &status.errors).filter_map(alarm).collect()
@@ -195,7 +195,7 @@ impl Cluster {
 }
 
 /// The member list, as collected from the endpoints.
-struct Lists {
+struct Discovery {
     /// The most complete response. A node that has just started and reaches no peer does not know
     /// the other members' client addresses.
     best: MemberListResponse,
@@ -203,24 +203,24 @@ struct Lists {
     addresses: BTreeMap<u64, Address>,
 }
 
-impl Lists {
-    async fn ask(client: &Client) -> Result<Self, Failure> {
+impl Discovery {
+    async fn fetch(client: &Client) -> Result<Self, Failure> {
         // Try the endpoints with failover first, which gives a useful error if none responds.
         let mut best = client.call(Effect::Read, list_members).await?;
         let mut addresses = BTreeMap::new();
         if best.members.iter().all(|member| !member.own_urls().is_empty()) {
             return Ok(Self { best, addresses });
         }
-        let mut questions = JoinSet::new();
+        let mut requests = JoinSet::new();
         for endpoint in client.endpoints().iter().cloned() {
             let client = client.only(endpoint.clone());
-            questions
+            requests
                 .spawn(async move { (endpoint, client.call(Effect::Read, list_members).await) });
         }
-        for (endpoint, list) in questions.join_all().await {
+        for (endpoint, list) in requests.join_all().await {
             let Ok(list) = list else { continue };
             addresses.insert(list.header.map_or(0, |header| header.member_id), endpoint);
-            if worth(&list) > worth(&best) {
+            if completeness(&list) > completeness(&best) {
                 best = list;
             }
         }
@@ -229,16 +229,16 @@ impl Lists {
 }
 
 /// Ranks a member list by its number of client addresses, then by its term.
-fn worth(list: &MemberListResponse) -> (usize, u64) {
-    let is_found = |member: &&Member| !member.own_urls().is_empty();
+fn completeness(list: &MemberListResponse) -> (usize, u64) {
+    let has_address = |member: &&Member| !member.own_urls().is_empty();
     let term = list.header.map_or(0, |header| header.raft_term);
-    (list.members.iter().filter(is_found).count(), term)
+    (list.members.iter().filter(has_address).count(), term)
 }
 
 impl Node {
-    async fn ask(client: Client, member: Member, address: Option<Address>) -> Self {
+    async fn fetch(client: Client, member: Member, address: Option<Address>) -> Self {
         let status = match &address {
-            Some(address) => client.only(address.clone()).call(Effect::Read, ask_status).await,
+            Some(address) => client.only(address.clone()).call(Effect::Read, fetch_status).await,
             None => Err(Failure::new(Kind::Unreachable, "the member has no client address")),
         };
         Self { member, address, status }
@@ -321,7 +321,7 @@ pub(crate) async fn list_members(
     ClusterClient::new(channel).member_list(MemberListRequest { linearizable: false }).await
 }
 
-pub(crate) async fn ask_status(
+pub(crate) async fn fetch_status(
     channel: crate::transport::Channel,
 ) -> Result<tonic::Response<StatusResponse>, tonic::Status> {
     MaintenanceClient::new(channel).status(StatusRequest {}).await
@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn the_leader_is_who_the_newest_term_follows() {
+    fn the_leader_comes_from_the_highest_term() {
         let mut cluster = Cluster { id: 1, nodes: vec![node(1, 3, 1, 9, 9), node(2, 4, 3, 8, 7)] };
         cluster.nodes.push(node(3, 4, 3, 10, 10));
         assert_eq!(cluster.leader(), Some(3));
@@ -367,7 +367,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_where_nobody_leads_is_a_failure() {
+    fn a_cluster_without_a_leader_is_a_failure() {
         let cluster = Cluster { id: 1, nodes: vec![node(1, 5, 0, 9, 9), node(2, 4, 2, 8, 7)] };
         assert_eq!(cluster.require_leader().map_err(|failure| failure.kind), Err(Kind::NoLeader));
     }

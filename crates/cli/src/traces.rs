@@ -14,7 +14,7 @@ use tracing_subscriber::registry::LookupSpan;
 use crate::failure::{Failure, Kind};
 
 /// The environment variable with the collector's address.
-const ENDPOINT: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";
+const ENDPOINT_VARIABLE: &str = "OTEL_EXPORTER_OTLP_ENDPOINT";
 
 /// Exports spans in batches from a bounded queue. Spans are dropped if the collector is too slow.
 #[derive(Default)]
@@ -22,12 +22,12 @@ pub(crate) struct Traces(Option<SdkTracerProvider>);
 
 impl Traces {
     /// Starts the exporter if a collector is configured. Must be called within a tokio runtime.
-    pub(crate) fn begin() -> Result<Self, Failure> {
-        if std::env::var_os(ENDPOINT).is_none_or(|endpoint| endpoint.is_empty()) {
+    pub(crate) fn start() -> Result<Self, Failure> {
+        if std::env::var_os(ENDPOINT_VARIABLE).is_none_or(|endpoint| endpoint.is_empty()) {
             return Ok(Self(None));
         }
         let exporter = SpanExporter::builder().with_tonic().build().map_err(|error| {
-            Failure::new(Kind::Usage, format!("cannot send traces to {ENDPOINT}"))
+            Failure::new(Kind::Usage, format!("cannot send traces to {ENDPOINT_VARIABLE}"))
                 .cause(error)
                 .hint("set it to http://HOST:4317, or unset it")
         })?;
@@ -48,12 +48,12 @@ impl Traces {
         S: Subscriber + for<'span> LookupSpan<'span>,
     {
         let tracer = self.0.as_ref()?.tracer("althing");
-        let ours = filter_fn(|about| about.target() == TRACES_TARGET);
-        Some(tracing_opentelemetry::layer().with_tracer(tracer).with_filter(ours))
+        let is_request = filter_fn(|metadata| metadata.target() == TRACES_TARGET);
+        Some(tracing_opentelemetry::layer().with_tracer(tracer).with_filter(is_request))
     }
 
     /// Flushes the remaining spans and stops the exporter.
-    pub(crate) async fn end(self) {
+    pub(crate) async fn shutdown(self) {
         let Some(provider) = self.0 else { return };
         let ended = tokio::task::spawn_blocking(move || provider.shutdown()).await;
         if let Ok(Err(error)) = ended {

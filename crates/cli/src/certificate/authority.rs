@@ -17,7 +17,7 @@ use crate::input;
 use crate::transport::key_fault;
 
 /// Certificates are backdated by this much to tolerate clock skew.
-const EARLIER: Duration = Duration::hours(1);
+const BACKDATE: Duration = Duration::hours(1);
 
 /// A certificate authority, stored as `ca.crt` and `ca.key` in a folder.
 pub(crate) struct Authority {
@@ -26,7 +26,7 @@ pub(crate) struct Authority {
 }
 
 /// The paths of a certificate and its private key.
-pub(crate) struct Pair {
+pub(crate) struct CertificateFiles {
     pub(crate) certificate: PathBuf,
     pub(crate) key: PathBuf,
 }
@@ -49,9 +49,9 @@ pub(crate) enum Subject<'a> {
 
 impl Authority {
     /// Creates a CA in `folder`, and the folder if needed. Fails if the folder already has a CA.
-    pub(crate) fn make(folder: &Path, days: i64) -> Result<Self, Failure> {
-        std::fs::create_dir_all(folder).map_err(|error| cannot("create", folder, &error))?;
-        let key = KeyPair::generate().map_err(refused)?;
+    pub(crate) fn create(folder: &Path, days: i64) -> Result<Self, Failure> {
+        std::fs::create_dir_all(folder).map_err(|error| file_error("create", folder, &error))?;
+        let key = KeyPair::generate().map_err(creation_error)?;
         let mut params = CertificateParams::default();
         // The name must be unique: TLS finds an issuer by name, and would report a bad signature if
         // two CAs shared one.
@@ -59,31 +59,31 @@ impl Authority {
         params.distinguished_name.push(DnType::CommonName, format!("Althing authority {id:08x}"));
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-        live(&mut params, days);
-        let certificate = params.self_signed(&key).map_err(refused)?;
-        let pair = pair(folder, "ca");
-        write(&pair, &certificate.pem(), &key.serialize_pem(), false)?;
+        set_validity(&mut params, days);
+        let certificate = params.self_signed(&key).map_err(creation_error)?;
+        let files = file_paths(folder, "ca");
+        write_files(&files, &certificate.pem(), &key.serialize_pem(), false)?;
         Ok(Self { folder: folder.to_owned(), issuer: Issuer::new(params, key) })
     }
 
     /// Loads the CA from `folder`.
     pub(crate) fn open(folder: &Path) -> Result<Self, Failure> {
-        let pair = pair(folder, "ca");
+        let files = file_paths(folder, "ca");
         let hint = "create a certificate authority with `althing certificate authority`";
         let read = |path: &Path| {
-            input::read_pem(path).map_err(|error| cannot("read", path, &error).hint(hint))
+            input::read_pem(path).map_err(|error| file_error("read", path, &error).hint(hint))
         };
-        let key = read(&pair.key)?;
+        let key = read(&files.key)?;
         let key =
-            KeyPair::from_pem(&key).map_err(|_| cannot("use", &pair.key, &key_fault(&key)))?;
-        let issuer = Issuer::from_ca_cert_pem(&read(&pair.certificate)?, key)
-            .map_err(|error| cannot("use", &pair.certificate, &error))?;
+            KeyPair::from_pem(&key).map_err(|_| file_error("use", &files.key, &key_fault(&key)))?;
+        let issuer = Issuer::from_ca_cert_pem(&read(&files.certificate)?, key)
+            .map_err(|error| file_error("use", &files.certificate, &error))?;
         Ok(Self { folder: folder.to_owned(), issuer })
     }
 
     /// Returns the path of the CA certificate.
     pub(crate) fn certificate(&self) -> PathBuf {
-        pair(&self.folder, "ca").certificate
+        file_paths(&self.folder, "ca").certificate
     }
 
     /// Issues a certificate with a new key for `subject`.
@@ -91,8 +91,8 @@ impl Authority {
         &self,
         subject: &Subject<'_>,
         days: i64,
-        replaces: bool,
-    ) -> Result<Pair, Failure> {
+        may_replace: bool,
+    ) -> Result<CertificateFiles, Failure> {
         let (name, hosts, usages) = match subject {
             // A node is also a TLS client when it connects to its peers.
             Subject::Node { name, hosts } => (
@@ -109,60 +109,65 @@ impl Authority {
         params.extended_key_usages = usages;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.use_authority_key_identifier_extension = true;
-        live(&mut params, days);
-        let key = KeyPair::generate().map_err(refused)?;
-        let certificate = params.signed_by(&key, &self.issuer).map_err(refused)?;
-        let pair = pair(&self.folder, name);
-        write(&pair, &certificate.pem(), &key.serialize_pem(), replaces)?;
-        Ok(pair)
+        set_validity(&mut params, days);
+        let key = KeyPair::generate().map_err(creation_error)?;
+        let certificate = params.signed_by(&key, &self.issuer).map_err(creation_error)?;
+        let files = file_paths(&self.folder, name);
+        write_files(&files, &certificate.pem(), &key.serialize_pem(), may_replace)?;
+        Ok(files)
     }
 }
 
-fn live(params: &mut CertificateParams, days: i64) {
+fn set_validity(params: &mut CertificateParams, days: i64) {
     let now = OffsetDateTime::from(SystemTime::now());
-    params.not_before = now - EARLIER;
+    params.not_before = now - BACKDATE;
     params.not_after = now + Duration::days(days);
 }
 
-fn pair(folder: &Path, name: &str) -> Pair {
-    Pair {
+fn file_paths(folder: &Path, name: &str) -> CertificateFiles {
+    CertificateFiles {
         certificate: folder.join(format!("{name}.crt")),
         key: folder.join(format!("{name}.key")),
     }
 }
 
 /// Writes both files, the key with mode 0600. Fails if one exists, unless `may_replace` is set.
-fn write(pair: &Pair, certificate: &str, key: &str, may_replace: bool) -> Result<(), Failure> {
-    for path in [&pair.key, &pair.certificate] {
+fn write_files(
+    files: &CertificateFiles,
+    certificate: &str,
+    key: &str,
+    may_replace: bool,
+) -> Result<(), Failure> {
+    for path in [&files.key, &files.certificate] {
         if path.exists() && !may_replace {
             return Err(Failure::usage(format!("{} already exists", path.display())).hint(
                 "choose another --folder, or use --replace for a node or client certificate",
             ));
         }
     }
-    for (path, text, mode) in [(&pair.key, key, 0o600), (&pair.certificate, certificate, 0o644)] {
-        write_whole(path, text, mode).map_err(|error| cannot("write", path, &error))?;
+    for (path, text, mode) in [(&files.key, key, 0o600), (&files.certificate, certificate, 0o644)] {
+        write_atomically(path, text, mode).map_err(|error| file_error("write", path, &error))?;
     }
     Ok(())
 }
 
 /// Writes a temporary file and renames it, so a node that reloads the file never reads half of it.
-fn write_whole(path: &Path, text: &str, mode: u32) -> std::io::Result<()> {
-    let beside = path.with_added_extension("new");
-    if beside.exists() {
-        std::fs::remove_file(&beside)?;
+fn write_atomically(path: &Path, text: &str, mode: u32) -> std::io::Result<()> {
+    let temporary = path.with_added_extension("new");
+    if temporary.exists() {
+        std::fs::remove_file(&temporary)?;
     }
-    let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&beside)?;
+    let mut file = OpenOptions::new().write(true).create_new(true).mode(mode).open(&temporary)?;
     file.write_all(text.as_bytes())?;
     file.sync_all()?;
-    std::fs::rename(&beside, path)?;
+    std::fs::rename(&temporary, path)?;
     File::open(path.parent().unwrap_or(path))?.sync_all()
 }
 
-fn cannot(what: &str, path: &Path, error: &dyn std::fmt::Display) -> Failure {
+fn file_error(what: &str, path: &Path, error: &dyn std::fmt::Display) -> Failure {
     Failure::new(Kind::Other, format!("cannot {what} {}", path.display())).cause(error)
 }
 
-fn refused(error: rcgen::Error) -> Failure {
+fn creation_error(error: rcgen::Error) -> Failure {
     Failure::new(Kind::Other, "cannot create the certificate").cause(error)
 }

@@ -9,14 +9,14 @@ use clap::{Args, Subcommand};
 use rustls_pki_types::ServerName;
 use serde_json::json;
 
-pub(crate) use self::authority::{Authority, Pair, Subject};
+pub(crate) use self::authority::{Authority, CertificateFiles, Subject};
 use crate::Outcome;
 use crate::failure::Failure;
 use crate::input;
 use crate::output::{Format, print_escaped, print_json, print_line};
 
 /// Every node certificate includes these hosts, so local clients can connect.
-pub(crate) const OWN_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
+pub(crate) const LOOPBACK_HOSTS: [&str; 3] = ["localhost", "127.0.0.1", "::1"];
 
 /// Subcommands of `althing certificate`.
 #[derive(Debug, Subcommand)]
@@ -36,7 +36,7 @@ pub(crate) enum CertificateCommand {
     #[command(after_help = "Example:\n  althing certificate authority --folder certificates")]
     Authority {
         #[command(flatten)]
-        place: Place,
+        location: FolderArgument,
         /// Validity period in days
         #[arg(long, default_value = "3650", value_parser = days())]
         days: i64,
@@ -45,32 +45,32 @@ pub(crate) enum CertificateCommand {
     #[command(after_help = "Example:\n  althing certificate node n1 --hosts 10.0.0.1,n1.example")]
     Node {
         /// Node name, also used for the file names
-        #[arg(value_parser = file_name)]
+        #[arg(value_parser = parse_file_name)]
         name: String,
         /// DNS names and IP addresses of the node; localhost is always included
-        #[arg(long, value_name = "HOST,..", value_parser = hosts)]
+        #[arg(long, value_name = "HOST,..", value_parser = parse_hosts)]
         hosts: Vec<Box<[String]>>,
         #[command(flatten)]
-        place: Place,
+        location: FolderArgument,
         #[command(flatten)]
-        validity: Validity,
+        options: IssueArguments,
     },
     /// Create a client certificate: NAME.crt and NAME.key
     #[command(after_help = "Example:\n  althing certificate client app --days 30 --replace")]
     Client {
         /// Client name, also used for the file names
-        #[arg(value_parser = file_name)]
+        #[arg(value_parser = parse_file_name)]
         name: String,
         #[command(flatten)]
-        place: Place,
+        location: FolderArgument,
         #[command(flatten)]
-        validity: Validity,
+        options: IssueArguments,
     },
 }
 
 /// The `--folder` option.
 #[derive(Args, Debug)]
-pub(crate) struct Place {
+pub(crate) struct FolderArgument {
     /// Folder of the certificate authority and the certificates
     #[arg(long, default_value = "certificates")]
     folder: PathBuf,
@@ -78,7 +78,7 @@ pub(crate) struct Place {
 
 /// Options for issuing a node or client certificate.
 #[derive(Args, Debug)]
-pub(crate) struct Validity {
+pub(crate) struct IssueArguments {
     /// Validity period in days
     #[arg(long, default_value = "365", value_parser = days())]
     days: i64,
@@ -90,19 +90,19 @@ pub(crate) struct Validity {
 /// Creates the certificate and prints the paths of its files.
 pub(crate) fn run(command: &CertificateCommand, format: Format) -> Result<Outcome, Failure> {
     let pair = match command {
-        CertificateCommand::Authority { place, days } => {
-            let certificate = Authority::make(&place.folder, *days)?.certificate();
-            Pair { key: certificate.with_extension("key"), certificate }
+        CertificateCommand::Authority { location, days } => {
+            let certificate = Authority::create(&location.folder, *days)?.certificate();
+            CertificateFiles { key: certificate.with_extension("key"), certificate }
         }
-        CertificateCommand::Node { name, hosts, place, validity } => {
+        CertificateCommand::Node { name, hosts, location, options } => {
             let mut hosts = hosts.concat();
-            hosts.extend(OWN_HOSTS.map(str::to_owned));
+            hosts.extend(LOOPBACK_HOSTS.map(str::to_owned));
             let subject = Subject::Node { name, hosts: &hosts };
-            Authority::open(&place.folder)?.issue(&subject, validity.days, validity.replace)?
+            Authority::open(&location.folder)?.issue(&subject, options.days, options.replace)?
         }
-        CertificateCommand::Client { name, place, validity } => {
+        CertificateCommand::Client { name, location, options } => {
             let subject = Subject::Client { name };
-            Authority::open(&place.folder)?.issue(&subject, validity.days, validity.replace)?
+            Authority::open(&location.folder)?.issue(&subject, options.days, options.replace)?
         }
     };
     let (certificate, key) = (pair.certificate.display(), pair.key.display());
@@ -124,11 +124,11 @@ fn days() -> input::Tolerant<RangedI64ValueParser> {
     input::Tolerant(clap::value_parser!(i64).range(1..=36_500))
 }
 
-fn hosts(text: &str) -> Result<Box<[String]>, String> {
-    input::list(text).map(host).collect()
+fn parse_hosts(text: &str) -> Result<Box<[String]>, String> {
+    input::list(text).map(parse_host).collect()
 }
 
-fn host(text: &str) -> Result<String, String> {
+fn parse_host(text: &str) -> Result<String, String> {
     let name = text.strip_prefix("*.").unwrap_or(text);
     match ServerName::try_from(name) {
         Ok(_) => Ok(text.to_owned()),
@@ -136,9 +136,9 @@ fn host(text: &str) -> Result<String, String> {
     }
 }
 
-fn file_name(text: &str) -> Result<String, String> {
-    let is_fine = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
-    if text.is_empty() || text.starts_with('.') || !text.chars().all(is_fine) || text == "ca" {
+fn parse_file_name(text: &str) -> Result<String, String> {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || matches!(c, '-' | '_' | '.');
+    if text.is_empty() || text.starts_with('.') || !text.chars().all(is_allowed) || text == "ca" {
         return Err(
             "expected a name of letters, digits, `-`, `_` and `.`, other than `ca`".to_owned()
         );

@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use althing_node::TlsFiles;
 
-use crate::certificate::{Authority, OWN_HOSTS, Pair, Subject};
+use crate::certificate::{Authority, CertificateFiles, LOOPBACK_HOSTS, Subject};
 use crate::failure::Failure;
 use crate::output::shell_word;
 
@@ -15,22 +15,22 @@ pub(super) struct Certificates {
     /// Shared by all nodes, for both client and peer connections.
     pub(super) node: TlsFiles,
     /// Shared by all clients.
-    pub(super) client: Pair,
+    pub(super) client: CertificateFiles,
 }
 
 impl Certificates {
     /// Issues certificates in `folder/certificates`, reusing the CA of an earlier run if there is
     /// one. Each start issues new certificates, so that old ones do not expire in use.
-    pub(super) fn make(folder: &Path) -> Result<Self, Failure> {
+    pub(super) fn create(folder: &Path) -> Result<Self, Failure> {
         const DAYS: i64 = 365;
         // The printed paths must work from any working directory.
         let folder = std::path::absolute(folder).unwrap_or_else(|_| folder.to_owned());
         let folder = folder.join("certificates");
         let authority = match Authority::open(&folder) {
             Ok(authority) => authority,
-            Err(_) => Authority::make(&folder, 10 * DAYS)?,
+            Err(_) => Authority::create(&folder, 10 * DAYS)?,
         };
-        let hosts = OWN_HOSTS.map(str::to_owned);
+        let hosts = LOOPBACK_HOSTS.map(str::to_owned);
         let node = authority.issue(&Subject::Node { name: "node", hosts: &hosts }, DAYS, true)?;
         let client = authority.issue(&Subject::Client { name: "client" }, DAYS, true)?;
         let node = TlsFiles {

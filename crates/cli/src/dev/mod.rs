@@ -1,7 +1,7 @@
 //! `althing dev`: runs a development cluster in one process.
 
-mod about;
 mod certificates;
+mod summary;
 
 use std::net::TcpListener;
 use std::path::{Path, PathBuf};
@@ -14,8 +14,8 @@ use clap::builder::TypedValueParser;
 use tempfile::TempDir;
 use tokio::task::JoinSet;
 
-use self::about::About;
 use self::certificates::Certificates;
+use self::summary::{NodeAddresses, Summary};
 use crate::Outcome;
 use crate::client::HTTPS;
 use crate::failure::{Failure, Kind};
@@ -70,13 +70,13 @@ impl FromStr for Ports {
 
     fn from_str(text: &str) -> Result<Self, String> {
         /// The highest port that leaves room for five nodes.
-        const FIRST_MAX: u16 = u16::MAX - 41;
+        const FIRST_PORT_MAX: u16 = u16::MAX - 41;
         let text = input::normalize(text);
         if text == "random" {
             return Ok(Self::Random);
         }
-        let port = text.parse::<u16>().ok().filter(|port| (1..=FIRST_MAX).contains(port));
-        port.map(Self::From).ok_or_else(|| format!("expected 1 to {FIRST_MAX}, or `random`"))
+        let port = text.parse::<u16>().ok().filter(|port| (1..=FIRST_PORT_MAX).contains(port));
+        port.map(Self::From).ok_or_else(|| format!("expected 1 to {FIRST_PORT_MAX}, or `random`"))
     }
 }
 
@@ -99,7 +99,7 @@ impl FromStr for ReadLease {
 }
 
 /// The name, data folder and bound listeners of a node that has not started yet.
-struct Plan {
+struct PreparedNode {
     name: String,
     data: PathBuf,
     listeners: Listeners,
@@ -109,43 +109,49 @@ struct Plan {
 
 /// Runs the cluster until a shutdown signal arrives or a node fails.
 pub(crate) async fn run(arguments: &DevArguments, format: Format) -> Result<Outcome, Failure> {
-    let traces = Traces::begin()?;
-    serve::log_to_stderr_from("warn", None, &traces);
+    let traces = Traces::start()?;
+    serve::init_logging("warn", None, &traces);
     let outcome = run_cluster(arguments, format).await;
-    traces.end().await;
+    traces.shutdown().await;
     outcome
 }
 
 async fn run_cluster(arguments: &DevArguments, format: Format) -> Result<Outcome, Failure> {
     let mut stop = Signals::listen()?;
     let started = Instant::now();
-    let folder = Folder::new(arguments.data.as_deref())?;
+    let folder = DataFolder::new(arguments.data.as_deref())?;
     let count = arguments.nodes.parse::<u16>().expect("clap accepts only 1, 3 and 5");
-    let plans = plan(count, arguments.ports, folder.path())?;
-    let certificates = arguments.tls.then(|| Certificates::make(folder.path())).transpose()?;
-    let members: Vec<MemberAddress> = plans
+    let prepared_nodes = prepare_nodes(count, arguments.ports, folder.path())?;
+    let certificates = arguments.tls.then(|| Certificates::create(folder.path())).transpose()?;
+    let members: Vec<MemberAddress> = prepared_nodes
         .iter()
-        .map(|plan| MemberAddress { name: plan.name.clone(), peer: plan.peer.clone() })
+        .map(|prepared| MemberAddress { name: prepared.name.clone(), peer: prepared.peer.clone() })
         .collect();
 
-    let line = |plan: &Plan| (plan.name.clone(), plan.client.clone(), plan.peer.clone());
-    let lines: Vec<_> = plans.iter().map(line).collect();
-    let settings = |plan: &Plan| settings(plan, &members, arguments, certificates.as_ref());
+    let addresses = |node: &PreparedNode| NodeAddresses {
+        name: node.name.clone(),
+        client: node.client.clone(),
+        peer: node.peer.clone(),
+    };
+    let addresses: Vec<_> = prepared_nodes.iter().map(addresses).collect();
+    let settings =
+        |prepared: &PreparedNode| settings(prepared, &members, arguments, certificates.as_ref());
     let mut nodes = tokio::select! {
-        nodes = start(plans, settings) => nodes?,
+        nodes = start(prepared_nodes, settings) => nodes?,
         _ = stop.received() => return Ok(Outcome::Done),
     };
     let handles = nodes.iter().map(|(_, node)| node.handle().clone()).collect();
     tokio::select! {
-        ready = are_ready(handles) => ready?,
-        failed = first_failure(&mut nodes) => return Err(failed),
+        ready = wait_until_ready(handles) => ready?,
+        failed = wait_for_failure(&mut nodes) => return Err(failed),
         _ = stop.received() => return Ok(Outcome::Done),
     }
     let consensus = arguments.consensus;
-    let about = About { lines: &lines, nodes: &nodes, folder: &folder, consensus, certificates };
-    about.present(started.elapsed(), format)?;
+    let summary =
+        Summary { addresses: &addresses, nodes: &nodes, folder: &folder, consensus, certificates };
+    summary.print(started.elapsed(), format)?;
     tokio::select! {
-        failed = first_failure(&mut nodes) => return Err(failed),
+        failed = wait_for_failure(&mut nodes) => return Err(failed),
         _ = stop.received() => {}
     }
     // Stop all nodes concurrently. Otherwise the remaining nodes would start elections.
@@ -155,11 +161,11 @@ async fn run_cluster(arguments: &DevArguments, format: Format) -> Result<Outcome
         tokio::select! {
             // A panic has already been printed, so the result is ignored.
             _ = node => {}
-            _ = stop.received() => return Err(serve::impatient()),
+            _ = stop.received() => return Err(serve::forced_shutdown()),
         }
     }
     if format != Format::Json {
-        eprint_line(&folder.farewell());
+        eprint_line(&folder.exit_message());
     }
     Ok(Outcome::Done)
 }
@@ -171,12 +177,12 @@ fn eprint_line(text: &str) {
 }
 
 /// The parent folder of the nodes' data folders.
-enum Folder {
+enum DataFolder {
     Kept(PathBuf),
     Temporary(TempDir),
 }
 
-impl Folder {
+impl DataFolder {
     fn new(kept: Option<&Path>) -> Result<Self, Failure> {
         match kept {
             Some(path) => Ok(Self::Kept(path.to_owned())),
@@ -199,7 +205,7 @@ impl Folder {
         }
     }
 
-    fn farewell(&self) -> String {
+    fn exit_message(&self) -> String {
         match self {
             Self::Kept(path) => format!("stopped; the data is kept in {}", path.display()),
             Self::Temporary(_) => {
@@ -210,7 +216,7 @@ impl Folder {
 }
 
 /// Binds the ports of all nodes before any node starts.
-fn plan(count: u16, ports: Ports, folder: &Path) -> Result<Vec<Plan>, Failure> {
+fn prepare_nodes(count: u16, ports: Ports, folder: &Path) -> Result<Vec<PreparedNode>, Failure> {
     (0..count)
         .map(|position| {
             let (client_port, peer_port) = match ports {
@@ -220,7 +226,7 @@ fn plan(count: u16, ports: Ports, folder: &Path) -> Result<Vec<Plan>, Failure> {
             let name = format!("n{}", position + 1);
             let client = bind(client_port)?;
             let peer = bind(peer_port)?;
-            Ok(Plan {
+            Ok(PreparedNode {
                 data: folder.join(&name),
                 name,
                 client: address(&client)?,
@@ -247,7 +253,7 @@ fn address(listener: &TcpListener) -> Result<String, Failure> {
 }
 
 fn settings(
-    plan: &Plan,
+    prepared: &PreparedNode,
     members: &[MemberAddress],
     arguments: &DevArguments,
     certificates: Option<&Certificates>,
@@ -255,28 +261,29 @@ fn settings(
     let scheme = scheme(certificates);
     let tls = certificates.map(|certificates| certificates.node.clone());
     let mut settings = Settings {
-        advertise_client: vec![format!("{scheme}{}", plan.client)],
+        advertise_client: vec![format!("{scheme}{}", prepared.client)],
         client_tls: tls.clone(),
         peer_tls: tls,
         cluster_token: "althing-dev".to_owned(),
         consensus: arguments.consensus,
         lease_drift: arguments.read_lease.0,
-        ..Settings::new(&plan.name, &plan.data, members.to_vec())
+        ..Settings::new(&prepared.name, &prepared.data, members.to_vec())
     };
-    settings.limits.connections = serve::connections(settings.limits.connections, members.len());
+    settings.limits.connections =
+        serve::connection_limit(settings.limits.connections, members.len());
     settings
 }
 
 /// Starts all nodes concurrently, because bootstrapping waits for the other initial members.
 async fn start(
-    plans: Vec<Plan>,
-    settings: impl Fn(&Plan) -> Settings,
+    prepared_nodes: Vec<PreparedNode>,
+    settings: impl Fn(&PreparedNode) -> Settings,
 ) -> Result<Vec<(PathBuf, Node)>, Failure> {
     let mut starting = JoinSet::new();
-    for plan in plans {
-        let settings = settings(&plan);
+    for prepared in prepared_nodes {
+        let settings = settings(&prepared);
         starting.spawn_blocking(|| {
-            let Plan { name, data, listeners, .. } = plan;
+            let PreparedNode { name, data, listeners, .. } = prepared;
             match Node::start(settings, listeners) {
                 Ok(node) => Ok((name, data, node)),
                 Err(error) => Err(serve::failure(&data, &error)),
@@ -293,12 +300,12 @@ async fn start(
 
 /// Waits until every node can serve a linearizable read. A busy disk can make this take several
 /// attempts.
-async fn are_ready(handles: Vec<Handle>) -> Result<(), Failure> {
-    const PATIENCE: Duration = Duration::from_secs(60);
+async fn wait_until_ready(handles: Vec<Handle>) -> Result<(), Failure> {
+    const READY_TIMEOUT: Duration = Duration::from_secs(60);
     let started = Instant::now();
     for handle in handles {
         while let Err(error) = handle.linearizable().await {
-            if started.elapsed() >= PATIENCE {
+            if started.elapsed() >= READY_TIMEOUT {
                 return Err(Failure::new(Kind::NoLeader, "timed out waiting for a leader")
                     .cause(error)
                     .hint("run with ALTHING_LOG=debug to see the logs"));
@@ -309,18 +316,18 @@ async fn are_ready(handles: Vec<Handle>) -> Result<(), Failure> {
 }
 
 /// Waits until any node stops unexpectedly and returns its error.
-async fn first_failure(nodes: &mut [(PathBuf, Node)]) -> Failure {
+async fn wait_for_failure(nodes: &mut [(PathBuf, Node)]) -> Failure {
     let waiting = nodes.iter_mut().map(|(data, node)| {
         Box::pin(async {
             let error = node.ended().await.err().unwrap_or(NodeError::Panicked);
             serve::failure(data, &error)
         })
     });
-    first(waiting.collect()).await
+    first_completed(waiting.collect()).await
 }
 
 /// Returns the output of the first future to complete. `futures` must not be empty.
-async fn first<F: Future + Unpin>(mut futures: Vec<F>) -> F::Output {
+async fn first_completed<F: Future + Unpin>(mut futures: Vec<F>) -> F::Output {
     std::future::poll_fn(move |context| {
         for future in &mut futures {
             let polled = std::pin::Pin::new(future).poll(context);

@@ -1,8 +1,8 @@
 //! `althing elect`: campaigns in an election and runs a command as leader, or shows the leader.
 
-mod foreign;
+mod candidates;
+mod engine;
 mod observe;
-mod roll;
 
 use std::ffi::OsString;
 use std::os::unix::ffi::OsStrExt as _;
@@ -15,9 +15,9 @@ use serde_json::json;
 use crate::arguments::GlobalArguments;
 use crate::engine::EngineArguments;
 use crate::failure::Failure;
-use crate::held::{Acquired, Held, WaitArguments};
 use crate::output::{Format, json_bytes, json_text, print_line, printable};
 use crate::signals::Signals;
+use crate::with_lock::{Acquired, HeldLock, WaitArguments};
 use crate::{Outcome, duration};
 
 /// Arguments of `althing elect`.
@@ -74,8 +74,8 @@ pub(crate) async fn run(
     let format = global.format();
     let Some(value) = &arguments.value else {
         let (name, engine) = (&arguments.name, &arguments.engine);
-        return match (engine.is_named(), arguments.leader) {
-            (true, is_once) => foreign::run(global, engine, name, is_once).await,
+        return match (engine.has_url(), arguments.leader) {
+            (true, is_once) => engine::run(global, engine, name, is_once).await,
             (false, true) => observe::leader(&global.client()?, name, format).await,
             (false, false) => observe::observe(&global.client()?, name, format).await,
         };
@@ -85,15 +85,15 @@ pub(crate) async fn run(
     let mut signals = Signals::listen_to_all()?;
     let request =
         althing.election(&arguments.name).campaign(value.as_bytes()).lease(arguments.lease);
-    let held = match Held::acquire(althing, wait.limit(request), &mut signals).await {
+    let held = match HeldLock::acquire(althing, wait.limit(request), &mut signals).await {
         Ok(Acquired::Held(held)) => held,
         Ok(Acquired::Interrupted(code)) => return Ok(Outcome::Exit(code)),
         Err(failure) => return wait.failed(failure, global.format()),
     };
     let lease = arguments.engine.lease(held.guard());
     if arguments.command.is_empty() {
-        let line = shown(held.guard(), &lease, &arguments.name, value.as_bytes(), format);
-        return held.until_a_signal(print_line(line), &mut signals).await;
+        let line = format_leader(held.guard(), &lease, &arguments.name, value.as_bytes(), format);
+        return held.hold_until_signal(print_line(line), &mut signals).await;
     }
     let mut variables = held.variables("ALTHING_ELECTION", lease);
     variables.push(("ALTHING_ELECTION_NAME".to_owned(), arguments.name.into()));
@@ -101,7 +101,7 @@ pub(crate) async fn run(
     held.run(&arguments.command, &variables, &mut signals).await
 }
 
-fn shown(guard: &Guard, lease: &str, name: &str, value: &[u8], format: Format) -> String {
+fn format_leader(guard: &Guard, lease: &str, name: &str, value: &[u8], format: Format) -> String {
     let (token, key) = (guard.token(), guard.key());
     match format {
         Format::Json => {

@@ -4,7 +4,7 @@ use althing_etcd_api::etcdserverpb::{RangeRequest, WatchCreateRequest};
 use althing_etcd_api::mvccpb::KeyValue;
 use serde_json::{Value, json};
 
-use super::roll::Roll;
+use super::candidates::Candidates;
 use crate::Outcome;
 use crate::client::{Client, Effect};
 use crate::failure::{Failure, Kind};
@@ -21,13 +21,13 @@ pub(crate) async fn leader(
     name: &str,
     format: Format,
 ) -> Result<Outcome, Failure> {
-    let (roll, _) = candidates(client, &keys(name)?).await?;
-    let Some(leader) = roll.leader() else { return Err(nobody(name)) };
-    print(&shown(Some(leader), format)).map(|()| Outcome::Done)
+    let (candidates, _) = read_candidates(client, &keys(name)?).await?;
+    let Some(leader) = candidates.leader() else { return Err(no_leader(name)) };
+    print(&format_leader(Some(leader), format)).map(|()| Outcome::Done)
 }
 
 /// Returns the error for an election without a leader.
-pub(super) fn nobody(name: &str) -> Failure {
+pub(super) fn no_leader(name: &str) -> Failure {
     let message = format!("the election `{name}` has no leader");
     let hint = format!("`althing elect --observe {}` waits for a leader", shell_word(name));
     Failure::new(Kind::NotFound, message).hint(hint)
@@ -42,7 +42,7 @@ pub(crate) async fn observe(
     let keys = keys(name)?;
     let mut last: Option<Option<KeyValue>> = None;
     loop {
-        let (mut roll, revision) = candidates(client, &keys).await?;
+        let (mut candidates, revision) = read_candidates(client, &keys).await?;
         let create = WatchCreateRequest {
             key: keys.key.clone().into(),
             range_end: keys.range_end.clone().into(),
@@ -53,10 +53,10 @@ pub(crate) async fn observe(
         if last.is_none() {
             following.open().await.map_err(watch::failure)?;
         }
-        if last.as_ref().map(Option::as_ref) != Some(roll.leader()) {
+        if last.as_ref().map(Option::as_ref) != Some(candidates.leader()) {
             // Print nothing if there is no leader at the start.
-            let is_news = last.is_some() || roll.leader().is_some();
-            if is_news && !print_part(&shown(roll.leader(), format))? {
+            let should_print = last.is_some() || candidates.leader().is_some();
+            if should_print && !print_part(&format_leader(candidates.leader(), format))? {
                 return Ok(Outcome::Done);
             }
         }
@@ -64,8 +64,8 @@ pub(crate) async fn observe(
             match following.next().await {
                 Ok(Told::Progress(_)) => {}
                 Ok(Told::Events(events)) => {
-                    for leader in roll.changes(&events) {
-                        if !print_part(&shown(leader.as_ref(), format))? {
+                    for leader in candidates.changes(&events) {
+                        if !print_part(&format_leader(leader.as_ref(), format))? {
                             return Ok(Outcome::Done);
                         }
                     }
@@ -75,7 +75,7 @@ pub(crate) async fn observe(
                 Err(End::Refused(failure)) => return Err(failure),
             }
         }
-        last = Some(roll.leader().cloned());
+        last = Some(candidates.leader().cloned());
     }
 }
 
@@ -85,7 +85,7 @@ fn keys(name: &str) -> Result<Keys, Failure> {
 }
 
 /// Reads the current candidates and the revision of that read.
-async fn candidates(client: &Client, keys: &Keys) -> Result<(Roll, i64), Failure> {
+async fn read_candidates(client: &Client, keys: &Keys) -> Result<(Candidates, i64), Failure> {
     let request = RangeRequest {
         key: keys.key.clone().into(),
         range_end: keys.range_end.clone().into(),
@@ -96,11 +96,11 @@ async fn candidates(client: &Client, keys: &Keys) -> Result<(Roll, i64), Failure
         async move { stub(channel).range(request).await }
     };
     let response = client.call(Effect::Read, send).await?;
-    Ok((Roll::new(&keys.key, response.kvs), revision(response.header.as_ref())))
+    Ok((Candidates::new(&keys.key, response.kvs), revision(response.header.as_ref())))
 }
 
 /// Formats the leader, or its absence, as one line of output.
-fn shown(leader: Option<&KeyValue>, format: Format) -> Vec<u8> {
+fn format_leader(leader: Option<&KeyValue>, format: Format) -> Vec<u8> {
     let mut line = match (format, leader) {
         (Format::Json, Some(pair)) => json_text(json!({
             "leader": json_bytes(&pair.value),

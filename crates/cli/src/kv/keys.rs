@@ -58,8 +58,8 @@ impl Keys {
         is_prefix: bool,
         is_from: bool,
     ) -> Result<Self, Failure> {
-        let said = [range_end.is_some(), is_prefix, is_from];
-        if said.into_iter().filter(|said| *said).count() > 1 {
+        let given = [range_end.is_some(), is_prefix, is_from];
+        if given.into_iter().filter(|given| *given).count() > 1 {
             return Err(Failure::usage("a range takes only one of: a range end, prefix, from-key"));
         }
         if key.is_empty() && !is_prefix && !is_from {
@@ -79,7 +79,7 @@ impl Keys {
 }
 
 /// Returns the first key after all keys with `prefix`, or a zero byte (unbounded) if there is none.
-fn prefix_end(prefix: &[u8]) -> Vec<u8> {
+pub(crate) fn prefix_end(prefix: &[u8]) -> Vec<u8> {
     let Some(last) = prefix.iter().rposition(|byte| *byte != 0xff) else { return vec![0] };
     let mut end = prefix[..=last].to_vec();
     end[last] += 1;

@@ -15,7 +15,7 @@ use crate::client::{Address, Client, Effect, HTTPS};
 use crate::duration;
 use crate::failure::{Failure, Kind};
 use crate::output::{Format, print, print_json, print_line, shell_word};
-use crate::status::ask_status;
+use crate::status::fetch_status;
 
 /// Arguments of `althing member add`.
 #[derive(Args, Debug)]
@@ -36,7 +36,7 @@ Examples:
   althing member add n3 --peer 10.0.0.3:2380 --witness")]
 pub(crate) struct AddArguments {
     /// Name of the new member
-    #[arg(value_parser = crate::settings::word)]
+    #[arg(value_parser = crate::settings::parse_name)]
     name: String,
     /// Peer address of the new member
     #[arg(long, value_name = "HOST:PORT")]
@@ -74,7 +74,7 @@ pub(super) async fn run(
         is_witness: arguments.witness,
     };
     // Read the status before the change, so that a failed read leaves the cluster unchanged.
-    let consensus = client.call(Effect::Read, ask_status).await?.consensus;
+    let consensus = client.call(Effect::Read, fetch_status).await?.consensus;
     let added = change(client, |mut stub: Stub| {
         let request = request.clone();
         async move { stub.member_add(request).await }
@@ -94,13 +94,13 @@ pub(super) async fn run(
             let text = format!(
                 "added {} as {id}; on its machine run\n\n{}\n",
                 arguments.name,
-                lines(&command)
+                format_for_shell(&command)
             );
             print(text.as_bytes())?;
         }
     }
-    if let Some(patience) = arguments.wait {
-        wait(client, &added, !arguments.learner, patience).await?;
+    if let Some(limit) = arguments.wait {
+        wait(client, &added, !arguments.learner, limit).await?;
     }
     Ok(Outcome::Done)
 }
@@ -146,7 +146,7 @@ fn command(members: &Members, consensus: &str, arguments: &AddArguments) -> Vec<
 }
 
 /// Formats a command for pasting into a shell, with one option per line.
-fn lines(command: &[String]) -> String {
+fn format_for_shell(command: &[String]) -> String {
     let mut text = String::from(" ");
     for word in command {
         if word.starts_with("--") && word != "--name" {
@@ -162,58 +162,63 @@ async fn wait(
     client: &Client,
     added: &pb::Member,
     votes: bool,
-    patience: Duration,
+    limit: Duration,
 ) -> Result<(), Failure> {
-    let deadline = Instant::now() + patience;
+    let deadline = Instant::now() + limit;
     let bar = spinner();
-    let mut seen = "the member has not started".to_owned();
+    let mut last_progress = "the member has not started".to_owned();
     while Instant::now() < deadline {
         // Keep polling while the cluster is temporarily unavailable.
-        match look(client, added.id).await {
-            Ok(State { is_learner, is_near, .. })
-                if (votes && !is_learner) || (!votes && is_near) =>
+        match fetch_progress(client, added.id).await {
+            Ok(CatchUp { is_learner, is_caught_up, .. })
+                if (votes && !is_learner) || (!votes && is_caught_up) =>
             {
                 bar.finish_and_clear();
                 return Ok(());
             }
-            Ok(state) => seen = state.told,
+            Ok(state) => last_progress = state.description,
             Err(failure) if failure.kind == Kind::NotFound => return Err(failure),
-            Err(failure) => seen = failure.message,
+            Err(failure) => last_progress = failure.message,
         }
-        bar.set_message(seen.clone());
+        bar.set_message(last_progress.clone());
         bar.tick();
         sleep(Duration::from_millis(200)).await;
     }
     bar.finish_and_clear();
-    let time = duration::show(patience);
+    let time = duration::show(limit);
     let message = format!("the member was added, but has not caught up within {time}");
     Err(Failure::new(Kind::Unknown, message)
-        .cause(seen)
+        .cause(last_progress)
         .hint("`althing status` shows its progress; `althing member remove` removes it"))
 }
 
 /// The replication progress of a new member.
-struct State {
+struct CatchUp {
     is_learner: bool,
-    is_near: bool,
-    told: String,
+    is_caught_up: bool,
+    description: String,
 }
 
-async fn look(client: &Client, id: u64) -> Result<State, Failure> {
-    let members = Members::ask(client).await?;
+async fn fetch_progress(client: &Client, id: u64) -> Result<CatchUp, Failure> {
+    let members = Members::fetch(client).await?;
     let member = members.find(&format!("{id:x}"))?;
     let is_learner = member.is_learner;
     let Some(address) = member.own_urls().iter().find_map(|url| url.parse().ok()) else {
-        let told =
+        let description =
             "the member has not started, or has not published its client address yet".to_owned();
-        return Ok(State { is_learner, is_near: false, told });
+        return Ok(CatchUp { is_learner, is_caught_up: false, description });
     };
-    let here = client.call(Effect::Read, ask_status).await?;
-    let there = client.only(address).call(Effect::Read, ask_status).await?;
-    let (has, of) = (there.raft_applied_index, here.raft_index.max(there.raft_index));
+    let cluster = client.call(Effect::Read, fetch_status).await?;
+    let new_member = client.only(address).call(Effect::Read, fetch_status).await?;
+    let (applied, total) =
+        (new_member.raft_applied_index, cluster.raft_index.max(new_member.raft_index));
     // Like etcd, treat a learner as caught up at 90% of the log.
-    let is_near = has.saturating_mul(10) >= of.saturating_mul(9);
-    Ok(State { is_learner, is_near, told: format!("the member has applied {has} of {of} entries") })
+    let is_caught_up = applied.saturating_mul(10) >= total.saturating_mul(9);
+    Ok(CatchUp {
+        is_learner,
+        is_caught_up,
+        description: format!("the member has applied {applied} of {total} entries"),
+    })
 }
 
 fn spinner() -> ProgressBar {
@@ -248,7 +253,7 @@ mod tests {
              --listen-client c:2379 \\\n      --listen-peer c:2380 \\\n      \
              --join a:2380,b:2380 \\\n      --tls-cert n3.crt \\\n      --tls-key n3.key \\\n      \
              --client-ca ca.crt \\\n      --peer-ca ca.crt";
-        assert_eq!(lines(&command(&members, "raft", &arguments)), expected);
+        assert_eq!(format_for_shell(&command(&members, "raft", &arguments)), expected);
         let command = command(&members, "paxos", &arguments).join(" ");
         assert!(command.contains("--join a:2380,b:2380 --consensus paxos --tls-cert"), "{command}");
     }

@@ -30,30 +30,30 @@ back, add it as a new member with an empty data folder; it can keep its name.
 Examples:
   althing member remove n2
   althing member remove 9d2c81a0b5e3f747")]
-    Remove(Who),
+    Remove(MemberArgument),
     /// Change a member's peer address
     #[command(after_help = "Example:\n  althing member update n2 --peer 10.0.0.7:2380")]
     Update {
         #[command(flatten)]
-        who: Who,
+        member: MemberArgument,
         /// New peer address
         #[arg(long, value_name = "HOST:PORT")]
         peer: Address,
     },
     /// Promote a learner that has caught up to a voter
     #[command(after_help = "Example:\n  althing member promote n4")]
-    Promote(Who),
+    Promote(MemberArgument),
     /// Transfer leadership to a member, e.g. before stopping the leader
     #[command(alias = "lead", after_help = "Example:\n  althing member move-leader n2")]
-    MoveLeader(Who),
+    MoveLeader(MemberArgument),
 }
 
 /// The argument that selects one member.
 #[derive(Args, Debug)]
-pub(crate) struct Who {
+pub(crate) struct MemberArgument {
     /// Member name or ID, as shown by `althing member list`
     #[arg(value_name = "NAME|ID")]
-    who: String,
+    name_or_id: String,
 }
 
 /// Runs an `althing member` subcommand and prints the resulting member list.
@@ -62,14 +62,14 @@ pub(crate) async fn run(
     command: MemberCommand,
 ) -> Result<Outcome, Failure> {
     let (client, format) = (global.client()?, global.format());
-    let members = Members::ask(&client).await?;
+    let members = Members::fetch(&client).await?;
     let after = match command {
         MemberCommand::List => members,
         MemberCommand::Add(arguments) => {
             return add::run(&client, members, arguments, format).await;
         }
-        MemberCommand::Remove(who) => {
-            let id = members.find(&who.who)?.id;
+        MemberCommand::Remove(member) => {
+            let id = members.find(&member.name_or_id)?.id;
             let removed = change(&client, |mut stub: Stub| async move {
                 stub.member_remove(pb::MemberRemoveRequest { id }).await
             });
@@ -77,8 +77,8 @@ pub(crate) async fn run(
             // stops.
             Members::new(removed.await?.members)
         }
-        MemberCommand::Update { who, peer } => {
-            let member = members.find(&who.who)?;
+        MemberCommand::Update { member, peer } => {
+            let member = members.find(&member.name_or_id)?;
             let peer_ur_ls = vec![format!("{}{peer}", members.scheme())];
             let request = pb::MemberUpdateRequest { id: member.id, peer_ur_ls };
             change(&client, |mut stub: Stub| {
@@ -86,19 +86,19 @@ pub(crate) async fn run(
                 async move { stub.member_update(request).await }
             })
             .await?;
-            Members::ask(&client).await?
+            Members::fetch(&client).await?
         }
-        MemberCommand::Promote(who) => {
-            let id = members.find(&who.who)?.id;
+        MemberCommand::Promote(member) => {
+            let id = members.find(&member.name_or_id)?.id;
             change(&client, |mut stub: Stub| async move {
                 stub.member_promote(pb::MemberPromoteRequest { id }).await
             })
             .await?;
-            Members::ask(&client).await?
+            Members::fetch(&client).await?
         }
-        MemberCommand::MoveLeader(who) => {
-            lead(&client, &members, members.find(&who.who)?.id).await?;
-            Members::ask(&client).await?
+        MemberCommand::MoveLeader(member) => {
+            transfer_leadership(&client, &members, members.find(&member.name_or_id)?.id).await?;
+            Members::fetch(&client).await?
         }
     };
     after.show(format).map(|()| Outcome::Done)
@@ -112,10 +112,10 @@ where
     F: Future<Output = Result<tonic::Response<T>, tonic::Status>>,
 {
     let outcome = client.call(Effect::Write, |channel| request(ClusterClient::new(channel))).await;
-    outcome.map_err(open)
+    outcome.map_err(hint_if_unknown)
 }
 
-fn open(failure: Failure) -> Failure {
+fn hint_if_unknown(failure: Failure) -> Failure {
     match failure.kind {
         Kind::Unknown => failure.hint("`althing member list` shows whether the change was applied"),
         _ => failure,
@@ -124,7 +124,7 @@ fn open(failure: Failure) -> Failure {
 
 /// Transfers leadership to member `id`. The request goes to the leader, as no other member accepts
 /// it.
-async fn lead(client: &Client, members: &Members, id: u64) -> Result<(), Failure> {
+async fn transfer_leadership(client: &Client, members: &Members, id: u64) -> Result<(), Failure> {
     let status = client
         .call(Effect::Read, |channel| async move {
             MaintenanceClient::new(channel).status(pb::StatusRequest {}).await
@@ -141,12 +141,12 @@ async fn lead(client: &Client, members: &Members, id: u64) -> Result<(), Failure
     let moved = leader.call(Effect::Write, |channel| async move {
         MaintenanceClient::new(channel).move_leader(request).await
     });
-    moved.await.map(|_| ()).map_err(open)
+    moved.await.map(|_| ()).map_err(hint_if_unknown)
 }
 
 /// Returns the failure kind and the hint for one of etcd's membership error texts.
-pub(crate) fn advice(refusal: &str) -> Option<(Kind, &'static str)> {
-    Some(match refusal {
+pub(crate) fn advice(error_text: &str) -> Option<(Kind, &'static str)> {
+    Some(match error_text {
         "member not found" => (Kind::NotFound, "`althing member list` shows all members"),
         "Peer URLs already exists" => (
             Kind::Other,

@@ -13,7 +13,7 @@ pub(super) struct Members(Vec<pb::Member>);
 
 impl Members {
     /// Fetches the member list with a linearizable read.
-    pub(super) async fn ask(client: &Client) -> Result<Self, Failure> {
+    pub(super) async fn fetch(client: &Client) -> Result<Self, Failure> {
         let request = pb::MemberListRequest { linearizable: true };
         let list = client.call(Effect::Read, |channel| async move {
             ClusterClient::new(channel).member_list(request).await
@@ -31,21 +31,23 @@ impl Members {
     }
 
     /// Finds a member by name or, failing that, by hexadecimal ID.
-    pub(super) fn find(&self, who: &str) -> Result<&pb::Member, Failure> {
-        let is_named = |member: &&pb::Member| !who.is_empty() && member.name == who;
+    pub(super) fn find(&self, name_or_id: &str) -> Result<&pb::Member, Failure> {
+        let is_named = |member: &&pb::Member| !name_or_id.is_empty() && member.name == name_or_id;
         let mut named = self.0.iter().filter(is_named);
         match (named.next(), named.next()) {
             (Some(member), None) => return Ok(member),
             (Some(_), Some(_)) => {
-                return Err(Failure::usage(format!("more than one member is named `{who}`"))
-                    .hint("use the member ID shown by `althing member list`"));
+                return Err(Failure::usage(format!(
+                    "more than one member is named `{name_or_id}`"
+                ))
+                .hint("use the member ID shown by `althing member list`"));
             }
             (None, _) => {}
         }
-        let id = u64::from_str_radix(who, 16).ok();
+        let id = u64::from_str_radix(name_or_id, 16).ok();
         let found = self.0.iter().find(|member| Some(member.id) == id);
         found.ok_or_else(|| {
-            Failure::new(Kind::NotFound, format!("there is no member `{who}`"))
+            Failure::new(Kind::NotFound, format!("there is no member `{name_or_id}`"))
                 .hint("`althing member list` shows all members")
         })
     }
@@ -126,7 +128,7 @@ mod tests {
     #[test]
     fn a_member_is_found_by_its_name_or_its_id() {
         let members = Members::new(vec![member(0xab, "n1"), member(0xcd, ""), member(0xef, "ab")]);
-        let find = |who: &str| members.find(who).map(|member| member.id);
+        let find = |name_or_id: &str| members.find(name_or_id).map(|member| member.id);
         assert_eq!(find("n1"), Ok(0xab));
         assert_eq!(find("cd"), Ok(0xcd));
         assert_eq!(find("ab"), Ok(0xef), "a name takes precedence over an ID");

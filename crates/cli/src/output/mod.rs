@@ -1,7 +1,7 @@
 //! Output formats, and writing to standard output and standard error.
 
 mod escape;
-mod secret;
+mod redaction;
 mod table;
 
 use std::io::{ErrorKind, IsTerminal as _, Write as _};
@@ -12,7 +12,7 @@ use clap::ValueEnum;
 use serde_json::{Value, json};
 
 pub(crate) use self::escape::{is_unprintable, json_text, printable, printable_cut, shell_word};
-pub(crate) use self::secret::{redact, redact_arguments, redact_login};
+pub(crate) use self::redaction::{redact, redact_arguments, redact_login};
 pub(crate) use self::table::{raw_row, table, table_text};
 use crate::failure::{Failure, Kind};
 
@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_printed_is_escaped() {
+    fn unprintable_characters_are_escaped() {
         assert_eq!(printable(b"a\nb\xff\x00"), "a\\nb\\xff\\u{0}");
         assert_eq!(printable("键".as_bytes()), "键");
         assert_eq!(printable_cut(b"abcdef", 6), "abcdef");

@@ -53,7 +53,7 @@ pub(super) fn parse(text: &str, source: &str) -> Result<Server, Failure> {
         [word.trim(), separator]
     });
     let server = parts.collect::<String>().parse().map_err(|cause| invalid(text, source, cause))?;
-    fault(&server).map_or(Ok(server), |cause| Err(invalid(text, source, cause)))
+    syntax_problem(&server).map_or(Ok(server), |cause| Err(invalid(text, source, cause)))
 }
 
 fn parse_list(text: &str, source: &str) -> Result<Vec<Server>, Failure> {
@@ -86,7 +86,7 @@ fn parse_list(text: &str, source: &str) -> Result<Vec<Server>, Failure> {
 
 /// Returns why `server` is not a valid name, `host:port` or socket path, or `None` if it is valid.
 /// The ring itself accepts any text as a node and would assign keys to it.
-fn fault(server: &Server) -> Option<&'static str> {
+fn syntax_problem(server: &Server) -> Option<&'static str> {
     let is_punctuation = |c: char| match c {
         ';' | '"' | '\'' | '`' | '|' => true,
         _ => !c.is_ascii() && c.general_category_group() == GeneralCategoryGroup::Punctuation,
@@ -129,13 +129,13 @@ mod tests {
     }
 
     #[test]
-    fn nodes_stand_in_order_with_commas_between() {
+    fn a_list_keeps_its_order() {
         let nodes = read("b:1=2,x@a:1").expect("two nodes");
         assert_eq!(nodes, [Server::new("b:1").weighted(2), Server::new("a:1").named("x")]);
     }
 
     #[test]
-    fn a_wrong_node_is_named() {
+    fn errors_name_the_invalid_node() {
         for (list, wrong) in [("", "no nodes"), ("a:1,=2", "`=2`"), ("a:1=x,b:1", "`a:1=x`")] {
             let failure = read(list).expect_err(list);
             assert!(failure.message.contains(wrong), "{list}: {failure:?}");

@@ -29,8 +29,8 @@ Examples:
   althing ring owner --format twemproxy-md5 --nodes a@10.0.0.1:11211,b@10.0.0.2:11211 < keys")]
 pub(crate) struct OwnerArguments {
     /// Ring format: Althing's, or one compatible with another program
-    #[arg(long, value_parser = input::variant::<Points>(), default_value = "althing")]
-    format: Points,
+    #[arg(long, value_parser = input::variant::<RingFormat>(), default_value = "althing")]
+    format: RingFormat,
     #[command(flatten)]
     nodes: NodeArguments,
     /// Points per unit of weight, for --format althing [default: 160]
@@ -41,7 +41,7 @@ pub(crate) struct OwnerArguments {
 
 /// The values of `--format`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Points {
+enum RingFormat {
     /// Althing's native ring
     Althing,
     /// nginx: `hash KEY consistent`
@@ -57,9 +57,9 @@ enum Points {
     TwemproxyFnv1a64,
 }
 
-impl Points {
+impl RingFormat {
     /// Returns the matching third-party format, or `None` for Althing's native ring.
-    fn foreign(self) -> Option<ServerFormat> {
+    fn third_party(self) -> Option<ServerFormat> {
         match self {
             Self::Althing => None,
             Self::Nginx => Some(ServerFormat::Nginx),
@@ -72,24 +72,25 @@ impl Points {
 }
 
 /// A ring in either the native or a third-party format.
-enum Owners {
+enum AnyRing {
     Ring(Box<Ring<String>>),
     Continuum(Continuum),
 }
 
-impl Owners {
-    fn of(arguments: &OwnerArguments) -> Result<Self, Failure> {
+impl AnyRing {
+    fn new(arguments: &OwnerArguments) -> Result<Self, Failure> {
         let servers = arguments.nodes.read()?;
-        let refused = |cause: &dyn std::fmt::Display| {
+        let invalid_ring = |cause: &dyn std::fmt::Display| {
             Failure::usage("cannot build a ring from these nodes").cause(cause)
         };
-        match arguments.format.foreign() {
+        match arguments.format.third_party() {
             Some(_) if arguments.points.is_some() => {
                 Err(Failure::usage("this format has a fixed number of points")
                     .hint("omit --points"))
             }
             Some(format) => {
-                let continuum = Continuum::new(format, servers).map_err(|error| refused(&error))?;
+                let continuum =
+                    Continuum::new(format, servers).map_err(|error| invalid_ring(&error))?;
                 Ok(Self::Continuum(continuum))
             }
             None => {
@@ -100,9 +101,9 @@ impl Owners {
                     Settings::default().points_per_weight(points)
                 });
                 let ring =
-                    Ring::with(settings, RapidHash, nodes).map_err(|error| refused(&error))?;
+                    Ring::with(settings, RapidHash, nodes).map_err(|error| invalid_ring(&error))?;
                 if ring.live_nodes() == 0 {
-                    return Err(refused(&"no node has a weight above 0"));
+                    return Err(invalid_ring(&"no node has a weight above 0"));
                 }
                 Ok(Self::Ring(Box::new(ring)))
             }
@@ -119,48 +120,50 @@ impl Owners {
 
 /// Prints the owner of each key on standard input.
 pub(crate) fn run(arguments: &OwnerArguments, format: Format) -> Result<Outcome, Failure> {
-    let owners = Owners::of(arguments)?;
-    let mut keys = Keys::new(io::stdin().lock());
+    let owners = AnyRing::new(arguments)?;
+    let mut keys = KeyReader::new(io::stdin().lock());
     let mut out = BufWriter::new(io::stdout().lock());
-    let told = tell(&owners, &mut keys, &mut out, format);
+    let written = write_owners(&owners, &mut keys, &mut out, format);
     // Results from before an input error are still valid, so flush them.
-    let flushed = out.flush().map_err(Stop::Output);
-    match told.and(flushed) {
+    let flushed = out.flush().map_err(LookupError::Output);
+    match written.and(flushed) {
         Ok(()) => Ok(Outcome::Done),
         // A closed pipe, as with `head`, is not an error.
-        Err(Stop::Output(error)) if error.kind() == ErrorKind::BrokenPipe => Ok(Outcome::Done),
-        Err(Stop::Output(error)) => {
+        Err(LookupError::Output(error)) if error.kind() == ErrorKind::BrokenPipe => {
+            Ok(Outcome::Done)
+        }
+        Err(LookupError::Output(error)) => {
             Err(Failure::new(Kind::Other, "cannot write to standard output").cause(error))
         }
-        Err(Stop::Input(failure)) => Err(failure),
+        Err(LookupError::Input(failure)) => Err(failure),
     }
 }
 
 /// An error that ends the lookup before the end of the input.
-enum Stop {
+enum LookupError {
     Input(Failure),
     Output(io::Error),
 }
 
-fn tell<R: io::Read>(
-    owners: &Owners,
-    keys: &mut Keys<R>,
+fn write_owners<R: io::Read>(
+    owners: &AnyRing,
+    keys: &mut KeyReader<R>,
     out: &mut impl Write,
     format: Format,
-) -> Result<(), Stop> {
+) -> Result<(), LookupError> {
     loop {
-        if keys.would_wait() {
+        if keys.may_block() {
             // Flush before blocking, in case the caller waits for each result before sending the
             // next key.
-            out.flush().map_err(Stop::Output)?;
+            out.flush().map_err(LookupError::Output)?;
         }
-        let Some((line, key)) = keys.next().map_err(Stop::Input)? else { return Ok(()) };
+        let Some((line, key)) = keys.next().map_err(LookupError::Input)? else { return Ok(()) };
         let Some(owner) = owners.owner(key) else {
             let message = format!("line {line}: an empty key has no owner");
             let cause = "nginx uses round-robin for requests without a key";
-            return Err(Stop::Input(Failure::new(Kind::Other, message).cause(cause)));
+            return Err(LookupError::Input(Failure::new(Kind::Other, message).cause(cause)));
         };
-        write_owner(out, key, owner, format).map_err(Stop::Output)?;
+        write_owner(out, key, owner, format).map_err(LookupError::Output)?;
     }
 }
 
@@ -178,19 +181,19 @@ fn write_owner(out: &mut impl Write, key: &[u8], owner: &str, format: Format) ->
 }
 
 /// Reads one key per line, reusing one buffer.
-struct Keys<R> {
+struct KeyReader<R> {
     input: BufReader<R>,
     line: Vec<u8>,
     number: u64,
 }
 
-impl<R: io::Read> Keys<R> {
+impl<R: io::Read> KeyReader<R> {
     fn new(input: R) -> Self {
         Self { input: BufReader::with_capacity(1 << 16, input), line: Vec::new(), number: 0 }
     }
 
     /// Returns whether the read buffer is empty, so that the next read may block.
-    fn would_wait(&self) -> bool {
+    fn may_block(&self) -> bool {
         self.input.buffer().is_empty()
     }
 
@@ -240,7 +243,7 @@ mod tests {
     use super::*;
 
     fn keys(input: &[u8]) -> Vec<(u64, Vec<u8>)> {
-        let mut keys = Keys::new(input);
+        let mut keys = KeyReader::new(input);
         let mut found = Vec::new();
         while let Some((number, key)) = keys.next().expect("short lines") {
             found.push((number, key.to_vec()));
@@ -258,26 +261,26 @@ mod tests {
     }
 
     #[test]
-    fn a_line_has_a_longest_length() {
+    fn a_key_has_a_maximum_length() {
         let mut long = vec![b'x'; KEY_BYTES_MAX];
         assert_eq!(keys(&long)[0].1.len(), KEY_BYTES_MAX);
         long.extend(b"\r\n");
         assert_eq!(keys(&long), [(1, long[..KEY_BYTES_MAX].to_vec())]);
         long.insert(0, b'x');
-        let failure = Keys::new(&long[..]).next().map(|_| ()).expect_err("one byte too many");
+        let failure = KeyReader::new(&long[..]).next().map(|_| ()).expect_err("one byte too many");
         assert!(failure.message.contains("line 1"), "{failure:?}");
     }
 
     #[test]
     fn every_format_of_the_crate_has_a_name_here() {
-        let mut foreign: Vec<ServerFormat> =
-            Points::value_variants().iter().filter_map(|points| points.foreign()).collect();
-        foreign.sort();
-        assert_eq!(foreign, ServerFormat::ALL);
-        for points in Points::value_variants() {
+        let mut third_party: Vec<ServerFormat> =
+            RingFormat::value_variants().iter().filter_map(|points| points.third_party()).collect();
+        third_party.sort();
+        assert_eq!(third_party, ServerFormat::ALL);
+        for points in RingFormat::value_variants() {
             let name =
                 points.to_possible_value().expect("no format is hidden").get_name().to_owned();
-            let expected = points.foreign().map_or("althing", ServerFormat::name);
+            let expected = points.third_party().map_or("althing", ServerFormat::name);
             assert_eq!(name, expected);
         }
     }

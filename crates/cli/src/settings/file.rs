@@ -5,7 +5,7 @@ use std::path::Path;
 
 use toml::{Table, Value};
 
-use super::nearest::nearest;
+use super::suggest::suggest;
 use super::table::SETTINGS;
 use crate::failure::Failure;
 use crate::input;
@@ -23,11 +23,11 @@ pub(super) fn read(path: &Path) -> Result<BTreeMap<&'static str, String>, Failur
     }
     let mut settings = BTreeMap::new();
     for (key, value) in table {
-        let (key, words) = entry(&key, value).map_err(|failure| Failure {
+        let (key, values) = entry(&key, value).map_err(|failure| Failure {
             message: format!("{name}: {}", failure.message),
             ..failure
         })?;
-        if settings.insert(key, words).is_some() {
+        if settings.insert(key, values).is_some() {
             return Err(Failure::usage(format!("{name}: `{key}` is set twice")).hint("remove one"));
         }
     }
@@ -67,12 +67,12 @@ fn entry(key: &str, value: Value) -> Result<(&'static str, String), Failure> {
     let Some(known) = setting(key) else {
         let keys = SETTINGS.map(|setting| setting.key);
         let failure = Failure::usage(format!("there is no setting `{key}`"));
-        return Err(match nearest(key, &keys) {
+        return Err(match suggest(key, &keys) {
             Some(near) => failure.hint(format!("did you mean `{near}`?")),
             None => failure.hint(format!("the settings are {}", keys.join(", "))),
         });
     };
-    let words = match (known, value) {
+    let values = match (known, value) {
         (_, Value::String(text)) => Some(text),
         (_, Value::Integer(number)) => Some(number.to_string()),
         (_, Value::Boolean(flag)) => Some(flag.to_string()),
@@ -81,11 +81,12 @@ fn entry(key: &str, value: Value) -> Result<(&'static str, String), Failure> {
             items.map(|items| items.join(","))
         }
         ("initial-cluster", Value::Table(members)) => {
-            Some(members.into_iter().map(member).collect::<Result<Vec<_>, _>>()?.join(","))
+            let members = members.into_iter().map(|(name, address)| parse_member(&name, address));
+            Some(members.collect::<Result<Vec<_>, _>>()?.join(","))
         }
         _ => None,
     };
-    words.map(|words| (known, words)).ok_or_else(|| {
+    values.map(|values| (known, values)).ok_or_else(|| {
         let expected = match known {
             "initial-cluster" => "a string, an array of strings, or a table of names and addresses",
             "join" | "cors" => "a string or an array of strings",
@@ -96,7 +97,7 @@ fn entry(key: &str, value: Value) -> Result<(&'static str, String), Failure> {
 }
 
 /// Converts one entry of the table `[initial-cluster]` to `NAME=HOST:PORT`.
-fn member((name, address): (String, Value)) -> Result<String, Failure> {
+fn parse_member(name: &str, address: Value) -> Result<String, Failure> {
     if setting(&name.replace('_', "-")).is_some() {
         return Err(Failure::usage(format!("the setting `{name}` is below [initial-cluster]"))
             .cause("each line below that heading names a member")

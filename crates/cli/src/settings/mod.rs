@@ -5,11 +5,11 @@
 
 mod file;
 mod layers;
-mod nearest;
 pub(crate) mod read_lease;
 mod retention;
 mod security;
 mod size;
+mod suggest;
 mod table;
 mod tokens;
 
@@ -25,7 +25,7 @@ use serde_json::{Map, json};
 
 use self::layers::Layers;
 pub(crate) use self::security::Security;
-use self::table::{SETTINGS, Words};
+use self::table::{FlagValues, SETTINGS};
 pub(crate) use self::tokens::Tokens;
 use crate::client::Address;
 use crate::duration;
@@ -51,7 +51,7 @@ Examples:
   althing serve --config /etc/althing.toml --check")]
 pub(crate) struct ServeArguments {
     #[command(flatten)]
-    words: Words,
+    values: FlagValues,
     /// TOML config file
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -114,7 +114,7 @@ pub(crate) fn resolve(
 ) -> Result<Option<Settings>, Failure> {
     let layers = Layers::read(arguments, |variable| std::env::var(variable).ok())?;
     let settings = Settings::new(&layers)?;
-    settings.warn_of_missing_units();
+    settings.warn_about_missing_units();
     if arguments.check {
         return show(&settings, &layers, format).map(|()| None);
     }
@@ -125,35 +125,37 @@ impl Settings {
     fn new(layers: &Layers) -> Result<Self, Failure> {
         let listen_client: Address = layers.get("listen-client", str::parse)?;
         let listen_peer: Address = layers.get("listen-peer", str::parse)?;
-        let name: String = layers.get("name", word)?;
+        let name: String = layers.get("name", parse_name)?;
         let advertise_peer = layers.find("advertise-peer", str::parse)?;
         let advertise_peer: Address = advertise_peer.unwrap_or_else(|| listen_peer.clone());
-        let join = layers.find("join", addresses)?.unwrap_or_default();
+        let join = layers.find("join", parse_peers)?.unwrap_or_default();
         let alone = || match &join[..] {
             [] => BTreeMap::from([(name.clone(), advertise_peer.clone())]),
             _ => BTreeMap::new(),
         };
         let settings = Self {
-            data: layers.find("data", folder)?.unwrap_or_else(|| format!("{name}.althing").into()),
+            data: layers
+                .find("data", parse_path)?
+                .unwrap_or_else(|| format!("{name}.althing").into()),
             advertise_client: layers
                 .find("advertise-client", str::parse)?
                 .unwrap_or_else(|| listen_client.clone()),
-            initial_cluster: layers.find("initial-cluster", cluster)?.unwrap_or_else(alone),
+            initial_cluster: layers.find("initial-cluster", parse_cluster)?.unwrap_or_else(alone),
             join,
             advertise_peer,
-            cluster_token: layers.get("cluster-token", word)?,
+            cluster_token: layers.get("cluster-token", parse_name)?,
             consensus: layers.get("consensus", |text| input::normalize(text).parse())?,
-            write_quorum: layers.get("write-quorum", write_quorum)?,
+            write_quorum: layers.get("write-quorum", parse_write_quorum)?,
             election_timeout: layers.get("election-timeout", duration::parse_etcd_timer)?,
             heartbeat_interval: layers.get("heartbeat-interval", duration::parse_etcd_timer)?,
             lease_drift: layers.get("read-lease", read_lease::parse)?,
             quota: layers.get("quota", size::parse)?,
             retention: layers.get("retention", retention::parse)?,
-            snapshot_entries: layers.get("snapshot-entries", count)?,
+            snapshot_entries: layers.get("snapshot-entries", parse_count)?,
             corrupt_check_time: layers.get("corrupt-check-time", duration::parse)?,
             tokens: layers.get("auth-token", tokens::parse)?,
-            audit_log: layers.find("audit-log", folder)?,
-            cors: layers.find("cors", origins)?.unwrap_or_default(),
+            audit_log: layers.find("audit-log", parse_path)?,
+            cors: layers.find("cors", parse_origins)?.unwrap_or_default(),
             listen_metrics: layers.find("listen-metrics", str::parse)?,
             security: Security::read(layers)?,
             name,
@@ -164,7 +166,7 @@ impl Settings {
     }
 
     /// Warns about valid values that are so small that a unit is probably missing.
-    fn warn_of_missing_units(&self) {
+    fn warn_about_missing_units(&self) {
         if let bytes @ ..65_536 = self.quota {
             warn(&format!("quota is only {bytes} bytes; add a unit such as MiB or GiB"));
         }
@@ -215,7 +217,7 @@ impl Settings {
             }
             let hint =
                 "set --advertise-peer HOST:PORT to the address given to `althing member add`";
-            return can_be_found(&self.advertise_peer, hint);
+            return require_reachable(&self.advertise_peer, hint);
         }
         if !self.initial_cluster.contains_key(&self.name) {
             let names = Vec::from_iter(self.initial_cluster.keys().cloned());
@@ -227,7 +229,7 @@ impl Settings {
         for address in self.initial_cluster.values() {
             let hint = "set a reachable address with --advertise-peer HOST:PORT, or for each \
                         node in --initial-cluster";
-            can_be_found(address, hint)?;
+            require_reachable(address, hint)?;
         }
         let nodes = self.initial_cluster.len();
         if let Some(count) = self
@@ -247,13 +249,13 @@ impl Settings {
     }
 
     /// Returns each setting's key and its effective value in flag syntax.
-    fn words(&self) -> Vec<(&'static str, String)> {
+    fn values(&self) -> Vec<(&'static str, String)> {
         SETTINGS.iter().map(|setting| (setting.key, (setting.show)(self))).collect()
     }
 }
 
 /// Rejects a wildcard peer address, because the cluster stores it for other members to connect to.
-fn can_be_found(address: &Address, hint: &str) -> Result<(), Failure> {
+fn require_reachable(address: &Address, hint: &str) -> Result<(), Failure> {
     if !address.is_everywhere() {
         return Ok(());
     }
@@ -262,11 +264,11 @@ fn can_be_found(address: &Address, hint: &str) -> Result<(), Failure> {
         .hint(hint))
 }
 
-fn joined(addresses: &[Address]) -> String {
+fn join_addresses(addresses: &[Address]) -> String {
     addresses.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }
 
-fn addresses(text: &str) -> Result<Vec<Address>, String> {
+fn parse_peers(text: &str) -> Result<Vec<Address>, String> {
     // An empty list would make a joining node start a new cluster.
     if input::list(text).next().is_none() {
         return Err("expected at least one HOST:PORT".to_owned());
@@ -275,7 +277,7 @@ fn addresses(text: &str) -> Result<Vec<Address>, String> {
 }
 
 /// Parses the name of a node or a cluster.
-pub(crate) fn word(text: &str) -> Result<String, String> {
+pub(crate) fn parse_name(text: &str) -> Result<String, String> {
     if text.contains(is_unprintable) {
         return Err("expected a word without control or invisible characters".to_owned());
     }
@@ -285,33 +287,33 @@ pub(crate) fn word(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
-fn origins(text: &str) -> Result<AllowedOrigins, String> {
+fn parse_origins(text: &str) -> Result<AllowedOrigins, String> {
     let list = input::list(text).collect::<Vec<_>>().join(",");
     list.parse::<AllowedOrigins>().map_err(|error| error.to_string())
 }
 
-fn folder(text: &str) -> Result<PathBuf, String> {
+fn parse_path(text: &str) -> Result<PathBuf, String> {
     if text.is_empty() { Err("expected a folder".to_owned()) } else { Ok(text.into()) }
 }
 
-fn count(text: &str) -> Result<u64, String> {
+fn parse_count(text: &str) -> Result<u64, String> {
     let count = input::normalize(text).parse::<u64>().ok().filter(|count| *count > 0);
     count.ok_or_else(|| "expected an integer above zero".to_owned())
 }
 
-fn write_quorum(text: &str) -> Result<Option<NonZero<u8>>, String> {
+fn parse_write_quorum(text: &str) -> Result<Option<NonZero<u8>>, String> {
     if input::normalize(text) == "majority" {
         return Ok(None);
     }
     text.parse().map(Some).map_err(|_| "expected `majority` or a number of nodes".to_owned())
 }
 
-fn cluster(text: &str) -> Result<BTreeMap<String, Address>, String> {
+fn parse_cluster(text: &str) -> Result<BTreeMap<String, Address>, String> {
     let mut peers = BTreeMap::new();
     for part in input::list(text) {
         let (name, address) = input::pair(part)
             .ok_or_else(|| format!("`{part}` is not of the form NAME=HOST:PORT"))?;
-        let name = word(name).map_err(|_| format!("`{name}` is not a valid node name"))?;
+        let name = parse_name(name).map_err(|_| format!("`{name}` is not a valid node name"))?;
         let address = Address::peer(address)?;
         if let Some((other, _)) = peers.iter().find(|(_, known)| address.is_same(known)) {
             return Err(format!("{other} and {name} have the same address"));
@@ -324,22 +326,22 @@ fn cluster(text: &str) -> Result<BTreeMap<String, Address>, String> {
 }
 
 fn show(settings: &Settings, layers: &Layers, format: Format) -> Result<(), Failure> {
-    let words = settings.words();
+    let values = settings.values();
     let origin = |key: &str| layers.origin(key).to_string();
     match format {
         Format::Json => {
             let entry = |(key, value): &(&str, String)| {
                 ((*key).to_owned(), json!({ "value": value, "origin": origin(key) }))
             };
-            print_json(json!(words.iter().map(entry).collect::<Map<_, _>>()))
+            print_json(json!(values.iter().map(entry).collect::<Map<_, _>>()))
         }
         Format::Raw => {
             let line = |(key, value): &(&str, String)| format!("{key}\t{value}\t{}\n", origin(key));
-            print(words.iter().map(line).collect::<String>().as_bytes())
+            print(values.iter().map(line).collect::<String>().as_bytes())
         }
         Format::Table => {
             let mut table = output::table(&["setting", "value", "origin"]);
-            for (key, value) in words {
+            for (key, value) in values {
                 table.add_row([key, &value, &origin(key)]);
             }
             print(output::table_text(&table).as_bytes())

@@ -3,21 +3,21 @@
 use crate::input;
 
 /// The drift in ppm that `on` assumes: 1%, twenty times the maximum slew rate of NTP.
-const DRIFT_USUAL: u32 = 10_000;
+const DRIFT_DEFAULT_PPM: u32 = 10_000;
 /// Maximum drift in ppm. With more, a lease would expire between two heartbeats.
-const DRIFT_MAX: u32 = 500_000;
+const DRIFT_MAX_PPM: u32 = 500_000;
 
 /// Returns the drift in ppm, or `None` if lease reads are off.
 pub(crate) fn parse(text: &str) -> Result<Option<u32>, String> {
     let text = input::normalize(text);
     match &*text {
         "off" => return Ok(None),
-        "on" => return Ok(Some(DRIFT_USUAL)),
+        "on" => return Ok(Some(DRIFT_DEFAULT_PPM)),
         _ => {}
     }
-    let drift = text.parse().ok().filter(|drift| (1..=DRIFT_MAX).contains(drift));
+    let drift = text.parse().ok().filter(|drift| (1..=DRIFT_MAX_PPM).contains(drift));
     drift.map(Some).ok_or_else(|| {
-        format!("expected off, on, or the maximum clock drift in ppm, 1 to {DRIFT_MAX}")
+        format!("expected off, on, or the maximum clock drift in ppm, 1 to {DRIFT_MAX_PPM}")
     })
 }
 

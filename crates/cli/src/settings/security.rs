@@ -95,8 +95,9 @@ impl Security {
                  --insecure",
             );
         }
-        let knows_clients = self.client_authorities.is_some() || self.root_password.is_some();
-        if !client.is_loopback() && !knows_clients {
+        let authenticates_clients =
+            self.client_authorities.is_some() || self.root_password.is_some();
+        if !client.is_loopback() && !authenticates_clients {
             return refused(
                 client,
                 "clients are not authenticated",
@@ -117,8 +118,9 @@ impl Security {
     fn check_pairs(&self) -> Result<(), Failure> {
         let has_identity = self.certificate.is_some() && self.key.is_some();
         let has_peer_identity = self.peer_certificate.is_some() && self.peer_key.is_some();
-        let missing = |what: &str, whose: &str| {
-            Err(Failure::usage(format!("{what} is missing")).cause(format!("{whose} needs it")))
+        let missing = |what: &str, required_by: &str| {
+            Err(Failure::usage(format!("{what} is missing"))
+                .cause(format!("{required_by} needs it")))
         };
         match (&self.certificate, &self.key) {
             (Some(_), None) => return missing("--tls-key", "--tls-cert"),

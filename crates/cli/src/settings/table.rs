@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches};
 
-use super::{Settings, joined, read_lease, retention};
+use super::{Settings, join_addresses, read_lease, retention};
 use crate::duration;
 
 /// The definition of one setting.
@@ -34,7 +34,7 @@ pub(super) const SETTINGS: [Setting; 31] = [
     setting("name", "NAME", "Name of this node, as listed in --initial-cluster", |it| {
         it.name.clone()
     })
-    .or("default"),
+    .with_default("default"),
     setting(
         "data",
         "FOLDER",
@@ -44,11 +44,11 @@ pub(super) const SETTINGS: [Setting; 31] = [
     setting("listen-client", "HOST:PORT", "Address to listen on for clients", |it| {
         it.listen_client.to_string()
     })
-    .or("127.0.0.1:2379"),
+    .with_default("127.0.0.1:2379"),
     setting("listen-peer", "HOST:PORT", "Address to listen on for peers", |it| {
         it.listen_peer.to_string()
     })
-    .or("127.0.0.1:2380"),
+    .with_default("127.0.0.1:2380"),
     setting(
         "listen-metrics",
         "HOST:PORT",
@@ -77,7 +77,7 @@ pub(super) const SETTINGS: [Setting; 31] = [
         "HOST:PORT,..",
         "Peer addresses of a running cluster to join, after `althing member add`. Keep it on \
          restarts; initial members keep --initial-cluster instead",
-        |it| joined(&it.join),
+        |it| join_addresses(&it.join),
     )
     .under(CLUSTER),
     setting(
@@ -92,7 +92,7 @@ pub(super) const SETTINGS: [Setting; 31] = [
         "Cluster name, which keeps nodes of different clusters apart",
         |it| it.cluster_token.clone(),
     )
-    .or("althing-cluster")
+    .with_default("althing-cluster")
     .under(CLUSTER),
     setting(
         "consensus",
@@ -101,7 +101,7 @@ pub(super) const SETTINGS: [Setting; 31] = [
          be changed later",
         |it| it.consensus.to_string(),
     )
-    .or("raft")
+    .with_default("raft")
     .under(CLUSTER),
     setting(
         "write-quorum",
@@ -111,7 +111,7 @@ pub(super) const SETTINGS: [Setting; 31] = [
          changed later",
         |it| it.write_quorum.map_or_else(|| "majority".to_owned(), |count| count.to_string()),
     )
-    .or("majority")
+    .with_default("majority")
     .under(CLUSTER),
     setting(
         "election-timeout",
@@ -120,12 +120,12 @@ pub(super) const SETTINGS: [Setting; 31] = [
          intervals",
         |it| duration::show(it.election_timeout),
     )
-    .or("1s")
+    .with_default("1s")
     .under(CLUSTER),
     setting("heartbeat-interval", "TIME", "Interval between the leader's heartbeats", |it| {
         duration::show(it.heartbeat_interval)
     })
-    .or("100ms")
+    .with_default("100ms")
     .under(CLUSTER),
     setting(
         "read-lease",
@@ -135,12 +135,12 @@ pub(super) const SETTINGS: [Setting; 31] = [
          more or a machine is suspended",
         |it| read_lease::show(it.lease_drift),
     )
-    .or("off")
+    .with_default("off")
     .under(CLUSTER),
     setting("quota", "SIZE", "Store size above which writes are rejected", |it| {
         it.quota.to_string()
     })
-    .or("2GiB")
+    .with_default("2GiB")
     .under(STORAGE),
     setting(
         "retention",
@@ -148,17 +148,17 @@ pub(super) const SETTINGS: [Setting; 31] = [
         "History kept by automatic compaction: a duration, a number of revisions, or `all`",
         |it| retention::show(it.retention),
     )
-    .or("1h")
+    .with_default("1h")
     .under(STORAGE),
     setting("snapshot-entries", "COUNT", "Number of log entries between snapshots", |it| {
         it.snapshot_entries.to_string()
     })
-    .or("1000000")
+    .with_default("1000000")
     .under(STORAGE),
     setting("corrupt-check-time", "TIME", "How often nodes compare their data", |it| {
         duration::show(it.corrupt_check_time)
     })
-    .or("10m")
+    .with_default("10m")
     .under(STORAGE),
     setting(
         "auth-token",
@@ -168,7 +168,7 @@ pub(super) const SETTINGS: [Setting; 31] = [
          `ttl=TIME` sets the token lifetime",
         |it| it.tokens.show(),
     )
-    .or("simple,ttl=5m")
+    .with_default("simple,ttl=5m")
     .under(ACCESS),
     setting(
         "root-password-file",
@@ -223,7 +223,7 @@ pub(super) const SETTINGS: [Setting; 31] = [
             |it| it.security.is_insecure.to_string(),
         )
     }
-    .or("false"),
+    .with_default("false"),
 ];
 
 const fn setting(
@@ -249,7 +249,7 @@ impl Setting {
         Self { heading, ..self }
     }
 
-    const fn or(self, default: &'static str) -> Self {
+    const fn with_default(self, default: &'static str) -> Self {
         Self { default: Some(default), ..self }
     }
 
@@ -275,9 +275,9 @@ impl Setting {
 
 /// The unparsed values of the settings given as flags, by key.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Words(pub(super) BTreeMap<&'static str, String>);
+pub(super) struct FlagValues(pub(super) BTreeMap<&'static str, String>);
 
-impl Args for Words {
+impl Args for FlagValues {
     fn augment_args(command: Command) -> Command {
         command.args(SETTINGS.iter().map(Setting::argument))
     }
@@ -287,7 +287,7 @@ impl Args for Words {
     }
 }
 
-impl FromArgMatches for Words {
+impl FromArgMatches for FlagValues {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let word = |key: &'static str| Some((key, matches.get_one::<String>(key)?.clone()));
         Ok(Self(SETTINGS.iter().filter_map(|setting| word(setting.key)).collect()))

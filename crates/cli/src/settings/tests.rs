@@ -27,7 +27,7 @@ fn file(text: &str) -> tempfile::NamedTempFile {
     file
 }
 
-fn refusal(arguments: &[&str], environment: &[(&str, &str)]) -> String {
+fn error_text(arguments: &[&str], environment: &[(&str, &str)]) -> String {
     let failure = resolve(arguments, environment).expect_err("the settings are invalid");
     assert_eq!(failure.kind, Kind::Usage);
     let parts = [Some(failure.message), failure.cause, failure.hint];
@@ -35,10 +35,10 @@ fn refusal(arguments: &[&str], environment: &[(&str, &str)]) -> String {
 }
 
 #[test]
-fn nothing_said_is_one_node_on_loopback() {
+fn the_default_is_one_node_on_loopback() {
     let (settings, layers) = resolve(&[], &[]).expect("the defaults are valid");
     assert_eq!(
-        settings.words().into_iter().map(|(_, value)| value).collect::<Vec<_>>(),
+        settings.values().into_iter().map(|(_, value)| value).collect::<Vec<_>>(),
         [
             "default",
             "default.althing",
@@ -73,13 +73,13 @@ fn nothing_said_is_one_node_on_loopback() {
             "false",
         ]
     );
-    for (key, _) in settings.words() {
+    for (key, _) in settings.values() {
         assert_eq!(layers.origin(key).to_string(), "default");
     }
 }
 
 #[test]
-fn a_flag_counts_before_the_environment_before_the_file_before_the_default() {
+fn flags_override_the_environment_the_file_and_the_default() {
     let file = file("quota = 7\nsnapshot-entries = 7\nelection-timeout = '7s'\n");
     let path = file.path().to_str().expect("the path is UTF-8");
     let environment = [("ALTHING_QUOTA", "8"), ("ALTHING_SNAPSHOT_ENTRIES", "8")];
@@ -99,7 +99,7 @@ fn a_flag_counts_before_the_environment_before_the_file_before_the_default() {
 }
 
 #[test]
-fn the_environment_can_name_the_file_and_an_empty_variable_says_nothing() {
+fn the_environment_can_name_the_file_and_empty_variables_are_ignored() {
     let file = file("name = 'a'\n");
     let path = file.path().to_str().expect("the path is UTF-8");
     let environment = [("ALTHING_CONFIG", path), ("ALTHING_NAME", "")];
@@ -131,14 +131,14 @@ fn a_wrong_file_is_refused_with_the_key_and_the_nearest_one() {
     ] {
         let file = file(text);
         let path = file.path().to_str().expect("the path is UTF-8");
-        let refusal = refusal(&["--config", path], &[]);
-        assert!(refusal.contains(expected), "{text:?}: {refusal}");
+        let error_text = error_text(&["--config", path], &[]);
+        assert!(error_text.contains(expected), "{text:?}: {error_text}");
     }
-    assert!(refusal(&["--config", "/no/such/file"], &[]).contains("/no/such/file"));
+    assert!(error_text(&["--config", "/no/such/file"], &[]).contains("/no/such/file"));
 }
 
 #[test]
-fn wrong_words_are_refused_with_their_origin() {
+fn errors_name_the_source_of_an_invalid_value() {
     for (arguments, environment, expected) in [
         (&["--quota", "much"][..], &[][..], "quota cannot be `much` (flag --quota)"),
         (&[], &[("ALTHING_QUOTA", "much")], "(environment ALTHING_QUOTA)"),
@@ -160,15 +160,15 @@ fn wrong_words_are_refused_with_their_origin() {
         (&["--write-quorum", "2", "--join", "h:1"], &[], "cannot set the write quorum"),
         (&["--read-lease", "yes"], &[], "expected off, on, or the maximum clock drift"),
     ] {
-        let refusal = refusal(arguments, environment);
-        assert!(refusal.contains(expected), "{arguments:?}: {refusal}");
+        let error_text = error_text(arguments, environment);
+        assert!(error_text.contains(expected), "{arguments:?}: {error_text}");
     }
     let everywhere = ["--listen-client", "0.0.0.0:1", "--advertise-client", "h:1", "--insecure"];
     resolve(&everywhere, &[]).expect("the advertised address is not a wildcard");
 }
 
 #[test]
-fn other_machines_are_listened_to_under_tls_and_if_it_is_known_who_is_there() {
+fn listening_beyond_loopback_needs_tls_and_authentication() {
     let away = ["--listen-client", "10.0.0.1:1", "--listen-peer", "10.0.0.1:2"];
     let tls = [&away[..], &["--tls-cert", "c", "--tls-key", "k"]].concat();
     let known = [&tls[..], &["--client-ca", "a"]].concat();
@@ -186,8 +186,8 @@ fn other_machines_are_listened_to_under_tls_and_if_it_is_known_who_is_there() {
         (&["--crl", "r"], "--client-ca or --peer-ca is missing"),
         (&["--insecure", "perhaps"], "expected true or false"),
     ] {
-        let refusal = refusal(arguments, &[]);
-        assert!(refusal.contains(expected), "{arguments:?}: {refusal}");
+        let error_text = error_text(arguments, &[]);
+        assert!(error_text.contains(expected), "{arguments:?}: {error_text}");
     }
     let (settings, _) = resolve(&whole, &[]).expect("the TLS settings are complete");
     let (client, peer) = (settings.security.client(), settings.security.peer());
@@ -201,14 +201,14 @@ fn other_machines_are_listened_to_under_tls_and_if_it_is_known_who_is_there() {
 }
 
 #[test]
-fn a_node_founds_a_cluster_or_joins_one() {
+fn a_node_bootstraps_a_cluster_or_joins_one() {
     let join = ["--name", "n4", "--join", "a:1,b:2", "--listen-peer", "0.0.0.0:3", "--insecure"];
     let (settings, _) = resolve(&[&join[..], &["--advertise-peer", "c:3"]].concat(), &[])
         .expect("the advertised address is not a wildcard");
     assert_eq!(settings.initial_cluster.len(), 0, "a joining node has no initial cluster");
-    assert_eq!(joined(&settings.join), "a:1,b:2");
-    assert!(refusal(&join, &[]).contains("--advertise-peer"), "a wildcard address is rejected");
-    let both = refusal(&["--join", "a:1"], &[("ALTHING_INITIAL_CLUSTER", "default=b:1")]);
+    assert_eq!(join_addresses(&settings.join), "a:1,b:2");
+    assert!(error_text(&join, &[]).contains("--advertise-peer"), "a wildcard address is rejected");
+    let both = error_text(&["--join", "a:1"], &[("ALTHING_INITIAL_CLUSTER", "default=b:1")]);
     assert!(both.contains("cannot both bootstrap"), "{both}");
 }
 

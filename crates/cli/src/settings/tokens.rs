@@ -13,25 +13,25 @@ use crate::input;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Tokens {
     /// Opaque tokens that expire `ttl` after their last use.
-    Simple { time: Duration },
+    Simple { ttl: Duration },
     /// JWTs signed by `method` with the key in the file `key`. They expire `ttl` after being
     /// issued.
-    Jwt { method: String, key: PathBuf, time: Duration },
+    Jwt { method: String, key: PathBuf, ttl: Duration },
 }
 
 /// The default token lifetime, the same as etcd's.
-const TIME: Duration = Duration::from_secs(300);
+const TTL_DEFAULT: Duration = Duration::from_secs(300);
 
 /// Parses the token type and its comma-separated options.
 pub(super) fn parse(text: &str) -> Result<Tokens, String> {
     let mut parts = input::list(text);
     let kind = &*input::normalize(parts.next().unwrap_or_default());
-    let (mut method, mut key, mut time) = (None, None, TIME);
+    let (mut method, mut key, mut ttl) = (None, None, TTL_DEFAULT);
     for part in parts {
         let (name, text) = input::pair(part).unwrap_or((part, ""));
         match &*input::normalize(name) {
             "ttl" => {
-                time = duration::parse(text)
+                ttl = duration::parse(text)
                     .map_err(|_| "ttl must be a duration such as 5m".to_owned())?;
             }
             "sign-method" if kind == "jwt" => {
@@ -41,12 +41,12 @@ pub(super) fn parse(text: &str) -> Result<Tokens, String> {
             _ => return Err(format!("`{name}` is not an option of {kind} tokens")),
         }
     }
-    if time < Duration::from_secs(1) {
+    if ttl < Duration::from_secs(1) {
         return Err("ttl must be at least 1s".to_owned());
     }
     match (kind, method, key) {
-        ("simple", ..) => Ok(Tokens::Simple { time }),
-        ("jwt", Some(method), Some(key)) => Ok(Tokens::Jwt { method, key, time }),
+        ("simple", ..) => Ok(Tokens::Simple { ttl }),
+        ("jwt", Some(method), Some(key)) => Ok(Tokens::Jwt { method, key, ttl }),
         ("jwt", ..) => Err("expected jwt,sign-method=METHOD,priv-key=FILE[,ttl=TIME]".to_owned()),
         _ => Err("expected simple[,ttl=TIME], or jwt and its options".to_owned()),
     }
@@ -56,10 +56,10 @@ impl Tokens {
     /// Formats the setting in a form that [`parse`] accepts.
     pub(super) fn show(&self) -> String {
         match self {
-            Self::Simple { time } => format!("simple,ttl={}", duration::show(*time)),
-            Self::Jwt { method, key, time } => {
-                let (key, time) = (key.display(), duration::show(*time));
-                format!("jwt,sign-method={method},priv-key={key},ttl={time}")
+            Self::Simple { ttl } => format!("simple,ttl={}", duration::show(*ttl)),
+            Self::Jwt { method, key, ttl } => {
+                let (key, ttl) = (key.display(), duration::show(*ttl));
+                format!("jwt,sign-method={method},priv-key={key},ttl={ttl}")
             }
         }
     }
@@ -70,14 +70,14 @@ impl Tokens {
     /// Fails if the key is unreadable or does not match the signing method.
     pub(crate) fn settings(&self) -> Result<TokenSettings, Failure> {
         Ok(match self {
-            Self::Simple { time } => TokenSettings::Simple { time: *time },
-            Self::Jwt { method, key, time } => {
+            Self::Simple { ttl } => TokenSettings::Simple { time: *ttl },
+            Self::Jwt { method, key, ttl } => {
                 let key = JwtKey::read(method, key).map_err(|error| {
                     Failure::new(Kind::Usage, "cannot load the key of --auth-token")
                         .cause(error)
                         .hint("EdDSA, ES256 and RS256 take a private key in PEM, HS256 a secret")
                 })?;
-                TokenSettings::Jwt { key, time: *time }
+                TokenSettings::Jwt { key, time: *ttl }
             }
         })
     }
@@ -94,7 +94,7 @@ mod tests {
         {
             assert_eq!(parse(text).map(|tokens| tokens.show()), Ok(text.to_owned()));
         }
-        assert_eq!(parse("simple"), Ok(Tokens::Simple { time: TIME }));
+        assert_eq!(parse("simple"), Ok(Tokens::Simple { ttl: TTL_DEFAULT }));
         for text in ["", "none", "jwt", "jwt,sign-method=ES256", "simple,ttl=0s", "simple,x=1"] {
             assert!(parse(text).is_err(), "{text}");
         }

@@ -16,7 +16,7 @@ use clap::Args;
 use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 
 use self::report::{Report, cpu_time, show};
-use crate::Outcome as Ending;
+use crate::Outcome as CommandOutcome;
 use crate::duration;
 use crate::failure::{Failure, Kind};
 use crate::input;
@@ -78,9 +78,9 @@ impl FromStr for Seeds {
 }
 
 /// From this number of runs on, every fault and recovery branch must be reached.
-const COVERED_BY: u64 = 10_000;
+const FULL_COVERAGE_RUNS: u64 = 10_000;
 /// Maximum number of runs spent on minimizing the faults of a failed seed.
-const MINIMISING_LIVES: u32 = 1_000;
+const MINIMISE_RUNS_MAX: u32 = 1_000;
 
 fn after_help() -> String {
     let names: Vec<&str> = Fault::ALL.iter().map(|fault| fault.name()).collect();
@@ -126,11 +126,11 @@ fn parse_request_rate(text: &str) -> Result<NonZero<u32>, String> {
 }
 
 /// Maximum number of failed runs whose trace is printed.
-const TOLD_MAX: usize = 3;
+const PRINTED_FAILURES_MAX: usize = 3;
 
 /// Runs the simulations and prints the report. Fails on a violation or on required coverage that is
 /// missing.
-pub(crate) fn run(arguments: &SimArguments, format: Format) -> Result<Ending, Failure> {
+pub(crate) fn run(arguments: &SimArguments, format: Format) -> Result<CommandOutcome, Failure> {
     let Seeds(seeds) = &arguments.seeds;
     let options = Options {
         consensus: if arguments.protocol == "paxos" { Consensus::Paxos } else { Consensus::Raft },
@@ -148,48 +148,49 @@ pub(crate) fn run(arguments: &SimArguments, format: Format) -> Result<Ending, Fa
         arguments.jobs.or_else(|| thread::available_parallelism().ok()).map_or(1, NonZero::get);
     let bar = progress(seeds.end() - seeds.start() + 1);
     let interruption = Interruption::listen()?;
-    let report = live_all(seeds.clone(), &options, jobs, &bar, &interruption);
+    let report = run_seeds(seeds.clone(), &options, jobs, &bar, &interruption);
     bar.finish_and_clear();
 
     let cpu = cpu_time();
     show(&report, &options, cpu, format)?;
     let interrupted = interruption.finish();
     if !report.summary.failed.is_empty() {
-        return Err(went_wrong(&report, &options, interrupted.is_none()));
+        return Err(report_failures(&report, &options, interrupted.is_none()));
     }
-    if let Some(ending) = interrupted {
-        return Ok(ending);
+    if let Some(outcome) = interrupted {
+        return Ok(outcome);
     }
-    let is_demanded = report.summary.seeds >= COVERED_BY && options.faults == FaultSet::ALL;
+    let is_coverage_required =
+        report.summary.seeds >= FULL_COVERAGE_RUNS && options.faults == FaultSet::ALL;
     let missing: Vec<String> = report.summary.missing(&options).map(|it| it.to_string()).collect();
-    if missing.is_empty() || !(arguments.coverage || is_demanded) {
-        return Ok(Ending::Done);
+    if missing.is_empty() || !(arguments.coverage || is_coverage_required) {
+        return Ok(CommandOutcome::Done);
     }
-    let lives = report.summary.seeds;
-    Err(Failure::new(Kind::Other, format!("coverage is incomplete after {lives} runs"))
+    let runs = report.summary.seeds;
+    Err(Failure::new(Kind::Other, format!("coverage is incomplete after {runs} runs"))
         .cause(format!("never reached: {}", missing.join(", ")))
         .hint("full coverage takes about 10000 runs"))
 }
 
 /// Prints the traces of the first failed runs and, if `minimises` is set, a minimized version of
 /// the first one. Returns the failure to report.
-fn went_wrong(report: &Report, options: &Options, minimises: bool) -> Failure {
-    for outcome in &report.told {
+fn report_failures(report: &Report, options: &Options, minimises: bool) -> Failure {
+    for outcome in &report.failed_runs {
         eprintln_quietly(&outcome.to_string());
     }
     let (seed, violation) = &report.summary.failed[0];
-    if minimises && let Some(least) = minimise(*seed, options, MINIMISING_LIVES) {
-        let count = least.injected_faults.len();
-        eprintln_quietly(&format!("\nseed {seed}, minimized to {count} faults:\n{least}"));
+    if minimises && let Some(minimised) = minimise(*seed, options, MINIMISE_RUNS_MAX) {
+        let count = minimised.injected_faults.len();
+        eprintln_quietly(&format!("\nseed {seed}, minimized to {count} faults:\n{minimised}"));
     }
-    let wrong = report.summary.failed.len();
-    Failure::new(Kind::Other, format!("{wrong} of {} runs failed", report.summary.seeds))
+    let failed = report.summary.failed.len();
+    Failure::new(Kind::Other, format!("{failed} of {} runs failed", report.summary.seeds))
         .cause(format!("seed {seed}: {violation}"))
-        .hint(format!("reproduce it with `{}`", again(*seed, options)))
+        .hint(format!("reproduce it with `{}`", reproduce_command(*seed, options)))
 }
 
 /// Returns the command that reproduces a run.
-fn again(seed: u64, options: &Options) -> String {
+fn reproduce_command(seed: u64, options: &Options) -> String {
     let mut command = format!("althing sim --seeds {seed}");
     if options.consensus == Consensus::Paxos {
         command.push_str(" --protocol paxos");
@@ -210,7 +211,7 @@ fn again(seed: u64, options: &Options) -> String {
 }
 
 /// Runs the seeds. An interruption abandons those in progress, because one can take minutes.
-fn live_all(
+fn run_seeds(
     seeds: RangeInclusive<u64>,
     options: &Options,
     jobs: usize,
@@ -245,8 +246,8 @@ fn live_all(
         bar.inc(1);
         report.summary.add(&outcome);
         report.trace ^= outcome.trace_hash.rotate_left((seed % 64) as u32);
-        if !outcome.is_clean() && report.told.len() < TOLD_MAX {
-            report.told.push(outcome);
+        if !outcome.is_clean() && report.failed_runs.len() < PRINTED_FAILURES_MAX {
+            report.failed_runs.push(outcome);
         }
     }
     report
@@ -275,13 +276,13 @@ mod tests {
         assert_eq!(range("42"), Ok(42..=42));
         assert_eq!(range("1..200"), Ok(1..=200));
         assert_eq!(range("1..=200"), Ok(1..=200));
-        for wrong in ["", "a", "5..4", "..", "1..x"] {
-            assert!(range(wrong).is_err(), "{wrong}");
+        for failed in ["", "a", "5..4", "..", "1..x"] {
+            assert!(range(failed).is_err(), "{failed}");
         }
     }
 
     #[test]
-    fn a_life_can_be_lived_again_as_it_was() {
+    fn the_reproduce_command_has_all_options() {
         let faults = FaultSet::NONE.with(Fault::Loss).with(Fault::Pause);
         let options = Options {
             consensus: Consensus::Paxos,
@@ -293,8 +294,8 @@ mod tests {
         };
         let expected = "althing sim --seeds 7 --protocol paxos --nodes 5 --faults loss,pause \
              --fault-duration 90s --request-rate 10";
-        assert_eq!(again(7, &options), expected);
-        assert_eq!(again(7, &Options::default()), "althing sim --seeds 7");
+        assert_eq!(reproduce_command(7, &options), expected);
+        assert_eq!(reproduce_command(7, &Options::default()), "althing sim --seeds 7");
     }
 
     #[test]

@@ -15,7 +15,7 @@ use crate::output::{self, Format, print, print_json, print_line};
 pub(super) struct Report {
     pub(super) summary: Summary,
     /// The first few failed runs, with their traces.
-    pub(super) told: Vec<Outcome>,
+    pub(super) failed_runs: Vec<Outcome>,
     /// A combination of all runs' trace hashes that does not depend on completion order.
     pub(super) trace: u64,
 }
@@ -33,12 +33,12 @@ pub(super) fn show(
     format: Format,
 ) -> Result<(), Failure> {
     /// Converts the speed-up over real time to cluster-years per CPU-hour.
-    const HOURS_A_YEAR: f64 = 8_766.0;
+    const HOURS_PER_YEAR: f64 = 8_766.0;
     let Report { summary, trace, .. } = report;
     let rate = summary.simulated.as_secs_f64() / cpu.as_secs_f64().max(1e-9);
-    let years = rate / HOURS_A_YEAR;
+    let years = rate / HOURS_PER_YEAR;
     let faults = summary.coverage.faults();
-    let faults_a_second = faults as f64 / summary.simulated.as_secs_f64().max(1e-9);
+    let faults_per_second = faults as f64 / summary.simulated.as_secs_f64().max(1e-9);
     if format == Format::Json {
         let faults = |is_fault: bool| -> BTreeMap<String, u64> {
             let marks = summary.coverage.iter().filter(|(mark, _)| mark.is_fault() == is_fault);
@@ -63,7 +63,7 @@ pub(super) fn show(
             "faults": faults(true),
             "branches": faults(false),
             "never_met": summary.missing(options).map(|mark| mark.to_string()).collect::<Vec<_>>(),
-            "faults_a_simulated_second": faults_a_second,
+            "faults_a_simulated_second": faults_per_second,
             "cpu_seconds": cpu.as_secs_f64(),
             "cluster_years_per_cpu_hour": years,
         }));
@@ -79,7 +79,7 @@ pub(super) fn show(
     print_line(format!(
         "{} runs, {} failed; {:.0} s simulated in {:.1} s of CPU ({rate:.0} times real time, \
          {years:.3} cluster-years per CPU-hour); {} messages, {} requests, {faults} faults, \
-         {faults_a_second:.1} per second, {} elections, {} commits; trace {trace:016x}",
+         {faults_per_second:.1} per second, {} elections, {} commits; trace {trace:016x}",
         summary.seeds,
         summary.failed.len(),
         summary.simulated.as_secs_f64(),

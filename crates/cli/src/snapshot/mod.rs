@@ -79,7 +79,7 @@ fn as_json(file: &str, summary: &BackupSummary) -> Value {
     })
 }
 
-fn no_backup(file: &Path, error: &BackupError) -> Failure {
+fn backup_failure(file: &Path, error: &BackupError) -> Failure {
     let failure = |message: String| Failure::new(Kind::Other, message).cause(error);
     let name = file.display();
     match error {
@@ -98,8 +98,10 @@ fn no_backup(file: &Path, error: &BackupError) -> Failure {
         BackupError::InUse => failure("the data folder is not empty".to_owned())
             .hint("choose a new or empty folder with --data"),
         BackupError::Settings(_) => failure("the settings are inconsistent".to_owned()),
-        BackupError::JoinNotAllowed => failure("a restored node cannot join an existing cluster".to_owned())
-            .hint("instead of --join, give all members the same --initial-cluster, in `serve` too"),
+        BackupError::JoinNotAllowed => failure(
+            "a restored node cannot join an existing cluster".to_owned(),
+        )
+        .hint("instead of --join, give all members the same --initial-cluster, in `serve` too"),
         BackupError::RevisionOverflow => failure("the new revision would be too large".to_owned())
             .hint("choose a smaller --bump-revision"),
         BackupError::Open(_) | BackupError::Write(_) => {

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use althing_node::backup::{self, BackupError};
 use clap::Args;
 
-use super::{no_backup, show};
+use super::{backup_failure, show};
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::failure::Failure;
@@ -49,6 +49,6 @@ pub(super) fn run(
     let summary = File::open(file)
         .map_err(BackupError::Read)
         .and_then(|source| backup::restore(&node, source, arguments.bump_revision));
-    let summary = summary.map_err(|error| no_backup(file, &error))?;
+    let summary = summary.map_err(|error| backup_failure(file, &error))?;
     show(&node.data, &summary, global.format()).map(|()| Outcome::Done)
 }

@@ -17,7 +17,7 @@ use rustix::process::{Pid, test_kill_process};
 use tokio::time::timeout;
 use tonic::Streaming;
 
-use super::{no_backup, show};
+use super::{backup_failure, show};
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::client::{ANSWER_BYTES_MAX, Address, Client, Effect, judge};
@@ -61,49 +61,49 @@ pub(super) async fn run(
         let message = format!("the folder {} does not exist", folder.display());
         return Err(Failure::new(Kind::Other, message).hint("create it, or choose another file"));
     }
-    forget_parts(&file);
+    remove_stale_parts(&file);
     // The process ID keeps the name unique if an earlier backup is still running.
-    let beside = file.with_added_extension(format!("{}.part", std::process::id()));
+    let temporary = file.with_added_extension(format!("{}.part", std::process::id()));
     let saved = match &arguments.data {
-        Some(folder) => read(folder, &beside),
+        Some(folder) => save_offline(folder, &temporary),
         None => {
             let (client, mut signals) = (global.client()?, Signals::listen()?);
             tokio::select! {
-                saved = fetch(&client, &beside) => saved,
+                saved = fetch(&client, &temporary) => saved,
                 signal = signals.received() => {
-                    let _ = fs::remove_file(&beside);
+                    let _ = fs::remove_file(&temporary);
                     return Ok(Outcome::Exit(exit_code(signal)));
                 }
             }
         }
     };
-    let kept = saved.and_then(|summary| {
-        keep(&beside, &file).map_err(|error| cannot_write(&file, &error))?;
+    let persisted = saved.and_then(|summary| {
+        persist(&temporary, &file).map_err(|error| cannot_write(&file, &error))?;
         Ok(summary)
     });
-    if kept.is_err() {
+    if persisted.is_err() {
         // A partial backup is useless.
-        let _ = fs::remove_file(&beside);
+        let _ = fs::remove_file(&temporary);
     }
-    show(&file, &kept?, global.format()).map(|()| Outcome::Done)
+    show(&file, &persisted?, global.format()).map(|()| Outcome::Done)
 }
 
 /// Removes temporary files of crashed backups to `file`, because they contain keys. A file must
 /// also be a day old, because its writer may run on another machine.
-fn forget_parts(file: &Path) {
-    const SILENCE_MIN: Duration = Duration::from_secs(86_400);
-    let is_left = |part: &Path| {
+fn remove_stale_parts(file: &Path) {
+    const STALE_AFTER: Duration = Duration::from_secs(86_400);
+    let is_stale = |part: &Path| {
         let begun = part.file_name().map(Path::new)?.with_extension("");
         let process = Pid::from_raw(begun.extension()?.to_str()?.parse().ok()?)?;
         let is_part = part.extension()? == "part" && begun.file_stem() == file.file_name();
-        let silence = fs::metadata(part).ok()?.modified().ok()?.elapsed().ok()?;
-        let is_left = silence > SILENCE_MIN && test_kill_process(process) == Err(Errno::SRCH);
-        Some(is_part && is_left)
+        let age = fs::metadata(part).ok()?.modified().ok()?.elapsed().ok()?;
+        let is_stale = age > STALE_AFTER && test_kill_process(process) == Err(Errno::SRCH);
+        Some(is_part && is_stale)
     };
     let folder = file.parent().filter(|parent| !parent.as_os_str().is_empty());
-    let beside = fs::read_dir(folder.unwrap_or_else(|| Path::new("."))).into_iter().flatten();
-    for part in beside.flatten().map(|entry| entry.path()) {
-        if is_left(&part) == Some(true) {
+    let entries = fs::read_dir(folder.unwrap_or_else(|| Path::new("."))).into_iter().flatten();
+    for part in entries.flatten().map(|entry| entry.path()) {
+        if is_stale(&part) == Some(true) {
             // A file that cannot be removed does not affect this backup.
             let _ = fs::remove_file(part);
         }
@@ -120,7 +120,7 @@ fn create(path: &Path) -> io::Result<File> {
 }
 
 /// Writes a backup to `path` from the data folder of a stopped node.
-fn read(folder: &Path, path: &Path) -> Result<BackupSummary, Failure> {
+fn save_offline(folder: &Path, path: &Path) -> Result<BackupSummary, Failure> {
     let mut file = create(path).map_err(|error| cannot_write(path, &error))?;
     let summary = salvage(folder, &mut file).map_err(|error| {
         Failure::new(Kind::Other, format!("cannot read the data folder {}", folder.display()))
@@ -133,7 +133,7 @@ fn read(folder: &Path, path: &Path) -> Result<BackupSummary, Failure> {
 
 /// Downloads a backup to `path` from a running node.
 async fn fetch(client: &Client, path: &Path) -> Result<BackupSummary, Failure> {
-    let answers = client
+    let stream = client
         .call(Effect::Read, |channel| async move {
             MaintenanceClient::new(channel)
                 .max_decoding_message_size(ANSWER_BYTES_MAX)
@@ -141,16 +141,16 @@ async fn fetch(client: &Client, path: &Path) -> Result<BackupSummary, Failure> {
                 .await
         })
         .await?;
-    receive(answers, path, &client.endpoints()[0], client.timeout()).await
+    receive(stream, path, &client.endpoints()[0], client.timeout()).await
 }
 
 /// Writes the snapshot stream to `path` and verifies it. Fails if no message arrives within
 /// `idle_timeout`.
 async fn receive(
-    mut answers: Streaming<SnapshotResponse>,
+    mut stream: Streaming<SnapshotResponse>,
     path: &Path,
     address: &Address,
-    patience: Duration,
+    idle_timeout: Duration,
 ) -> Result<BackupSummary, Failure> {
     let mut file = create(path).map_err(|error| cannot_write(path, &error))?;
     let mut reader = BackupReader::default();
@@ -159,7 +159,7 @@ async fn receive(
         progress.set_draw_target(indicatif::ProgressDrawTarget::stderr());
     }
     loop {
-        let answer = timeout(patience, answers.message())
+        let response = timeout(idle_timeout, stream.message())
             .await
             .map_err(|_| {
                 Failure::new(Kind::Unknown, "the snapshot transfer timed out")
@@ -167,20 +167,20 @@ async fn receive(
                     .hint("try again, or use another endpoint")
             })?
             .map_err(|status| judge(&status, address, Effect::Read).0)?;
-        let Some(answer) = answer else { break };
-        let length = answer.blob.len() as u64;
-        progress.set_length(progress.position() + length + answer.remaining_bytes);
+        let Some(response) = response else { break };
+        let length = response.blob.len() as u64;
+        progress.set_length(progress.position() + length + response.remaining_bytes);
         progress.inc(length);
-        reader.feed(&answer.blob).map_err(|error| no_backup(path, &error))?;
-        file.write_all(&answer.blob).map_err(|error| cannot_write(path, &error))?;
+        reader.feed(&response.blob).map_err(|error| backup_failure(path, &error))?;
+        file.write_all(&response.blob).map_err(|error| cannot_write(path, &error))?;
     }
     progress.finish_and_clear();
     file.sync_all().map_err(|error| cannot_write(path, &error))?;
-    reader.finish().map_err(|error| no_backup(path, &error))
+    reader.finish().map_err(|error| backup_failure(path, &error))
 }
 
-fn keep(beside: &Path, file: &Path) -> io::Result<()> {
-    fs::rename(beside, file)?;
+fn persist(temporary: &Path, file: &Path) -> io::Result<()> {
+    fs::rename(temporary, file)?;
     let parent = file.parent().filter(|parent| !parent.as_os_str().is_empty());
     File::open(parent.unwrap_or_else(|| Path::new(".")))?.sync_all()
 }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use althing_node::backup::{self, BackupError};
 use clap::Args;
 
-use super::{no_backup, show};
+use super::{backup_failure, show};
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::failure::Failure;
@@ -29,6 +29,6 @@ pub(super) fn run(
 ) -> Result<Outcome, Failure> {
     let file = &arguments.file;
     let summary = File::open(file).map_err(BackupError::Read).and_then(backup::inspect);
-    let summary = summary.map_err(|error| no_backup(file, &error))?;
+    let summary = summary.map_err(|error| backup_failure(file, &error))?;
     show(file, &summary, global.format()).map(|()| Outcome::Done)
 }

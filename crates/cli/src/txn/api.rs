@@ -14,21 +14,21 @@ use serde::Deserialize;
 use serde_json::value::RawValue;
 use serde_json::{Value, json};
 
-use super::description::DESCRIPTION;
 use super::grpc;
 use super::list_json;
+use super::openapi::DESCRIPTION;
 use crate::output::redact;
 
 /// Maximum size of a request body, in bytes.
 pub(super) const BODY_BYTES_MAX: usize = 1 << 20;
 
 /// The default time after which an undecided TCC transaction is cancelled.
-pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const TCC_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
 
 /// The body of `POST /v1/transactions`.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Beginning {
+struct BeginBody {
     kind: String,
     id: String,
     steps: Option<Box<RawValue>>,
@@ -52,18 +52,18 @@ pub(super) fn routes(coordinator: Coordinator) -> Router {
         .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
         .layer(middleware::map_response(errors_as_json))
         .route_service(grpc::PATH, grpc::service(coordinator.clone()))
-        .layer(middleware::from_fn(refuse_pages))
+        .layer(middleware::from_fn(reject_browser_requests))
         .with_state(coordinator)
 }
 
 /// Rejects requests other than GET that have an `Origin` header, which only browsers send.
 /// Otherwise any web page could confirm or cancel transactions through its visitor's browser.
-async fn refuse_pages(request: Request, next: Next) -> Response {
+async fn reject_browser_requests(request: Request, next: Next) -> Response {
     if request.method() == Method::GET || !request.headers().contains_key(header::ORIGIN) {
         return next.run(request).await;
     }
-    let why = "browser requests are not allowed; a proxy can remove the `Origin` header";
-    Refused(StatusCode::FORBIDDEN, why.to_owned()).into_response()
+    let message = "browser requests are not allowed; a proxy can remove the `Origin` header";
+    ApiError(StatusCode::FORBIDDEN, message.to_owned()).into_response()
 }
 
 /// Gives the plain-text errors of the router and its extractors the documented form.
@@ -75,17 +75,17 @@ async fn errors_as_json(response: Response) -> Response {
         return response;
     }
     let text = axum::body::to_bytes(response.into_body(), BODY_BYTES_MAX).await.unwrap_or_default();
-    let why = match &*String::from_utf8_lossy(&text) {
+    let message = match &*String::from_utf8_lossy(&text) {
         "" => format!("{status}; GET /openapi.json lists the requests"),
         text => text.to_owned(),
     };
-    Refused(status, why).into_response()
+    ApiError(status, message).into_response()
 }
 
 /// An error response: an HTTP status and a message.
-struct Refused(StatusCode, String);
+struct ApiError(StatusCode, String);
 
-impl From<Error> for Refused {
+impl From<Error> for ApiError {
     fn from(error: Error) -> Self {
         let status = match error.kind() {
             ErrorKind::Input => StatusCode::BAD_REQUEST,
@@ -96,35 +96,35 @@ impl From<Error> for Refused {
     }
 }
 
-impl IntoResponse for Refused {
+impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         (self.0, Json(json!({ "error": self.1 }))).into_response()
     }
 }
 
-type Answer = Result<Json<Value>, Refused>;
+type ApiResult = Result<Json<Value>, ApiError>;
 
-fn missing(id: &str) -> Refused {
-    Refused(StatusCode::NOT_FOUND, format!("there is no transaction {id}"))
+fn not_found(id: &str) -> ApiError {
+    ApiError(StatusCode::NOT_FOUND, format!("there is no transaction {id}"))
 }
 
 async fn begin(
     State(coordinator): State<Coordinator>,
     Json(body): Json<Box<RawValue>>,
-) -> Result<(StatusCode, Json<Value>), Refused> {
-    let invalid = |why: &str| Refused(StatusCode::BAD_REQUEST, redact(why));
+) -> Result<(StatusCode, Json<Value>), ApiError> {
+    let invalid = |message: &str| ApiError(StatusCode::BAD_REQUEST, redact(message));
     // serde would also fill the fields from an array.
     if !body.get().starts_with('{') {
         return Err(invalid("the body must be a JSON object"));
     }
-    let Beginning { kind, id, steps, timeout_seconds } =
+    let BeginBody { kind, id, steps, timeout_seconds } =
         serde_json::from_str(body.get()).map_err(|error| invalid(&error.to_string()))?;
     let timeout = timeout_seconds.map(Duration::from_secs);
     match (&*kind, steps) {
         ("saga", Some(steps)) => {
             coordinator.submit_json(&id, &format!(r#"{{"steps":{steps}}}"#), timeout).await?;
         }
-        ("tcc", None) => coordinator.begin(&id, timeout.unwrap_or(TIMEOUT)).await?,
+        ("tcc", None) => coordinator.begin(&id, timeout.unwrap_or(TCC_TIMEOUT_DEFAULT)).await?,
         _ => return Err(invalid("`kind` must be `saga` with `steps`, or `tcc` without them")),
     }
     Ok((StatusCode::CREATED, Json(json!({ "id": id }))))
@@ -134,41 +134,41 @@ fn json_response(text: String) -> Response {
     ([(header::CONTENT_TYPE, "application/json")], text).into_response()
 }
 
-async fn list(State(coordinator): State<Coordinator>) -> Result<Response, Refused> {
+async fn list(State(coordinator): State<Coordinator>) -> Result<Response, ApiError> {
     Ok(json_response(list_json(&coordinator.list().await?)))
 }
 
 async fn show(
     State(coordinator): State<Coordinator>,
     Path(id): Path<String>,
-) -> Result<Response, Refused> {
+) -> Result<Response, ApiError> {
     let found = coordinator.status(&id).await?;
-    Ok(json_response(found.ok_or_else(|| missing(&id))?.to_json()))
+    Ok(json_response(found.ok_or_else(|| not_found(&id))?.to_json()))
 }
 
-async fn forget(State(coordinator): State<Coordinator>, Path(id): Path<String>) -> Answer {
-    if coordinator.forget(&id).await? { Ok(Json(json!({}))) } else { Err(missing(&id)) }
+async fn forget(State(coordinator): State<Coordinator>, Path(id): Path<String>) -> ApiResult {
+    if coordinator.forget(&id).await? { Ok(Json(json!({}))) } else { Err(not_found(&id)) }
 }
 
 async fn reserve(
     State(coordinator): State<Coordinator>,
     Path(id): Path<String>,
     Json(reservation): Json<Box<RawValue>>,
-) -> Answer {
+) -> ApiResult {
     Ok(Json(json!({ "branch": coordinator.reserve_json(&id, reservation.get()).await? })))
 }
 
-async fn confirm(State(coordinator): State<Coordinator>, Path(id): Path<String>) -> Answer {
+async fn confirm(State(coordinator): State<Coordinator>, Path(id): Path<String>) -> ApiResult {
     coordinator.confirm(&id).await?;
     Ok(Json(json!({})))
 }
 
-async fn cancel(State(coordinator): State<Coordinator>, Path(id): Path<String>) -> Answer {
+async fn cancel(State(coordinator): State<Coordinator>, Path(id): Path<String>) -> ApiResult {
     coordinator.cancel(&id).await?;
     Ok(Json(json!({})))
 }
 
-async fn retry(State(coordinator): State<Coordinator>) -> Answer {
+async fn retry(State(coordinator): State<Coordinator>) -> ApiResult {
     coordinator.retry();
     Ok(Json(json!({})))
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use althing::services::{Coordinator, Status as Found};
+use althing::services::{Coordinator, Status as TransactionStatus};
 use althing::{Error, ErrorKind};
 use serde_json::json;
 use serde_json::value::RawValue;
@@ -12,7 +12,7 @@ use self::protocol::transactions_server::{Transactions, TransactionsServer};
 use self::protocol::{
     BeginRequest, ListResponse, Name, ReserveRequest, ReserveResponse, SubmitRequest, Transaction,
 };
-use super::api::{BODY_BYTES_MAX, TIMEOUT};
+use super::api::{BODY_BYTES_MAX, TCC_TIMEOUT_DEFAULT};
 
 #[allow(warnings, reason = "generated code")]
 mod protocol {
@@ -29,9 +29,9 @@ pub(super) fn service(coordinator: Coordinator) -> TransactionsServer<Service> {
 
 pub(super) struct Service(Coordinator);
 
-type Answer<T> = Result<Response<T>, Status>;
+type ApiResult<T> = Result<Response<T>, Status>;
 
-fn refused(error: Error) -> Status {
+fn to_status(error: Error) -> Status {
     let message = error.to_string();
     match error.kind() {
         ErrorKind::Input => Status::invalid_argument(message),
@@ -40,7 +40,7 @@ fn refused(error: Error) -> Status {
     }
 }
 
-fn missing(id: &str) -> Status {
+fn not_found(id: &str) -> Status {
     Status::not_found(format!("there is no transaction {id}"))
 }
 
@@ -59,67 +59,67 @@ fn step(step: protocol::Step) -> Result<String, Status> {
     Ok(format!(r#"{{"do":{action},"undo":{undo},"after":{after},"body":{body}}}"#))
 }
 
-fn show(found: &Found) -> Transaction {
+fn to_message(found: &TransactionStatus) -> Transaction {
     let (id, state) = (found.id.clone(), found.state.to_owned());
     Transaction { id, state, json: found.to_json() }
 }
 
 #[tonic::async_trait]
 impl Transactions for Service {
-    async fn submit(&self, request: Request<SubmitRequest>) -> Answer<()> {
+    async fn submit(&self, request: Request<SubmitRequest>) -> ApiResult<()> {
         let SubmitRequest { id, steps, timeout_seconds } = request.into_inner();
         let steps = steps.into_iter().map(step).collect::<Result<Vec<_>, _>>()?;
         let saga = format!(r#"{{"steps":[{}]}}"#, steps.join(","));
         let timeout = timeout_seconds.map(Duration::from_secs);
-        self.0.submit_json(&id, &saga, timeout).await.map_err(refused)?;
+        self.0.submit_json(&id, &saga, timeout).await.map_err(to_status)?;
         Ok(Response::new(()))
     }
 
-    async fn begin(&self, request: Request<BeginRequest>) -> Answer<()> {
+    async fn begin(&self, request: Request<BeginRequest>) -> ApiResult<()> {
         let BeginRequest { id, timeout_seconds } = request.into_inner();
-        let timeout = timeout_seconds.map_or(TIMEOUT, Duration::from_secs);
-        self.0.begin(&id, timeout).await.map_err(refused)?;
+        let timeout = timeout_seconds.map_or(TCC_TIMEOUT_DEFAULT, Duration::from_secs);
+        self.0.begin(&id, timeout).await.map_err(to_status)?;
         Ok(Response::new(()))
     }
 
-    async fn reserve(&self, request: Request<ReserveRequest>) -> Answer<ReserveResponse> {
+    async fn reserve(&self, request: Request<ReserveRequest>) -> ApiResult<ReserveResponse> {
         let ReserveRequest { id, confirm, cancel, body: text } = request.into_inner();
         let (confirm, cancel, body) = (json!(confirm), json!(cancel), body(&text)?);
         let reservation = format!(r#"{{"confirm":{confirm},"cancel":{cancel},"body":{body}}}"#);
-        let branch = self.0.reserve_json(&id, &reservation).await.map_err(refused)?;
+        let branch = self.0.reserve_json(&id, &reservation).await.map_err(to_status)?;
         Ok(Response::new(ReserveResponse { branch: branch as u64 }))
     }
 
-    async fn confirm(&self, request: Request<Name>) -> Answer<()> {
-        self.0.confirm(&request.into_inner().id).await.map_err(refused)?;
+    async fn confirm(&self, request: Request<Name>) -> ApiResult<()> {
+        self.0.confirm(&request.into_inner().id).await.map_err(to_status)?;
         Ok(Response::new(()))
     }
 
-    async fn cancel(&self, request: Request<Name>) -> Answer<()> {
-        self.0.cancel(&request.into_inner().id).await.map_err(refused)?;
+    async fn cancel(&self, request: Request<Name>) -> ApiResult<()> {
+        self.0.cancel(&request.into_inner().id).await.map_err(to_status)?;
         Ok(Response::new(()))
     }
 
-    async fn get(&self, request: Request<Name>) -> Answer<Transaction> {
+    async fn get(&self, request: Request<Name>) -> ApiResult<Transaction> {
         let id = request.into_inner().id;
-        let found = self.0.status(&id).await.map_err(refused)?;
-        Ok(Response::new(show(&found.ok_or_else(|| missing(&id))?)))
+        let found = self.0.status(&id).await.map_err(to_status)?;
+        Ok(Response::new(to_message(&found.ok_or_else(|| not_found(&id))?)))
     }
 
-    async fn list(&self, _: Request<()>) -> Answer<ListResponse> {
-        let found = self.0.list().await.map_err(refused)?;
-        Ok(Response::new(ListResponse { transactions: found.iter().map(show).collect() }))
+    async fn list(&self, _: Request<()>) -> ApiResult<ListResponse> {
+        let found = self.0.list().await.map_err(to_status)?;
+        Ok(Response::new(ListResponse { transactions: found.iter().map(to_message).collect() }))
     }
 
-    async fn forget(&self, request: Request<Name>) -> Answer<()> {
+    async fn forget(&self, request: Request<Name>) -> ApiResult<()> {
         let id = request.into_inner().id;
-        if self.0.forget(&id).await.map_err(refused)? {
+        if self.0.forget(&id).await.map_err(to_status)? {
             return Ok(Response::new(()));
         }
-        Err(missing(&id))
+        Err(not_found(&id))
     }
 
-    async fn retry(&self, _: Request<()>) -> Answer<()> {
+    async fn retry(&self, _: Request<()>) -> ApiResult<()> {
         self.0.retry();
         Ok(Response::new(()))
     }

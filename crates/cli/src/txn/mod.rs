@@ -2,10 +2,10 @@
 //! databases.
 
 mod api;
-mod description;
 mod grpc;
+mod monitoring;
+mod openapi;
 mod orphans;
-mod probes;
 mod serve;
 mod show;
 mod simulate;
@@ -50,13 +50,13 @@ Example:
     List(ListArguments),
     /// Show a transaction and the state of each step
     #[command(after_help = "Example:\n  althing txn show order-17 --engine sqlite:txn.db")]
-    Show(OneArguments),
+    Show(IdArguments),
     /// Cancel and roll back an unfinished transaction
     #[command(after_help = "Example:\n  althing txn cancel order-17 --engine sqlite:txn.db")]
-    Cancel(OneArguments),
+    Cancel(IdArguments),
     /// Delete the record of a finished transaction; automatic after a week
     #[command(after_help = "Example:\n  althing txn forget order-17 --engine sqlite:txn.db")]
-    Forget(OneArguments),
+    Forget(IdArguments),
     /// List prepared (in-doubt) transactions in databases
     Orphans(OrphansArguments),
     /// Commit or roll back a prepared transaction manually
@@ -94,7 +94,7 @@ pub(crate) struct ListArguments {
 
 /// The arguments that select one transaction.
 #[derive(Args, Debug)]
-pub(crate) struct OneArguments {
+pub(crate) struct IdArguments {
     /// Transaction ID
     id: String,
     #[command(flatten)]
@@ -111,19 +111,19 @@ pub(crate) async fn run(global: &GlobalArguments, command: TxnCommand) -> Result
             found.retain(|status| state.as_ref().is_none_or(|state| state == status.state));
             show::list(global.format(), &found)
         }
-        TxnCommand::Show(OneArguments { id, engine }) => {
+        TxnCommand::Show(IdArguments { id, engine }) => {
             let found = coordinator(global, &engine).await?.status(&id).await?;
-            show::one(global.format(), &found.ok_or_else(|| missing(&id))?)
+            show::one(global.format(), &found.ok_or_else(|| not_found(&id))?)
         }
-        TxnCommand::Cancel(OneArguments { id, engine }) => {
+        TxnCommand::Cancel(IdArguments { id, engine }) => {
             let coordinator = coordinator(global, &engine).await?;
-            coordinator.status(&id).await?.ok_or_else(|| missing(&id))?;
+            coordinator.status(&id).await?.ok_or_else(|| not_found(&id))?;
             coordinator.cancel(&id).await?;
             done(global, &json!({ "cancelled": id }))
         }
-        TxnCommand::Forget(OneArguments { id, engine }) => {
+        TxnCommand::Forget(IdArguments { id, engine }) => {
             let is_gone = coordinator(global, &engine).await?.forget(&id).await?;
-            if is_gone { done(global, &json!({ "forgotten": id })) } else { Err(missing(&id)) }
+            if is_gone { done(global, &json!({ "forgotten": id })) } else { Err(not_found(&id)) }
         }
         TxnCommand::Orphans(arguments) => orphans::show(global, arguments).await,
         TxnCommand::Resolve(arguments) => orphans::resolve(global, arguments).await,
@@ -139,21 +139,21 @@ async fn coordinator(
     Ok(Coordinator::new(&engine.connect(global).await?))
 }
 
-fn missing(id: &str) -> Failure {
+fn not_found(id: &str) -> Failure {
     Failure::new(Kind::NotFound, format!("there is no transaction {id}"))
 }
 
 async fn submit(global: &GlobalArguments, arguments: SubmitArguments) -> Result<Outcome, Failure> {
     let SubmitArguments { id, file, undo_after, engine } = arguments;
-    let text = read_plan(&id, &file)?;
+    let text = read_saga(&id, &file)?;
     // A mistake in the file is reported before the engine is opened.
-    serde_json::from_str::<Saga>(&text).map_err(invalid_plan)?;
+    serde_json::from_str::<Saga>(&text).map_err(invalid_saga)?;
     coordinator(global, &engine).await?.submit_json(&id, &text, undo_after).await?;
     done(global, &json!({ "submitted": id }))
 }
 
 /// Reads a saga as strict JSON.
-fn read_plan(id: &str, file: &Path) -> Result<String, Failure> {
+fn read_saga(id: &str, file: &Path) -> Result<String, Failure> {
     let is_stdin = file.as_os_str() == "-";
     let absent = || {
         Failure::usage("no saga on standard input")
@@ -169,10 +169,10 @@ fn read_plan(id: &str, file: &Path) -> Result<String, Failure> {
     if is_stdin && text.trim().is_empty() {
         return Err(absent());
     }
-    input::strict_json(&text).map_err(invalid_plan)
+    input::strict_json(&text).map_err(invalid_saga)
 }
 
-fn invalid_plan(cause: impl std::fmt::Display) -> Failure {
+fn invalid_saga(cause: impl std::fmt::Display) -> Failure {
     Failure::usage("invalid saga")
         .cause(redact(&cause.to_string()))
         .hint("`althing txn submit --help` has an example")

@@ -7,18 +7,18 @@ use althing::services::Coordinator;
 use clap::Args;
 use tokio::net::TcpListener;
 
-use super::{api, probes};
+use super::{api, monitoring};
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::engine::EngineArguments;
 use crate::failure::{Failure, Kind};
 use crate::input;
-use crate::serve::log_to_stderr_from;
+use crate::serve::init_logging;
 use crate::signals::Signals;
 use crate::traces::Traces;
 
 /// Maximum time for resigning as the active coordinator at shutdown.
-const PARTING: Duration = Duration::from_secs(5);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Arguments of `althing txn serve`.
 #[derive(Args, Debug)]
@@ -51,16 +51,16 @@ pub(super) async fn run(
     global: &GlobalArguments,
     arguments: ServeArguments,
 ) -> Result<Outcome, Failure> {
-    let traces = Traces::begin()?;
-    log_to_stderr_from("info", None, &traces);
+    let traces = Traces::start()?;
+    init_logging("info", None, &traces);
     let outcome = serve(global, arguments).await;
-    traces.end().await;
+    traces.shutdown().await;
     outcome
 }
 
 async fn serve(global: &GlobalArguments, arguments: ServeArguments) -> Result<Outcome, Failure> {
     let ServeArguments { listen, engine } = arguments;
-    let metrics = probes::count()?;
+    let metrics = monitoring::install_recorder()?;
     let althing = engine.connect(global).await?;
     let coordinator = Coordinator::new(&althing);
     let listener = TcpListener::bind(listen).await.map_err(|error| {
@@ -71,16 +71,16 @@ async fn serve(global: &GlobalArguments, arguments: ServeArguments) -> Result<Ou
     })?;
     eprintln!("serving transactions at http://{address}/v1/transactions");
     let mut signals = Signals::listen()?;
-    let probes = probes::routes(coordinator.clone(), metrics.clone());
-    let service = axum::serve(listener, api::routes(coordinator.clone()).merge(probes));
+    let monitoring = monitoring::routes(coordinator.clone(), metrics.clone());
+    let service = axum::serve(listener, api::routes(coordinator.clone()).merge(monitoring));
     let served = tokio::select! {
         () = coordinator.run() => Ok(()),
-        () = probes::keep_up(metrics) => Ok(()),
+        () = monitoring::run_upkeep(metrics) => Ok(()),
         served = service => served,
         _ = signals.received() => Ok(()),
     };
     // Resigning lets a standby coordinator take over without waiting for the lease to expire.
-    let _ = tokio::time::timeout(PARTING, althing.close()).await;
+    let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, althing.close()).await;
     served.map_err(|error| Failure::new(Kind::Other, "the HTTP server failed").cause(error))?;
     Ok(Outcome::Done)
 }

@@ -63,12 +63,12 @@ pub(super) fn one(format: Format, status: &Status) -> Result<Outcome, Failure> {
         }
     }
     for Trouble { operation, branch, error } in &status.transaction.trouble {
-        print_escaped(&format!("{branch}  cannot be {}: {error}", past(*operation)))?;
+        print_escaped(&format!("{branch}  cannot be {}: {error}", past_participle(*operation)))?;
     }
     Ok(Outcome::Done)
 }
 
-const fn past(operation: Operation) -> &'static str {
+const fn past_participle(operation: Operation) -> &'static str {
     match operation {
         Operation::Do => "done",
         Operation::Undo => "undone",

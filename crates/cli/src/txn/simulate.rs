@@ -1,6 +1,6 @@
 //! `althing txn simulate`: simulates atomic commit protocols under faults.
 
-use althing_sim::commitment::{Options, Outcome as Life, Protocol, run as live};
+use althing_sim::commitment::{Options, Outcome as RunOutcome, Protocol, run as simulate};
 use clap::{Args, ValueEnum};
 use serde_json::json;
 
@@ -26,8 +26,8 @@ Examples:
   althing txn simulate quorum-three-phase                  only one side decides")]
 pub(crate) struct SimulateArguments {
     /// Atomic commit protocol
-    #[arg(value_parser = input::variant::<Name>())]
-    protocol: Name,
+    #[arg(value_parser = input::variant::<ProtocolName>())]
+    protocol: ProtocolName,
     /// One seed, or an inclusive range FIRST..LAST
     #[arg(long, value_name = "SEEDS", default_value = "1..1000")]
     seeds: Seeds,
@@ -38,7 +38,7 @@ pub(crate) struct SimulateArguments {
 
 /// The command-line names of the commit protocols.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
-enum Name {
+enum ProtocolName {
     TwoPhase,
     ThreePhase,
     QuorumThreePhase,
@@ -52,48 +52,48 @@ pub(super) fn run(
 ) -> Result<Outcome, Failure> {
     let SimulateArguments { protocol, seeds: Seeds(seeds), without_coordinator } = arguments;
     let protocol = match protocol {
-        Name::TwoPhase => Protocol::TwoPhase,
-        Name::ThreePhase => Protocol::ThreePhase,
-        Name::QuorumThreePhase => Protocol::QuorumThreePhase,
-        Name::PaxosCommit => Protocol::PaxosCommit,
+        ProtocolName::TwoPhase => Protocol::TwoPhase,
+        ProtocolName::ThreePhase => Protocol::ThreePhase,
+        ProtocolName::QuorumThreePhase => Protocol::QuorumThreePhase,
+        ProtocolName::PaxosCommit => Protocol::PaxosCommit,
     };
     let options = Options {
         protocol,
         has_faults: !without_coordinator,
         loses_coordinator: without_coordinator,
     };
-    let (mut lives, mut messages, mut faults, mut wrong) = (0_u64, 0, 0, Vec::new());
+    let (mut runs, mut messages, mut faults, mut failed) = (0_u64, 0, 0, Vec::new());
     let mut committed = 0_u64;
     let interruption = Interruption::listen()?;
     for seed in seeds.take_while(|_| !interruption.is_requested()) {
-        let outcome = live(seed, &options);
-        lives += 1;
+        let outcome = simulate(seed, &options);
+        runs += 1;
         messages += outcome.messages;
         faults += outcome.faults;
         committed += u64::from(outcome.is_committed());
         if !outcome.violations.is_empty() {
-            wrong.push(outcome);
+            failed.push(outcome);
         }
     }
     if global.format() == Format::Json {
-        let violation = |outcome: &Life| {
+        let violation = |outcome: &RunOutcome| {
             let what = outcome.violations[0].to_string();
             json!({ "seed": outcome.seed, "violation": what })
         };
         print_json(json!({
-            "seeds": lives,
+            "seeds": runs,
             "committed": committed,
             "messages": messages,
             "faults": faults,
-            "violations": wrong.iter().map(violation).collect::<Vec<_>>(),
+            "violations": failed.iter().map(violation).collect::<Vec<_>>(),
         }))?;
     } else {
-        let wrong = wrong.len();
-        print_line(format!("{lives} transactions, {committed} committed, {wrong} failed"))?;
+        let failed = failed.len();
+        print_line(format!("{runs} transactions, {committed} committed, {failed} failed"))?;
         print_line(format!("{messages} messages, {faults} faults"))?;
     }
     let ending = interruption.finish().unwrap_or(Outcome::Done);
-    let Some(first) = wrong.first() else { return Ok(ending) };
-    let message = format!("{} of {lives} transactions failed", wrong.len());
+    let Some(first) = failed.first() else { return Ok(ending) };
+    let message = format!("{} of {runs} transactions failed", failed.len());
     Err(Failure::new(Kind::Other, message).cause(first.to_string().replace('\n', "; ")))
 }

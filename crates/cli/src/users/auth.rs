@@ -4,7 +4,7 @@ use althing_etcd_api::etcdserverpb::{AuthDisableRequest, AuthEnableRequest, Auth
 use clap::Subcommand;
 use serde_json::json;
 
-use super::{change, look, show};
+use super::{change, query, show};
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::failure::Failure;
@@ -54,7 +54,7 @@ pub(crate) async fn run(
         }
         AuthCommand::Status => {
             let status =
-                look(
+                query(
                     &client,
                     |mut stub| async move { stub.auth_status(AuthStatusRequest {}).await },
                 )

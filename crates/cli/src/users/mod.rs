@@ -36,7 +36,7 @@ where
 }
 
 /// Sends a read-only request, which is safe to retry.
-async fn look<T, F>(client: &Client, call: impl Fn(AuthClient<Channel>) -> F) -> Result<T, Failure>
+async fn query<T, F>(client: &Client, call: impl Fn(AuthClient<Channel>) -> F) -> Result<T, Failure>
 where
     F: Future<Output = Result<Response<T>, Status>>,
 {
@@ -44,7 +44,7 @@ where
 }
 
 /// Names the user or role that the server did not find.
-fn name_missing(failure: Failure, noun: &str, name: Option<&String>) -> Failure {
+fn explain_not_found(failure: Failure, noun: &str, name: Option<&String>) -> Failure {
     match name {
         Some(name) if failure.message.ends_with(&format!("{noun} name not found")) => {
             Failure::new(Kind::NotFound, format!("there is no {noun} `{name}`"))

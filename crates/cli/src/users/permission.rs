@@ -4,6 +4,7 @@ use althing_etcd_api::authpb::{Permission, permission::Type};
 use clap::{Args, ValueEnum};
 
 use crate::failure::Failure;
+use crate::kv::keys::prefix_end;
 
 /// The access type of a permission.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -15,7 +16,7 @@ pub(crate) enum Access {
 
 impl Access {
     /// Returns the name of a permission's access type.
-    pub(crate) fn of(permission: &Permission) -> &'static str {
+    pub(crate) fn name(permission: &Permission) -> &'static str {
         match permission.perm_type() {
             Type::Read => "read",
             Type::Write => "write",
@@ -66,20 +67,8 @@ impl RangeArguments {
     }
 }
 
-/// Returns the first key after all keys with `prefix`, or a zero byte (unbounded) if there is none.
-fn prefix_end(prefix: &[u8]) -> Vec<u8> {
-    match prefix.iter().rposition(|byte| *byte < u8::MAX) {
-        Some(last) => {
-            let mut end = prefix[..=last].to_vec();
-            end[last] += 1;
-            end
-        }
-        None => vec![0],
-    }
-}
-
 /// Formats the key range of a permission for display.
-pub(crate) fn keys_of(permission: &Permission) -> String {
+pub(crate) fn format_range(permission: &Permission) -> String {
     let show = crate::output::printable;
     let (key, end) = (&permission.key, &permission.range_end);
     match &end[..] {
@@ -100,7 +89,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_named_as_the_api_names_them_and_shown_as_people_do() {
+    fn ranges_are_encoded_for_the_api_and_formatted_for_display() {
         for (given, key, end, shown) in [
             (arguments("a", None, false, false), "a", "", "a"),
             (arguments("a", Some("c"), false, false), "a", "c", "a up to c"),
@@ -111,7 +100,7 @@ mod tests {
             let (found, found_end) = given.range().expect("the range is valid");
             assert_eq!((found.as_slice(), found_end.as_slice()), (key.as_bytes(), end.as_bytes()));
             let (key, range_end) = (found.into(), found_end.into());
-            assert_eq!(keys_of(&Permission { perm_type: 0, key, range_end }), shown);
+            assert_eq!(format_range(&Permission { perm_type: 0, key, range_end }), shown);
         }
         assert!(arguments("", None, false, false).range().is_err());
         assert!(arguments("b", Some("a"), false, false).range().is_err());

@@ -5,8 +5,8 @@ use althing_etcd_api::etcdserverpb as pb;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
-use super::permission::{Access, RangeArguments, keys_of};
-use super::{change, check_name, look, name_missing, show};
+use super::permission::{Access, RangeArguments, format_range};
+use super::{change, check_name, explain_not_found, query, show};
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::client::Client;
@@ -88,63 +88,64 @@ pub(crate) async fn run(
         | RoleCommand::RevokePermission(RevokeArguments { role, .. }) => Some(role.clone()),
     };
     check_name("role", role.as_ref())?;
-    execute(global, command).await.map_err(|failure| name_missing(failure, "role", role.as_ref()))
+    execute(global, command)
+        .await
+        .map_err(|failure| explain_not_found(failure, "role", role.as_ref()))
 }
 
 async fn execute(global: &GlobalArguments, command: RoleCommand) -> Result<Outcome, Failure> {
     let (client, format) = (&global.client()?, global.format());
-    let result =
-        match command {
-            RoleCommand::Add { name } => {
-                change(client, |mut stub| {
-                    let request = pb::AuthRoleAddRequest { name: name.clone() };
-                    async move { stub.role_add(request).await }
-                })
-                .await?;
-                show::done(format, &format!("role {name} added"), &name, json!({ "role": name }))
-            }
-            RoleCommand::Get { name } => {
-                let answer = look(client, |mut stub| {
-                    let request = pb::AuthRoleGetRequest { role: name.clone() };
-                    async move { stub.role_get(request).await }
-                })
-                .await?;
-                show::rights(format, &name, &answer.perm)
-            }
-            RoleCommand::List => {
-                let answer = look(client, |mut stub| async move {
-                    stub.role_list(pb::AuthRoleListRequest {}).await
-                })
-                .await?;
-                show::names(format, "roles", &answer.roles)
-            }
-            RoleCommand::Delete { name } => {
-                change(client, |mut stub| {
-                    let request = pb::AuthRoleDeleteRequest { role: name.clone() };
-                    async move { stub.role_delete(request).await }
-                })
-                .await?;
-                show::done(format, &format!("role {name} deleted"), &name, json!({ "role": name }))
-            }
-            RoleCommand::GrantPermission(arguments) => {
-                let right = grant(client, &arguments).await?;
-                let (role, access) = (&arguments.role, Access::of(&right));
-                let text = format!("role {role} may {access} {}", keys_of(&right));
-                show::done(format, &text, role, json!({ "role": role, "access": access }))
-            }
-            RoleCommand::RevokePermission(RevokeArguments { role, range }) => {
-                let (key, range_end) = range.range()?;
-                change(client, |mut stub| {
-                    let (role, key) = (role.clone(), key.clone().into());
-                    let range_end = range_end.clone().into();
-                    let request = pb::AuthRoleRevokePermissionRequest { role, key, range_end };
-                    async move { stub.role_revoke_permission(request).await }
-                })
-                .await?;
-                let text = format!("permission revoked from role {role}");
-                show::done(format, &text, &role, json!({ "role": role }))
-            }
-        };
+    let result = match command {
+        RoleCommand::Add { name } => {
+            change(client, |mut stub| {
+                let request = pb::AuthRoleAddRequest { name: name.clone() };
+                async move { stub.role_add(request).await }
+            })
+            .await?;
+            show::done(format, &format!("role {name} added"), &name, json!({ "role": name }))
+        }
+        RoleCommand::Get { name } => {
+            let response = query(client, |mut stub| {
+                let request = pb::AuthRoleGetRequest { role: name.clone() };
+                async move { stub.role_get(request).await }
+            })
+            .await?;
+            show::permissions(format, &name, &response.perm)
+        }
+        RoleCommand::List => {
+            let response = query(client, |mut stub| async move {
+                stub.role_list(pb::AuthRoleListRequest {}).await
+            })
+            .await?;
+            show::names(format, "roles", &response.roles)
+        }
+        RoleCommand::Delete { name } => {
+            change(client, |mut stub| {
+                let request = pb::AuthRoleDeleteRequest { role: name.clone() };
+                async move { stub.role_delete(request).await }
+            })
+            .await?;
+            show::done(format, &format!("role {name} deleted"), &name, json!({ "role": name }))
+        }
+        RoleCommand::GrantPermission(arguments) => {
+            let permission = grant(client, &arguments).await?;
+            let (role, access) = (&arguments.role, Access::name(&permission));
+            let text = format!("role {role} may {access} {}", format_range(&permission));
+            show::done(format, &text, role, json!({ "role": role, "access": access }))
+        }
+        RoleCommand::RevokePermission(RevokeArguments { role, range }) => {
+            let (key, range_end) = range.range()?;
+            change(client, |mut stub| {
+                let (role, key) = (role.clone(), key.clone().into());
+                let range_end = range_end.clone().into();
+                let request = pb::AuthRoleRevokePermissionRequest { role, key, range_end };
+                async move { stub.role_revoke_permission(request).await }
+            })
+            .await?;
+            let text = format!("permission revoked from role {role}");
+            show::done(format, &text, &role, json!({ "role": role }))
+        }
+    };
     print(&result).map(|()| Outcome::Done)
 }
 
@@ -156,12 +157,12 @@ async fn grant(client: &Client, arguments: &GrantArguments) -> Result<Permission
         Access::Readwrite => Type::Readwrite,
     };
     let (key, range_end) = (key.into(), range_end.into());
-    let right = Permission { perm_type: kind.into(), key, range_end };
+    let permission = Permission { perm_type: kind.into(), key, range_end };
     change(client, |mut stub| {
-        let (name, perm) = (arguments.role.clone(), Some(right.clone()));
+        let (name, perm) = (arguments.role.clone(), Some(permission.clone()));
         let request = pb::AuthRoleGrantPermissionRequest { name, perm };
         async move { stub.role_grant_permission(request).await }
     })
     .await?;
-    Ok(right)
+    Ok(permission)
 }

@@ -3,7 +3,7 @@
 use althing_etcd_api::authpb::Permission;
 use serde_json::{Value, json};
 
-use super::permission::{Access, keys_of};
+use super::permission::{Access, format_range};
 use crate::output::{self, Format, json_bytes, json_text, printable};
 
 /// Formats a completed change: `text` for a table, `name` for raw output, `document` for JSON.
@@ -26,26 +26,28 @@ pub(crate) fn names(format: Format, heading: &str, names: &[String]) -> Vec<u8> 
 
 /// Formats a role's permissions. Raw output has the access type, key and range end, separated by
 /// tabs.
-pub(crate) fn rights(format: Format, role: &str, rights: &[Permission]) -> Vec<u8> {
+pub(crate) fn permissions(format: Format, role: &str, permissions: &[Permission]) -> Vec<u8> {
     match format {
         Format::Json => {
-            let rights = rights.iter().map(|right| {
-                let (key, end) = (json_bytes(&right.key), json_bytes(&right.range_end));
-                json!({ "access": Access::of(right), "key": key, "range_end": end })
+            let permissions = permissions.iter().map(|permission| {
+                let (key, end) = (json_bytes(&permission.key), json_bytes(&permission.range_end));
+                json!({ "access": Access::name(permission), "key": key, "range_end": end })
             });
-            line(json_text(json!({ "role": role, "permissions": rights.collect::<Vec<_>>() })))
+            line(json_text(json!({ "role": role, "permissions": permissions.collect::<Vec<_>>() })))
         }
-        Format::Raw => rights
+        Format::Raw => permissions
             .iter()
-            .flat_map(|right| {
-                let (key, end) = (printable(&right.key), printable(&right.range_end));
-                line(format!("{}\t{key}\t{end}", Access::of(right)))
+            .flat_map(|permission| {
+                let (key, end) = (printable(&permission.key), printable(&permission.range_end));
+                line(format!("{}\t{key}\t{end}", Access::name(permission)))
             })
             .collect(),
         Format::Table => {
             let mut table = output::table(&["access", "keys"]);
             table.add_rows(
-                rights.iter().map(|right| [Access::of(right).to_owned(), keys_of(right)]),
+                permissions.iter().map(|permission| {
+                    [Access::name(permission).to_owned(), format_range(permission)]
+                }),
             );
             output::table_text(&table).into_bytes()
         }

@@ -8,7 +8,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use zeroize::Zeroizing;
 
-use super::{AuthClient, change, check_name, look, name_missing, show};
+use super::{AuthClient, change, check_name, explain_not_found, query, show};
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::client::Client;
@@ -133,8 +133,8 @@ pub(crate) async fn run(
     check_name("user", user.as_ref())?;
     execute(global, command)
         .await
-        .map_err(|failure| name_missing(failure, "user", user.as_ref()))
-        .map_err(|failure| name_missing(failure, "role", role.as_ref()))
+        .map_err(|failure| explain_not_found(failure, "user", user.as_ref()))
+        .map_err(|failure| explain_not_found(failure, "role", role.as_ref()))
 }
 
 async fn execute(global: &GlobalArguments, command: UserCommand) -> Result<Outcome, Failure> {
@@ -151,7 +151,7 @@ async fn execute(global: &GlobalArguments, command: UserCommand) -> Result<Outco
             let call = |mut stub: AuthClient<_>| async move {
                 stub.user_list(pb::AuthUserListRequest {}).await
             };
-            show::names(format, "users", &look(client, call).await?.users)
+            show::names(format, "users", &query(client, call).await?.users)
         }
         UserCommand::Delete { name } => {
             change(client, |mut stub| {
@@ -221,5 +221,5 @@ async fn roles_of(client: &Client, name: &str) -> Result<Vec<String>, Failure> {
         let request = pb::AuthUserGetRequest { name: name.to_owned() };
         async move { stub.user_get(request).await }
     };
-    Ok(look(client, get).await?.roles)
+    Ok(query(client, get).await?.roles)
 }

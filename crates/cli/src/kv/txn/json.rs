@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_cannot_be_read_is_named() {
+    fn errors_name_the_invalid_field() {
         for (json, expected) in [
             ("{", "EOF"),
             (r#"{"sucess": []}"#, "unknown field `sucess`, expected one of `compare`"),
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_that_are_no_text_can_be_said() {
+    fn binary_keys_are_written_as_base64() {
         let json = r#"{"success": [{"put": {"key": {"b64": "/wA="}, "value": ""}}]}"#;
         let request = parse(json).expect("well formed");
         let Some(Request::RequestPut(put)) = &request.success[0].request else {

@@ -52,7 +52,7 @@ pub(crate) async fn run(
 ) -> Result<Outcome, Failure> {
     let input = read(&arguments)?;
     let request = parse(&input)?;
-    let effect = if is_read(&request) { Effect::Read } else { Effect::Write };
+    let effect = if is_read_only(&request) { Effect::Read } else { Effect::Write };
     let send = |channel| {
         let request = request.clone();
         async move { stub(channel).txn(request).await }
@@ -81,13 +81,13 @@ fn parse(input: &str) -> Result<TxnRequest, Failure> {
 }
 
 /// Returns whether the transaction is read-only, and therefore safe to retry.
-fn is_read(request: &TxnRequest) -> bool {
-    let is_read = |operation: &RequestOp| match &operation.request {
+fn is_read_only(request: &TxnRequest) -> bool {
+    let is_read_only = |operation: &RequestOp| match &operation.request {
         Some(Request::RequestRange(_)) | None => true,
-        Some(Request::RequestTxn(txn)) => is_read(txn),
+        Some(Request::RequestTxn(txn)) => is_read_only(txn),
         Some(Request::RequestPut(_) | Request::RequestDeleteRange(_)) => false,
     };
-    request.success.iter().chain(&request.failure).all(is_read)
+    request.success.iter().chain(&request.failure).all(is_read_only)
 }
 
 fn read(arguments: &TxnArguments) -> Result<String, Failure> {
@@ -97,13 +97,13 @@ fn read(arguments: &TxnArguments) -> Result<String, Failure> {
     };
     let stdin = std::io::stdin();
     if arguments.file.as_os_str() == "-" && stdin.is_terminal() {
-        return converse(stdin.lock()).map_err(failed);
+        return prompt_for_lists(stdin.lock()).map_err(failed);
     }
     input::read_file_or_stdin(&arguments.file).map_err(failed)
 }
 
 /// Prompts for the comparisons, the success operations and the failure operations.
-fn converse(mut input: impl BufRead) -> std::io::Result<String> {
+fn prompt_for_lists(mut input: impl BufRead) -> std::io::Result<String> {
     let mut text = String::new();
     for list in ["compares", "success requests (get, put, del)", "failure requests (get, put, del)"]
     {
@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_forms_say_the_same() {
+    fn the_text_and_json_forms_are_equivalent() {
         let text = "mod(\"a\") > \"3\"\nvalue(\"b\") != \"x y\"\n\n\
             put c \"d e\"\nget f --prefix --limit 5\n\ndel g h\n\n";
         let json = r#"{
@@ -138,7 +138,7 @@ mod tests {
         assert_eq!(Ok(&request), parse(json).as_ref());
         assert_eq!(request.compare.len(), 2);
         assert_eq!((request.success.len(), request.failure.len()), (2, 1));
-        assert!(!is_read(&request));
+        assert!(!is_read_only(&request));
     }
 
     #[test]
@@ -146,15 +146,15 @@ mod tests {
         for (text, expected) in
             [("\nget a\n\nget b\n", true), ("\nget a\n\nput b c\n", false), ("\ndel a\n\n", false)]
         {
-            assert_eq!(is_read(&parse(text).expect("well formed")), expected, "{text}");
+            assert_eq!(is_read_only(&parse(text).expect("well formed")), expected, "{text}");
         }
         let nested = r#"{"success": [{"txn": {"failure": [{"put": {"key": "a", "value": ""}}]}}]}"#;
-        assert!(!is_read(&parse(nested).expect("well formed")));
+        assert!(!is_read_only(&parse(nested).expect("well formed")));
     }
 
     #[test]
-    fn a_conversation_ends_after_three_lists() {
+    fn prompting_ends_after_three_lists() {
         let input = "\nput a b\n\nget a\n\nmore\n";
-        assert_eq!(converse(input.as_bytes()).expect("readable"), "\nput a b\n\nget a\n\n");
+        assert_eq!(prompt_for_lists(input.as_bytes()).expect("readable"), "\nput a b\n\nget a\n\n");
     }
 }

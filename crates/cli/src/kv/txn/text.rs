@@ -27,13 +27,13 @@ pub(super) fn parse(input: &str) -> Result<TxnRequest, String> {
         if request.success.is_empty() && request.failure.is_empty() && comparison(line).is_ok() {
             list = 0;
         }
-        let wrong = |cause: String| format!("line {number}: {cause}");
+        let at_line = |cause: String| format!("line {number}: {cause}");
         match (list, line) {
             (_, "") => list += 1,
-            (0, line) => request.compare.push(comparison(line).map_err(wrong)?),
-            (1, line) => request.success.push(operation(line).map_err(wrong)?),
-            (2, line) => request.failure.push(operation(line).map_err(wrong)?),
-            (_, _) => return Err(wrong("a transaction has only three lists".to_owned())),
+            (0, line) => request.compare.push(comparison(line).map_err(at_line)?),
+            (1, line) => request.success.push(operation(line).map_err(at_line)?),
+            (2, line) => request.failure.push(operation(line).map_err(at_line)?),
+            (_, _) => return Err(at_line("a transaction has only three lists".to_owned())),
         }
     }
     // etcdctl accepts this form, so it is not an error.
@@ -47,15 +47,15 @@ pub(super) fn parse(input: &str) -> Result<TxnRequest, String> {
 pub(super) fn compare(
     target: &str,
     key: Vec<u8>,
-    relation: &str,
+    operator: &str,
     value: &[u8],
 ) -> Result<Compare, String> {
-    let result = match relation {
+    let result = match operator {
         "=" | "==" => CompareResult::Equal,
         "!=" => CompareResult::NotEqual,
         ">" => CompareResult::Greater,
         "<" => CompareResult::Less,
-        _ => return Err(format!("`{relation}` is not a comparison operator; write =, !=, < or >")),
+        _ => return Err(format!("`{operator}` is not a comparison operator; write =, !=, < or >")),
     };
     let number = || {
         let text = String::from_utf8_lossy(value);
@@ -91,18 +91,19 @@ pub(super) fn compare(
 
 /// Parses `target("key") operator "value"`.
 fn comparison(line: &str) -> Result<Compare, String> {
-    let shape = || "a comparison looks like mod(\"KEY\") > \"VALUE\"".to_owned();
-    let (target, rest) = line.split_once('(').ok_or_else(shape)?;
+    let syntax_error = || "a comparison looks like mod(\"KEY\") > \"VALUE\"".to_owned();
+    let (target, rest) = line.split_once('(').ok_or_else(syntax_error)?;
     let ends_key = |c: char| c.is_whitespace() || c == ')';
-    let (key, rest) = word(rest.trim_start(), ends_key)?.ok_or_else(shape)?;
-    let rest = rest.trim_start().strip_prefix(')').ok_or_else(shape)?.trim_start();
-    let end = rest.find(|c: char| !c.is_ascii_punctuation() || is_quote(c)).ok_or_else(shape)?;
-    let (relation, rest) = rest.split_at(end);
-    let (value, rest) = word(rest.trim_start(), char::is_whitespace)?.ok_or_else(shape)?;
+    let (key, rest) = word(rest.trim_start(), ends_key)?.ok_or_else(syntax_error)?;
+    let rest = rest.trim_start().strip_prefix(')').ok_or_else(syntax_error)?.trim_start();
+    let end =
+        rest.find(|c: char| !c.is_ascii_punctuation() || is_quote(c)).ok_or_else(syntax_error)?;
+    let (operator, rest) = rest.split_at(end);
+    let (value, rest) = word(rest.trim_start(), char::is_whitespace)?.ok_or_else(syntax_error)?;
     if !rest.trim().is_empty() {
-        return Err(shape());
+        return Err(syntax_error());
     }
-    compare(target.trim(), key.into_bytes(), relation, value.as_bytes())
+    compare(target.trim(), key.into_bytes(), operator, value.as_bytes())
 }
 
 fn is_quote(c: char) -> bool {
@@ -250,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_is_named_as_everywhere_else() {
+    fn lease_ids_are_hexadecimal() {
         for (line, id) in [("lease(a) = 10", 16), ("lease(a) = 0", 0), ("lease(a) = 0x1f", 31)] {
             let union = comparison(line).expect(line).target_union;
             assert_eq!(union, Some(TargetUnion::Lease(id)), "{line}");
@@ -272,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_named_with_its_line() {
+    fn errors_name_the_line() {
         for (text, expected) in [
             ("mod(\"a\") > \"x\"\n", "line 1: `x` is not an integer"),
             ("mod(\"a\") ~ \"1\"\n", "line 1: `~` is not a comparison operator"),

@@ -13,12 +13,12 @@ use crate::input;
 /// A change to a ring: the existing nodes in order, followed by the added ones.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Change {
-    planned: Vec<Planned>,
+    planned: Vec<PlannedNode>,
 }
 
 /// A node with its weight before and after the change. `None` means that it is not in the ring.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Planned {
+pub(super) struct PlannedNode {
     pub(super) name: String,
     pub(super) before: Option<u32>,
     pub(super) after: Option<u32>,
@@ -27,7 +27,7 @@ pub(super) struct Planned {
 /// A ring node ID that also carries the node's index in the plan, for counting keys. Hashing and
 /// comparison use only the name, so the ring equals one built from plain names.
 #[derive(Clone, Debug)]
-pub(super) struct Numbered {
+pub(super) struct IndexedName {
     name: String,
     pub(super) number: usize,
 }
@@ -81,7 +81,7 @@ impl Change {
             let message = format!("duplicate node `{name}` in {option}");
             return Err(Failure::usage(message));
         }
-        self.planned.push(Planned { name, before, after });
+        self.planned.push(PlannedNode { name, before, after });
         Ok(())
     }
 
@@ -100,14 +100,16 @@ impl Change {
     }
 
     /// Returns the existing nodes, followed by the added ones.
-    pub(super) fn planned(&self) -> &[Planned] {
+    pub(super) fn planned(&self) -> &[PlannedNode] {
         &self.planned
     }
 
     /// Returns each node with its ring ID.
-    pub(super) fn nodes(&self) -> impl Iterator<Item = (Numbered, &Planned)> {
-        let numbered =
-            |(number, planned): (usize, &Planned)| Numbered { name: planned.name.clone(), number };
+    pub(super) fn nodes(&self) -> impl Iterator<Item = (IndexedName, &PlannedNode)> {
+        let numbered = |(number, planned): (usize, &PlannedNode)| IndexedName {
+            name: planned.name.clone(),
+            number,
+        };
         self.planned.iter().enumerate().map(move |entry| (numbered(entry), entry.1))
     }
 }
@@ -133,27 +135,27 @@ fn find(
     Ok(position)
 }
 
-impl NodeName for Numbered {
+impl NodeName for IndexedName {
     fn write_name(&self, bytes: &mut Vec<u8>) {
         self.name.write_name(bytes);
     }
 }
 
-impl PartialEq for Numbered {
+impl PartialEq for IndexedName {
     fn eq(&self, other: &Self) -> bool {
         self.name == other.name
     }
 }
 
-impl Eq for Numbered {}
+impl Eq for IndexedName {}
 
-impl PartialOrd for Numbered {
+impl PartialOrd for IndexedName {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl Ord for Numbered {
+impl Ord for IndexedName {
     fn cmp(&self, other: &Self) -> Ordering {
         self.name.cmp(&other.name)
     }
@@ -168,7 +170,7 @@ mod tests {
         add: Option<&str>,
         remove: Option<&str>,
         reweight: Option<&str>,
-    ) -> Result<Vec<Planned>, String> {
+    ) -> Result<Vec<PlannedNode>, String> {
         let nodes = nodes.split(',').map(|node| node.parse().expect("a node")).collect();
         let change = Change::new(nodes, add, remove, reweight);
         change.map(|change| change.planned).map_err(|failure| failure.message)
@@ -185,14 +187,17 @@ mod tests {
             ("e", None, Some(5)),
             ("f", None, Some(1)),
         ];
-        let planned_of =
-            |(name, before, after): (&str, _, _)| Planned { name: name.to_owned(), before, after };
+        let planned_of = |(name, before, after): (&str, _, _)| PlannedNode {
+            name: name.to_owned(),
+            before,
+            after,
+        };
         let expected = expected.map(planned_of);
         assert_eq!(planned.expect("a change"), expected);
     }
 
     #[test]
-    fn what_contradicts_itself_is_named() {
+    fn contradictory_changes_are_rejected() {
         for (nodes, add, remove, reweight, wrong) in [
             ("a,a", None, None, None, "duplicate node `a` in --nodes"),
             ("a,b", Some("b"), None, None, "duplicate node `b` in --add"),

@@ -1,9 +1,9 @@
 //! `althing ring plan`: previews which keys a change of nodes would move.
 
+mod analysis;
 mod change;
-mod picture;
+mod chart;
 mod show;
-mod study;
 
 use althing_ring::{RapidHash, Ring, RingError, Settings};
 use clap::Args;
@@ -15,8 +15,8 @@ use crate::failure::Failure;
 use crate::input::Tolerant;
 use crate::interruption::Interruption;
 use crate::output::Format;
-use change::{Change, Numbered};
-use study::Study;
+use analysis::Analysis;
+use change::{Change, IndexedName};
 
 /// Maximum number of sample keys.
 const KEYS_MAX: u64 = 1_000_000_000;
@@ -84,9 +84,9 @@ pub(crate) fn run(arguments: &PlanArguments, format: Format) -> Result<Outcome, 
         bar.set_position(done);
         !interruption.is_requested()
     };
-    let study = Study::new(&change, &before, &after, arguments.keys, &proceed);
+    let analysis = Analysis::new(&change, &before, &after, arguments.keys, &proceed);
     bar.finish_and_clear();
-    show::show(&change, &study, format)?;
+    show::show(&change, &analysis, format)?;
     Ok(interruption.finish().unwrap_or(Outcome::Done))
 }
 
@@ -94,8 +94,8 @@ pub(crate) fn run(arguments: &PlanArguments, format: Format) -> Result<Outcome, 
 fn ring(
     change: &Change,
     points: u32,
-    weight: impl Fn(&change::Planned) -> Option<u32>,
-) -> Result<Ring<Numbered>, Failure> {
+    weight: impl Fn(&change::PlannedNode) -> Option<u32>,
+) -> Result<Ring<IndexedName>, Failure> {
     let settings = Settings::default().points_per_weight(points);
     let nodes = change
         .nodes()

@@ -2,72 +2,72 @@
 
 use serde_json::{Value, json};
 
-use super::change::{Change, Planned};
-use super::picture::picture;
-use super::study::{Amount, Study};
+use super::analysis::{Analysis, Portion};
+use super::change::{Change, PlannedNode};
+use super::chart::chart;
 use crate::failure::Failure;
 use crate::output::{Format, print, print_json, printable_cut, table, table_text};
 
 /// Maximum rows of a table. The raw and JSON formats are complete.
 const ROWS_MAX: usize = 24;
 
-pub(super) fn show(change: &Change, study: &Study, format: Format) -> Result<(), Failure> {
+pub(super) fn show(change: &Change, analysis: &Analysis, format: Format) -> Result<(), Failure> {
     match format {
-        Format::Json => print_json(as_json(change, study)),
-        Format::Raw => print(as_lines(change, study).as_bytes()),
-        Format::Table => print(as_text(change, study).as_bytes()),
+        Format::Json => print_json(as_json(change, analysis)),
+        Format::Raw => print(as_lines(change, analysis).as_bytes()),
+        Format::Table => print(as_text(change, analysis).as_bytes()),
     }
 }
 
-fn as_json(change: &Change, study: &Study) -> Value {
+fn as_json(change: &Change, analysis: &Analysis) -> Value {
     let name = |node: usize| &change.planned()[node].name;
     let nodes: Vec<Value> = (0..)
         .zip(change.planned())
-        .map(|(node, Planned { name, before, after })| {
+        .map(|(node, PlannedNode { name, before, after })| {
             json!({
                 "name": name,
                 "weight_before": before,
                 "weight_after": after,
-                "share_before": study.before[node].share,
-                "share_after": study.after[node].share,
-                "keys_before": study.before[node].keys,
-                "keys_after": study.after[node].keys,
+                "share_before": analysis.before[node].share,
+                "share_after": analysis.after[node].share,
+                "keys_before": analysis.before[node].keys,
+                "keys_after": analysis.after[node].keys,
             })
         })
         .collect();
-    let moves: Vec<Value> = study
+    let moves: Vec<Value> = analysis
         .moves
         .iter()
         .map(|moved| {
             json!({
                 "from": name(moved.from),
                 "to": name(moved.to),
-                "share": moved.amount.share,
-                "keys": moved.amount.keys,
+                "share": moved.portion.share,
+                "keys": moved.portion.keys,
             })
         })
         .collect();
-    let moved = study.moved();
+    let moved = analysis.moved();
     json!({
-        "keys": study.keys,
+        "keys": analysis.keys,
         "nodes": nodes,
         "moves": moves,
-        "ranges": study.ranges,
+        "ranges": analysis.ranges,
         "moved_share": moved.share,
         "moved_keys": moved.keys,
-        "fair_moved_share": study.fair,
-        "modulo_moved_share": study.modulo.share,
-        "modulo_moved_keys": study.modulo.keys,
-        "peak_to_mean_before": study.peak_before,
-        "peak_to_mean_after": study.peak_after,
+        "fair_moved_share": analysis.ideal_moved_share,
+        "modulo_moved_share": analysis.modulo.share,
+        "modulo_moved_keys": analysis.modulo.keys,
+        "peak_to_mean_before": analysis.peak_before,
+        "peak_to_mean_after": analysis.peak_after,
     })
 }
 
-fn as_lines(change: &Change, study: &Study) -> String {
+fn as_lines(change: &Change, analysis: &Analysis) -> String {
     let mut text = String::new();
     let weight = |weight: Option<u32>| weight.map_or_else(|| "-".to_owned(), |w| w.to_string());
     for (node, planned) in (0..).zip(change.planned()) {
-        let (before, after) = (study.before[node], study.after[node]);
+        let (before, after) = (analysis.before[node], analysis.after[node]);
         text.push_str(&format!(
             "node {} {} {} {:.9} {:.9} {} {}\n",
             planned.name,
@@ -79,54 +79,55 @@ fn as_lines(change: &Change, study: &Study) -> String {
             after.keys,
         ));
     }
-    let line = |amount: Amount| format!("{:.9} {}\n", amount.share, amount.keys);
-    for moved in &study.moves {
+    let line = |portion: Portion| format!("{:.9} {}\n", portion.share, portion.keys);
+    for moved in &analysis.moves {
         let (from, to) = (&change.planned()[moved.from].name, &change.planned()[moved.to].name);
-        text.push_str(&format!("move {from} {to} {}", line(moved.amount)));
+        text.push_str(&format!("move {from} {to} {}", line(moved.portion)));
     }
-    text.push_str(&format!("moved {}", line(study.moved())));
-    text.push_str(&format!("modulo {}", line(study.modulo)));
+    text.push_str(&format!("moved {}", line(analysis.moved())));
+    text.push_str(&format!("modulo {}", line(analysis.modulo)));
     text
 }
 
-fn as_text(change: &Change, study: &Study) -> String {
-    let shown = shown(study);
-    let mut text = nodes_table(change, study, &shown);
+fn as_text(change: &Change, analysis: &Analysis) -> String {
+    let shown = shown(analysis);
+    let mut text = nodes_table(change, analysis, &shown);
     let hidden = change.planned().len() - shown.len();
-    text.push_str(&and_more(hidden, "nodes"));
+    text.push_str(&truncation_notice(hidden, "nodes"));
     text.push_str(&format!(
         "\npeak to mean: {:.3} before, {:.3} after\n\n",
-        study.peak_before, study.peak_after
+        analysis.peak_before, analysis.peak_after
     ));
-    if study.moves.is_empty() {
+    if analysis.moves.is_empty() {
         text.push_str("nothing moves\n");
         return text;
     }
-    text.push_str(&moves_table(change, study));
-    text.push_str(&and_more(study.moves.len().saturating_sub(ROWS_MAX), "moves"));
-    let moved = study.moved();
+    text.push_str(&moves_table(change, analysis));
+    text.push_str(&truncation_notice(analysis.moves.len().saturating_sub(ROWS_MAX), "moves"));
+    let moved = analysis.moved();
     text.push_str(&format!(
         "\n{} of all hashes move, in {} ranges; an ideal ring would move {}\n",
         percent(moved.share),
-        study.ranges,
-        percent(study.fair),
+        analysis.ranges,
+        percent(analysis.ideal_moved_share),
     ));
-    if study.keys > 0 {
+    if analysis.keys > 0 {
         text.push_str(&format!(
             "of {} keys {} move; modulo hashing would move {}\n",
-            grouped(study.keys),
-            grouped(moved.keys),
-            grouped(study.modulo.keys),
+            with_separators(analysis.keys),
+            with_separators(moved.keys),
+            with_separators(analysis.modulo.keys),
         ));
     }
-    text + "\n" + &picture(change, study, &shown)
+    text + "\n" + &chart(change, analysis, &shown)
 }
 
 /// Returns the indexes of the nodes to show, in order: up to `ROWS_MAX` whose share changes most.
-fn shown(study: &Study) -> Vec<usize> {
-    let mut nodes: Vec<usize> = (0..study.before.len()).collect();
+fn shown(analysis: &Analysis) -> Vec<usize> {
+    let mut nodes: Vec<usize> = (0..analysis.before.len()).collect();
     if nodes.len() > ROWS_MAX {
-        let change = |node: &usize| (study.after[*node].share - study.before[*node].share).abs();
+        let change =
+            |node: &usize| (analysis.after[*node].share - analysis.before[*node].share).abs();
         nodes.sort_by(|one, other| change(other).total_cmp(&change(one)));
         nodes.truncate(ROWS_MAX);
         nodes.sort_unstable();
@@ -134,10 +135,10 @@ fn shown(study: &Study) -> Vec<usize> {
     nodes
 }
 
-fn nodes_table(change: &Change, study: &Study, shown: &[usize]) -> String {
+fn nodes_table(change: &Change, analysis: &Analysis, shown: &[usize]) -> String {
     let mut rows = table(&["node", "weight", "before", "after", "keys before", "keys after"]);
     for &node in shown {
-        let Planned { name, before, after } = &change.planned()[node];
+        let PlannedNode { name, before, after } = &change.planned()[node];
         let weight = match (before, after) {
             (Some(before), Some(after)) if before == after => before.to_string(),
             (Some(before), Some(after)) => format!("{before} to {after}"),
@@ -148,34 +149,34 @@ fn nodes_table(change: &Change, study: &Study, shown: &[usize]) -> String {
         rows.add_row([
             printable_cut(name.as_bytes(), 40),
             weight,
-            percent(study.before[node].share),
-            percent(study.after[node].share),
-            grouped(study.before[node].keys),
-            grouped(study.after[node].keys),
+            percent(analysis.before[node].share),
+            percent(analysis.after[node].share),
+            with_separators(analysis.before[node].keys),
+            with_separators(analysis.after[node].keys),
         ]);
     }
     table_text(&rows)
 }
 
-fn moves_table(change: &Change, study: &Study) -> String {
+fn moves_table(change: &Change, analysis: &Analysis) -> String {
     let mut rows = table(&["from", "to", "moves", "keys"]);
     let name = |node: usize| printable_cut(change.planned()[node].name.as_bytes(), 40);
-    for moved in study.moves.iter().take(ROWS_MAX) {
+    for moved in analysis.moves.iter().take(ROWS_MAX) {
         rows.add_row([
             name(moved.from),
             name(moved.to),
-            percent(moved.amount.share),
-            grouped(moved.amount.keys),
+            percent(moved.portion.share),
+            with_separators(moved.portion.keys),
         ]);
     }
     table_text(&rows)
 }
 
-fn and_more(hidden: usize, what: &str) -> String {
+fn truncation_notice(hidden: usize, what: &str) -> String {
     if hidden == 0 {
         return String::new();
     }
-    format!("and {} more {what}; `-o json` shows all\n", grouped(hidden as u64))
+    format!("and {} more {what}; `-o json` shows all\n", with_separators(hidden as u64))
 }
 
 /// Formats a share as a percentage with two decimals, or five if it is below 0.1%.
@@ -185,7 +186,7 @@ pub(super) fn percent(share: f64) -> String {
 }
 
 /// Formats a number with thousands separators, as in `1,000,000`.
-fn grouped(number: u64) -> String {
+fn with_separators(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::new();
     for (position, digit) in digits.chars().enumerate() {
@@ -211,9 +212,9 @@ mod tests {
     }
 
     #[test]
-    fn digits_stand_in_groups_of_three() {
+    fn thousands_are_separated_by_commas() {
         for (number, text) in [(0, "0"), (999, "999"), (1_000, "1,000"), (1_234_567, "1,234,567")] {
-            assert_eq!(grouped(number), text);
+            assert_eq!(with_separators(number), text);
         }
     }
 }

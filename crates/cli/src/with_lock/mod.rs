@@ -1,12 +1,12 @@
 //! Holds a lock or leadership while a command runs, or until a signal. Used by `lock` and `elect`.
 
-mod group;
-mod leash;
-mod under;
+mod child;
+mod parent_death;
+mod process_group;
 mod wait;
 
-pub(crate) use group::run_if_watchdog;
-pub(crate) use leash::run_if_leashed;
+pub(crate) use parent_death::run_if_wrapper;
+pub(crate) use process_group::run_if_watchdog;
 pub(crate) use wait::WaitArguments;
 
 use std::convert::Infallible;
@@ -23,39 +23,39 @@ use crate::Outcome;
 use crate::failure::{Failure, Kind};
 use crate::output::Format;
 use crate::signals::{Signals, exit_code};
-use under::Under;
+use child::ChildCommand;
 
 /// The hint for finding the current holder.
-const WHO: &str = "`althing locks NAME`, with the same --engine, shows the holder";
+const HOLDER_HINT: &str = "`althing locks NAME`, with the same --engine, shows the holder";
 
 /// Prints a notice on a terminal after one second of waiting. Never returns.
-async fn say_that_it_waits() -> Infallible {
+async fn print_waiting_notice() -> Infallible {
     tokio::time::sleep(Duration::from_secs(1)).await;
     if std::io::stderr().is_terminal() {
-        eprintln!("waiting in the queue; {WHO}");
+        eprintln!("waiting in the queue; {HOLDER_HINT}");
     }
     std::future::pending().await
 }
 
 /// Signals within this time of starting the release are ignored, as they were meant for the child.
-const COMMANDS_OWN: Duration = Duration::from_secs(1);
+const SIGNAL_GRACE: Duration = Duration::from_secs(1);
 
 /// The result of waiting for a lock or leadership.
 #[derive(Debug)]
 pub(crate) enum Acquired {
-    Held(Held),
+    Held(HeldLock),
     /// A signal interrupted the wait. Contains the exit code.
     Interrupted(u8),
 }
 
 /// An acquired lock or leadership, with the connection that renews its lease.
 #[derive(Debug)]
-pub(crate) struct Held {
+pub(crate) struct HeldLock {
     althing: Althing,
     guard: Guard,
 }
 
-impl Held {
+impl HeldLock {
     /// Waits until `request` is granted. On an error or a signal, closes the connection, which
     /// removes the request from the wait queue.
     pub(crate) async fn acquire(
@@ -63,12 +63,12 @@ impl Held {
         request: Acquire,
         signals: &mut Signals,
     ) -> Result<Acquired, Failure> {
-        let got = tokio::select! {
-            got = request.into_future() => got.map(Ok),
+        let result = tokio::select! {
+            result = request.into_future() => result.map(Ok),
             signal = signals.received() => Ok(Err(exit_code(signal))),
-            never = say_that_it_waits() => match never {},
+            never = print_waiting_notice() => match never {},
         };
-        match got {
+        match result {
             Ok(Ok(guard)) => Ok(Acquired::Held(Self { althing, guard })),
             Ok(Err(code)) => {
                 althing.close().await;
@@ -77,7 +77,7 @@ impl Held {
             Err(error) => {
                 althing.close().await;
                 let (is_busy, failure) = (error.is_busy(), Failure::from(error));
-                Err(if is_busy { failure.hint(WHO) } else { failure })
+                Err(if is_busy { failure.hint(HOLDER_HINT) } else { failure })
             }
         }
     }
@@ -102,21 +102,21 @@ impl Held {
 
     /// Holds the lock until a signal arrives or the lock is lost, then releases it. Releases it
     /// immediately if `printed`, the result of printing the token, is an error.
-    pub(crate) async fn until_a_signal(
+    pub(crate) async fn hold_until_signal(
         self,
-        told: Result<(), Failure>,
+        printed: Result<(), Failure>,
         signals: &mut Signals,
     ) -> Result<Outcome, Failure> {
-        if let Err(failure) = told {
+        if let Err(failure) = printed {
             // The output error matters more than an error of the release.
-            let _ = self.give_back(signals).await;
+            let _ = self.release(signals).await;
             return Err(failure);
         }
         tokio::select! {
             _ = self.guard.lost() => {}
             _ = signals.received() => {}
         }
-        self.give_back(signals).await.map(|()| Outcome::Done)
+        self.release(signals).await.map(|()| Outcome::Done)
     }
 
     /// Runs `command` with `variables` in its environment and releases the lock when it exits. If
@@ -127,11 +127,11 @@ impl Held {
         variables: &[(String, OsString)],
         signals: &mut Signals,
     ) -> Result<Outcome, Failure> {
-        let mut under = match Under::start(command, variables) {
-            Ok(under) => under,
+        let mut child_command = match ChildCommand::start(command, variables) {
+            Ok(child_command) => child_command,
             Err(failure) => {
                 // The start error matters more than an error of the release.
-                let _ = self.give_back(signals).await;
+                let _ = self.release(signals).await;
                 return Err(failure);
             }
         };
@@ -139,19 +139,19 @@ impl Held {
             let mut loss = pin!(self.guard.lost());
             loop {
                 tokio::select! {
-                    code = under.ended() => break Some(code),
+                    code = child_command.wait() => break Some(code),
                     _ = &mut loss => break None,
-                    signal = signals.received() => under.forward(signal),
+                    signal = signals.received() => child_command.forward(signal),
                 }
             }
         };
         let Some(code) = code else {
-            under.end_within(self.guard.grace()).await;
-            drop(under);
-            return self.give_back(signals).await.map(|()| Outcome::Done);
+            child_command.terminate(self.guard.grace()).await;
+            drop(child_command);
+            return self.release(signals).await.map(|()| Outcome::Done);
         };
-        drop(under);
-        match self.give_back(signals).await {
+        drop(child_command);
+        match self.release(signals).await {
             Err(failure) if failure.kind == Kind::Lost => Err(failure),
             // The command has finished, and the lock will expire with its lease.
             Err(failure) => {
@@ -164,27 +164,27 @@ impl Held {
 
     /// Releases the lock and revokes the lease. Fails with `Kind::Lost` if the lock was already
     /// lost. Waits for an unresponsive server until a signal interrupts it.
-    async fn give_back(self, signals: &mut Signals) -> Result<(), Failure> {
+    async fn release(self, signals: &mut Signals) -> Result<(), Failure> {
         let hint = "protect writes with the fencing token, and reject older tokens";
         let releasing = async {
             let released = self.guard.release().await;
             self.althing.close().await;
             released
         };
-        let impatience = async {
+        let interrupted = async {
             // A terminal sends Ctrl-C to both the child and this process. That signal must not
             // abort the release.
-            let passing = async {
+            let ignore_signals = async {
                 loop {
                     signals.received().await;
                 }
             };
-            let _: Result<(), _> = timeout(COMMANDS_OWN, passing).await;
+            let _: Result<(), _> = timeout(SIGNAL_GRACE, ignore_signals).await;
             signals.received().await
         };
         let released = tokio::select! {
             released = releasing => released,
-            _ = impatience => {
+            _ = interrupted => {
                 let message = "interrupted before the release was confirmed";
                 let expiry = "the lock is released when its lease expires";
                 return Err(Failure::new(Kind::Unknown, message).hint(expiry));

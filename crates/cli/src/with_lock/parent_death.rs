@@ -13,10 +13,10 @@ use tokio::process::Command;
 #[cfg(target_os = "linux")]
 pub(crate) fn command(program: &OsString, arguments: &[OsString]) -> Command {
     // This path stays valid if an upgrade replaces the program's file.
-    const OURSELVES: &str = "/proc/self/exe";
-    let mut command = Command::new(OURSELVES);
-    if std::path::Path::new(OURSELVES).exists() {
-        command.arg0("althing").arg(WORD).arg(std::process::id().to_string()).arg(program);
+    const CURRENT_EXE: &str = "/proc/self/exe";
+    let mut command = Command::new(CURRENT_EXE);
+    if std::path::Path::new(CURRENT_EXE).exists() {
+        command.arg0("althing").arg(WRAPPER_FLAG).arg(std::process::id().to_string()).arg(program);
     } else {
         command = Command::new(program);
     }
@@ -35,7 +35,7 @@ pub(crate) fn command(program: &OsString, arguments: &[OsString]) -> Command {
 /// Acts as the wrapper if this process was started as one, and returns `None` otherwise. The
 /// wrapper returns an exit code only if it cannot execute the command.
 #[cfg(target_os = "linux")]
-pub(crate) fn run_if_leashed() -> Option<ExitCode> {
+pub(crate) fn run_if_wrapper() -> Option<ExitCode> {
     use std::os::unix::process::CommandExt as _;
 
     use rustix::process::{Pid, Signal, getppid, set_parent_process_death_signal};
@@ -44,14 +44,14 @@ pub(crate) fn run_if_leashed() -> Option<ExitCode> {
     use crate::output::Format;
 
     let mut arguments = std::env::args_os().skip(1);
-    if arguments.next()? != WORD {
+    if arguments.next()? != WRAPPER_FLAG {
         return None;
     }
     let parent = arguments.next().and_then(|text| text.to_str()?.parse().ok());
     let program = arguments.next()?;
-    let asked = set_parent_process_death_signal(Some(Signal::KILL));
+    let registered = set_parent_process_death_signal(Some(Signal::KILL));
     // If the parent exited before the signal was set, the signal would never arrive.
-    if asked.is_err() || getppid() != parent.and_then(Pid::from_raw) {
+    if registered.is_err() || getppid() != parent.and_then(Pid::from_raw) {
         return Some(ExitCode::from(CANNOT_RUN));
     }
     let error = std::process::Command::new(&program).args(arguments).exec();
@@ -63,13 +63,13 @@ pub(crate) fn run_if_leashed() -> Option<ExitCode> {
 
 /// Returns `None`, because the wrapper is used only on Linux.
 #[cfg(not(target_os = "linux"))]
-pub(crate) fn run_if_leashed() -> Option<ExitCode> {
+pub(crate) fn run_if_wrapper() -> Option<ExitCode> {
     None
 }
 
 /// The first argument of a wrapper process.
 #[cfg(target_os = "linux")]
-const WORD: &str = "--become-a-command-that-dies-with";
+const WRAPPER_FLAG: &str = "--become-a-command-that-dies-with";
 
 /// The shell's exit codes for a command that cannot be run and for one that does not exist.
 #[cfg(target_os = "linux")]

@@ -10,21 +10,21 @@ use rustix::process::{Pid, Signal, getpgrp, kill_process, kill_process_group};
 use rustix::termios::tcgetpgrp;
 use tokio::process::Child;
 
-use super::group::{self, Watchdog};
-use super::leash;
+use super::parent_death;
+use super::process_group::{self, Watchdog};
 use crate::failure::{Failure, Kind};
 use crate::output::{Format, warn};
 use crate::signals::{ending_code, is_shutdown};
 use althing::clock;
 
 /// The initial interval for polling whether the child's process group is still running.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The maximum polling interval.
-const LOOK_MAX: Duration = Duration::from_millis(500);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(500);
 
 /// A running child command.
 #[derive(Debug)]
-pub(crate) struct Under {
+pub(crate) struct ChildCommand {
     child: Child,
     id: Pid,
     /// Whether the command has its own process group, so that signals also reach its children.
@@ -38,25 +38,25 @@ pub(crate) struct Under {
     _watchdog: Option<Watchdog>,
 }
 
-impl Under {
+impl ChildCommand {
     /// Starts `command`, which must not be empty, with `variables` added to its environment.
     pub(crate) fn start(
         command: &[OsString],
         variables: &[(String, OsString)],
     ) -> Result<Self, Failure> {
         let [program, arguments @ ..] = command else { unreachable!("the command is not empty") };
-        let has_group = !(std::io::stdin().is_terminal() || is_in_front());
-        let mut leashed = leash::command(program, arguments);
-        leashed.envs(variables.iter().map(|(name, value)| (name, value))).kill_on_drop(true);
+        let has_group = !(std::io::stdin().is_terminal() || is_foreground());
+        let mut builder = parent_death::command(program, arguments);
+        builder.envs(variables.iter().map(|(name, value)| (name, value))).kill_on_drop(true);
         if has_group {
-            leashed.process_group(0);
+            builder.process_group(0);
         }
         let failed = |error| {
             let message = format!("cannot run `{}`", program.display());
             Failure::new(Kind::Other, message).cause(error)
         };
         let mut watchdog = has_group.then(Watchdog::start).transpose().map_err(failed)?;
-        let child = leashed.spawn().map_err(failed)?;
+        let child = builder.spawn().map_err(failed)?;
         let id = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?));
         let id = id.expect("a child has a process ID until it is reaped");
         if let Some(watchdog) = &mut watchdog {
@@ -67,16 +67,16 @@ impl Under {
 
     /// Waits for the command to exit and returns its exit code. A signal can end a script while its
     /// current step continues, so after a signal this waits for the whole process group.
-    pub(crate) async fn ended(&mut self) -> u8 {
+    pub(crate) async fn wait(&mut self) -> u8 {
         let status = self.child.wait().await.expect("waiting for an own child succeeds");
         let waits = self.has_group && (self.is_signalled || status.code().is_none());
-        let mut pause = LOOK;
-        while waits && group::is_running(self.id) {
+        let mut pause = POLL_INTERVAL;
+        while waits && process_group::is_running(self.id) {
             tokio::time::sleep(pause).await;
-            if pause < LOOK_MAX && pause * 2 >= LOOK_MAX {
+            if pause < POLL_INTERVAL_MAX && pause * 2 >= POLL_INTERVAL_MAX {
                 warn(&format!("the command has exited; waiting for its process group {}", self.id));
             }
-            pause = (pause * 2).min(LOOK_MAX);
+            pause = (pause * 2).min(POLL_INTERVAL_MAX);
         }
         ending_code(status)
     }
@@ -88,7 +88,7 @@ impl Under {
             // Such a signal would kill children that have no handler for it. It cannot be sent to a
             // command of another user, which then keeps running under the lock.
             let _ = kill_process(self.id, signal);
-        } else if self.has_group || signal != Signal::INT || !is_in_front() {
+        } else if self.has_group || signal != Signal::INT || !is_foreground() {
             self.send(signal);
         }
         // A stopped command, such as one that waits for the terminal, must resume to handle the
@@ -98,7 +98,7 @@ impl Under {
 
     /// Sends SIGTERM, then SIGKILL once the command has exited or `grace` has passed. `grace` may
     /// be zero. Both signals go to the process group if there is one.
-    pub(crate) async fn end_within(&mut self, grace: Duration) {
+    pub(crate) async fn terminate(&mut self, grace: Duration) {
         let deadline = clock::now() + grace;
         self.send(Signal::TERM);
         self.send(Signal::CONT);
@@ -106,8 +106,8 @@ impl Under {
             _ = self.child.wait() => {}
             () = clock::wait_until(deadline) => {}
         }
-        while self.has_group && clock::now() < deadline && group::is_running(self.id) {
-            tokio::time::sleep(LOOK).await;
+        while self.has_group && clock::now() < deadline && process_group::is_running(self.id) {
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         if self.send(Signal::KILL) {
             // SIGKILL cannot be caught, so this wait ends.
@@ -138,7 +138,7 @@ impl Under {
 }
 
 /// Returns whether this process is in the foreground process group of its controlling terminal.
-fn is_in_front() -> bool {
+fn is_foreground() -> bool {
     File::open("/dev/tty").is_ok_and(|terminal| tcgetpgrp(terminal).ok() == Some(getpgrp()))
 }
 
@@ -148,7 +148,7 @@ mod tests {
 
     /// Returns a command that ignores SIGTERM and starts a child that does too. Both exit after a
     /// minute, so a failed test leaves no processes behind.
-    fn stubborn(marker: &std::path::Path) -> [OsString; 3] {
+    fn command_ignoring_sigterm(marker: &std::path::Path) -> [OsString; 3] {
         let stay = "i=0; while [ $i -lt 6000 ]; do sleep 0.01; i=$((i + 1)); done";
         let script = format!(
             "trap '' TERM; sh -c '{stay}' & echo $! > {0}.new; mv {0}.new {0}; {stay}",
@@ -158,30 +158,32 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_does_not_want_to_end_is_killed_with_all_it_started() {
+    async fn a_command_that_ignores_sigterm_is_killed_with_its_children() {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let marker = folder.path().join("child");
-        let [program, arguments @ ..] = stubborn(&marker);
+        let [program, arguments @ ..] = command_ignoring_sigterm(&marker);
         let mut command = tokio::process::Command::new(program);
         command.args(arguments).process_group(0).kill_on_drop(true);
         let child = command.spawn().expect("a shell");
         let id =
             Pid::from_raw(child.id().expect("the child is running").try_into().expect("small"));
         let id = id.expect("a process ID is not zero");
-        let mut under = Under { child, id, has_group: true, is_signalled: false, _watchdog: None };
+        let mut child_command =
+            ChildCommand { child, id, has_group: true, is_signalled: false, _watchdog: None };
         while !marker.exists() {
-            tokio::time::sleep(LOOK).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         let grace = Duration::from_millis(200);
-        let ended = tokio::time::timeout(Duration::from_secs(30), under.end_within(grace)).await;
-        ended.expect("the command is killed");
+        let wait =
+            tokio::time::timeout(Duration::from_secs(30), child_command.terminate(grace)).await;
+        wait.expect("the command is killed");
         let child =
             std::fs::read_to_string(&marker).expect("the marker holds the grandchild's process ID");
         let stat = format!("/proc/{}/stat", child.trim());
         let gone = async {
             // A killed process stays a zombie until its new parent reaps it.
             while std::fs::read_to_string(&stat).is_ok_and(|stat| !stat.contains(") Z ")) {
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         tokio::time::timeout(Duration::from_secs(30), gone)

@@ -12,17 +12,17 @@ use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use crate::failure::{Failure, Kind};
 
 /// Maximum time for the engine to respond to a readiness check.
-const PATIENCE: Duration = Duration::from_secs(5);
+const READY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The interval for aggregating histogram samples, which would otherwise accumulate between
 /// scrapes.
-const UPKEEP: Duration = Duration::from_secs(5);
+const UPKEEP_INTERVAL: Duration = Duration::from_secs(5);
 /// Histogram bucket bounds in seconds. A service call can take up to ten seconds.
 const BUCKETS: &[f64] = &[0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 /// The content type of Prometheus's text format.
-const METRICS: &str = "text/plain; version=0.0.4; charset=utf-8";
+const METRICS_CONTENT_TYPE: &str = "text/plain; version=0.0.4; charset=utf-8";
 
 /// Installs the global Prometheus recorder.
-pub(super) fn count() -> Result<PrometheusHandle, Failure> {
+pub(super) fn install_recorder() -> Result<PrometheusHandle, Failure> {
     let builder = PrometheusBuilder::new().set_buckets(BUCKETS);
     let installed = builder.and_then(PrometheusBuilder::install_recorder);
     installed.map_err(|error| {
@@ -31,16 +31,16 @@ pub(super) fn count() -> Result<PrometheusHandle, Failure> {
 }
 
 /// Aggregates histogram samples periodically. Never returns.
-pub(super) async fn keep_up(metrics: PrometheusHandle) {
+pub(super) async fn run_upkeep(metrics: PrometheusHandle) {
     loop {
-        tokio::time::sleep(UPKEEP).await;
+        tokio::time::sleep(UPKEEP_INTERVAL).await;
         metrics.run_upkeep();
     }
 }
 
 /// Returns the router for the health checks and metrics.
 pub(super) fn routes(coordinator: Coordinator, metrics: PrometheusHandle) -> Router {
-    let page = async move || ([(header::CONTENT_TYPE, METRICS)], metrics.render());
+    let page = async move || ([(header::CONTENT_TYPE, METRICS_CONTENT_TYPE)], metrics.render());
     Router::new()
         .route("/livez", get(async || "ok\n"))
         .route("/readyz", get(ready))
@@ -50,11 +50,11 @@ pub(super) fn routes(coordinator: Coordinator, metrics: PrometheusHandle) -> Rou
 
 /// Reports ready if the engine responds, because accepting a transaction needs the engine.
 async fn ready(State(coordinator): State<Coordinator>) -> (StatusCode, String) {
-    let asked = tokio::time::timeout(PATIENCE, coordinator.status("readyz")).await;
-    let trouble = match asked {
+    let result = tokio::time::timeout(READY_TIMEOUT, coordinator.status("readyz")).await;
+    let cause = match result {
         Ok(Ok(_)) => return (StatusCode::OK, "ok\n".to_owned()),
         Ok(Err(error)) => error.to_string(),
-        Err(_) => format!("timed out after {PATIENCE:?}"),
+        Err(_) => format!("timed out after {READY_TIMEOUT:?}"),
     };
-    (StatusCode::SERVICE_UNAVAILABLE, format!("the engine is unavailable: {trouble}\n"))
+    (StatusCode::SERVICE_UNAVAILABLE, format!("the engine is unavailable: {cause}\n"))
 }

@@ -9,7 +9,7 @@ use rustix::io::Errno;
 use rustix::process::{Pid, Signal, kill_process_group, test_kill_process_group};
 
 /// The first argument of a watchdog process.
-const WATCHDOG: &str = "--kill-a-group-at-end-of-input";
+const WATCHDOG_FLAG: &str = "--kill-a-group-at-end-of-input";
 
 /// A process that kills a process group if this process crashes. It waits for end of file on a
 /// pipe, which the kernel closes even after SIGKILL. Dropping the watchdog leaves the group
@@ -24,7 +24,7 @@ impl Watchdog {
         let mut command =
             Command::new(if running.exists() { running } else { std::env::current_exe()? });
         // A separate group keeps it alive if a signal kills the holder's group.
-        command.arg0("althing").arg(WATCHDOG).process_group(0);
+        command.arg0("althing").arg(WATCHDOG_FLAG).process_group(0);
         command.stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().map(Self)
     }
 
@@ -45,7 +45,7 @@ impl Drop for Watchdog {
 
 /// Acts as the watchdog if this process was started as one.
 pub(crate) fn run_if_watchdog() -> Option<ExitCode> {
-    if std::env::args_os().nth(1)? != WATCHDOG {
+    if std::env::args_os().nth(1)? != WATCHDOG_FLAG {
         return None;
     }
     let mut number = [0; 4];

@@ -1,7 +1,7 @@
 //! Suggests a known key for a misspelled one.
 
 /// Returns the entry of `known` that is most similar to `word`, or `None` if none is similar.
-pub(super) fn nearest(word: &str, known: &[&'static str]) -> Option<&'static str> {
+pub(super) fn suggest(word: &str, known: &[&'static str]) -> Option<&'static str> {
     let word = word.to_lowercase().replace('_', "-");
     let (distance, near) = known.iter().map(|known| (distance(&word, known), *known)).min()?;
     // A word that differs in more than half of its letters is not a typo.
@@ -38,7 +38,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slip_is_near_and_another_word_is_not() {
+    fn only_similar_words_are_suggested() {
         let known = ["quota", "data", "listen-client"];
         for (word, expected) in [
             ("qouta", Some("quota")),
@@ -46,7 +46,7 @@ mod tests {
             ("LISTEN-CLIENTS", Some("listen-client")),
             ("colour", None),
         ] {
-            assert_eq!(nearest(word, &known), expected, "{word}");
+            assert_eq!(suggest(word, &known), expected, "{word}");
         }
     }
 }

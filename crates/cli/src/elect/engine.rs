@@ -9,7 +9,7 @@ use crate::engine::EngineArguments;
 use crate::failure::Failure;
 use crate::output::{Format, json_bytes, json_text, print_part, printable};
 
-use super::observe::nobody;
+use super::observe::no_leader;
 
 /// Prints the current leader and, unless `is_once` is set, every later change of leader.
 pub(crate) async fn run(
@@ -33,31 +33,31 @@ pub(crate) async fn run(
             Err(error) => return Err(error.into()),
         };
         // Print nothing if there is no leader at the start.
-        let is_news = leader.is_some() || !is_first;
-        if is_news && !print_part(&shown(leader, global.format()))? {
+        let should_print = leader.is_some() || !is_first;
+        if should_print && !print_part(&format_leader(leader, global.format()))? {
             return Ok(Outcome::Done);
         }
         match (is_once, leader) {
             (false, _) => is_first = false,
             (true, Some(_)) => return Ok(Outcome::Done),
-            (true, None) => return Err(nobody(name)),
+            (true, None) => return Err(no_leader(name)),
         }
     }
 }
 
-fn shown(leader: Option<&Member>, format: Format) -> Vec<u8> {
+fn format_leader(leader: Option<&Member>, format: Format) -> Vec<u8> {
     let mut line = match (format, leader) {
-        (Format::Json, Some(place)) => json_text(
-            json!({ "leader": json_bytes(&place.payload), "token": place.token.number() }),
+        (Format::Json, Some(member)) => json_text(
+            json!({ "leader": json_bytes(&member.payload), "token": member.token.number() }),
         )
         .into_bytes(),
         (Format::Json, None) => json_text(json!({ "leader": Value::Null })).into_bytes(),
-        (Format::Table, Some(place)) => {
-            format!("{}  is the leader, token {}", printable(&place.payload), place.token)
+        (Format::Table, Some(member)) => {
+            format!("{}  is the leader, token {}", printable(&member.payload), member.token)
                 .into_bytes()
         }
         (Format::Table, None) => b"no leader".to_vec(),
-        (Format::Raw, leader) => leader.map(|place| place.payload.clone()).unwrap_or_default(),
+        (Format::Raw, leader) => leader.map(|member| member.payload.clone()).unwrap_or_default(),
     };
     line.push(b'\n');
     line

@@ -4,51 +4,51 @@ use std::collections::BTreeMap;
 
 use althing_ring::{Placement as _, Ring};
 
-use super::change::{Change, Numbered};
+use super::change::{Change, IndexedName};
 
 /// A fraction of the hash space, from 0 to 1, and the number of sample keys in it.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
-pub(super) struct Amount {
+pub(super) struct Portion {
     pub(super) share: f64,
     pub(super) keys: u64,
 }
 
 /// The portion that moves between two nodes, identified by their indexes in the plan.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(super) struct Moved {
+pub(super) struct Move {
     pub(super) from: usize,
     pub(super) to: usize,
-    pub(super) amount: Amount,
+    pub(super) portion: Portion,
 }
 
 /// The computed effect of a ring change.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Study {
+pub(super) struct Analysis {
     /// The number of sampled keys.
     pub(super) keys: u64,
     /// The portion that each node owns, by index in the plan.
-    pub(super) before: Vec<Amount>,
-    pub(super) after: Vec<Amount>,
+    pub(super) before: Vec<Portion>,
+    pub(super) after: Vec<Portion>,
     /// The moves between pairs of nodes, largest first.
-    pub(super) moves: Vec<Moved>,
+    pub(super) moves: Vec<Move>,
     /// The number of contiguous hash ranges that change owner.
     pub(super) ranges: usize,
     /// The peak-to-mean load: the highest ratio of a node's share to its fair share by weight.
     pub(super) peak_before: f64,
     pub(super) peak_after: f64,
     /// The share that would move if every node owned exactly its fair share by weight.
-    pub(super) fair: f64,
+    pub(super) ideal_moved_share: f64,
     /// The portion that would move if the owner were `hash % total_weight`.
-    pub(super) modulo: Amount,
+    pub(super) modulo: Portion,
 }
 
-impl Study {
+impl Analysis {
     /// Compares two rings and samples `keys` keys. Calls `progress` periodically with the number of
     /// keys done, and stops sampling if it returns `false`.
     pub(super) fn new(
         change: &Change,
-        before: &Ring<Numbered>,
-        after: &Ring<Numbered>,
+        before: &Ring<IndexedName>,
+        after: &Ring<IndexedName>,
         keys: u64,
         progress: &dyn Fn(u64) -> bool,
     ) -> Self {
@@ -60,7 +60,7 @@ impl Study {
             let hashes = u128::from(piece.range.end() - piece.range.start()) + 1;
             moves.entry((from.number, to.number)).or_insert((0_u128, 0_u64)).0 += hashes;
         }
-        let mut study = Self {
+        let mut analysis = Self {
             keys,
             before: shares(before, count),
             after: shares(after, count),
@@ -68,41 +68,41 @@ impl Study {
             ranges: diff.len(),
             peak_before: 0.0,
             peak_after: 0.0,
-            fair: fair(change),
-            modulo: Amount::default(),
+            ideal_moved_share: ideal_moved_share(change),
+            modulo: Portion::default(),
         };
-        study.count_keys(change, before, after, &mut moves, progress);
-        study.moves = moves
+        analysis.count_keys(change, before, after, &mut moves, progress);
+        analysis.moves = moves
             .into_iter()
-            .map(|((from, to), (hashes, keys))| Moved {
+            .map(|((from, to), (hashes, keys))| Move {
                 from,
                 to,
-                amount: Amount { share: share_of(hashes), keys },
+                portion: Portion { share: share_of(hashes), keys },
             })
             .collect();
-        study.moves.sort_by(|one, other| other.amount.share.total_cmp(&one.amount.share));
-        let weights = |side: fn(&super::change::Planned) -> Option<u32>| {
+        analysis.moves.sort_by(|one, other| other.portion.share.total_cmp(&one.portion.share));
+        let weights = |side: fn(&super::change::PlannedNode) -> Option<u32>| {
             change.planned().iter().map(side).collect::<Vec<_>>()
         };
-        study.peak_before = peak(&study.before, &weights(|planned| planned.before));
-        study.peak_after = peak(&study.after, &weights(|planned| planned.after));
-        study
+        analysis.peak_before = peak_to_mean(&analysis.before, &weights(|planned| planned.before));
+        analysis.peak_after = peak_to_mean(&analysis.after, &weights(|planned| planned.after));
+        analysis
     }
 
     /// Returns the sum of all moves.
-    pub(super) fn moved(&self) -> Amount {
-        let amounts = self.moves.iter().map(|moved| moved.amount);
-        amounts.fold(Amount::default(), |sum, amount| Amount {
-            share: sum.share + amount.share,
-            keys: sum.keys + amount.keys,
+    pub(super) fn moved(&self) -> Portion {
+        let amounts = self.moves.iter().map(|moved| moved.portion);
+        amounts.fold(Portion::default(), |sum, portion| Portion {
+            share: sum.share + portion.share,
+            keys: sum.keys + portion.keys,
         })
     }
 
     fn count_keys(
         &mut self,
         change: &Change,
-        before: &Ring<Numbered>,
-        after: &Ring<Numbered>,
+        before: &Ring<IndexedName>,
+        after: &Ring<IndexedName>,
         moves: &mut BTreeMap<(usize, usize), (u128, u64)>,
         progress: &dyn Fn(u64) -> bool,
     ) {
@@ -128,12 +128,12 @@ impl Study {
                 u64::from(bucket(&modulo_before, hash) != bucket(&modulo_after, hash));
         }
         let share = if self.keys == 0 { 0.0 } else { moved_by_modulo as f64 / self.keys as f64 };
-        self.modulo = Amount { share, keys: moved_by_modulo };
+        self.modulo = Portion { share, keys: moved_by_modulo };
     }
 }
 
-fn shares(ring: &Ring<Numbered>, count: usize) -> Vec<Amount> {
-    let mut shares = vec![Amount::default(); count];
+fn shares(ring: &Ring<IndexedName>, count: usize) -> Vec<Portion> {
+    let mut shares = vec![Portion::default(); count];
     for (id, share) in ring.shares() {
         shares[id.number].share = share;
     }
@@ -145,7 +145,10 @@ fn share_of(hashes: u128) -> f64 {
 }
 
 /// Returns the node index of each bucket for modulo hashing, with one bucket per unit of weight.
-fn buckets(change: &Change, weight: impl Fn(&super::change::Planned) -> Option<u32>) -> Vec<u32> {
+fn buckets(
+    change: &Change,
+    weight: impl Fn(&super::change::PlannedNode) -> Option<u32>,
+) -> Vec<u32> {
     let numbered = (0_u32..).zip(change.planned());
     numbered
         .flat_map(|(number, planned)| {
@@ -160,14 +163,14 @@ fn fair_shares(weights: &[Option<u32>]) -> Vec<f64> {
     weights.iter().map(|weight| f64::from(weight.unwrap_or(0)) / total).collect()
 }
 
-fn fair(change: &Change) -> f64 {
+fn ideal_moved_share(change: &Change) -> f64 {
     let before: Vec<_> = change.planned().iter().map(|planned| planned.before).collect();
     let after: Vec<_> = change.planned().iter().map(|planned| planned.after).collect();
     let pairs = fair_shares(&before).into_iter().zip(fair_shares(&after));
     pairs.map(|(before, after)| (after - before).max(0.0)).sum()
 }
 
-fn peak(owned: &[Amount], weights: &[Option<u32>]) -> f64 {
+fn peak_to_mean(owned: &[Portion], weights: &[Option<u32>]) -> f64 {
     let fair = fair_shares(weights);
     let ratios = owned.iter().zip(fair).filter(|(_, fair)| *fair > 0.0);
     ratios.map(|(owned, fair)| owned.share / fair).fold(0.0, f64::max)
