@@ -22,7 +22,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let althing = Althing::connect(&url).await?;
 
     let lock = althing.lock("my_resource");
-    let guard = lock.acquire().within(Duration::from_secs(10)).await?;
+    let guard = lock.acquire().wait(Duration::from_secs(10)).await?;
     println!("the lock is ours, with token {}", guard.token());
     guard.run(work(guard.token())).await?;
     guard.release().await?;

@@ -26,8 +26,8 @@ use crate::{Error, ErrorKind, boxed, clock, observe, owner};
 ///
 /// let althing = althing::Althing::connect("mem:").await?;
 /// let lock = althing.lock("nightly-report");
-/// let guard = lock.acquire().within(Duration::from_secs(5)).lease(Duration::from_secs(30)).await?;
-/// let refused = lock.acquire().at_once().await;
+/// let guard = lock.acquire().wait(Duration::from_secs(5)).lease(Duration::from_secs(30)).await?;
+/// let refused = lock.acquire().no_wait().await;
 /// assert!(refused.is_err_and(|error| error.is_busy()));
 /// # guard.release().await
 /// # }
@@ -49,7 +49,7 @@ const PAUSE: Duration = Duration::from_millis(250);
 
 /// How long to wait for what another holds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Patience {
+pub(crate) enum Patience {
     Forever,
     AtMost(Duration),
     None,
@@ -75,18 +75,32 @@ impl Acquire {
         }
     }
 
-    /// Waits no longer than this, for the holder as for a server that is away. It fails with
-    /// [`ErrorKind::Busy`] where another holds it all the time, and with what is wrong where nobody
-    /// has answered.
-    pub fn within(mut self, limit: Duration) -> Self {
+    /// Waits at most `limit`, whether for another holder or for an unreachable engine.
+    ///
+    /// On timeout the request fails with [`ErrorKind::Busy`] if the resource is still held.
+    /// Otherwise it fails with the last engine error, or with [`ErrorKind::Unknown`] if the engine
+    /// has not responded.
+    pub fn wait(mut self, limit: Duration) -> Self {
         self.patience = Patience::AtMost(limit);
         self
     }
 
-    /// Does not wait: fails with [`ErrorKind::Busy`] where another holds it.
-    pub fn at_once(mut self) -> Self {
+    /// Former name of [`Self::wait`].
+    #[deprecated(since = "0.1.0", note = "use `wait`")]
+    pub fn within(self, limit: Duration) -> Self {
+        self.wait(limit)
+    }
+
+    /// Fails with [`ErrorKind::Busy`] instead of waiting for another holder.
+    pub fn no_wait(mut self) -> Self {
         self.patience = Patience::None;
         self
+    }
+
+    /// Former name of [`Self::no_wait`].
+    #[deprecated(since = "0.1.0", note = "use `no_wait`")]
+    pub fn at_once(self) -> Self {
+        self.no_wait()
     }
 
     /// For how long the engine holds it for us after it last heard of us. It is renewed in the
@@ -135,7 +149,7 @@ impl Acquire {
         if !self.length.delay.is_zero() && guarantees.ends_with_connection {
             let message = format!("{} keeps nobody away after a death", guarantees.engine);
             let hint = "leave the delay out, or the option of the URL that makes it so";
-            return Err(Error::new(ErrorKind::Unsupported, message).hint(hint));
+            return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
         }
         // Whoever waits for as long as it takes hears nothing of it.
         let is_told = matches!(self.patience, Patience::AtMost(_));

@@ -35,21 +35,27 @@ impl Althing {
     /// # Panics
     /// There is no tokio runtime.
     pub async fn connect(url: &str) -> Result<Self, Error> {
-        Self::open(url.parse()?).await
+        Self::connect_with(url.parse()?).await
     }
 
-    /// The same with a URL that is put together already.
+    /// Connects like [`Althing::connect`], with a URL that is already parsed or built.
     ///
     /// # Errors
-    /// As [`Althing::connect`].
+    /// See [`Althing::connect`].
     ///
     /// # Panics
-    /// There is no tokio runtime.
-    pub async fn open(mut url: EngineUrl) -> Result<Self, Error> {
+    /// If called outside a tokio runtime.
+    pub async fn connect_with(mut url: EngineUrl) -> Result<Self, Error> {
         let accepted = url.take("accept").unwrap_or_default();
         let engine = engines::open(&mut url).await?;
         judge(engine.guarantees(), &accepted)?;
         Ok(Self::with_engine(engine))
+    }
+
+    /// Former name of [`Self::connect_with`].
+    #[deprecated(since = "0.1.0", note = "use `connect_with`")]
+    pub async fn open(url: EngineUrl) -> Result<Self, Error> {
+        Self::connect_with(url).await
     }
 
     /// The same on an engine of your own.
@@ -80,8 +86,15 @@ impl Althing {
         RwLock::new(&self.client, name)
     }
 
-    /// As many holders at a time as there are permits. Everybody must name the same number.
+    /// Returns a semaphore that admits up to `permits` holders. All clients must pass the same
+    /// number.
     pub fn semaphore(&self, name: &str, permits: NonZeroU32) -> Semaphore {
+        self.semaphore_with_permits(name, permits.get())
+    }
+
+    /// Like [`Althing::semaphore`], with a plain number. With zero permits, acquiring fails with
+    /// [`ErrorKind::Input`].
+    pub fn semaphore_with_permits(&self, name: &str, permits: u32) -> Semaphore {
         Semaphore::new(&self.client, name, permits)
     }
 
@@ -95,8 +108,14 @@ impl Althing {
         Group::new(&self.client, name)
     }
 
-    /// A gate that opens when so many have come.
+    /// Returns a barrier that opens each time `parties` clients have arrived.
     pub fn barrier(&self, name: &str, parties: NonZeroU32) -> Barrier {
+        self.barrier_with_parties(name, parties.get())
+    }
+
+    /// Like [`Althing::barrier`], with a plain number. With zero parties, waiting fails with
+    /// [`ErrorKind::Input`].
+    pub fn barrier_with_parties(&self, name: &str, parties: u32) -> Barrier {
         Barrier::new(&self.client, name, parties)
     }
 
@@ -105,21 +124,33 @@ impl Althing {
         Kv::new(&self.client)
     }
 
-    /// Every line in which somebody stands: who holds what, and who waits, is in
-    /// [`Althing::places`].
+    /// Lists the locks, elections and other resources that have a holder or waiter, sorted by kind
+    /// and name.
     ///
     /// # Errors
-    /// The engine does not answer.
-    pub async fn lines(&self) -> Result<Vec<Resource>, Error> {
+    /// The engine fails the request, or cannot list its locks (PostgreSQL with `mode=advisory`).
+    pub async fn list_resources(&self) -> Result<Vec<Resource>, Error> {
         self.client.engine().lines().await
     }
 
-    /// Who stands in a line, the first one first.
+    /// Former name of [`Self::list_resources`].
+    #[deprecated(since = "0.1.0", note = "use `list_resources`")]
+    pub async fn lines(&self) -> Result<Vec<Resource>, Error> {
+        self.list_resources().await
+    }
+
+    /// Lists the holders and waiters of one resource, in queue order.
     ///
     /// # Errors
-    /// The engine does not answer.
-    pub async fn places(&self, kind: Kind, name: &str) -> Result<Vec<Member>, Error> {
+    /// The name is invalid, or the engine fails the request.
+    pub async fn list_members(&self, kind: Kind, name: &str) -> Result<Vec<Member>, Error> {
         self.client.engine().places(&Resource::new(kind, name)?).await
+    }
+
+    /// Former name of [`Self::list_members`].
+    #[deprecated(since = "0.1.0", note = "use `list_members`")]
+    pub async fn places(&self, kind: Kind, name: &str) -> Result<Vec<Member>, Error> {
+        self.list_members(kind, name).await
     }
 
     /// Ends all that is held through this connection, and waits until the engine knows. Call it
@@ -146,7 +177,7 @@ fn judge(guarantees: &Guarantees, accepted: &str) -> Result<(), Error> {
         if *is_grave {
             let message = format!("{} is not safe: {found}", guarantees.engine);
             let hint = format!("{remedy}, or accept it with `accept={word}` in the URL");
-            return Err(Error::new(ErrorKind::Unsafe, message).hint(hint));
+            return Err(Error::new(ErrorKind::Unsafe, message).with_hint(hint));
         }
         tracing::warn!(
             engine = guarantees.engine,

@@ -2,9 +2,14 @@ use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
+use tokio::time::{Instant, timeout};
+
+use crate::acquire::Patience;
 use crate::client::Client;
 use crate::engine::{Access, Kind, Member, Resource, Token};
-use crate::{Acquire, Error, Watch};
+use crate::presence::LastError;
+use crate::{Acquire, Error, ErrorKind, Watch};
 
 /// A gate that opens when so many have come, and closes behind them; made by
 /// [`Althing::barrier`](crate::Althing::barrier).
@@ -22,53 +27,22 @@ pub struct Barrier {
 const PAUSE: Duration = Duration::from_millis(250);
 
 impl Barrier {
-    pub(crate) fn new(client: &Arc<Client>, name: &str, parties: NonZeroU32) -> Self {
-        Self { client: client.clone(), line: client.line(Kind::Barrier, name), parties }
+    pub(crate) fn new(client: &Arc<Client>, name: &str, parties: u32) -> Self {
+        let (line, parties) = client.counted_resource(Kind::Barrier, name, parties);
+        Self { client: client.clone(), line, parties }
     }
 
-    /// Comes, and waits until all have. Who is cancelled before that has not come. Who dies is
-    /// counted until its lease ends: the others may pass without it.
+    /// Arrives and waits until all parties have arrived. Short for `arrive().await`.
     ///
     /// # Errors
-    /// The engine does not answer, or the place was lost.
+    /// The name is invalid, the engine fails a request, or the claim is lost.
     pub async fn wait(&self) -> Result<(), Error> {
-        let line = self.line.clone()?;
-        let wish = Acquire::new(&self.client, &self.line, Access::Open);
-        let guard = wish.payload(b"").await?;
-        let mut watch = Watch::new(&self.client, line);
-        guard
-            .run(async {
-                let last = loop {
-                    if let Some(last) = self.round(&Self::next(&mut watch).await?, guard.token()) {
-                        break last;
-                    }
-                };
-                // Whoever leaves is counted no longer, so all stay until everybody has seen it
-                // open. The mark says so to those who look when some have left already.
-                guard.proclaim(last.to_string()).await?;
-                let is_late = |place: &Member| place.token <= last && !is_marked(place);
-                while Self::next(&mut watch).await?.iter().any(is_late) {}
-                Ok(())
-            })
-            .await??;
-        // All have seen it open: what becomes of the place does not matter any more.
-        if let Err(error) = guard.release().await {
-            tracing::debug!(%error, "left behind at a barrier");
-        }
-        Ok(())
+        self.arrive().await
     }
 
-    /// Who is there, once that has changed. The place is kept where the engine is away for a while.
-    async fn next(watch: &mut Watch) -> Result<Vec<Member>, Error> {
-        loop {
-            match watch.next().await {
-                Err(error) if error.is_transient() => {
-                    tracing::debug!(%error, "asking again");
-                    tokio::time::sleep(PAUSE).await;
-                }
-                places => return places.map(<[Member]>::to_vec),
-            }
-        }
+    /// Returns a request to pass the barrier, on which a wait limit and a lease can be set.
+    pub fn arrive(&self) -> Arrive {
+        Arrive { barrier: self.clone(), patience: Patience::Forever, lease: Acquire::LEASE }
     }
 
     /// The last one of the round in which `own` passes, if it is complete.
@@ -81,6 +55,128 @@ impl Barrier {
         let mut waiting = places.iter().map(|place| place.token).filter(|it| Some(*it) > before);
         waiting.nth(self.parties.get() as usize - 1).filter(|last| own <= *last)
     }
+}
+
+/// A request to pass a barrier, created by [`Barrier::arrive`]. Await it to arrive.
+///
+/// A party that is cancelled or times out no longer counts, but other parties that have already
+/// counted it may pass. A party that crashes counts until its lease expires.
+#[must_use = "the request is sent only when it is awaited"]
+#[derive(Debug)]
+pub struct Arrive {
+    barrier: Barrier,
+    patience: Patience,
+    lease: Duration,
+}
+
+impl Arrive {
+    /// Waits at most `limit` for the other parties to arrive, then fails as [`Acquire::wait`] does.
+    ///
+    /// The limit does not cover the time after the barrier has opened, in which each party waits
+    /// until the others have seen it open.
+    pub fn wait(mut self, limit: Duration) -> Self {
+        self.patience = Patience::AtMost(limit);
+        self
+    }
+
+    /// Fails with [`ErrorKind::Busy`] unless all other parties have already arrived.
+    pub fn no_wait(mut self) -> Self {
+        self.patience = Patience::None;
+        self
+    }
+
+    /// Sets how long this party still counts after a crash. See [`Acquire::lease`].
+    pub fn lease(mut self, length: Duration) -> Self {
+        self.lease = length;
+        self
+    }
+
+    async fn pass(self) -> Result<(), Error> {
+        let Barrier { client, line, .. } = &self.barrier;
+        let start = Instant::now();
+        let join = Acquire::new(client, line, Access::Open).payload(b"").lease(self.lease);
+        let guard = match self.patience {
+            Patience::Forever => join.await?,
+            Patience::AtMost(limit) => join.wait(limit).await?,
+            Patience::None => join.no_wait().await?,
+        };
+        let line = &guard.presence().claim().line;
+        let mut watch = Watch::new(client, line.clone());
+        let passed = guard.run(async {
+            let trouble = LastError::noted();
+            let opened = self.until_open(line, &mut watch, guard.token(), &trouble);
+            let last = match self.patience {
+                Patience::Forever | Patience::None => opened.await?,
+                Patience::AtMost(limit) => {
+                    let opened = timeout(limit.saturating_sub(start.elapsed()), opened).await;
+                    opened.unwrap_or_else(|_| Err(trouble.after(limit, line)))?
+                }
+            };
+            // A party that leaves no longer counts, so all stay until each has seen the barrier
+            // open. The mark proves the round complete to parties that read after some have left.
+            guard.set_payload(last.to_string()).await?;
+            let is_late = |place: &Member| place.token <= last && !is_marked(place);
+            while next_members(&mut watch, &trouble).await?.iter().any(is_late) {}
+            Ok(())
+        });
+        passed.await??;
+        // All parties have seen the barrier open, so a failed release is harmless.
+        if let Err(error) = guard.release().await {
+            tracing::debug!(%error, "failed to leave a barrier");
+        }
+        Ok(())
+    }
+
+    /// Waits until the round of `own` is complete. Returns the last token of that round.
+    async fn until_open(
+        &self,
+        line: &Resource,
+        watch: &mut Watch,
+        own: Token,
+        trouble: &LastError,
+    ) -> Result<Token, Error> {
+        loop {
+            let places = if self.patience == Patience::None {
+                watch.changed().await?;
+                watch.members()
+            } else {
+                next_members(watch, trouble).await?
+            };
+            if let Some(last) = self.barrier.round(places, own) {
+                return Ok(last);
+            }
+            if self.patience == Patience::None {
+                let message = format!("{line} is still waiting for other parties");
+                return Err(Error::new(ErrorKind::Busy, message));
+            }
+            trouble.note_busy();
+        }
+    }
+}
+
+impl IntoFuture for Arrive {
+    type Output = Result<(), Error>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(self.pass())
+    }
+}
+
+/// Returns the members after the next change, retrying transient errors.
+async fn next_members<'a>(
+    watch: &'a mut Watch,
+    trouble: &LastError,
+) -> Result<&'a [Member], Error> {
+    while let Err(error) = watch.changed().await {
+        if !error.is_transient() {
+            return Err(error);
+        }
+        tracing::debug!(%error, "request failed, retrying");
+        trouble.note(&error);
+        tokio::time::sleep(PAUSE).await;
+    }
+    Ok(watch.members())
 }
 
 /// The last one of the round in which this place has passed.

@@ -1,3 +1,4 @@
+use std::num::NonZeroU32;
 use std::sync::Arc;
 
 use tokio::runtime::Handle;
@@ -51,5 +52,25 @@ impl Client {
             return Err(Error::new(ErrorKind::Unsupported, message));
         }
         Resource::new(kind, name)
+    }
+
+    /// Validates a semaphore or barrier together with its number of permits or parties.
+    ///
+    /// A count of zero makes the resource an error, which the first use reports, as it does for an
+    /// invalid name. The returned count is then a placeholder.
+    pub(crate) fn counted_resource(
+        &self,
+        kind: Kind,
+        name: &str,
+        count: u32,
+    ) -> (Result<Resource, Error>, NonZeroU32) {
+        match NonZeroU32::new(count) {
+            Some(count) => (self.line(kind, name), count),
+            None => {
+                let unit = if kind == Kind::Barrier { "party" } else { "permit" };
+                let message = format!("a {kind} needs at least one {unit}");
+                (Err(Error::new(ErrorKind::Input, message)), NonZeroU32::MIN)
+            }
+        }
     }
 }

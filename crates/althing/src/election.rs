@@ -1,5 +1,7 @@
 use std::sync::Arc;
 
+use futures_util::stream::{self, BoxStream};
+
 use crate::client::Client;
 use crate::engine::{Access, Kind, Member, Resource};
 use crate::{Acquire, Error, Watch};
@@ -15,7 +17,7 @@ use crate::{Acquire, Error, Watch};
 /// let leadership = election.campaign("10.0.0.7:80").await?;
 /// let leader = election.leader().await?.expect("we are");
 /// assert_eq!((leader.token, &*leader.payload), (leadership.token(), &b"10.0.0.7:80"[..]));
-/// leadership.proclaim("10.0.0.7:81").await?;
+/// leadership.set_payload("10.0.0.7:81").await?;
 /// leadership.release().await // Resigns.
 /// # }
 /// ```
@@ -31,7 +33,8 @@ impl Election {
     }
 
     /// Stands for election, and leads once it has won. The guard is the leadership: to release it
-    /// is to resign, and [`Guard::proclaim`](crate::Guard::proclaim) changes what the leader says.
+    /// is to resign, and [`Guard::set_payload`](crate::Guard::set_payload) changes what the leader
+    /// says.
     pub fn campaign(&self, payload: impl AsRef<[u8]>) -> Acquire {
         let wish = Acquire::new(&self.client, &self.line, Access::Exclusive);
         wish.payload(payload.as_ref())
@@ -64,22 +67,48 @@ pub struct Observer {
 }
 
 impl Observer {
-    /// Who leads: at first as it is, then each time that there is another leader, or none, or the
-    /// same one says something else.
+    /// Waits until the leader changes, resigns or updates its payload. The first call only reads
+    /// the current state. [`Observer::leader`] returns the result.
+    ///
+    /// States between two calls are skipped. This method is cancel safe.
     ///
     /// # Errors
-    /// The engine did not answer. Asking again goes on where this was.
-    pub async fn next(&mut self) -> Result<Option<&Member>, Error> {
+    /// The engine fails the request. The next call resumes from the same state.
+    pub async fn changed(&mut self) -> Result<(), Error> {
         loop {
-            let leader = self.watch.next().await?.first();
-            let told = self.told.as_ref().map(Option::as_slice);
-            if !told.is_some_and(|told| {
-                Member::are_as_known(leader.map_or(&[], std::slice::from_ref), told)
-            }) {
+            self.watch.changed().await?;
+            let leader = self.watch.members().first();
+            let current = leader.map_or(&[][..], std::slice::from_ref);
+            if !self.told.as_ref().is_some_and(|it| Member::are_as_known(current, it.as_slice())) {
                 self.told = Some(leader.cloned());
-                break;
+                return Ok(());
             }
         }
-        Ok(self.told.as_ref().and_then(Option::as_ref))
+    }
+
+    /// Returns the leader as of the last [`Observer::changed`]. Returns `None` if there was no
+    /// leader, and before the first call.
+    pub fn leader(&self) -> Option<&Member> {
+        self.told.as_ref()?.as_ref()
+    }
+
+    /// Converts this into a stream of leaders, starting with the current one. An item `Ok(None)`
+    /// means that there is no leader.
+    ///
+    /// The stream never ends. It yields errors as items and continues after them, so stop or back
+    /// off on an error.
+    pub fn into_stream(self) -> BoxStream<'static, Result<Option<Member>, Error>> {
+        Box::pin(stream::unfold(self, async |mut this| {
+            let item = this.changed().await.map(|()| this.leader().cloned());
+            Some((item, this))
+        }))
+    }
+
+    /// Calls [`Observer::changed`] and returns [`Observer::leader`]. Unlike with a stream, `None`
+    /// means that there is no leader.
+    #[deprecated(since = "0.1.0", note = "use `changed` and `leader`, or `into_stream`")]
+    pub async fn next(&mut self) -> Result<Option<&Member>, Error> {
+        self.changed().await?;
+        Ok(self.leader())
     }
 }

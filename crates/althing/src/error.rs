@@ -49,18 +49,32 @@ impl Error {
         Self(Box::new(Report { kind, message: message.into(), hint: None, source: None }))
     }
 
-    /// Adds what to do next.
+    /// Adds advice on what to do next. [`Error::next_step`] returns it.
     #[must_use]
-    pub fn hint(mut self, hint: impl Into<String>) -> Self {
+    pub fn with_hint(mut self, hint: impl Into<String>) -> Self {
         self.0.hint = Some(hint.into());
         self
     }
 
-    /// Adds what it came from, which [`StdError::source`] tells then.
+    /// Former name of [`Self::with_hint`].
+    #[deprecated(since = "0.1.0", note = "use `with_hint`")]
     #[must_use]
-    pub fn caused_by(mut self, source: impl StdError + Send + Sync + 'static) -> Self {
+    pub fn hint(self, hint: impl Into<String>) -> Self {
+        self.with_hint(hint)
+    }
+
+    /// Adds the underlying error. [`StdError::source`] returns it.
+    #[must_use]
+    pub fn with_source(mut self, source: impl StdError + Send + Sync + 'static) -> Self {
         self.0.source = Some(Arc::new(source));
         self
+    }
+
+    /// Former name of [`Self::with_source`].
+    #[deprecated(since = "0.1.0", note = "use `with_source`")]
+    #[must_use]
+    pub fn caused_by(self, source: impl StdError + Send + Sync + 'static) -> Self {
+        self.with_source(source)
     }
 
     /// The same with another kind.
@@ -110,15 +124,30 @@ impl fmt::Display for Error {
     }
 }
 
+/// Prints the message, a `cause:` line for each underlying error, and the hint in a `try:` line.
+/// This is the output when `main` returns the error. The alternate form `{:#?}` prints all fields.
 impl fmt::Debug for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Report { kind, message, hint, source } = &*self.0;
-        f.debug_struct("Error")
-            .field("kind", kind)
-            .field("message", message)
-            .field("hint", hint)
-            .field("source", source)
-            .finish()
+        if f.alternate() {
+            return f
+                .debug_struct("Error")
+                .field("kind", kind)
+                .field("message", message)
+                .field("hint", hint)
+                .field("source", source)
+                .finish();
+        }
+        let mut text = message.clone();
+        for cause in std::iter::successors(self.source(), |&cause| cause.source()) {
+            // Many errors already quote their source in their own message.
+            let cause = cause.to_string();
+            if !text.contains(&cause) {
+                text = format!("{text}\ncause: {cause}");
+            }
+        }
+        f.write_str(&text)?;
+        hint.as_ref().map_or(Ok(()), |hint| write!(f, "\ntry:   {hint}"))
     }
 }
 

@@ -30,7 +30,7 @@ impl Group {
     }
 
     /// Joins. The guard is the membership: to release it is to leave, and
-    /// [`Guard::proclaim`](crate::Guard::proclaim) changes what is said.
+    /// [`Guard::set_payload`](crate::Guard::set_payload) changes what is said.
     pub fn join(&self, payload: impl AsRef<[u8]>) -> Acquire {
         let wish = Acquire::new(&self.client, &self.line, Access::Open);
         wish.payload(payload.as_ref())

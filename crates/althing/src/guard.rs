@@ -134,11 +134,12 @@ impl Guard {
         }
     }
 
-    /// Changes what others see of this: what a leader says, or a member of a group.
+    /// Replaces the payload that other clients see, such as the address of a leader or group
+    /// member.
     ///
     /// # Errors
-    /// It is lost; or the engine refused.
-    pub async fn proclaim(&self, payload: impl AsRef<[u8]>) -> Result<(), Error> {
+    /// The guard is lost, or the engine rejects the update.
+    pub async fn set_payload(&self, payload: impl AsRef<[u8]>) -> Result<(), Error> {
         self.check()?;
         let said = self.presence().say(payload.as_ref()).await;
         let is_alive = self.presence().session().loss().is_none();
@@ -146,6 +147,12 @@ impl Guard {
             self.presence().note_removal();
         }
         said
+    }
+
+    /// Former name of [`Self::set_payload`].
+    #[deprecated(since = "0.1.0", note = "use `set_payload`")]
+    pub async fn proclaim(&self, payload: impl AsRef<[u8]>) -> Result<(), Error> {
+        self.set_payload(payload).await
     }
 
     /// Gives it back, and waits until the next one can have it. Dropping does the same in the

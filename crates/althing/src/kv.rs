@@ -1,17 +1,23 @@
+//! A key-value store with compare-and-set, expiring entries and watches.
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::stream::{self, BoxStream};
+
 use crate::client::Client;
-use crate::engine::{Condition, Entry, Write, Written, check_name};
+use crate::engine::{Written, check_name};
 use crate::{Error, ErrorKind};
+
+pub use crate::engine::{Condition, Entry, Write};
 
 /// Keys with values; made by [`Althing::kv`](crate::Althing::kv).
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), althing::Error> {
-/// use althing::Write;
+/// use althing::kv::Write;
 ///
 /// let kv = althing::Althing::connect("mem:").await?.kv();
 /// let first = kv.put("color", "red").await?;
@@ -122,11 +128,18 @@ impl Write {
         self
     }
 
-    /// The entry ends by itself after this long.
+    /// Makes the entry expire after `ttl`.
     #[must_use]
-    pub fn for_only(mut self, ttl: Duration) -> Self {
+    pub fn ttl(mut self, ttl: Duration) -> Self {
         self.ttl = Some(ttl);
         self
+    }
+
+    /// Former name of [`Self::ttl`].
+    #[deprecated(since = "0.1.0", note = "use `ttl`")]
+    #[must_use]
+    pub fn for_only(self, ttl: Duration) -> Self {
+        self.ttl(ttl)
     }
 }
 
@@ -148,12 +161,14 @@ pub enum Change {
 }
 
 impl KvWatch {
-    /// What has changed since the last call, in the order of the keys; at first, all that is there.
-    /// Each key comes with its latest value: what it had in between is not told.
+    /// Waits for changes and returns them: first the written keys, then the deleted keys, each in
+    /// key order. The first call returns all existing entries.
+    ///
+    /// Values that a key had between two calls are skipped. This method is cancel safe.
     ///
     /// # Errors
-    /// The engine did not answer. Asking again goes on where this was.
-    pub async fn next(&mut self) -> Result<Vec<Change>, Error> {
+    /// The engine fails the request. The next call resumes from the same state.
+    pub async fn changed(&mut self) -> Result<Vec<Change>, Error> {
         let engine = self.client.engine();
         loop {
             if let Some(known) = &self.known {
@@ -167,6 +182,23 @@ impl KvWatch {
                 return Ok(changes);
             }
         }
+    }
+
+    /// Converts this into a stream of the results of [`KvWatch::changed`].
+    ///
+    /// The stream never ends. It yields errors as items and continues after them, so stop or back
+    /// off on an error.
+    pub fn into_stream(self) -> BoxStream<'static, Result<Vec<Change>, Error>> {
+        Box::pin(stream::unfold(self, async |mut this| {
+            let item = this.changed().await;
+            Some((item, this))
+        }))
+    }
+
+    /// Former name of [`Self::changed`].
+    #[deprecated(since = "0.1.0", note = "use `changed`")]
+    pub async fn next(&mut self) -> Result<Vec<Change>, Error> {
+        self.changed().await
     }
 }
 

@@ -8,6 +8,8 @@ mod background;
 mod barrier;
 mod boxed;
 mod client;
+// Shared with the command-line tool; not part of the documented API.
+#[doc(hidden)]
 pub mod clock;
 mod election;
 pub mod engine;
@@ -15,7 +17,7 @@ mod engines;
 mod error;
 mod group;
 mod guard;
-mod kv;
+pub mod kv;
 mod lock;
 mod loose_ends;
 mod observe;
@@ -26,6 +28,8 @@ pub mod services;
 mod session;
 mod sessions;
 mod shutdown;
+// Shared with the command-line tool; not part of the documented API.
+#[doc(hidden)]
 pub mod term;
 #[cfg(feature = "transactions")]
 pub mod transaction;
@@ -35,16 +39,20 @@ mod words;
 
 pub use acquire::Acquire;
 pub use althing::Althing;
-pub use barrier::Barrier;
+pub use barrier::{Arrive, Barrier};
 pub use election::{Election, Observer};
 #[expect(deprecated, reason = "the former name stays available")]
 pub use engine::Place;
-pub use engine::{Entry, Member, Token, Write};
+pub use engine::{Kind, Member, Resource, Token};
 pub use error::{Error, ErrorKind};
 pub use group::Group;
 pub use guard::Guard;
-pub use kv::{Change, Kv, KvWatch};
+pub use kv::{Kv, KvWatch};
 pub use lock::{Lock, RwLock, Semaphore};
 pub use session::Loss;
 pub use url::{EngineUrl, Host};
 pub use watch::Watch;
+
+// Former paths. A re-export cannot be deprecated, and a type alias would break `use Change::Set`.
+#[doc(hidden)]
+pub use kv::{Change, Entry, Write};

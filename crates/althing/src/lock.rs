@@ -27,7 +27,7 @@ impl Lock {
     /// # Errors
     /// Whatever else kept us from it.
     pub async fn try_acquire(&self) -> Result<Option<Guard>, Error> {
-        self.acquire().at_once().or_none().await
+        self.acquire().no_wait().or_none().await
     }
 }
 
@@ -50,9 +50,26 @@ impl RwLock {
         Acquire::new(&self.client, &self.line, Access::Shared)
     }
 
+    /// Acquires a read lock without waiting. Returns `None` if a writer holds the lock or waits for
+    /// it.
+    ///
+    /// # Errors
+    /// The name is invalid, or the engine fails the request.
+    pub async fn try_read(&self) -> Result<Option<Guard>, Error> {
+        self.read().no_wait().or_none().await
+    }
+
     /// Asks to write: alone.
     pub fn write(&self) -> Acquire {
         Acquire::new(&self.client, &self.line, Access::Exclusive)
+    }
+
+    /// Acquires the write lock without waiting. Returns `None` if the lock is held.
+    ///
+    /// # Errors
+    /// The name is invalid, or the engine fails the request.
+    pub async fn try_write(&self) -> Result<Option<Guard>, Error> {
+        self.write().no_wait().or_none().await
     }
 }
 
@@ -66,8 +83,9 @@ pub struct Semaphore {
 }
 
 impl Semaphore {
-    pub(crate) fn new(client: &Arc<Client>, name: &str, permits: NonZeroU32) -> Self {
-        Self { client: client.clone(), line: client.line(Kind::Semaphore, name), permits }
+    pub(crate) fn new(client: &Arc<Client>, name: &str, permits: u32) -> Self {
+        let (line, permits) = client.counted_resource(Kind::Semaphore, name, permits);
+        Self { client: client.clone(), line, permits }
     }
 
     /// Asks for a permit.
@@ -80,6 +98,6 @@ impl Semaphore {
     /// # Errors
     /// Whatever else kept us from it.
     pub async fn try_acquire(&self) -> Result<Option<Guard>, Error> {
-        self.acquire().at_once().or_none().await
+        self.acquire().no_wait().or_none().await
     }
 }

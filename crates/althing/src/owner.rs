@@ -70,7 +70,7 @@ impl Owned {
             } else {
                 let message = format!("this owner holds {} to read only", held.line);
                 let hint = "give it back first, or ask as another owner";
-                Err(Error::new(ErrorKind::Input, message).hint(hint))
+                Err(Error::new(ErrorKind::Input, message).with_hint(hint))
             });
         }
         let got = acquire.await;

@@ -311,7 +311,7 @@ impl ActiveClaim {
         tracing::debug!(%error, line = %self.claim.line, "asking again");
         self.trouble.note(&error);
         tokio::select! {
-            loss = self.session.lost() => Err(self.lost(loss).caused_by(error)),
+            loss = self.session.lost() => Err(self.lost(loss).with_source(error)),
             () = tokio::time::sleep(self.session.term().pause()) => Ok(()),
         }
     }
@@ -410,7 +410,7 @@ mod tests {
         let presence = guard.presence();
         // As where the task was cancelled that waited for the answer.
         presence.is_unheard.store(true, Ordering::Relaxed);
-        guard.proclaim("new").await.expect("it leads");
+        guard.set_payload("new").await.expect("it leads");
         let arrived = althing.engine().say(presence.claim(), b"old").await;
         assert!(arrived.expect("memory answers"));
         loop {

@@ -102,7 +102,7 @@ impl Session {
             revoke(&*engine, &lease, Term::new(sent, lease.ttl)).await;
             let message = format!("the engine's longest lease, {longest:?}, has no room for both");
             let hint = "ask for a shorter lease or a shorter delay";
-            return Err(Error::new(ErrorKind::Unsupported, message).hint(hint));
+            return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
         }
         let state = watch::Sender::new(State { term: Term::new(sent, ttl), loss: None });
         let runtime = Handle::current();

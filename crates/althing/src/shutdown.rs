@@ -127,6 +127,6 @@ mod tests {
             }
             althing
         });
-        assert_eq!(runtime().block_on(althing.lines()).expect("a list").len(), TASKS);
+        assert_eq!(runtime().block_on(althing.list_resources()).expect("a list").len(), TASKS);
     }
 }

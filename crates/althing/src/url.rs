@@ -113,7 +113,7 @@ impl EngineUrl {
         let Some(option) = self.options.keys().next() else { return Ok(()) };
         if self.hides_options {
             let message = format!("the URL has an option that `{}:` does not know", self.scheme);
-            return Err(wrong(message).hint(ENCODE));
+            return Err(wrong(message).with_hint(ENCODE));
         }
         Err(wrong(format!("a URL of `{}:` has no option `{option}`", self.scheme)))
     }
@@ -137,13 +137,15 @@ impl FromStr for EngineUrl {
         // An invisible character would name another file or prefix, and so another lock.
         if text.contains(|c: char| c.is_control() || "\u{200b}\u{2060}\u{feff}".contains(c)) {
             let message = "the URL contains a control character or an invisible character";
-            return Err(wrong(message.to_owned()).hint("remove it, or percent-encode it"));
+            return Err(wrong(message.to_owned()).with_hint("remove it, or percent-encode it"));
         }
         let is_scheme = |c: char| c.is_ascii_alphanumeric() || "+-._".contains(c);
         let parts = text.split_once(':').filter(|(scheme, _)| scheme.chars().all(is_scheme));
         let Some((scheme, rest)) = parts else {
             let hint = "as in `redis://localhost` or `sqlite:locks.db`";
-            return Err(wrong("the URL of an engine begins with its scheme".to_owned()).hint(hint));
+            return Err(
+                wrong("the URL of an engine begins with its scheme".to_owned()).with_hint(hint)
+            );
         };
         let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (authority, path) = split_authority(location);
@@ -154,7 +156,8 @@ impl FromStr for EngineUrl {
         let is_local = matches!(url.scheme(), "sqlite" | "file" | "mem");
         let has_login = !is_local && rest.rsplit_once('@').is_some_and(|(it, _)| it.contains(':'));
         let mut names = query.split('&').filter_map(|pair| pair.split('=').next());
-        let unclear = || wrong("the end of the URL's password is unclear".to_owned()).hint(ENCODE);
+        let unclear =
+            || wrong("the end of the URL's password is unclear".to_owned()).with_hint(ENCODE);
         if has_login && (path.contains('@') || names.any(|name| name.contains('@'))) {
             return Err(unclear());
         }
@@ -165,12 +168,16 @@ impl FromStr for EngineUrl {
         let has_password = |part: &str| part.to_ascii_lowercase().contains("password=");
         if !is_local && values.chain([hosts, path]).any(has_password) {
             let hint = "write `?` before the first option and `&` between options";
-            return Err(wrong("the URL has `password=` in a wrong place".to_owned()).hint(hint));
+            return Err(
+                wrong("the URL has `password=` in a wrong place".to_owned()).with_hint(hint)
+            );
         }
         url.hides_options = has_login && query.contains('@') || query.contains("password=");
         match url.read(authority, path, query) {
             Ok(()) => Ok(url),
-            Err(_) if url.hides_options => Err(wrong("the URL is invalid".to_owned()).hint(ENCODE)),
+            Err(_) if url.hides_options => {
+                Err(wrong("the URL is invalid".to_owned()).with_hint(ENCODE))
+            }
             Err(error) => Err(error),
         }
     }

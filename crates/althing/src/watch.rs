@@ -1,5 +1,7 @@
 use std::sync::Arc;
 
+use futures_util::stream::{self, BoxStream};
+
 use crate::Error;
 use crate::client::Client;
 use crate::engine::{Member, Resource};
@@ -17,22 +19,48 @@ impl Watch {
         Self { client: client.clone(), line, known: None }
     }
 
-    /// Who is there: at first as it is, then each time that it has changed. What comes and goes
-    /// while nobody asks is not told.
+    /// Waits until the members or their payloads change. The first call only reads the current
+    /// state. [`Watch::members`] returns the result.
+    ///
+    /// States between two calls are skipped. This method is cancel safe.
     ///
     /// # Errors
-    /// The engine did not answer. Asking again goes on where this was.
-    pub async fn next(&mut self) -> Result<&[Member], Error> {
+    /// The engine fails the request. The next call resumes from the same state.
+    pub async fn changed(&mut self) -> Result<(), Error> {
         let engine = self.client.engine();
-        let places = loop {
+        loop {
             if let Some(known) = &self.known {
                 engine.changed(&self.line, known).await?;
             }
             let places = engine.places(&self.line).await?;
             if !self.known.as_ref().is_some_and(|known| Member::are_as_known(&places, known)) {
-                break places;
+                self.known = Some(places);
+                return Ok(());
             }
-        };
-        Ok(self.known.insert(places))
+        }
+    }
+
+    /// Returns the members as of the last [`Watch::changed`], in the order they joined. Empty
+    /// before the first call.
+    pub fn members(&self) -> &[Member] {
+        self.known.as_deref().unwrap_or_default()
+    }
+
+    /// Converts this into a stream of member lists, starting with the current one.
+    ///
+    /// The stream never ends. It yields errors as items and continues after them, so stop or back
+    /// off on an error.
+    pub fn into_stream(self) -> BoxStream<'static, Result<Vec<Member>, Error>> {
+        Box::pin(stream::unfold(self, async |mut this| {
+            let item = this.changed().await.map(|()| this.members().to_vec());
+            Some((item, this))
+        }))
+    }
+
+    /// Calls [`Watch::changed`] and returns [`Watch::members`].
+    #[deprecated(since = "0.1.0", note = "use `changed` and `members`, or `into_stream`")]
+    pub async fn next(&mut self) -> Result<&[Member], Error> {
+        self.changed().await?;
+        Ok(self.members())
     }
 }

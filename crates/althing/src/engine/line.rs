@@ -145,7 +145,7 @@ impl fmt::Display for Resource {
 pub(crate) fn check_name(what: &str, name: &str) -> Result<(), Error> {
     let wrong = |why: String| {
         let hint = "1 to 512 bytes of UTF-8 without control characters";
-        Err(Error::new(ErrorKind::Input, format!("the name of a {what} {why}")).hint(hint))
+        Err(Error::new(ErrorKind::Input, format!("the name of a {what} {why}")).with_hint(hint))
     };
     if name.is_empty() {
         return wrong("is empty".to_owned());

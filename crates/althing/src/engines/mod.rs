@@ -84,14 +84,14 @@ fn unknown(scheme: &str) -> Error {
             "a majority of independent Redis servers cannot keep a line, nor a token's order";
         let hint =
             "name one Redis server, or servers that agree: `etcd://a,b,c` or `zookeeper://a,b,c`";
-        return Error::new(ErrorKind::Unsupported, message).hint(hint);
+        return Error::new(ErrorKind::Unsupported, message).with_hint(hint);
     }
     if let Some((_, Some(feature))) = SCHEMES.iter().find(|(known, _)| *known == scheme) {
         let message = format!("this build has no engine for `{scheme}:`");
         return Error::new(ErrorKind::Unsupported, message)
-            .hint(format!("switch on the feature `{feature}` of the crate `althing`"));
+            .with_hint(format!("switch on the feature `{feature}` of the crate `althing`"));
     }
     let known: Vec<&str> = SCHEMES.iter().map(|(known, _)| *known).collect();
     Error::new(ErrorKind::Input, format!("there is no engine for `{scheme}:`"))
-        .hint(format!("there is one for each of {}", known.join(", ")))
+        .with_hint(format!("there is one for each of {}", known.join(", ")))
 }

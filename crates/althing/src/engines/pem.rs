@@ -7,7 +7,7 @@ use crate::{Error, ErrorKind};
 pub(super) fn read(path: &str, option: &str, label: &str) -> Result<String, Error> {
     if path.contains("-----BEGIN") {
         let message = format!("the option `{option}` holds PEM text instead of a file name");
-        return Err(Error::new(ErrorKind::Input, message).hint("save the text in a file"));
+        return Err(Error::new(ErrorKind::Input, message).with_hint("save the text in a file"));
     }
     let invalid = |fault: &str| {
         Error::new(ErrorKind::Input, format!("the file {path} of the option `{option}` {fault}"))
@@ -16,10 +16,11 @@ pub(super) fn read(path: &str, option: &str, label: &str) -> Result<String, Erro
         // A value that names no file can be the key itself in base64.
         let unnamed =
             || Error::new(ErrorKind::Input, format!("the `{option}` file cannot be read"));
-        if label.ends_with("KEY") { unnamed() } else { invalid("cannot be read") }.caused_by(error)
+        if label.ends_with("KEY") { unnamed() } else { invalid("cannot be read") }
+            .with_source(error)
     })?;
     if matches!(bytes[..], [0xff, 0xfe, ..] | [0xfe, 0xff, ..]) {
-        return Err(invalid("is UTF-16").hint("save it as UTF-8"));
+        return Err(invalid("is UTF-16").with_hint("save it as UTF-8"));
     }
     // Concatenated files can have a byte order mark each.
     let text = String::from_utf8_lossy(&bytes).replace('\u{feff}', "");
@@ -28,7 +29,7 @@ pub(super) fn read(path: &str, option: &str, label: &str) -> Result<String, Erro
     for header in headers {
         let Some((found, "")) = header.trim_end().split_once("-----") else {
             let hint = "replace each `\\n` or blank between its lines with a line break";
-            return Err(invalid("has a PEM block without line breaks").hint(hint));
+            return Err(invalid("has a PEM block without line breaks").with_hint(hint));
         };
         has_label |= found.ends_with(label);
     }

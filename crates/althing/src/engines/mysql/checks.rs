@@ -33,17 +33,17 @@ pub(super) async fn examine(pool: &Arc<Pool<MySql>>) -> Result<Guarantees, Error
     if found < if is_mariadb { (10, 5) } else { (8, 0) } {
         let message = format!("{name} is too old");
         let hint = "it must be MySQL 8.0, MariaDB 10.5, or newer";
-        return Err(Error::new(ErrorKind::Unsupported, message).hint(hint));
+        return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
     }
     if settings.get("read_only").is_some_and(|setting| is_read_only(setting)) {
         let message = format!("{name} only reads: it is a replica, or set so");
-        return Err(Error::new(ErrorKind::Server, message).hint("name the primary in the URL"));
+        return Err(Error::new(ErrorKind::Server, message).with_hint("name the primary in the URL"));
     }
     if is("log_bin", "ON") && is("binlog_format", "STATEMENT") {
         let message =
             format!("{name} writes statements to its binary log, which cannot be repeated");
         let hint = "set `binlog_format` to `ROW` or `MIXED`";
-        return Err(Error::new(ErrorKind::Unsupported, message).hint(hint));
+        return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
     }
     let is_synchronous = is("wsrep_on", "ON") || is_semi_synchronous(pool).await?;
     let replicas = if is_synchronous { 0 } else { replicas(pool).await? };
@@ -130,7 +130,9 @@ pub(super) async fn install(pool: &Arc<Pool<MySql>>, prefix: &str) -> Result<(),
                     "let somebody run this who may, and grant the user SELECT, INSERT, UPDATE, \
                      DELETE and EXECUTE on the database:\nDELIMITER $$\n{schema}DELIMITER ;"
                 );
-                return Err(Error::new(ErrorKind::Denied, message).hint(hint).caused_by(error));
+                return Err(Error::new(ErrorKind::Denied, message)
+                    .with_hint(hint)
+                    .with_source(error));
             }
             _ => return Err(error),
         }

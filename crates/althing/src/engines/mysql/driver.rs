@@ -26,7 +26,7 @@ impl MySql {
         let database = url.path().trim_matches('/').to_owned();
         if database.is_empty() {
             let message = "the URL names no database";
-            return Err(Error::new(ErrorKind::Input, message).hint("as in `mysql://host/app`"));
+            return Err(Error::new(ErrorKind::Input, message).with_hint("as in `mysql://host/app`"));
         }
         let (tls, socket) = (Tls::read(url)?, url.take("socket"));
         url.finish()?;

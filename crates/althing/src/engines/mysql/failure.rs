@@ -15,31 +15,32 @@ pub(super) fn of_connecting(error: mysql_async::Error, place: &str) -> Error {
             let message = format!("the certificate of the database at {place} is not trusted");
             let hint = "check `ssl-ca`, and with `ssl-mode=VERIFY_IDENTITY` the host name; a \
                         self-signed certificate needs `CA:FALSE`";
-            return Error::new(ErrorKind::Denied, message).hint(hint).caused_by(error);
+            return Error::new(ErrorKind::Denied, message).with_hint(hint).with_source(error);
         }
         let message = format!("the database at {place} cannot be reached");
         let hint = "is MySQL or MariaDB running there? Check the host, the port and `ssl-mode`";
-        return Error::new(ErrorKind::Unreachable, message).hint(hint).caused_by(error);
+        return Error::new(ErrorKind::Unreachable, message).with_hint(hint).with_source(error);
     };
     let message = format!("the database at {place} said: {}", said.message);
     let found = match said.code {
-        1045 | 1698 => Error::new(ErrorKind::Denied, message)
-            .hint("check the user and the password of the URL; MYSQL_PWD can have the password"),
-        1044 => Error::new(ErrorKind::Denied, message).hint("grant the user the database"),
+        1045 | 1698 => Error::new(ErrorKind::Denied, message).with_hint(
+            "check the user and the password of the URL; MYSQL_PWD can have the password",
+        ),
+        1044 => Error::new(ErrorKind::Denied, message).with_hint("grant the user the database"),
         1049 => Error::new(ErrorKind::Input, message)
-            .hint("make it with `CREATE DATABASE`, or name another one in the URL"),
+            .with_hint("make it with `CREATE DATABASE`, or name another one in the URL"),
         1040 | 1203 | 1226 => Error::new(ErrorKind::Unreachable, message)
-            .hint("raise the connection limit of the server or the user"),
+            .with_hint("raise the connection limit of the server or the user"),
         _ => Error::new(ErrorKind::Unreachable, message),
     };
-    found.caused_by(error)
+    found.with_source(error)
 }
 
 /// An error in place of an answer.
 pub(super) fn of_asking(error: mysql_async::Error) -> Error {
     let mysql_async::Error::Server(said) = &error else {
         let message = "the connection to the database broke before there was an answer";
-        return Error::new(ErrorKind::Unknown, message).caused_by(error);
+        return Error::new(ErrorKind::Unknown, message).with_source(error);
     };
     let message = format!("the database said: {}", said.message);
     let found = match said.code {
@@ -52,13 +53,14 @@ pub(super) fn of_asking(error: mysql_async::Error) -> Error {
         1452 => return lease_expired(),
         1053 | 1927 => Error::new(ErrorKind::Unknown, message),
         1044 | 1142 | 1227 | 1370 => Error::new(ErrorKind::Denied, message)
-            .hint("grant the user all rights on Althing's tables and procedures"),
-        1146 | 1305 => Error::new(ErrorKind::Server, message)
-            .hint("Althing's tables or procedures are gone; they are made again at the next start"),
-        1021 | 1114 => Error::new(ErrorKind::Server, message).hint("make room on its disk"),
+            .with_hint("grant the user all rights on Althing's tables and procedures"),
+        1146 | 1305 => Error::new(ErrorKind::Server, message).with_hint(
+            "Althing's tables or procedures are gone; they are made again at the next start",
+        ),
+        1021 | 1114 => Error::new(ErrorKind::Server, message).with_hint("make room on its disk"),
         _ => Error::new(ErrorKind::Server, message),
     };
-    found.caused_by(error)
+    found.with_source(error)
 }
 
 /// The server's own number for what went wrong.

@@ -34,7 +34,7 @@ impl Tls {
             _ => {
                 let message = format!("the option `ssl-mode` of the URL cannot be `{mode}`");
                 let hint = "it is DISABLED, PREFERRED, REQUIRED, VERIFY_CA or VERIFY_IDENTITY";
-                return Err(Error::new(ErrorKind::Input, message).hint(hint));
+                return Err(Error::new(ErrorKind::Input, message).with_hint(hint));
             }
         })
     }

@@ -12,8 +12,10 @@ pub(super) fn no_way(server: &Server) -> Error {
     let error =
         Error::new(ErrorKind::Unreachable, format!("{} cannot be reached", server.address()));
     match server.is_secret() {
-        true => error.hint("does it speak TLS on that port? A URL without it begins with `redis:`"),
-        false => error.hint(NOT_RUNNING),
+        true => {
+            error.with_hint("does it speak TLS on that port? A URL without it begins with `redis:`")
+        }
+        false => error.with_hint(NOT_RUNNING),
     }
 }
 
@@ -47,8 +49,8 @@ pub(super) fn explain(server: &Server, error: RedisError, was_asked: bool) -> Er
         }
         _ => by_code(code(&error)),
     };
-    let explained = Error::new(kind, format!("{} {what}", server.address())).caused_by(error);
-    if hint.is_empty() { explained } else { explained.hint(hint) }
+    let explained = Error::new(kind, format!("{} {what}", server.address())).with_source(error);
+    if hint.is_empty() { explained } else { explained.with_hint(hint) }
 }
 
 /// The word by which the server says what is wrong.

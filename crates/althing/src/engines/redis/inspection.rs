@@ -85,7 +85,7 @@ impl Findings {
             }
             _ => return Ok(()),
         };
-        Err(Error::new(ErrorKind::Unsupported, format!("{engine} {what}")).hint(hint))
+        Err(Error::new(ErrorKind::Unsupported, format!("{engine} {what}")).with_hint(hint))
     }
 
     fn durability(&self) -> Durability {

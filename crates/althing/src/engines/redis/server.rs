@@ -103,7 +103,7 @@ impl Server {
         if prefix.is_empty() || prefix.contains(['{', '}']) {
             let message = format!("the option `prefix` of the URL cannot be `{prefix}`");
             return Err(
-                Error::new(ErrorKind::Input, message).hint("any word without braces will do")
+                Error::new(ErrorKind::Input, message).with_hint("any word without braces will do")
             );
         }
         let (client, address) = client(url)?;
@@ -275,7 +275,7 @@ fn client(url: &mut EngineUrl) -> Result<(Client, String), Error> {
         _ => {
             let message = format!("a URL of `{}:` names one server", url.scheme());
             let hint = "servers that agree with each other are those of `etcd://a,b,c`";
-            return Err(wrong(message).hint(hint));
+            return Err(wrong(message).with_hint(hint));
         }
     };
     let (socket, port) = (url.take("socket"), host.port.unwrap_or(PORT));
@@ -303,7 +303,8 @@ fn client(url: &mut EngineUrl) -> Result<(Client, String), Error> {
             return Err(wrong("a Unix socket has no TLS; write `redis:`".to_owned()));
         }
     };
-    let invalid = |error| wrong(format!("the way to {address} cannot be set up")).caused_by(error);
+    let invalid =
+        |error| wrong(format!("the way to {address} cannot be set up")).with_source(error);
     let info = to.into_connection_info().map_err(invalid)?;
     // The connection for subscriptions can be idle for longer than a NAT remembers it.
     let keepalive = TcpKeepalive::new().with_time(Duration::from_secs(10));

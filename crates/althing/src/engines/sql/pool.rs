@@ -99,7 +99,7 @@ impl<D: Driver> Pool<D> {
             pool.answer(&query, &arguments).await
         });
         answer.await.unwrap_or_else(|error| {
-            Err(Error::new(ErrorKind::Unknown, "the program is ending").caused_by(error))
+            Err(Error::new(ErrorKind::Unknown, "the program is ending").with_source(error))
         })
     }
 

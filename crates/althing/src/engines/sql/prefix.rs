@@ -10,7 +10,7 @@ pub(crate) fn prefix(url: &mut EngineUrl) -> Result<String, Error> {
     if !begins_well || prefix.len() > BYTES_MAX || !prefix.bytes().all(is_word) {
         let message = format!("the option `prefix` of the URL cannot be `{prefix}`");
         let hint = "1 to 32 of a-z, 0-9 and _, of which the first is a letter";
-        return Err(Error::new(ErrorKind::Input, message).hint(hint));
+        return Err(Error::new(ErrorKind::Input, message).with_hint(hint));
     }
     Ok(prefix)
 }

@@ -93,6 +93,6 @@ impl Row {
         let found = self.0.get(column);
         let message = format!("the database gave {found:?} as column {column} of an answer");
         Error::new(ErrorKind::Server, message)
-            .hint("Althing's tables or routines were changed by somebody else")
+            .with_hint("Althing's tables or routines were changed by somebody else")
     }
 }

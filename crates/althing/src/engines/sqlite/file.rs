@@ -44,19 +44,19 @@ impl File {
         let failed = |error| {
             let found = failure(error);
             let message = format!("the file {} cannot be used: {found}", path.display());
-            Error::new(found.kind(), message).caused_by(found)
+            Error::new(found.kind(), message).with_source(found)
         };
         let open = || connect(path).map_err(failed);
         let (reader, mut connection) = (Mutex::new(open()?), open()?);
         make(&mut connection, prefix).map_err(failed)?;
         let log = log(&connection).map_err(|error| {
             let message = format!("the log beside the file {} cannot be opened", path.display());
-            Error::new(ErrorKind::Denied, message).caused_by(error)
+            Error::new(ErrorKind::Denied, message).with_source(error)
         })?;
         let identity = Identity::of(path, connection.path().expect("it is a file"));
         let identity = identity.map_err(|error| {
             let message = format!("the file {} disappeared while it was opened", path.display());
-            Error::new(ErrorKind::Server, message).caused_by(error)
+            Error::new(ErrorKind::Server, message).with_source(error)
         })?;
         let (writer, calls) = mpsc::channel(Self::CALLS_MAX);
         let (keeper, kept) = std::sync::mpsc::sync_channel(Self::CALLS_MAX);
@@ -122,7 +122,7 @@ impl File {
 fn spawn(run: impl FnOnce() + Send + 'static) -> Result<(), Error> {
     let thread = std::thread::Builder::new().name("althing-sqlite".to_owned()).spawn(run);
     let failed = |error| {
-        Error::new(ErrorKind::Server, "the system has no room for a thread").caused_by(error)
+        Error::new(ErrorKind::Server, "the system has no room for a thread").with_source(error)
     };
     thread.map(|_| ()).map_err(failed)
 }
@@ -172,7 +172,7 @@ fn keep(log: &fs::File, kept: &Receiver<Kept>) {
             let error = log.sync_data().err()?;
             let message = format!("the disk did not keep what was written: {error}");
             let hint = "look at the disk, and start again";
-            Some(Error::new(ErrorKind::Server, message).hint(hint).caused_by(error))
+            Some(Error::new(ErrorKind::Server, message).with_hint(hint).with_source(error))
         });
         for (whoever, answer) in together {
             let _ = whoever.send(failed.clone().map_or(answer, Err));
@@ -206,7 +206,7 @@ fn write_together(
             return failure(error);
         }
         let message = format!("SQLite did not say whether it has written: {error}");
-        Error::new(ErrorKind::Unknown, message).caused_by(error)
+        Error::new(ErrorKind::Unknown, message).with_source(error)
     })?;
     Ok(answers)
 }
@@ -285,10 +285,11 @@ fn failure(error: rusqlite::Error) -> Error {
             (ErrorKind::Server, "move the file away, and a new one is made")
         }
         _ => {
-            return Error::new(ErrorKind::Server, format!("SQLite said: {error}")).caused_by(error);
+            return Error::new(ErrorKind::Server, format!("SQLite said: {error}"))
+                .with_source(error);
         }
     };
-    Error::new(kind, format!("SQLite said: {error}")).hint(hint).caused_by(error)
+    Error::new(kind, format!("SQLite said: {error}")).with_hint(hint).with_source(error)
 }
 
 /// What would have answered is gone.

@@ -35,7 +35,7 @@ impl Identity {
         let Some((path, _)) = replaced else { return Ok(()) };
         let message = format!("the file {} was deleted or replaced while in use", path.display());
         let hint = "connect again, and keep the file out of folders that are cleaned up";
-        Err(Error::new(ErrorKind::Server, message).hint(hint))
+        Err(Error::new(ErrorKind::Server, message).with_hint(hint))
     }
 }
 

@@ -45,14 +45,16 @@ pub(crate) fn path_of(url: &EngineUrl) -> Result<String, Error> {
     if url.scheme() != "sqlite" || path.is_empty() || path.contains(":memory:") {
         let message = format!("`{url}` names no file");
         let hint = "as in `sqlite:locks.db`; for one process alone there is `mem:`";
-        return Err(Error::new(ErrorKind::Input, message).hint(hint));
+        return Err(Error::new(ErrorKind::Input, message).with_hint(hint));
     }
     let folder = Path::new(path).parent().filter(|folder| !folder.as_os_str().is_empty());
     if let Some(folder) = folder.filter(|_| !path.starts_with("file:"))
         && matches!(folder.try_exists(), Ok(false))
     {
         let message = format!("the folder {} does not exist", folder.display());
-        return Err(Error::new(ErrorKind::Input, message).hint("create it, or name another file"));
+        return Err(
+            Error::new(ErrorKind::Input, message).with_hint("create it, or name another file")
+        );
     }
     Ok(path.to_owned())
 }

@@ -256,10 +256,10 @@ pub(super) fn judge(refusal: Refusal) -> Error {
     };
     let error = Error::new(kind, message);
     match hint {
-        Some(hint) => error.hint(hint),
+        Some(hint) => error.with_hint(hint),
         None => error,
     }
-    .caused_by(refusal)
+    .with_source(refusal)
 }
 
 #[cfg(test)]

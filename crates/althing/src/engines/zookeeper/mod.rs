@@ -71,7 +71,9 @@ pub(crate) async fn open(url: &EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     let engine = format!("ZooKeeper{shown} at {addresses}");
     if version.is_some_and(|(_, version)| version < VERSION_MIN) {
         let message = format!("{engine} is too old");
-        return Err(Error::new(ErrorKind::Unsupported, message).hint("it takes 3.5.3 or newer"));
+        return Err(
+            Error::new(ErrorKind::Unsupported, message).with_hint("it takes 3.5.3 or newer")
+        );
     }
     let shared = ensemble.shared(Instant::now() + TIMEOUT).await.map_err(judge)?;
     let (longest, config) = (shared.session_timeout(), in_time(shared.get_config()).await);
