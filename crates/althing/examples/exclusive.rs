@@ -23,10 +23,10 @@ async fn main() -> Result<(), Box<dyn Error>> {
 
     let lock = althing.lock("my_resource");
     let guard = lock.acquire().wait(Duration::from_secs(10)).await?;
-    println!("the lock is ours, with token {}", guard.token());
+    println!("acquired the lock, fencing token {}", guard.token());
     guard.run(work(guard.token())).await?;
     guard.release().await?;
-    println!("the lock is free again");
+    println!("released the lock");
 
     althing.close().await;
     Ok(())

@@ -32,7 +32,7 @@ use crate::{Error, ErrorKind, boxed, clock, observe, owner};
 /// # guard.release().await
 /// # }
 /// ```
-#[must_use = "nothing is asked for until this is awaited"]
+#[must_use = "the request is sent only when it is awaited"]
 #[derive(Debug)]
 pub struct Acquire {
     client: Arc<Client>,
@@ -147,8 +147,8 @@ impl Acquire {
         let line = self.line.as_ref().map_err(Clone::clone)?;
         let guarantees = self.client.engine().guarantees();
         if !self.length.delay.is_zero() && guarantees.ends_with_connection {
-            let message = format!("{} keeps nobody away after a death", guarantees.engine);
-            let hint = "leave the delay out, or the option of the URL that makes it so";
+            let message = format!("{} does not support a lock delay", guarantees.engine);
+            let hint = "remove the delay, or remove `mode=advisory` from the URL";
             return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
         }
         // Whoever waits for as long as it takes hears nothing of it.
@@ -188,7 +188,7 @@ impl Acquire {
             let session = match self.client.sessions().of(self.length).await {
                 Ok(session) => session,
                 Err(error) if error.is_transient() && waits => {
-                    tracing::debug!(%error, %line, "asking again");
+                    tracing::debug!(%error, %line, "request failed, retrying");
                     failures += 1;
                     warn_if_persistent(failures, line, &error);
                     trouble.note(&error);

@@ -48,7 +48,8 @@ impl Client {
     pub(crate) fn line(&self, kind: Kind, name: &str) -> Result<Resource, Error> {
         let guarantees = self.engine().guarantees();
         if let Some((_, why)) = guarantees.refused.iter().find(|(refused, _)| *refused == kind) {
-            let message = format!("{} has no {kind}: {why}", guarantees.engine);
+            let message =
+                format!("{} does not support the {kind} primitive: {why}", guarantees.engine);
             return Err(Error::new(ErrorKind::Unsupported, message));
         }
         Resource::new(kind, name)

@@ -20,7 +20,7 @@ use crate::{Error, clock, observe};
 /// A guard that outlives its runtime stays held until its lease expires. This applies to a guard in
 /// a `static`, in a task that is still running, or at [`std::process::exit`]. Await
 /// [`Guard::release`] or [`Althing::close`](crate::Althing::close) before the runtime ends.
-#[must_use = "what is held is given back when this is dropped"]
+#[must_use = "dropping the guard releases the lock"]
 #[derive(Debug)]
 pub struct Guard(Arc<Holding>);
 

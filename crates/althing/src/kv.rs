@@ -62,7 +62,7 @@ impl Kv {
     /// As [`Kv::write`].
     pub async fn put(&self, key: &str, value: impl AsRef<[u8]>) -> Result<u64, Error> {
         let revision = self.write(Write::put(key, value)).await?;
-        Ok(revision.expect("there was no condition"))
+        Ok(revision.expect("an unconditional write is never refused"))
     }
 
     /// Deletes a key, if it is there.
@@ -83,7 +83,7 @@ impl Kv {
         check_name("key", &write.key)?;
         let guarantees = self.client.engine().guarantees();
         if write.ttl.is_some() && !guarantees.has_expiring_entries {
-            let message = format!("{} has no entries that end by themselves", guarantees.engine);
+            let message = format!("{} does not support keys with a TTL", guarantees.engine);
             return Err(Error::new(ErrorKind::Unsupported, message));
         }
         if write.condition == Condition::Revision(0) {

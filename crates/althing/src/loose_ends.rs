@@ -149,7 +149,7 @@ impl Abandoned {
                     let now = clock::now();
                     self.lock().retain(|(it, until)| *until > now || it.id != claim.id);
                 }
-                Err(error) => tracing::debug!(%error, "a place that nobody has may still be there"),
+                Err(error) => tracing::debug!(%error, "failed to remove an abandoned claim"),
             }
         }
     }

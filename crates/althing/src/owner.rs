@@ -68,8 +68,9 @@ impl Owned {
             return Some(if held.access.covers(wanted) {
                 Ok(guard)
             } else {
-                let message = format!("this owner holds {} to read only", held.line);
-                let hint = "give it back first, or ask as another owner";
+                let message =
+                    format!("this owner holds {} for reading and cannot upgrade it", held.line);
+                let hint = "release it first, or acquire it as another owner";
                 Err(Error::new(ErrorKind::Input, message).with_hint(hint))
             });
         }

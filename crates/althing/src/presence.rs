@@ -78,12 +78,13 @@ impl LastError {
             std::mem::take(&mut *noted.lock().unwrap_or_else(PoisonError::into_inner))
         };
         match self.0.as_ref().map(take).unwrap_or_default() {
-            Reason::Unanswered => {
-                Error::new(ErrorKind::Unknown, format!("nobody has answered about {line}"))
-            }
+            Reason::Unanswered => Error::new(
+                ErrorKind::Unknown,
+                format!("timed out waiting for {line}: no response from the engine"),
+            ),
             Reason::Failed(error) => error,
             Reason::Busy => {
-                Error::new(ErrorKind::Busy, format!("{line} was not obtained in {limit:?}"))
+                Error::new(ErrorKind::Busy, format!("timed out waiting for {line} after {limit:?}"))
             }
         }
     }
@@ -308,7 +309,7 @@ impl ActiveClaim {
         if !error.is_transient() {
             return Err(error);
         }
-        tracing::debug!(%error, line = %self.claim.line, "asking again");
+        tracing::debug!(%error, line = %self.claim.line, "request failed, retrying");
         self.trouble.note(&error);
         tokio::select! {
             loss = self.session.lost() => Err(self.lost(loss).with_source(error)),

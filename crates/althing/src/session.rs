@@ -35,9 +35,9 @@ pub enum Loss {
 impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::LeaseEnded => "its lease has ended",
-            Self::Removed => "its place was taken away",
-            Self::Unconfirmed => "no server confirmed its lease in time",
+            Self::LeaseEnded => "its lease expired or was revoked",
+            Self::Removed => "its claim was removed from the engine",
+            Self::Unconfirmed => "its lease could not be renewed in time",
         })
     }
 }
@@ -100,8 +100,9 @@ impl Session {
         if ttl.is_zero() || !length.delay.is_zero() && ttl + rounded < length.lease {
             let longest = lease.ttl;
             revoke(&*engine, &lease, Term::new(sent, lease.ttl)).await;
-            let message = format!("the engine's longest lease, {longest:?}, has no room for both");
-            let hint = "ask for a shorter lease or a shorter delay";
+            let message =
+                format!("lease plus delay exceeds the engine's maximum lease of {longest:?}");
+            let hint = "use a shorter lease or a shorter delay";
             return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
         }
         let state = watch::Sender::new(State { term: Term::new(sent, ttl), loss: None });
@@ -314,7 +315,7 @@ async fn keep(
                 }
                 Ok(false) => break Loss::LeaseEnded,
                 Err(error) => {
-                    tracing::debug!(%error, "a lease could not be renewed");
+                    tracing::debug!(%error, "lease renewal failed");
                     open.remove(&sent);
                     was_away = true;
                     observe::renewed(false);
@@ -323,7 +324,7 @@ async fn keep(
             },
         }
     };
-    tracing::warn!(lease = &*lease.id, "what hangs on this lease is lost: {loss}");
+    tracing::warn!(lease = &*lease.id, "lost all claims of a lease: {loss}");
     state.send_modify(|state| state.loss = Some(loss));
 }
 

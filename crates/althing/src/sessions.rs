@@ -168,7 +168,7 @@ fn outcome(opening: &Opening) -> Option<Result<Arc<Session>, Error>> {
 /// not stand still with them.
 fn begin(engine: Arc<dyn Engine>, length: Length) -> Opening {
     let task = tokio::spawn(Session::open(engine, length));
-    let stopped = |_| Err(Error::new(ErrorKind::Unreachable, "the runtime of this program ends"));
+    let stopped = |_| Err(Error::new(ErrorKind::Unreachable, "the async runtime is shutting down"));
     async move { task.await.unwrap_or_else(stopped) }.boxed().shared()
 }
 

@@ -100,7 +100,7 @@ impl EngineUrl {
     /// It is there and cannot be read.
     pub fn take_parsed<T: FromStr>(&mut self, option: &str) -> Result<Option<T>, Error> {
         let Some(value) = self.take(option) else { return Ok(None) };
-        let wrong = |_| wrong(format!("the option `{option}` of the URL cannot be `{value}`"));
+        let wrong = |_| wrong(format!("invalid value `{value}` for the URL option `{option}`"));
         value.parse().map(Some).map_err(wrong)
     }
 
@@ -112,10 +112,10 @@ impl EngineUrl {
     pub fn finish(&self) -> Result<(), Error> {
         let Some(option) = self.options.keys().next() else { return Ok(()) };
         if self.hides_options {
-            let message = format!("the URL has an option that `{}:` does not know", self.scheme);
+            let message = format!("the `{}:` URL has an unknown option", self.scheme);
             return Err(wrong(message).with_hint(ENCODE));
         }
-        Err(wrong(format!("a URL of `{}:` has no option `{option}`", self.scheme)))
+        Err(wrong(format!("the `{}:` URL has the unknown option `{option}`", self.scheme)))
     }
 }
 
@@ -131,7 +131,7 @@ impl FromStr for EngineUrl {
 
     fn from_str(text: &str) -> Result<Self, Error> {
         if text.len() > Self::BYTES_MAX {
-            return Err(wrong(format!("a URL has at most {} bytes", Self::BYTES_MAX)));
+            return Err(wrong(format!("the URL is longer than {} bytes", Self::BYTES_MAX)));
         }
         let text = text.trim_start_matches('\u{feff}').trim();
         // An invisible character would name another file or prefix, and so another lock.
@@ -142,10 +142,8 @@ impl FromStr for EngineUrl {
         let is_scheme = |c: char| c.is_ascii_alphanumeric() || "+-._".contains(c);
         let parts = text.split_once(':').filter(|(scheme, _)| scheme.chars().all(is_scheme));
         let Some((scheme, rest)) = parts else {
-            let hint = "as in `redis://localhost` or `sqlite:locks.db`";
-            return Err(
-                wrong("the URL of an engine begins with its scheme".to_owned()).with_hint(hint)
-            );
+            let hint = "for example `redis://localhost` or `sqlite:locks.db`";
+            return Err(wrong("the engine URL has no scheme".to_owned()).with_hint(hint));
         };
         let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (authority, path) = split_authority(location);
@@ -156,8 +154,10 @@ impl FromStr for EngineUrl {
         let is_local = matches!(url.scheme(), "sqlite" | "file" | "mem");
         let has_login = !is_local && rest.rsplit_once('@').is_some_and(|(it, _)| it.contains(':'));
         let mut names = query.split('&').filter_map(|pair| pair.split('=').next());
-        let unclear =
-            || wrong("the end of the URL's password is unclear".to_owned()).with_hint(ENCODE);
+        let unclear = || {
+            wrong("cannot determine where the password in the URL ends".to_owned())
+                .with_hint(ENCODE)
+        };
         if has_login && (path.contains('@') || names.any(|name| name.contains('@'))) {
             return Err(unclear());
         }
@@ -168,9 +168,7 @@ impl FromStr for EngineUrl {
         let has_password = |part: &str| part.to_ascii_lowercase().contains("password=");
         if !is_local && values.chain([hosts, path]).any(has_password) {
             let hint = "write `?` before the first option and `&` between options";
-            return Err(
-                wrong("the URL has `password=` in a wrong place".to_owned()).with_hint(hint)
-            );
+            return Err(wrong("the URL has a misplaced `password=`".to_owned()).with_hint(hint));
         }
         url.hides_options = has_login && query.contains('@') || query.contains("password=");
         match url.read(authority, path, query) {
@@ -226,7 +224,9 @@ fn options(query: &str) -> Result<BTreeMap<String, String>, Error> {
 
 fn decode(text: &str) -> Result<String, Error> {
     let decoded = percent_decode_str(text).decode_utf8();
-    decoded.map(String::from).map_err(|_| wrong("a part of the URL is no UTF-8".to_owned()))
+    decoded
+        .map(String::from)
+        .map_err(|_| wrong("the URL is not valid UTF-8 after percent-decoding".to_owned()))
 }
 
 impl FromStr for Host {
@@ -239,7 +239,7 @@ impl FromStr for Host {
                 Some((name, _)) if !name.starts_with('[') => format!("{name}:***"),
                 _ => text.to_owned(),
             };
-            wrong(format!("`{shown}` is no host; write `name`, `name:port` or `[::1]:port`"))
+            wrong(format!("invalid host `{shown}`; write `name`, `name:port` or `[::1]:port`"))
         };
         let (name, port) = match text.strip_prefix('[') {
             Some(rest) => {

@@ -19,7 +19,7 @@ impl File {
     /// The balance, and the greatest token that has written one.
     fn read(&self) -> Result<(i64, u64)> {
         let Ok(text) = fs::read_to_string(&self.path) else { return Ok((0, 0)) };
-        let (balance, token) = text.split_once(' ').ok_or("the file is no account")?;
+        let (balance, token) = text.split_once(' ').ok_or("the account file is malformed")?;
         Ok((balance.parse()?, token.parse()?))
     }
 }

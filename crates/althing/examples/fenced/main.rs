@@ -48,7 +48,7 @@ async fn main() -> Result<()> {
         ["teller", locks, store, is_fenced] => teller(locks, store, *is_fenced == "true").await,
         [] => tell("").await,
         [store] => tell(store).await,
-        _ => Err("say where the account is, or nothing for a file".into()),
+        _ => Err("usage: fenced [STORE]".into()),
     }
 }
 
@@ -83,8 +83,12 @@ async fn two_deposits(locks: &str, store: &str, is_fenced: bool) -> Result<i64> 
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()?;
-    let mut lines = BufReader::new(first.stdout.take().ok_or("it has an output")?).lines();
-    println!("first teller:  {}", lines.next().ok_or("it reads the balance")??);
+    let mut lines =
+        BufReader::new(first.stdout.take().ok_or("the child process has no stdout")?).lines();
+    println!(
+        "first teller:  {}",
+        lines.next().ok_or("the first teller exited before reading the balance")??
+    );
 
     let althing = Althing::connect(locks).await?;
     println!("second teller: waits for the lock");
@@ -95,7 +99,7 @@ async fn two_deposits(locks: &str, store: &str, is_fenced: bool) -> Result<i64> 
 
     // The first one goes on.
     drop(first.stdin.take());
-    println!("first teller:  {}", lines.next().ok_or("it writes")??);
+    println!("first teller:  {}", lines.next().ok_or("the first teller exited before writing")??);
     first.wait()?;
     Ok(with(store, Deposit::Look).await?.parse()?)
 }
@@ -126,7 +130,7 @@ async fn with(store: &str, deposit: Deposit<'_>) -> Result<String> {
         Some(("redis", _)) => deposit.on(&mut redis::Redis::connect(store).await?).await,
         #[cfg(feature = "postgres")]
         Some(("postgres", _)) => deposit.on(&mut postgres::Postgres::connect(store).await?).await,
-        _ => Err(format!("this build has no account at {store}; switch on its feature").into()),
+        _ => Err(format!("unsupported store {store}; enable its cargo feature").into()),
     }
 }
 

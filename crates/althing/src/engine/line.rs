@@ -85,7 +85,7 @@ impl FromStr for Kind {
     /// Reads a word that [`Kind::word`] gives.
     fn from_str(word: &str) -> Result<Self, Error> {
         let found = Self::ALL.into_iter().find(|kind| kind.word() == word);
-        found.ok_or_else(|| Error::new(ErrorKind::Input, format!("`{word}` is no kind of line")))
+        found.ok_or_else(|| Error::new(ErrorKind::Input, format!("unknown resource kind `{word}`")))
     }
 }
 
@@ -122,7 +122,7 @@ impl Resource {
 
     /// The error of who does not want to wait.
     pub(crate) fn busy(&self) -> Error {
-        Error::new(ErrorKind::Busy, format!("{self} is held by another"))
+        Error::new(ErrorKind::Busy, format!("{self} is held by another client"))
     }
 }
 
@@ -144,17 +144,17 @@ impl fmt::Display for Resource {
 /// Whether `name` can be the name of a line or a key.
 pub(crate) fn check_name(what: &str, name: &str) -> Result<(), Error> {
     let wrong = |why: String| {
-        let hint = "1 to 512 bytes of UTF-8 without control characters";
-        Err(Error::new(ErrorKind::Input, format!("the name of a {what} {why}")).with_hint(hint))
+        let hint = "use 1 to 512 bytes of UTF-8 without control characters";
+        Err(Error::new(ErrorKind::Input, format!("the {what} name {why}")).with_hint(hint))
     };
     if name.is_empty() {
         return wrong("is empty".to_owned());
     }
     if name.len() > Resource::NAME_BYTES_MAX {
-        return wrong(format!("has {} bytes", name.len()));
+        return wrong(format!("is too long: {} bytes", name.len()));
     }
     if let Some(found) = name.chars().find(|character| character.is_control()) {
-        return wrong(format!("has the control character {found:?}"));
+        return wrong(format!("contains the control character {found:?}"));
     }
     Ok(())
 }

@@ -81,17 +81,17 @@ const SCHEMES: [(&str, Option<&str>); 11] = [
 fn unknown(scheme: &str) -> Error {
     if scheme == "redis+quorum" {
         let message =
-            "a majority of independent Redis servers cannot keep a line, nor a token's order";
+            "Redlock is not supported: independent Redis servers cannot order waiters or tokens";
         let hint =
-            "name one Redis server, or servers that agree: `etcd://a,b,c` or `zookeeper://a,b,c`";
+            "use one Redis server, or a replicated store: `etcd://a,b,c` or `zookeeper://a,b,c`";
         return Error::new(ErrorKind::Unsupported, message).with_hint(hint);
     }
     if let Some((_, Some(feature))) = SCHEMES.iter().find(|(known, _)| *known == scheme) {
-        let message = format!("this build has no engine for `{scheme}:`");
+        let message = format!("this build does not include the `{scheme}:` engine");
         return Error::new(ErrorKind::Unsupported, message)
-            .with_hint(format!("switch on the feature `{feature}` of the crate `althing`"));
+            .with_hint(format!("enable the feature `{feature}` of the crate `althing`"));
     }
     let known: Vec<&str> = SCHEMES.iter().map(|(known, _)| *known).collect();
-    Error::new(ErrorKind::Input, format!("there is no engine for `{scheme}:`"))
-        .with_hint(format!("there is one for each of {}", known.join(", ")))
+    Error::new(ErrorKind::Input, format!("unknown engine `{scheme}:`"))
+        .with_hint(format!("use one of {}", known.join(", ")))
 }

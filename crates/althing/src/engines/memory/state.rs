@@ -102,7 +102,7 @@ impl State {
 
     pub(super) fn enter(&mut self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
         if !self.leases.contains_key(&claim.lease.id) {
-            return Err(Error::new(ErrorKind::Lost, "the lease has ended"));
+            return Err(Error::new(ErrorKind::Lost, "the lease has expired"));
         }
         if let Some(standing) = self.look(claim) {
             return Ok(Some(standing));

@@ -32,16 +32,16 @@ pub(super) async fn examine(pool: &Arc<Pool<MySql>>) -> Result<Guarantees, Error
     let found = (parts.next().unwrap_or(0), parts.next().unwrap_or(0));
     if found < if is_mariadb { (10, 5) } else { (8, 0) } {
         let message = format!("{name} is too old");
-        let hint = "it must be MySQL 8.0, MariaDB 10.5, or newer";
+        let hint = "upgrade to MySQL 8.0, MariaDB 10.5 or newer";
         return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
     }
     if settings.get("read_only").is_some_and(|setting| is_read_only(setting)) {
-        let message = format!("{name} only reads: it is a replica, or set so");
+        let message = format!("{name} is read-only: it is a replica, or `read_only` is set");
         return Err(Error::new(ErrorKind::Server, message).with_hint("name the primary in the URL"));
     }
     if is("log_bin", "ON") && is("binlog_format", "STATEMENT") {
         let message =
-            format!("{name} writes statements to its binary log, which cannot be repeated");
+            format!("{name} uses statement-based binary logging, which replicas cannot replay");
         let hint = "set `binlog_format` to `ROW` or `MIXED`";
         return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
     }
@@ -86,8 +86,8 @@ async fn replicas(pool: &Arc<Pool<MySql>>) -> Result<usize, Error> {
 fn weaknesses(is_unsynced: bool, replicas: usize) -> Vec<Weakness> {
     let unsynced = is_unsynced.then(|| Weakness {
         word: "fsync",
-        found: "it does not wait for its disk, so that a crash of its machine forgets who holds \
-                what, and takes tokens back"
+        found: "commits are not synced to disk, so a machine crash can lose locks and reissue \
+             fencing tokens"
             .to_owned(),
         remedy: "set `innodb_flush_log_at_trx_commit` and, with a binary log, `sync_binlog` to 1"
             .to_owned(),
@@ -96,10 +96,10 @@ fn weaknesses(is_unsynced: bool, replicas: usize) -> Vec<Weakness> {
     let asynchronous = (replicas > 0).then(|| Weakness {
         word: "async-replica",
         found: format!(
-            "{replicas} replicas follow later than it answers: if one takes over, two can hold one \
-             lock, and tokens can go back"
+            "{replicas} replicas are asynchronous: after a failover, two clients can hold one \
+             lock and fencing tokens can be reissued"
         ),
-        remedy: "switch on semi-synchronous replication on the primary and the replicas".to_owned(),
+        remedy: "enable semi-synchronous replication on the primary and the replicas".to_owned(),
         is_grave: false,
     });
     unsynced.into_iter().chain(asynchronous).collect()
@@ -125,10 +125,12 @@ pub(super) async fn install(pool: &Arc<Pool<MySql>>, prefix: &str) -> Result<(),
         match failure::code(&error) {
             Some(code) if EXISTS.contains(&code) => {}
             Some(code) if DENIED.contains(&code) => {
-                let message = "the user may not make Althing's tables and procedures";
+                let message =
+                    "permission denied: the user cannot create Althing's tables and procedures";
                 let hint = format!(
-                    "let somebody run this who may, and grant the user SELECT, INSERT, UPDATE, \
-                     DELETE and EXECUTE on the database:\nDELIMITER $$\n{schema}DELIMITER ;"
+                    "have an administrator run this script, and grant the user SELECT, INSERT, \
+                     UPDATE, DELETE and EXECUTE on the database:\nDELIMITER \
+                     $$\n{schema}DELIMITER ;"
                 );
                 return Err(Error::new(ErrorKind::Denied, message)
                     .with_hint(hint)

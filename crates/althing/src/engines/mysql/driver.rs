@@ -26,7 +26,9 @@ impl MySql {
         let database = url.path().trim_matches('/').to_owned();
         if database.is_empty() {
             let message = "the URL names no database";
-            return Err(Error::new(ErrorKind::Input, message).with_hint("as in `mysql://host/app`"));
+            return Err(
+                Error::new(ErrorKind::Input, message).with_hint("for example `mysql://host/app`")
+            );
         }
         let (tls, socket) = (Tls::read(url)?, url.take("socket"));
         url.finish()?;
@@ -112,7 +114,7 @@ impl Driver for MySql {
             }
         }
         let useless = || {
-            let why = if is_silent { "does not answer" } else { "does not write" };
+            let why = if is_silent { "does not respond" } else { "is read-only" };
             Error::new(ErrorKind::Unreachable, format!("{} {why}", self.server()))
         };
         Err(failed.map_or_else(useless, |error| failure::of_connecting(error, &self.name)))

@@ -21,14 +21,14 @@ pub(super) fn of_connecting(error: mysql_async::Error, place: &str) -> Error {
         let hint = "is MySQL or MariaDB running there? Check the host, the port and `ssl-mode`";
         return Error::new(ErrorKind::Unreachable, message).with_hint(hint).with_source(error);
     };
-    let message = format!("the database at {place} said: {}", said.message);
+    let message = format!("the database at {place} refused the connection: {}", said.message);
     let found = match said.code {
-        1045 | 1698 => Error::new(ErrorKind::Denied, message).with_hint(
-            "check the user and the password of the URL; MYSQL_PWD can have the password",
-        ),
-        1044 => Error::new(ErrorKind::Denied, message).with_hint("grant the user the database"),
+        1045 | 1698 => Error::new(ErrorKind::Denied, message)
+            .with_hint("check the user and password in the URL, or the password in MYSQL_PWD"),
+        1044 => Error::new(ErrorKind::Denied, message)
+            .with_hint("grant the user access to the database"),
         1049 => Error::new(ErrorKind::Input, message)
-            .with_hint("make it with `CREATE DATABASE`, or name another one in the URL"),
+            .with_hint("create it with `CREATE DATABASE`, or name another one in the URL"),
         1040 | 1203 | 1226 => Error::new(ErrorKind::Unreachable, message)
             .with_hint("raise the connection limit of the server or the user"),
         _ => Error::new(ErrorKind::Unreachable, message),
@@ -39,10 +39,10 @@ pub(super) fn of_connecting(error: mysql_async::Error, place: &str) -> Error {
 /// An error in place of an answer.
 pub(super) fn of_asking(error: mysql_async::Error) -> Error {
     let mysql_async::Error::Server(said) = &error else {
-        let message = "the connection to the database broke before there was an answer";
+        let message = "lost the connection to the database before it responded";
         return Error::new(ErrorKind::Unknown, message).with_source(error);
     };
-    let message = format!("the database said: {}", said.message);
+    let message = format!("database error: {}", said.message);
     let found = match said.code {
         // Conflicts, locks that others hold, a server that only reads now, a node that is not
         // ready: nothing was done.
@@ -53,11 +53,12 @@ pub(super) fn of_asking(error: mysql_async::Error) -> Error {
         1452 => return lease_expired(),
         1053 | 1927 => Error::new(ErrorKind::Unknown, message),
         1044 | 1142 | 1227 | 1370 => Error::new(ErrorKind::Denied, message)
-            .with_hint("grant the user all rights on Althing's tables and procedures"),
-        1146 | 1305 => Error::new(ErrorKind::Server, message).with_hint(
-            "Althing's tables or procedures are gone; they are made again at the next start",
-        ),
-        1021 | 1114 => Error::new(ErrorKind::Server, message).with_hint("make room on its disk"),
+            .with_hint("grant the user all privileges on Althing's tables and procedures"),
+        1146 | 1305 => Error::new(ErrorKind::Server, message)
+            .with_hint("Althing's tables or procedures are missing; the next start recreates them"),
+        1021 | 1114 => {
+            Error::new(ErrorKind::Server, message).with_hint("make room on the server's disk")
+        }
         _ => Error::new(ErrorKind::Server, message),
     };
     found.with_source(error)

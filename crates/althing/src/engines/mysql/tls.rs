@@ -32,8 +32,8 @@ impl Tls {
             }
             "VERIFY_IDENTITY" => Self::Required(verified()?),
             _ => {
-                let message = format!("the option `ssl-mode` of the URL cannot be `{mode}`");
-                let hint = "it is DISABLED, PREFERRED, REQUIRED, VERIFY_CA or VERIFY_IDENTITY";
+                let message = format!("invalid value `{mode}` for the URL option `ssl-mode`");
+                let hint = "use DISABLED, PREFERRED, REQUIRED, VERIFY_CA or VERIFY_IDENTITY";
                 return Err(Error::new(ErrorKind::Input, message).with_hint(hint));
             }
         })

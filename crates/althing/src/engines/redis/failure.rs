@@ -13,7 +13,7 @@ pub(super) fn no_way(server: &Server) -> Error {
         Error::new(ErrorKind::Unreachable, format!("{} cannot be reached", server.address()));
     match server.is_secret() {
         true => {
-            error.with_hint("does it speak TLS on that port? A URL without it begins with `redis:`")
+            error.with_hint("does that port use TLS? If not, use `redis:` instead of `rediss:`")
         }
         false => error.with_hint(NOT_RUNNING),
     }
@@ -21,7 +21,10 @@ pub(super) fn no_way(server: &Server) -> Error {
 
 /// A question went unanswered.
 pub(super) fn no_answer(server: &Server) -> Error {
-    Error::new(ErrorKind::Unknown, format!("{} did not answer in time", server.address()))
+    Error::new(
+        ErrorKind::Unknown,
+        format!("timed out waiting for a response from {}", server.address()),
+    )
 }
 
 /// Whether another connection may do better.
@@ -35,12 +38,12 @@ pub(super) fn is_of_connection(error: &RedisError) -> bool {
 pub(super) fn explain(server: &Server, error: RedisError, was_asked: bool) -> Error {
     let (kind, what, hint) = match error.kind() {
         Kind::Io if was_asked => {
-            (ErrorKind::Unknown, "closed the connection before it answered", "")
+            (ErrorKind::Unknown, "closed the connection before it responded", "")
         }
         Kind::Io if error.to_string().contains("certificate") => (
             ErrorKind::Denied,
-            "has a certificate that nobody here vouches for",
-            "name the file with the one that it comes from: `?ca=FILE`",
+            "presented an untrusted certificate",
+            "pass the CA certificate in the URL: `?ca=FILE`",
         ),
         Kind::Io => (ErrorKind::Unreachable, "cannot be reached", NOT_RUNNING),
         Kind::AuthenticationFailed => by_code("WRONGPASS"),
@@ -74,40 +77,44 @@ fn by_code(code: &str) -> (ErrorKind, &'static str, &'static str) {
     match code {
         "NOAUTH" => (
             ErrorKind::Denied,
-            "wants a password",
-            "put it into the URL, as in `redis://:password@host`",
+            "requires authentication",
+            "put the password in the URL: `redis://:password@host`",
         ),
         "WRONGPASS" => (
             ErrorKind::Denied,
-            "does not accept this user and password",
-            "the URL has them, as in `redis://user:password@host`",
+            "rejected the user name or password",
+            "check them in the URL: `redis://user:password@host`",
         ),
         "NOPERM" => (
             ErrorKind::Denied,
-            "does not let this user do what Althing needs",
-            "with the prefix that the URL has, or this one: `ACL SETUSER name ~{althing}* \
-             resetchannels &{althing}* +@all -@dangerous +info`",
+            "denied permission for a command, key or channel that Althing needs",
+            "grant access, with your `prefix` in the braces if the URL sets one: `ACL SETUSER \
+             name ~{althing}* resetchannels &{althing}* +@all -@dangerous +info`",
         ),
-        "NODB" => (ErrorKind::Input, "has no such database", "the URL names it after the host"),
+        "NODB" => (
+            ErrorKind::Input,
+            "has no such database",
+            "check the database number after the host in the URL",
+        ),
         "LOADING" | "MASTERDOWN" | "TRYAGAIN" => (ErrorKind::Unreachable, "is not ready yet", ""),
-        "BUSY" => (ErrorKind::Unreachable, "is busy with somebody's script", ""),
+        "BUSY" => (ErrorKind::Unreachable, "is busy running a script", ""),
         // The former primary, perhaps: the name may lead to the new one in a moment.
         "READONLY" => (
             ErrorKind::Unreachable,
-            "is a replica, which takes no writes",
+            "is a replica and rejects writes",
             "name the primary in the URL",
         ),
-        "OOM" => (
-            ErrorKind::Server,
-            "has no memory left for anything new",
-            "raise its `maxmemory`, or make room",
-        ),
+        "OOM" => {
+            (ErrorKind::Server, "has no memory left (OOM)", "raise its `maxmemory`, or make room")
+        }
         "MISCONF" => (
             ErrorKind::Server,
-            "takes no writes, since it cannot save them",
-            "look at its disk and its log",
+            "rejects writes because it cannot persist them",
+            "check its disk and its log",
         ),
-        "NOREPLICAS" => (ErrorKind::Server, "takes no writes without its replicas", ""),
+        "NOREPLICAS" => {
+            (ErrorKind::Server, "rejects writes because too few replicas are connected", "")
+        }
         _ => (ErrorKind::Server, "failed", ""),
     }
 }

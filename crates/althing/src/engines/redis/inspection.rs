@@ -76,12 +76,14 @@ impl Findings {
         let mode = self.word("redis_mode") + &self.word("server_mode");
         let (what, hint) = match (&*mode, &*self.word("role")) {
             ("cluster", _) => (
-                "is a node of a cluster, which forgets the last locks when another takes its place",
-                "use a server of its own for locks",
+                "is a Redis cluster node, which can lose the latest locks in a failover",
+                "use a standalone server for locks",
             ),
-            ("sentinel", _) => ("is a sentinel, which keeps no keys", "name the server it watches"),
+            ("sentinel", _) => {
+                ("is a sentinel and stores no keys", "name the server that it monitors")
+            }
             (_, "slave") if self.word("slave_read_only") != "0" => {
-                ("is a replica, which takes no writes", "name the primary")
+                ("is a replica and rejects writes", "name the primary")
             }
             _ => return Ok(()),
         };
@@ -101,18 +103,20 @@ impl Findings {
         let policy = self.word("maxmemory_policy");
         if policy.starts_with("allkeys") {
             let has_limit = self.number("maxmemory") > 0;
-            let when = if has_limit { "its memory is full" } else { "it gets a `maxmemory`" };
-            let what = format!(
-                "with `maxmemory-policy {policy}` it throws away locks that are held once {when}"
-            );
+            let when = if has_limit {
+                "its memory is full"
+            } else {
+                "a `maxmemory` limit is set and reached"
+            };
+            let what = format!("with `maxmemory-policy {policy}` it evicts held locks once {when}");
             weak("eviction", has_limit, what, "set `maxmemory-policy noeviction`");
         }
         if self.word("role") == "slave" {
-            let what = "it is a replica, and its primary can undo what is written here at any time";
+            let what = "it is a writable replica, and its primary can overwrite locks at any time";
             weak("replica", true, what.to_owned(), "name the primary in the URL");
         }
         if self.number("aof_enabled") == 0 {
-            let what = "it forgets who holds what when it restarts, since `appendonly` is off";
+            let what = "a restart loses all locks, because `appendonly` is off";
             weak(
                 "restart",
                 false,
@@ -121,9 +125,8 @@ impl Findings {
             );
         } else if self.sync.as_deref() != Some("always") {
             let setting = self.sync.as_deref().unwrap_or("unknown");
-            let what = format!(
-                "a crash can make it forget the last seconds, since `appendfsync` is {setting}"
-            );
+            let what =
+                format!("a crash can lose the latest locks, because `appendfsync` is {setting}");
             weak("restart", false, what, "set `appendfsync always`");
         } else if self.pauses_sync {
             let what = "a crash during a background save can lose the latest locks".to_owned();
@@ -131,14 +134,13 @@ impl Findings {
         }
         let replicas = self.number("connected_slaves");
         if replicas > 0 {
-            let what = format!(
-                "if one of its {replicas} replicas takes its place, the last locks are lost"
-            );
+            let what =
+                format!("a failover to one of its {replicas} replicas can lose the latest locks");
             weak(
                 "failover",
                 false,
                 what,
-                "let what you protect check tokens, or use a server alone",
+                "check fencing tokens at the protected resource, or use a server without replicas",
             );
         }
         found

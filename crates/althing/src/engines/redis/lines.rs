@@ -33,7 +33,7 @@ impl WaitQueues for Redis {
         let who = (claim.id.to_string(), word(&claim.line), role(claim), permits(claim));
         let how = (&*claim.lease.id, u8::from(claim.waits), &*claim.payload);
         match &self.server.run::<Vec<u64>>("enter", (who, how)).await?[..] {
-            [0] => Err(Error::new(ErrorKind::Lost, "the lease has ended")),
+            [0] => Err(Error::new(ErrorKind::Lost, "the lease has expired")),
             numbers => standing(numbers),
         }
     }
@@ -110,7 +110,7 @@ impl Redis {
 
 /// A length of time as the scripts take it.
 pub(super) fn microseconds(length: Duration) -> u64 {
-    length.min(LEASE_MAX).as_micros().try_into().expect("ten years fit")
+    length.min(LEASE_MAX).as_micros().try_into().expect("ten years of microseconds fit in 64 bits")
 }
 
 /// A line in keys and channels.
@@ -149,6 +149,6 @@ fn standing(numbers: &[u64]) -> Result<Option<QueuePosition>, Error> {
 
 fn token_of(number: u64) -> Result<Token, Error> {
     let wrong =
-        || Error::new(ErrorKind::Server, format!("the server gave a place number {number}"));
+        || Error::new(ErrorKind::Server, format!("the server returned the invalid token {number}"));
     Token::new(number).ok_or_else(wrong)
 }

@@ -101,10 +101,9 @@ impl Server {
     pub(super) fn new(url: &mut EngineUrl) -> Result<Self, Error> {
         let prefix = url.take("prefix").unwrap_or_else(|| "althing".to_owned());
         if prefix.is_empty() || prefix.contains(['{', '}']) {
-            let message = format!("the option `prefix` of the URL cannot be `{prefix}`");
-            return Err(
-                Error::new(ErrorKind::Input, message).with_hint("any word without braces will do")
-            );
+            let message = format!("invalid value `{prefix}` for the URL option `prefix`");
+            return Err(Error::new(ErrorKind::Input, message)
+                .with_hint("use a non-empty value without braces"));
         }
         let (client, address) = client(url)?;
         Ok(Self {
@@ -273,8 +272,8 @@ fn client(url: &mut EngineUrl) -> Result<(Client, String), Error> {
         [] => Host { name: "localhost".to_owned(), port: None },
         [host] => host.clone(),
         _ => {
-            let message = format!("a URL of `{}:` names one server", url.scheme());
-            let hint = "servers that agree with each other are those of `etcd://a,b,c`";
+            let message = format!("a `{}:` URL takes only one host", url.scheme());
+            let hint = "for a replicated store, use `etcd://a,b,c`";
             return Err(wrong(message).with_hint(hint));
         }
     };
@@ -300,11 +299,11 @@ fn client(url: &mut EngineUrl) -> Result<(Client, String), Error> {
         }
         (Some(path), false) => ConnectionAddr::Unix(path.into()),
         (Some(_), true) => {
-            return Err(wrong("a Unix socket has no TLS; write `redis:`".to_owned()));
+            return Err(wrong("TLS is not supported on a Unix socket; use `redis:`".to_owned()));
         }
     };
     let invalid =
-        |error| wrong(format!("the way to {address} cannot be set up")).with_source(error);
+        |error| wrong(format!("cannot configure the connection to {address}")).with_source(error);
     let info = to.into_connection_info().map_err(invalid)?;
     // The connection for subscriptions can be idle for longer than a NAT remembers it.
     let keepalive = TcpKeepalive::new().with_time(Duration::from_secs(10));
@@ -313,7 +312,7 @@ fn client(url: &mut EngineUrl) -> Result<(Client, String), Error> {
         .set_tcp_settings(TcpSettings::default().set_nodelay(true).set_keepalive(keepalive));
     let root_cert = match url.take("ca") {
         Some(_) if !is_secret => {
-            return Err(wrong("the option `ca` is for a URL of `rediss:`".to_owned()));
+            return Err(wrong("the option `ca` requires a `rediss:` URL".to_owned()));
         }
         Some(file) => Some(pem::read(&file, "ca", "CERTIFICATE")?.into_bytes()),
         None => None,

@@ -101,7 +101,7 @@ pub(super) fn new_lease() -> i64 {
 
 /// The number that is the name of a lease.
 pub(super) fn lease_number(lease: &Lease) -> Result<i64, Error> {
-    let foreign = |_| Error::new(ErrorKind::Input, format!("`{}` is no lease here", lease.id));
+    let foreign = |_| Error::new(ErrorKind::Input, format!("invalid lease ID `{}`", lease.id));
     lease.id.parse().map_err(foreign)
 }
 
@@ -112,7 +112,7 @@ pub(super) fn permits(access: Access) -> i64 {
 
 /// What a lost lease is for whoever wants to enter with it.
 pub(super) fn lease_expired() -> Error {
-    Error::new(ErrorKind::Lost, "the lease has ended")
+    Error::new(ErrorKind::Lost, "the lease has expired")
 }
 
 /// A time as databases count it.

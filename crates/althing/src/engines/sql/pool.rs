@@ -99,7 +99,8 @@ impl<D: Driver> Pool<D> {
             pool.answer(&query, &arguments).await
         });
         answer.await.unwrap_or_else(|error| {
-            Err(Error::new(ErrorKind::Unknown, "the program is ending").with_source(error))
+            Err(Error::new(ErrorKind::Unknown, "the async runtime is shutting down")
+                .with_source(error))
         })
     }
 
@@ -204,7 +205,7 @@ impl<D: Driver> Pool<D> {
 
     /// Somebody was asked and said nothing.
     pub(crate) fn timeout_error(&self) -> Error {
-        let message = format!("{} does not answer", self.driver.server());
+        let message = format!("timed out waiting for a response from {}", self.driver.server());
         Error::new(ErrorKind::Unknown, message)
     }
 }

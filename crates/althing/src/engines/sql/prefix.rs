@@ -8,8 +8,8 @@ pub(crate) fn prefix(url: &mut EngineUrl) -> Result<String, Error> {
     let is_word = |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || byte == b'_';
     let begins_well = prefix.starts_with(|first: char| first.is_ascii_lowercase());
     if !begins_well || prefix.len() > BYTES_MAX || !prefix.bytes().all(is_word) {
-        let message = format!("the option `prefix` of the URL cannot be `{prefix}`");
-        let hint = "1 to 32 of a-z, 0-9 and _, of which the first is a letter";
+        let message = format!("invalid value `{prefix}` for the URL option `prefix`");
+        let hint = "use 1 to 32 characters of a-z, 0-9 and _, starting with a letter";
         return Err(Error::new(ErrorKind::Input, message).with_hint(hint));
     }
     Ok(prefix)

@@ -91,8 +91,9 @@ impl Row {
 
     fn unexpected(&self, column: usize) -> Error {
         let found = self.0.get(column);
-        let message = format!("the database gave {found:?} as column {column} of an answer");
+        let message =
+            format!("the database returned the unexpected value {found:?} in column {column}");
         Error::new(ErrorKind::Server, message)
-            .with_hint("Althing's tables or routines were changed by somebody else")
+            .with_hint("check whether Althing's tables or routines were modified")
     }
 }

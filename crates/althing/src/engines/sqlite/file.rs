@@ -43,14 +43,14 @@ impl File {
     pub(super) fn open(path: &Path, prefix: &str) -> Result<Self, Error> {
         let failed = |error| {
             let found = failure(error);
-            let message = format!("the file {} cannot be used: {found}", path.display());
+            let message = format!("cannot use the file {}: {found}", path.display());
             Error::new(found.kind(), message).with_source(found)
         };
         let open = || connect(path).map_err(failed);
         let (reader, mut connection) = (Mutex::new(open()?), open()?);
         make(&mut connection, prefix).map_err(failed)?;
         let log = log(&connection).map_err(|error| {
-            let message = format!("the log beside the file {} cannot be opened", path.display());
+            let message = format!("cannot open the write-ahead log of {}", path.display());
             Error::new(ErrorKind::Denied, message).with_source(error)
         })?;
         let identity = Identity::of(path, connection.path().expect("it is a file"));
@@ -121,9 +121,7 @@ impl File {
 /// Begins a thread, which ends with what it is asked by.
 fn spawn(run: impl FnOnce() + Send + 'static) -> Result<(), Error> {
     let thread = std::thread::Builder::new().name("althing-sqlite".to_owned()).spawn(run);
-    let failed = |error| {
-        Error::new(ErrorKind::Server, "the system has no room for a thread").with_source(error)
-    };
+    let failed = |error| Error::new(ErrorKind::Server, "cannot start a thread").with_source(error);
     thread.map(|_| ()).map_err(failed)
 }
 
@@ -170,8 +168,8 @@ fn keep(log: &fs::File, kept: &Receiver<Kept>) {
         // What a disk has failed to write once it may call written the next time.
         failed = failed.or_else(|| {
             let error = log.sync_data().err()?;
-            let message = format!("the disk did not keep what was written: {error}");
-            let hint = "look at the disk, and start again";
+            let message = format!("cannot sync the write-ahead log to disk: {error}");
+            let hint = "check the disk, then connect again";
             Some(Error::new(ErrorKind::Server, message).with_hint(hint).with_source(error))
         });
         for (whoever, answer) in together {
@@ -205,7 +203,7 @@ fn write_together(
         if error.sqlite_error_code() == Some(ErrorCode::DiskFull) {
             return failure(error);
         }
-        let message = format!("SQLite did not say whether it has written: {error}");
+        let message = format!("the outcome of the SQLite commit is unknown: {error}");
         Error::new(ErrorKind::Unknown, message).with_source(error)
     })?;
     Ok(answers)
@@ -276,25 +274,27 @@ fn is_busy(error: &rusqlite::Error) -> bool {
 /// What an error of SQLite means. Nothing was done.
 fn failure(error: rusqlite::Error) -> Error {
     let (kind, hint) = match error.sqlite_error_code() {
-        _ if is_busy(&error) => (ErrorKind::Unreachable, "another process writes for too long"),
+        _ if is_busy(&error) => {
+            (ErrorKind::Unreachable, "another process holds the file's write lock for too long")
+        }
         Some(ErrorCode::PermissionDenied | ErrorCode::ReadOnly | ErrorCode::CannotOpen) => {
-            (ErrorKind::Denied, "the file and its folder must be ours to write")
+            (ErrorKind::Denied, "this process needs write permission for the file and its folder")
         }
         Some(ErrorCode::DiskFull) => (ErrorKind::Server, "make room on the disk"),
         Some(ErrorCode::NotADatabase | ErrorCode::DatabaseCorrupt) => {
-            (ErrorKind::Server, "move the file away, and a new one is made")
+            (ErrorKind::Server, "move the file away; Althing then creates a new one")
         }
         _ => {
-            return Error::new(ErrorKind::Server, format!("SQLite said: {error}"))
+            return Error::new(ErrorKind::Server, format!("SQLite error: {error}"))
                 .with_source(error);
         }
     };
-    Error::new(kind, format!("SQLite said: {error}")).with_hint(hint).with_source(error)
+    Error::new(kind, format!("SQLite error: {error}")).with_hint(hint).with_source(error)
 }
 
 /// What would have answered is gone.
 pub(super) fn ending() -> Error {
-    Error::new(ErrorKind::Unknown, "the program is ending")
+    Error::new(ErrorKind::Unknown, "the process is shutting down")
 }
 
 /// Whether a file is on another machine, as far as the system tells.

@@ -44,7 +44,7 @@ pub(crate) fn path_of(url: &EngineUrl) -> Result<String, Error> {
     let path = url.path();
     if url.scheme() != "sqlite" || path.is_empty() || path.contains(":memory:") {
         let message = format!("`{url}` names no file");
-        let hint = "as in `sqlite:locks.db`; for one process alone there is `mem:`";
+        let hint = "for example `sqlite:locks.db`; within one process, use `mem:`";
         return Err(Error::new(ErrorKind::Input, message).with_hint(hint));
     }
     let folder = Path::new(path).parent().filter(|folder| !folder.as_os_str().is_empty());
@@ -77,10 +77,10 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
 fn guarantees(path: &str, is_on_network: bool) -> Guarantees {
     let on_network = is_on_network.then(|| Weakness {
         word: "network-file",
-        found: "it is on a network, where locks of files cannot be relied on, so that two \
-                machines can hold one lock and damage the file"
+        found: "it is on a network file system with unreliable file locks, so two machines can \
+             hold one lock and corrupt the file"
             .to_owned(),
-        remedy: "put it on a disk of this machine".to_owned(),
+        remedy: "put the file on a local disk".to_owned(),
         is_grave: true,
     });
     Guarantees {

@@ -219,24 +219,22 @@ fn is_passing(refusal: &Refusal) -> bool {
 pub(super) fn judge(refusal: Refusal) -> Error {
     let (kind, message, hint) = match &refusal {
         Refusal::NoHosts | Refusal::Throttled => {
-            let hint = "more than half of the servers must run and reach each other, and \
-                        `maxClientCnxns` must allow another connection from this machine";
-            (ErrorKind::Unreachable, "no server of ZooKeeper takes the request", Some(hint))
+            let hint = "a majority of the servers must be running and connected, and `maxClientCnxns` \
+                 must allow another connection from this machine";
+            (ErrorKind::Unreachable, "no ZooKeeper server accepts the request", Some(hint))
         }
         Refusal::SessionExpired | Refusal::ClientClosed | Refusal::SessionMoved => {
-            (ErrorKind::Lost, "the session has ended", None)
+            (ErrorKind::Lost, "the ZooKeeper session has expired or was closed", None)
         }
         Refusal::NoAuth | Refusal::AuthFailed | Refusal::InvalidAcl => {
-            let hint = "name the user that made the nodes: zookeeper://USER:PASSWORD@HOST";
-            (ErrorKind::Denied, "ZooKeeper does not let us", Some(hint))
+            let hint = "connect as the user that created the nodes: zookeeper://USER:PASSWORD@HOST";
+            (ErrorKind::Denied, "ZooKeeper denied permission", Some(hint))
         }
-        Refusal::QuotaExceeded => (
-            ErrorKind::Server,
-            "a quota of ZooKeeper is used up",
-            Some("raise it, or delete nodes"),
-        ),
+        Refusal::QuotaExceeded => {
+            (ErrorKind::Server, "a ZooKeeper quota is exceeded", Some("raise it, or delete nodes"))
+        }
         Refusal::Unimplemented => {
-            let hint = "it takes ZooKeeper 3.5.3 or a newer one";
+            let hint = "upgrade to ZooKeeper 3.5.3 or newer";
             (ErrorKind::Unsupported, "this ZooKeeper is too old", Some(hint))
         }
         Refusal::UnexpectedErrorCode(EPHEMERAL_ON_LOCAL_SESSION) => {
@@ -244,15 +242,15 @@ pub(super) fn judge(refusal: Refusal) -> Error {
             let hint = "set `localSessionsUpgradingEnabled=true` on the servers";
             (ErrorKind::Unsupported, message, Some(hint))
         }
-        Refusal::BadArguments(_) => (ErrorKind::Input, "no node can be called like this", None),
+        Refusal::BadArguments(_) => (ErrorKind::Input, "invalid ZooKeeper node path", None),
         Refusal::NoNode
         | Refusal::NodeExists
         | Refusal::NotEmpty
         | Refusal::BadVersion
         | Refusal::NoChildrenForEphemerals
         | Refusal::NotReadOnly
-        | Refusal::MarshallingError => (ErrorKind::Server, "ZooKeeper refused", None),
-        _ => (ErrorKind::Unknown, "ZooKeeper did not answer", None),
+        | Refusal::MarshallingError => (ErrorKind::Server, "ZooKeeper rejected the request", None),
+        _ => (ErrorKind::Unknown, "ZooKeeper did not respond", None),
     };
     let error = Error::new(kind, message);
     match hint {

@@ -157,7 +157,7 @@ impl ZooKeeper {
         writer.add_set_data(&self.paths.changes(), b"", None)?;
         match writer.commit().await?.pop() {
             Some(MultiWriteResult::SetData { stat }) => Ok(revision(&stat)),
-            _ => Err(Refusal::UnexpectedError("it left out a part of its answer".to_owned())),
+            _ => Err(Refusal::UnexpectedError("incomplete response to a multi request".to_owned())),
         }
     }
 

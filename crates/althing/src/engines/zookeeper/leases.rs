@@ -125,7 +125,7 @@ impl Leases {
 
     /// The session of a lease.
     pub(super) fn of(&self, lease: &Lease) -> Result<Arc<Tenure>, Error> {
-        let ended = || Error::new(ErrorKind::Lost, "the lease has ended");
+        let ended = || Error::new(ErrorKind::Lost, "the lease has expired");
         self.tenures().get(&lease.id).cloned().ok_or_else(ended)
     }
 

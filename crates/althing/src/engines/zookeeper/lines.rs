@@ -56,8 +56,9 @@ impl WaitQueues for ZooKeeper {
         let (own, seats) = in_time(self.take(&tenure, claim, &line)).await.map_err(judge)?;
         tenure.note(claim, Held { node: Some(own.clone()), is_leaving: false });
         let standing = self.standing(&tenure.client, claim, own, seats).await?;
-        let standing = standing
-            .ok_or_else(|| Error::new(ErrorKind::Lost, "the place was taken away at once"))?;
+        let standing = standing.ok_or_else(|| {
+            Error::new(ErrorKind::Lost, "the claim was removed right after its creation")
+        })?;
         self.unless_it_waits(claim, standing).await
     }
 
@@ -279,7 +280,9 @@ impl ZooKeeper {
                 Ok((stat, sequence)) => {
                     let read = Seat::read(format!("{stem}{sequence}")).zip(number(&stat));
                     let own = read.ok_or_else(|| {
-                        Refusal::UnexpectedError("it made a node with another name".to_owned())
+                        Refusal::UnexpectedError(
+                            "the created node has an unexpected name".to_owned(),
+                        )
                     })?;
                     return Ok((own, seats?));
                 }
@@ -414,7 +417,7 @@ pub(super) async fn any(watchers: Vec<OneshotWatcher>) {
 
 /// The number of the transaction that made a node.
 fn token(stat: &Stat) -> Result<Token, Error> {
-    let message = "ZooKeeper does not say which transaction made a node";
+    let message = "ZooKeeper returned a node without a creation zxid";
     number(stat).ok_or_else(|| Error::new(ErrorKind::Server, message))
 }
 

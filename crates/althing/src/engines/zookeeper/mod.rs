@@ -72,7 +72,7 @@ pub(crate) async fn open(url: &EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     if version.is_some_and(|(_, version)| version < VERSION_MIN) {
         let message = format!("{engine} is too old");
         return Err(
-            Error::new(ErrorKind::Unsupported, message).with_hint("it takes 3.5.3 or newer")
+            Error::new(ErrorKind::Unsupported, message).with_hint("upgrade to 3.5.3 or newer")
         );
     }
     let shared = ensemble.shared(Instant::now() + TIMEOUT).await.map_err(judge)?;
