@@ -1,4 +1,4 @@
-//! One worker at a time, on whichever engine the URL names:
+//! Runs one worker at a time, on the engine that the URL selects:
 //!
 //! ```sh
 //! cargo run -p althing --features redis --example exclusive -- redis://localhost
@@ -6,10 +6,9 @@
 //! cargo run -p althing --example exclusive -- mem:
 //! ```
 //!
-//! It is the program that everybody writes first with Redis: set a key if it is absent, work,
-//! delete the key. Here the lease is renewed while the work takes longer than thought, the work
-//! stops when the lock is lost, nobody can delete the lock of another, and there is a token for
-//! whatever is written to.
+//! This replaces the usual Redis pattern: set a key if absent, work, delete the key. Here the lease
+//! is renewed during the work, the work stops if the lock is lost, a client cannot delete another
+//! client's lock, and writes can carry a fencing token.
 
 use std::error::Error;
 use std::time::Duration;

@@ -1,3 +1,5 @@
+//! The builder that acquires a lock, permit, leadership or group membership.
+
 use std::future::IntoFuture;
 use std::pin::pin;
 use std::sync::Arc;
@@ -14,10 +16,10 @@ use crate::presence::{ActiveClaim, LastError, warn_if_persistent};
 use crate::session::{Length, Session};
 use crate::{Error, ErrorKind, boxed, clock, observe, owner};
 
-/// A wish to hold something, not made yet: await it.
+/// A request for a lock, permit, leadership or group membership. Await it to get a [`Guard`].
 ///
-/// Without a word it waits for as long as it takes, also for a server that is away, with a lease of
-/// ten seconds.
+/// By default the request waits without limit, also while the engine is unreachable, and uses a
+/// lease of 10 seconds.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -44,10 +46,10 @@ pub struct Acquire {
     payload: Option<Arc<[u8]>>,
 }
 
-/// The pause between two tries of which the first has come to nothing.
+/// Delay before retrying a failed attempt to acquire.
 const PAUSE: Duration = Duration::from_millis(250);
 
-/// How long to wait for what another holds.
+/// How long a request waits for other clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Patience {
     Forever,
@@ -56,7 +58,7 @@ pub(crate) enum Patience {
 }
 
 impl Acquire {
-    /// How long a lease is unless another length is asked for.
+    /// The default lease duration.
     pub const LEASE: Duration = Duration::from_secs(10);
 
     pub(crate) fn new(
@@ -103,26 +105,31 @@ impl Acquire {
         self.no_wait()
     }
 
-    /// For how long the engine holds it for us after it last heard of us. It is renewed in the
-    /// background: a short lease frees sooner what a dead holder had, a long one survives longer
-    /// absences of the server. Engines have a shortest and a longest one
+    /// Sets how long the engine keeps the claim after the last renewal.
+    ///
+    /// The lease is renewed in the background. A short lease frees the lock of a crashed holder
+    /// sooner; a long lease survives longer engine outages. Each engine has a minimum and a maximum
     /// ([`Guarantees::lease`](crate::engine::Guarantees::lease)).
     pub fn lease(mut self, length: Duration) -> Self {
         self.length.lease = length;
         self
     }
 
-    /// How much longer others wait after a holder that did not give it back: for what cannot check
-    /// a token, so that what such a holder still had on its way arrives before the next one begins.
-    /// The place of somebody who dies while waiting is kept for as long.
+    /// Sets a lock delay: the extra time that other clients wait if the holder never releases.
+    ///
+    /// Use it for resources that cannot check a fencing token, so that delayed requests of a failed
+    /// holder arrive before the next holder starts. The claim of a crashed waiter also stays in the
+    /// queue this much longer.
     pub fn delay(mut self, delay: Duration) -> Self {
         self.length.delay = delay;
         self
     }
 
-    /// Who holds it, as others see it. Whoever asks again under this name through the same
-    /// [`Althing`](crate::Althing) while it is held shares the guard: same token, same lease,
-    /// whatever else is asked for, and given back when the last one is.
+    /// Sets the holder's name, which other clients see, and makes the lock reentrant.
+    ///
+    /// Further requests with this name through the same [`Althing`](crate::Althing) share the held
+    /// guard, with its token and lease, regardless of their own options. The lock is released with
+    /// the last guard.
     pub fn owner(mut self, owner: impl Into<String>) -> Self {
         self.owner = Some(owner.into());
         self
@@ -133,7 +140,7 @@ impl Acquire {
         self
     }
 
-    /// `None` where another holds it.
+    /// Awaits the request and maps [`ErrorKind::Busy`] to `None`.
     pub(crate) async fn or_none(self) -> Result<Option<Guard>, Error> {
         match self.await {
             Ok(guard) => Ok(Some(guard)),
@@ -143,7 +150,7 @@ impl Acquire {
     }
 
     async fn acquire(&self) -> Result<Guard, Error> {
-        // A name that cannot be is refused before anything is sent.
+        // An invalid name fails before any request is sent.
         let line = self.line.as_ref().map_err(Clone::clone)?;
         let guarantees = self.client.engine().guarantees();
         if !self.length.delay.is_zero() && guarantees.ends_with_connection {
@@ -151,7 +158,7 @@ impl Acquire {
             let hint = "remove the delay, or remove `mode=advisory` from the URL";
             return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
         }
-        // Whoever waits for as long as it takes hears nothing of it.
+        // Only a wait with a time limit needs the last error.
         let is_told = matches!(self.patience, Patience::AtMost(_));
         let trouble = if is_told { LastError::noted() } else { LastError::default() };
         let start = clock::now();
@@ -168,7 +175,7 @@ impl Acquire {
         got
     }
 
-    /// Gets it, or shares it with whoever holds it under the same name.
+    /// Acquires the resource, or shares the guard of the same owner.
     async fn hold(&self, line: &Resource, trouble: &LastError) -> Result<Guard, Error> {
         let acquired = pin!(self.stand_in_line(line, trouble));
         let Some(owner) = &self.owner else { return acquired.await };
@@ -178,9 +185,8 @@ impl Acquire {
         held.unwrap_or_else(|| Err(line.busy()))
     }
 
-    /// Claims what is wanted. Whoever waits does so for the engine too, if that is away. Whoever
-    /// loses the place while waiting has lost nothing yet, and gets a new one at the end of the
-    /// line.
+    /// Joins the wait queue and waits for admission. A waiting request retries while the engine is
+    /// unreachable. If its claim is lost before admission, it rejoins at the end of the queue.
     async fn stand_in_line(&self, line: &Resource, trouble: &LastError) -> Result<Guard, Error> {
         let waits = self.patience != Patience::None;
         let (mut is_second_try, mut failures) = (false, 0);
@@ -206,7 +212,7 @@ impl Acquire {
             if !error.is_lost() || !waits && is_second_try {
                 return Err(error);
             }
-            // The engine may know of the end of a lease before the next renewal does.
+            // The lease may have expired before a renewal has noticed, so retry on a new session.
             presence.retire_session();
             drop(presence);
             if is_second_try {

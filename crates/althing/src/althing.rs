@@ -1,3 +1,5 @@
+//! The entry point: a connection to an engine.
+
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
@@ -6,7 +8,7 @@ use crate::engine::{Engine, Guarantees, Kind, Member, Resource, Weakness};
 use crate::url::EngineUrl;
 use crate::{Barrier, Election, Error, ErrorKind, Group, Kv, Lock, RwLock, Semaphore, engines};
 
-/// A connection to an engine, and the door to everything else. Clones share it.
+/// A connection to an engine, from which all primitives are created. Clones share the connection.
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -24,16 +26,16 @@ pub struct Althing {
 }
 
 impl Althing {
-    /// Opens the engine that a URL names, and asks it for settings that would break what it
-    /// promises. What is less than grave is a warning in the log, and stands in
-    /// [`Guarantees::weaknesses`](Guarantees).
+    /// Connects to the engine that `url` selects and checks the server for unsafe settings.
+    ///
+    /// Minor weaknesses are logged as warnings and listed in [`Guarantees::weaknesses`].
     ///
     /// # Errors
-    /// The URL is wrong; nobody answers or lets us in; or there is a grave weakness that the URL's
-    /// option `accept` does not name.
+    /// The URL is invalid, the server is unreachable or denies access, or the server has a serious
+    /// weakness that the URL option `accept` does not name.
     ///
     /// # Panics
-    /// There is no tokio runtime.
+    /// If called outside a tokio runtime.
     pub async fn connect(url: &str) -> Result<Self, Error> {
         Self::connect_with(url.parse()?).await
     }
@@ -58,30 +60,30 @@ impl Althing {
         Self::connect_with(url).await
     }
 
-    /// The same on an engine of your own.
+    /// Creates a connection to a custom engine.
     ///
     /// # Panics
-    /// There is no tokio runtime.
+    /// If called outside a tokio runtime.
     pub fn with_engine(engine: Arc<dyn Engine>) -> Self {
         Self { client: Arc::new(Client::new(engine)) }
     }
 
-    /// The engine itself.
+    /// Returns the underlying engine, for low-level calls.
     pub fn engine(&self) -> &Arc<dyn Engine> {
         self.client.engine()
     }
 
-    /// What the engine promises.
+    /// Returns the engine's guarantees, as determined when connecting.
     pub fn guarantees(&self) -> &Guarantees {
         self.client.engine().guarantees()
     }
 
-    /// One holder at a time.
+    /// Returns the mutual-exclusion lock with this name. The name is validated on first use.
     pub fn lock(&self, name: &str) -> Lock {
         Lock::new(&self.client, name)
     }
 
-    /// One writer, or any number of readers.
+    /// Returns the read-write lock with this name.
     pub fn rw_lock(&self, name: &str) -> RwLock {
         RwLock::new(&self.client, name)
     }
@@ -98,12 +100,12 @@ impl Althing {
         Semaphore::new(&self.client, name, permits)
     }
 
-    /// One leader among many.
+    /// Returns the leader election with this name.
     pub fn election(&self, name: &str) -> Election {
         Election::new(&self.client, name)
     }
 
-    /// All who are there.
+    /// Returns the membership group with this name.
     pub fn group(&self, name: &str) -> Group {
         Group::new(&self.client, name)
     }
@@ -119,7 +121,7 @@ impl Althing {
         Barrier::new(&self.client, name, parties)
     }
 
-    /// Keys with values.
+    /// Returns the engine's key-value store.
     pub fn kv(&self) -> Kv {
         Kv::new(&self.client)
     }
@@ -153,9 +155,12 @@ impl Althing {
         self.list_members(kind, name).await
     }
 
-    /// Ends all that is held through this connection, and waits until the engine knows. Call it
-    /// before a process ends: without it, others wait until the leases end by themselves. An
-    /// embedded member has stopped then, unless something else that came from here is still there.
+    /// Releases everything held through this connection and waits up to 5 seconds for the engine to
+    /// confirm.
+    ///
+    /// Call this before the process exits; otherwise other clients may wait until the leases
+    /// expire. It also waits for an embedded node to stop, unless a clone, primitive or guard of
+    /// this connection still exists.
     pub async fn close(self) {
         self.client.sessions().end().await;
         let stopped = self.client.engine().stopped();
@@ -166,11 +171,11 @@ impl Althing {
     }
 }
 
-/// Refuses an engine with a grave weakness that nobody has accepted.
+/// Fails on a serious weakness and logs a minor one, unless `accepted` names it.
 fn judge(guarantees: &Guarantees, accepted: &str) -> Result<(), Error> {
     let accepts = |word| accepted.split(',').any(|it| it.trim().eq_ignore_ascii_case(word));
     for Weakness { word, found, remedy, is_grave } in &guarantees.weaknesses {
-        // A server that never syncs has the weaker guarantee of the two.
+        // Accepting `fsync` implies accepting the lesser risk of `full-page-writes`.
         if accepts(word) || *word == "full-page-writes" && accepts("fsync") {
             continue;
         }

@@ -1,15 +1,15 @@
-//! Work that goes on when whoever began it has gone.
+//! Spawns cleanup work that must outlive its caller.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use tokio::runtime::Handle;
 
-/// Does `work` on the runtime `home`; where that has ended, or does not come to it, on the one of
-/// the caller, if there is one. A client may be older than the runtime that it is used on: every
-/// test has its own.
+/// Spawns `work` on the runtime `home`. Falls back to the caller's runtime, if any, when `home` has
+/// shut down or does not start the work in time. A client can outlive its runtime, for example if
+/// tests share it.
 pub(crate) fn spawn(home: &Handle, work: impl Future<Output = ()> + Send + 'static) {
-    /// Nobody may be driving that runtime at present.
+    /// Maximum wait for `home` to start the work: no thread may be driving that runtime.
     const PATIENCE: Duration = Duration::from_millis(250);
     let waiting = Arc::new(Mutex::new(Some(work)));
     let take =
@@ -21,7 +21,7 @@ pub(crate) fn spawn(home: &Handle, work: impl Future<Output = ()> + Send + 'stat
         }
     });
     let Ok(here) = Handle::try_current() else { return };
-    // A runtime that has ended throws away what it is given, before anybody has begun it.
+    // A runtime that has shut down cancels a new task before it starts.
     let patience = if task.is_finished() { Duration::ZERO } else { PATIENCE };
     if here.id() != home.id() || task.is_finished() {
         here.spawn(async move {
@@ -53,11 +53,11 @@ mod tests {
             for here in runtimes() {
                 here.block_on(async {
                     let (sender, receiver) = oneshot::channel();
-                    spawn(&handle, async { sender.send(7).expect("somebody waits") });
+                    spawn(&handle, async { sender.send(7).expect("the receiver is alive") });
                     assert_eq!(receiver.await, Ok(7));
                 });
             }
-            // With nowhere to go it is given up.
+            // Without any runtime, the work is dropped.
             spawn(&handle, async { unreachable!("no runtime is left") });
         }
     }
@@ -68,7 +68,7 @@ mod tests {
         let handle = home.handle().clone();
         here.block_on(async {
             let (sender, receiver) = oneshot::channel();
-            spawn(&handle, async { sender.send(7).expect("somebody waits") });
+            spawn(&handle, async { sender.send(7).expect("the receiver is alive") });
             assert_eq!(receiver.await, Ok(7));
         });
         drop(home);

@@ -1,3 +1,5 @@
+//! A reusable distributed barrier.
+
 use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,11 +13,11 @@ use crate::engine::{Access, Kind, Member, Resource, Token};
 use crate::presence::LastError;
 use crate::{Acquire, Error, ErrorKind, Watch};
 
-/// A gate that opens when so many have come, and closes behind them; made by
+/// A reusable barrier that opens when a fixed number of parties have arrived; created by
 /// [`Althing::barrier`](crate::Althing::barrier).
 ///
-/// It is for up to a hundred. Each looks at all of them whenever one comes, which can keep an
-/// engine so busy with many hundreds that it renews no leases, and all of them fail.
+/// Use it for up to about 100 parties. Every party reads all others on each arrival. With many
+/// hundreds, that load can delay lease renewals until all parties fail.
 #[derive(Clone, Debug)]
 pub struct Barrier {
     client: Arc<Client>,
@@ -23,7 +25,7 @@ pub struct Barrier {
     parties: NonZeroU32,
 }
 
-/// The pause before the engine is asked again that did not answer.
+/// Delay before retrying a failed read of the parties.
 const PAUSE: Duration = Duration::from_millis(250);
 
 impl Barrier {
@@ -45,9 +47,10 @@ impl Barrier {
         Arrive { barrier: self.clone(), patience: Patience::Forever, lease: Acquire::LEASE }
     }
 
-    /// The last one of the round in which `own` passes, if it is complete.
+    /// Returns the last token of the round that includes `own`, if that round is complete.
     fn round(&self, places: &[Member], own: Token) -> Option<Token> {
-        // Those up to the last mark pass in a round that is complete, though not all may know yet.
+        // Parties up to the highest mark belong to a complete round, even if some have not seen
+        // that.
         let before = places.iter().filter_map(mark).max();
         if before.is_some_and(|last| own <= last) {
             return before;
@@ -179,7 +182,7 @@ async fn next_members<'a>(
     Ok(watch.members())
 }
 
-/// The last one of the round in which this place has passed.
+/// Parses the mark in a member's payload: the last token of the round in which it passed.
 fn mark(place: &Member) -> Option<Token> {
     std::str::from_utf8(&place.payload).ok()?.parse().ok().and_then(Token::new)
 }
@@ -208,7 +211,7 @@ mod tests {
         };
         assert_eq!(round(&[place(1, "")], 1), None);
         assert_eq!(round(&[place(1, ""), place(2, "")], 1), Some(2));
-        // The first one has passed, the second does not know yet, and a third comes.
+        // The first party has passed, the second has not noticed yet, and a third arrives.
         let late = [place(1, "2"), place(2, ""), place(3, "")];
         assert_eq!((round(&late, 2), round(&late, 3)), (Some(2), None));
         let full = [place(2, "2"), place(3, ""), place(4, ""), place(5, "")];

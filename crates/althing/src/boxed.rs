@@ -1,9 +1,9 @@
-//! Futures on the heap.
+//! Boxes large futures without copying them.
 
 use std::pin::Pin;
 
-/// What `make` gives, in a box. An optimized build makes it in there, where [`Box::pin`] would have
-/// it made elsewhere first and copied: often a thousand bytes, of which most mean nothing yet.
+/// Boxes the result of `make`. An optimized build constructs it directly on the heap, while
+/// [`Box::pin`] would copy it from the stack: often a kilobyte that is mostly uninitialized.
 #[inline]
 pub(crate) fn in_place<F>(make: impl FnOnce() -> F) -> Pin<Box<F>> {
     Box::into_pin(Box::write(Box::new_uninit(), make()))

@@ -1,3 +1,5 @@
+//! State shared by all primitives of one connection.
+
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
@@ -8,18 +10,18 @@ use crate::owner::Owners;
 use crate::sessions::Sessions;
 use crate::{Error, ErrorKind};
 
-/// What all primitives of one connection share.
+/// The sessions, named owners and runtime of one connection.
 #[derive(Debug)]
 pub(crate) struct Client {
     sessions: Sessions,
     owners: Owners,
-    /// Where work goes on whose caller has gone.
+    /// The runtime for background releases.
     runtime: Handle,
 }
 
 impl Client {
     /// # Panics
-    /// There is no tokio runtime.
+    /// If called outside a tokio runtime.
     pub(crate) fn new(engine: Arc<dyn Engine>) -> Self {
         Self {
             sessions: Sessions::new(engine),
@@ -44,7 +46,7 @@ impl Client {
         &self.runtime
     }
 
-    /// The line of this kind and name, if the engine can keep such lines right.
+    /// Validates the name and checks that the engine supports this kind of resource.
     pub(crate) fn line(&self, kind: Kind, name: &str) -> Result<Resource, Error> {
         let guarantees = self.engine().guarantees();
         if let Some((_, why)) = guarantees.refused.iter().find(|(refused, _)| *refused == kind) {

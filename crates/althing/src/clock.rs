@@ -1,32 +1,31 @@
-//! The time that goes on while a machine sleeps, for deadlines that others count too.
+//! A monotonic clock that keeps running during system suspend, for lease deadlines.
 
 use std::time::Duration;
 
 use rustix::time::{ClockId, clock_gettime};
 
-/// What may be waited for at once before the clock is looked at again: timers stand still while
-/// the machine sleeps, and the clock does not.
+/// Maximum sleep before the clock is read again. Timers stop during suspend; this clock does not.
 pub const LOOK: Duration = Duration::from_millis(200);
 
-/// The time since some moment in the past. It never goes back and never jumps.
+/// Returns the monotonic time since an unspecified start.
 pub fn now() -> Duration {
-    // The monotonic clock of Linux stands still while the machine sleeps; that of others does not.
+    // On Linux, the monotonic clock stops during suspend. On other systems it is assumed not to.
     #[cfg(target_os = "linux")]
     let clock = ClockId::Boottime;
     #[cfg(not(target_os = "linux"))]
     let clock = ClockId::Monotonic;
     let time = clock_gettime(clock);
-    let seconds = u64::try_from(time.tv_sec).expect("the clock counts up from zero");
-    let nanoseconds = u32::try_from(time.tv_nsec).expect("a part of a second");
+    let seconds = u64::try_from(time.tv_sec).expect("the clock is not negative");
+    let nanoseconds = u32::try_from(time.tv_nsec).expect("nanoseconds are below one second");
     Duration::new(seconds, nanoseconds)
 }
 
-/// How long ago that was; zero where it is still to come.
+/// Returns the time elapsed since `time`, or zero if `time` is in the future.
 pub fn since(time: Duration) -> Duration {
     now().saturating_sub(time)
 }
 
-/// Waits until the clock shows `time`.
+/// Sleeps until [`now`] reaches `time`.
 pub async fn wait_until(time: Duration) {
     while let Some(rest) = time.checked_sub(now()).filter(|rest| !rest.is_zero()) {
         tokio::time::sleep(rest.min(LOOK)).await;

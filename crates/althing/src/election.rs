@@ -1,3 +1,5 @@
+//! Leader election.
+
 use std::sync::Arc;
 
 use futures_util::stream::{self, BoxStream};
@@ -6,7 +8,7 @@ use crate::client::Client;
 use crate::engine::{Access, Kind, Member, Resource};
 use crate::{Acquire, Error, Watch};
 
-/// One leader among many, who says something that all can read; made by
+/// A leader election in which the leader publishes a payload; created by
 /// [`Althing::election`](crate::Althing::election).
 ///
 /// ```
@@ -32,34 +34,35 @@ impl Election {
         Self { client: client.clone(), line: client.line(Kind::Election, name) }
     }
 
-    /// Stands for election, and leads once it has won. The guard is the leadership: to release it
-    /// is to resign, and [`Guard::set_payload`](crate::Guard::set_payload) changes what the leader
-    /// says.
+    /// Returns a request that completes when this candidate becomes the leader.
+    ///
+    /// Releasing the guard resigns. [`Guard::set_payload`](crate::Guard::set_payload) updates the
+    /// published payload.
     pub fn campaign(&self, payload: impl AsRef<[u8]>) -> Acquire {
         let wish = Acquire::new(&self.client, &self.line, Access::Exclusive);
         wish.payload(payload.as_ref())
     }
 
-    /// Who leads, and what they say; `None` where nobody does.
+    /// Returns the current leader and its payload, or `None` if there is no leader.
     ///
     /// # Errors
-    /// The engine does not answer.
+    /// The name is invalid, or the engine fails the request.
     pub async fn leader(&self) -> Result<Option<Member>, Error> {
         let line = self.line.clone()?;
         Ok(self.client.engine().places(&line).await?.into_iter().next())
     }
 
-    /// Looks on.
+    /// Returns an observer of leader changes, without campaigning.
     ///
     /// # Errors
-    /// The name cannot be, or the engine has no elections.
+    /// The name is invalid, or the engine does not support elections.
     pub fn observe(&self) -> Result<Observer, Error> {
         let line = self.line.clone()?;
         Ok(Observer { watch: Watch::new(&self.client, line), told: None })
     }
 }
 
-/// Looks on at an election; made by [`Election::observe`].
+/// Follows the leader of an election; created by [`Election::observe`].
 #[derive(Debug)]
 pub struct Observer {
     watch: Watch,

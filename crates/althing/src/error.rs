@@ -1,11 +1,12 @@
+//! The crate's error type.
+
 use std::error::Error as StdError;
 use std::fmt;
 use std::sync::Arc;
 
-/// What went wrong: one sentence, perhaps the next step, perhaps what the server or the system
-/// said.
+/// An error with a kind, a message, an optional hint and an optional source.
 ///
-/// It is as small as a pointer, so that a result that may be one stays small.
+/// It has the size of a pointer, which keeps results small.
 #[derive(Clone)]
 pub struct Error(Box<Report>);
 
@@ -17,34 +18,35 @@ struct Report {
     source: Option<Arc<dyn StdError + Send + Sync>>,
 }
 
-/// Who is to blame, and whether it is worth another try.
+/// The category of an error, which shows whether the operation took effect and whether to retry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum ErrorKind {
-    /// The URL, a name or an option is wrong. Nothing was tried.
+    /// The URL, a name or an option is invalid. Nothing was attempted.
     Input,
-    /// The engine cannot do this, or this build has no such engine. Nothing was tried.
+    /// The engine does not support the operation, or this build lacks the engine. Nothing was
+    /// attempted.
     Unsupported,
-    /// A setting of the server would break what the engine promises. Nothing was done.
+    /// A server setting would break the engine's guarantees. Nothing was done.
     Unsafe,
-    /// The server does not know us, or does not let us. Nothing was done.
+    /// Authentication failed or permission was denied. Nothing was done.
     Denied,
     /// No server could be reached. Nothing was done.
     Unreachable,
-    /// There was no answer, so it may have happened or not.
+    /// No response arrived, so the operation may or may not have taken effect.
     Unknown,
-    /// Another holds it, and did for as long as we were willing to wait. Nothing is held.
+    /// Another client held the resource for the whole wait. Nothing was acquired.
     Busy,
-    /// What was held is held no longer.
+    /// The lock or other claim was lost.
     Lost,
-    /// The transaction was undone, or never done. Nothing of it remains.
+    /// The transaction was rolled back or never ran. It had no effect.
     Aborted,
-    /// The server failed: its disk is full, a table is gone, a version does not fit.
+    /// The server failed, for example with a full disk, a missing table or an incompatible version.
     Server,
 }
 
 impl Error {
-    /// An error; `message` is a sentence without its full stop.
+    /// Creates an error. `message` is one sentence without a final period.
     pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         Self(Box::new(Report { kind, message: message.into(), hint: None, source: None }))
     }
@@ -77,46 +79,46 @@ impl Error {
         self.with_source(source)
     }
 
-    /// The same with another kind.
+    /// Replaces the kind.
     #[cfg(any(feature = "etcd", feature = "transactions"))]
     pub(crate) fn with_kind(mut self, kind: ErrorKind) -> Self {
         self.0.kind = kind;
         self
     }
 
-    /// Who is to blame.
+    /// Returns the category of the error.
     pub const fn kind(&self) -> ErrorKind {
         self.0.kind
     }
 
-    /// The sentence, without the next step.
+    /// Returns the message, without the hint.
     pub fn message(&self) -> &str {
         &self.0.message
     }
 
-    /// What to do next, where there is something to say.
+    /// Returns the hint on what to do next, if there is one.
     pub fn next_step(&self) -> Option<&str> {
         self.0.hint.as_deref()
     }
 
-    /// Whether the same call may succeed a little later, because what failed was the way to the
-    /// server.
+    /// Returns whether a retry may succeed: the kind is [`ErrorKind::Unreachable`] or
+    /// [`ErrorKind::Unknown`].
     pub const fn is_transient(&self) -> bool {
         matches!(self.0.kind, ErrorKind::Unreachable | ErrorKind::Unknown)
     }
 
-    /// Whether another holds what was wanted.
+    /// Returns whether another client holds the resource ([`ErrorKind::Busy`]).
     pub const fn is_busy(&self) -> bool {
         matches!(self.0.kind, ErrorKind::Busy)
     }
 
-    /// Whether what was held is held no longer.
+    /// Returns whether the lock or other claim was lost ([`ErrorKind::Lost`]).
     pub const fn is_lost(&self) -> bool {
         matches!(self.0.kind, ErrorKind::Lost)
     }
 }
 
-/// The message, and the next step in brackets; what it came from is told by [`StdError::source`].
+/// Prints the message and the hint in parentheses. The cause is left to [`StdError::source`].
 impl fmt::Display for Error {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.0.message)?;

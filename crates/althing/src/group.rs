@@ -1,10 +1,12 @@
+//! Group membership.
+
 use std::sync::Arc;
 
 use crate::client::Client;
 use crate::engine::{Access, Kind, Member, Resource};
 use crate::{Acquire, Error, Watch};
 
-/// All who are there, each with what they say of themselves; made by
+/// A group of live members, each with a payload; created by
 /// [`Althing::group`](crate::Althing::group).
 ///
 /// ```
@@ -29,26 +31,28 @@ impl Group {
         Self { client: client.clone(), line: client.line(Kind::Group, name) }
     }
 
-    /// Joins. The guard is the membership: to release it is to leave, and
-    /// [`Guard::set_payload`](crate::Guard::set_payload) changes what is said.
+    /// Returns a request to join the group.
+    ///
+    /// Releasing the guard leaves the group. [`Guard::set_payload`](crate::Guard::set_payload)
+    /// updates the published payload.
     pub fn join(&self, payload: impl AsRef<[u8]>) -> Acquire {
         let wish = Acquire::new(&self.client, &self.line, Access::Open);
         wish.payload(payload.as_ref())
     }
 
-    /// Who is there, in the order in which they came.
+    /// Returns the current members, in the order they joined.
     ///
     /// # Errors
-    /// The engine does not answer.
+    /// The name is invalid, or the engine fails the request.
     pub async fn members(&self) -> Result<Vec<Member>, Error> {
         let line = self.line.clone()?;
         self.client.engine().places(&line).await
     }
 
-    /// Looks on.
+    /// Returns a watch on the members, without joining.
     ///
     /// # Errors
-    /// The name cannot be, or the engine has no groups.
+    /// The name is invalid, or the engine does not support groups.
     pub fn watch(&self) -> Result<Watch, Error> {
         Ok(Watch::new(&self.client, self.line.clone()?))
     }

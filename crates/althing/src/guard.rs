@@ -1,3 +1,5 @@
+//! The guard of a held lock, permit, leadership or group membership.
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -6,11 +8,12 @@ use crate::presence::ActiveClaim;
 use crate::session::Loss;
 use crate::{Error, clock, observe};
 
-/// Something that is held, until this is released, dropped or lost.
+/// A held lock, permit, leadership or group membership. It lasts until it is released, dropped or
+/// lost.
 ///
-/// It turns lost by itself, by the clock of this machine, before the engine may give it to another,
-/// also when no server answers. But a process can be stopped between a check and what it does next;
-/// what is safe then is the [token](Guard::token).
+/// The guard detects an expiring lease by the local clock, before the engine can admit another
+/// holder, even if no server responds. A process can still be paused between a check and its next
+/// action; only the [fencing token](Guard::token) protects against that.
 ///
 /// # At the end of a program
 ///
@@ -24,13 +27,13 @@ use crate::{Error, clock, observe};
 #[derive(Debug)]
 pub struct Guard(Arc<Holding>);
 
-/// What one guard holds, or several of the same owner.
+/// The held claim, shared by all guards of the same owner.
 #[derive(Debug)]
 pub(crate) struct Holding {
     presence: ActiveClaim,
     token: Token,
     since: Duration,
-    /// Whether it was gone when it was to be given back.
+    /// Whether the release found the claim already lost.
     was_lost: bool,
 }
 
@@ -47,35 +50,34 @@ impl Guard {
         &self.0.presence
     }
 
-    /// The fencing token: greater than that of everyone who held this before. Send it along with
-    /// each write, and let what is written to refuse a smaller one than it has seen.
+    /// Returns the fencing token, which is greater than that of every earlier holder. Send it with
+    /// each write, and let the receiver reject a token lower than one it has seen.
     pub fn token(&self) -> Token {
         self.0.token
     }
 
-    /// What the engine calls the place that is held: a key of etcd, a node of ZooKeeper. A
-    /// transaction of that engine can make its write depend on it; on etcd, on the key's create
-    /// revision, which is the token, because a later holder may have the same key. `None` where the
-    /// engine has no such name.
+    /// Returns the claim's etcd key or ZooKeeper node path, or `None` on other engines.
+    ///
+    /// A transaction on that engine can make a write conditional on it. On etcd, compare the key's
+    /// create revision with the token, because a later holder may reuse the key.
     pub fn key(&self) -> Option<String> {
         self.presence().key()
     }
 
-    /// What the engine calls the lease that this hangs on.
+    /// Returns the engine's ID for the guard's lease.
     pub fn lease(&self) -> &str {
         &self.presence().session().lease().id
     }
 
-    /// Whether it is still held, as far as this machine knows: an answer without a question to the
-    /// server.
+    /// Checks from local state whether the guard is still held. Sends no request.
     ///
     /// # Errors
-    /// It is lost, and why.
+    /// [`ErrorKind::Lost`](crate::ErrorKind::Lost), with the reason, if the guard is lost.
     pub fn check(&self) -> Result<(), Error> {
         self.loss().map_or(Ok(()), |loss| Err(self.presence().lost(loss)))
     }
 
-    /// For how long this is held even if no server answers any more; nothing once it is lost.
+    /// Returns how long the guard stays held without another renewal; zero once it is lost.
     pub fn remaining(&self) -> Duration {
         match self.loss() {
             Some(_) => Duration::ZERO,
@@ -83,8 +85,9 @@ impl Guard {
         }
     }
 
-    /// For how long whatever relies on this may still go on, once it is [lost](Guard::lost):
-    /// nothing, where another may hold it already.
+    /// Returns the time by which protected work must have stopped once the guard is
+    /// [lost](Guard::lost), counted from now. Returns zero if another client may already hold the
+    /// resource.
     pub fn grace(&self) -> Duration {
         match self.loss() {
             Some(Loss::LeaseEnded | Loss::Removed) => Duration::ZERO,
@@ -94,9 +97,10 @@ impl Guard {
         }
     }
 
-    /// Waits until it is lost. That leaves some time, a fifth of the lease and at most five
-    /// seconds, to stop whatever relies on it before another can hold it; but for a
-    /// [`Loss::Removed`], which nobody announces.
+    /// Waits until the guard is lost.
+    ///
+    /// After [`Loss::Unconfirmed`], a fifth of the lease, at most 5 seconds, remains to stop the
+    /// protected work before another client can acquire. The other losses come without warning.
     pub async fn lost(&self) -> Loss {
         if let Some(loss) = self.loss() {
             return loss;
@@ -110,7 +114,7 @@ impl Guard {
         }
     }
 
-    /// Does `work` while this is held, and drops it where it stands as soon as it is lost.
+    /// Runs `work` while the guard is held, and cancels it as soon as the guard is lost.
     ///
     /// ```
     /// # #[tokio::main(flavor = "current_thread")]
@@ -124,12 +128,12 @@ impl Guard {
     /// ```
     ///
     /// # Errors
-    /// It was lost before the work was done.
+    /// The guard was lost before the work finished.
     pub async fn run<T>(&self, work: impl Future<Output = T>) -> Result<T, Error> {
         tokio::select! {
             biased;
             loss = self.lost() => Err(self.presence().lost(loss)),
-            // Work that blocks its thread keeps the loss from being noticed in time.
+            // Work that blocks its thread can finish after a loss that the other branch missed.
             done = work => self.check().map(|()| done),
         }
     }
@@ -155,14 +159,15 @@ impl Guard {
         self.set_payload(payload).await
     }
 
-    /// Gives it back, and waits until the next one can have it. Dropping does the same in the
-    /// background.
+    /// Releases the guard and waits for the engine to confirm. Dropping the guard releases it in
+    /// the background.
     ///
     /// # Errors
-    /// It was lost before, so that another may have held it already; or the engine refused.
+    /// The guard was already lost, so another client may have held the resource; or the engine
+    /// rejects the release.
     pub async fn release(self) -> Result<(), Error> {
         let holding = match Arc::try_unwrap(self.0) {
-            // The engine tells whether the place was there.
+            // The engine's response shows whether the claim still existed.
             Ok(holding) => Some(holding),
             Err(shared) => {
                 let shared = Self(shared);
@@ -170,7 +175,7 @@ impl Guard {
                 Arc::into_inner(shared.0)
             }
         };
-        // Whoever shares it holds on.
+        // Other guards of the same owner still hold the claim.
         let Some(mut holding) = holding else { return Ok(()) };
         if let Some(loss) = holding.presence.noted_loss() {
             return Err(holding.presence.lost(loss));
@@ -205,13 +210,13 @@ mod tests {
 
     use crate::{Althing, ErrorKind};
 
-    /// The one thread that would renew the lease, and notice its end, has no time for that.
+    /// The work blocks the only thread, which would renew the lease and notice its expiry.
     #[tokio::test]
     async fn work_that_blocks_its_thread_for_too_long_has_lost_the_lock() {
-        let althing = Althing::connect("mem:").await.expect("it is always there");
+        let althing = Althing::connect("mem:").await.expect("the memory engine opens");
         let lease = Duration::from_secs(1);
-        let guard = althing.lock("job").acquire().lease(lease).await.expect("it is free");
+        let guard = althing.lock("job").acquire().lease(lease).await.expect("the lock is free");
         let work = guard.run(async { std::thread::sleep(2 * lease) });
-        assert_eq!(work.await.expect_err("it was lost").kind(), ErrorKind::Lost);
+        assert_eq!(work.await.expect_err("the lock was lost").kind(), ErrorKind::Lost);
     }
 }

@@ -12,7 +12,7 @@ use crate::{Error, ErrorKind};
 
 pub use crate::engine::{Condition, Entry, Write};
 
-/// Keys with values; made by [`Althing::kv`](crate::Althing::kv).
+/// The engine's key-value store; created by [`Althing::kv`](crate::Althing::kv).
 ///
 /// ```
 /// # #[tokio::main(flavor = "current_thread")]
@@ -38,47 +38,47 @@ impl Kv {
         Self { client: client.clone() }
     }
 
-    /// What a key holds.
+    /// Returns the entry of `key`, or `None` if it does not exist.
     ///
     /// # Errors
-    /// The engine does not answer, or the key cannot be.
+    /// The key is invalid, or the engine fails the request.
     pub async fn get(&self, key: &str) -> Result<Option<Entry>, Error> {
         check_name("key", key)?;
         self.client.engine().read(key).await
     }
 
-    /// The entries whose keys begin with `prefix`, which may be empty, in the order of the keys'
-    /// bytes.
+    /// Returns the entries whose keys start with `prefix`, sorted by key bytes. An empty prefix
+    /// lists all entries.
     ///
     /// # Errors
-    /// The engine does not answer.
+    /// The engine fails the request.
     pub async fn list(&self, prefix: &str) -> Result<Vec<Entry>, Error> {
         self.client.engine().list(prefix).await
     }
 
-    /// Writes a value, whatever was there; the revision.
+    /// Writes a value unconditionally and returns the new revision.
     ///
     /// # Errors
-    /// As [`Kv::write`].
+    /// See [`Kv::write`].
     pub async fn put(&self, key: &str, value: impl AsRef<[u8]>) -> Result<u64, Error> {
         let revision = self.write(Write::put(key, value)).await?;
         Ok(revision.expect("an unconditional write is never refused"))
     }
 
-    /// Deletes a key, if it is there.
+    /// Deletes a key. Succeeds if the key does not exist.
     ///
     /// # Errors
-    /// As [`Kv::write`].
+    /// See [`Kv::write`].
     pub async fn delete(&self, key: &str) -> Result<(), Error> {
         self.write(Write::delete(key)).await.map(|_| ())
     }
 
-    /// Writes if the condition holds: the revision, or `None` where it does not and nothing was
-    /// written.
+    /// Applies a conditional write. Returns the new revision, or `None` if the condition failed and
+    /// nothing was written.
     ///
     /// # Errors
-    /// The engine does not answer, so that the write may have happened or not
-    /// ([`ErrorKind::Unknown`]); it has no entries that end by themselves; or the key cannot be.
+    /// The key is invalid, the engine does not support a TTL, or the engine fails the request.
+    /// After [`ErrorKind::Unknown`], the write may or may not have taken effect.
     pub async fn write(&self, write: Write) -> Result<Option<u64>, Error> {
         check_name("key", &write.key)?;
         let guarantees = self.client.engine().guarantees();
@@ -87,7 +87,7 @@ impl Kv {
             return Err(Error::new(ErrorKind::Unsupported, message));
         }
         if write.condition == Condition::Revision(0) {
-            // No entry has it, and to some engines it means that there is none.
+            // No entry has revision 0, but some engines would read it as "the key is absent".
             return Ok(None);
         }
         Ok(match self.client.engine().write(&write).await? {
@@ -96,32 +96,32 @@ impl Kv {
         })
     }
 
-    /// Looks on at the entries whose keys begin with `prefix`.
+    /// Returns a watch on the entries whose keys start with `prefix`.
     pub fn watch(&self, prefix: &str) -> KvWatch {
         KvWatch { client: self.client.clone(), prefix: prefix.to_owned(), known: None }
     }
 }
 
 impl Write {
-    /// Writes a value.
+    /// Creates an unconditional put.
     pub fn put(key: impl Into<String>, value: impl AsRef<[u8]>) -> Self {
         let value = Some(value.as_ref().to_vec());
         Self { key: key.into(), value, condition: Condition::Any, ttl: None }
     }
 
-    /// Deletes a key.
+    /// Creates an unconditional delete.
     pub fn delete(key: impl Into<String>) -> Self {
         Self { key: key.into(), value: None, condition: Condition::Any, ttl: None }
     }
 
-    /// Only if the key is not there.
+    /// Applies the write only if the key does not exist.
     #[must_use]
     pub fn if_absent(mut self) -> Self {
         self.condition = Condition::Absent;
         self
     }
 
-    /// Only if what is there has this revision.
+    /// Applies the write only if the entry has this revision.
     #[must_use]
     pub fn if_revision(mut self, revision: u64) -> Self {
         self.condition = Condition::Revision(revision);
@@ -143,7 +143,7 @@ impl Write {
     }
 }
 
-/// Looks on at entries; made by [`Kv::watch`].
+/// Follows the entries under a prefix; created by [`Kv::watch`].
 #[derive(Debug)]
 pub struct KvWatch {
     client: Arc<Client>,
@@ -151,12 +151,12 @@ pub struct KvWatch {
     known: Option<Vec<Entry>>,
 }
 
-/// What became of a key.
+/// A change of one key, reported by a [`KvWatch`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// It has this value now.
+    /// The key was created or overwritten.
     Set(Entry),
-    /// It is gone.
+    /// The key was deleted or has expired.
     Deleted(String),
 }
 

@@ -1,4 +1,4 @@
-//! Coordination for programs that run on more than one machine.
+//! Coordination primitives for distributed programs.
 //!
 #![doc = include_str!("../README.md")]
 

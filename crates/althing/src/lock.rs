@@ -1,3 +1,5 @@
+//! Locks, read-write locks and semaphores.
+
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
@@ -5,7 +7,7 @@ use crate::client::Client;
 use crate::engine::{Access, Kind, Resource};
 use crate::{Acquire, Error, Guard};
 
-/// One holder at a time, first come, first served; made by [`Althing::lock`](crate::Althing::lock).
+/// A fair mutual-exclusion lock; created by [`Althing::lock`](crate::Althing::lock).
 #[derive(Clone, Debug)]
 pub struct Lock {
     client: Arc<Client>,
@@ -17,23 +19,24 @@ impl Lock {
         Self { client: client.clone(), line: client.line(Kind::Lock, name) }
     }
 
-    /// Asks for the lock.
+    /// Returns a request for the lock. Await it to acquire.
     pub fn acquire(&self) -> Acquire {
         Acquire::new(&self.client, &self.line, Access::Exclusive)
     }
 
-    /// Asks for the lock without waiting: `None` where another holds it.
+    /// Acquires the lock without waiting. Returns `None` if the lock is held.
     ///
     /// # Errors
-    /// Whatever else kept us from it.
+    /// The name is invalid, or the engine fails the request.
     pub async fn try_acquire(&self) -> Result<Option<Guard>, Error> {
         self.acquire().no_wait().or_none().await
     }
 }
 
-/// One writer, or any number of readers; made by [`Althing::rw_lock`](crate::Althing::rw_lock).
+/// A lock with one writer or any number of readers; created by
+/// [`Althing::rw_lock`](crate::Althing::rw_lock).
 ///
-/// A reader that comes after a waiting writer waits for it, so that writers get their turn.
+/// A reader waits behind earlier waiting writers, so writers do not starve.
 #[derive(Clone, Debug)]
 pub struct RwLock {
     client: Arc<Client>,
@@ -45,7 +48,7 @@ impl RwLock {
         Self { client: client.clone(), line: client.line(Kind::ReadWriteLock, name) }
     }
 
-    /// Asks to read: together with other readers.
+    /// Returns a request for shared access. Await it to acquire.
     pub fn read(&self) -> Acquire {
         Acquire::new(&self.client, &self.line, Access::Shared)
     }
@@ -59,7 +62,7 @@ impl RwLock {
         self.read().no_wait().or_none().await
     }
 
-    /// Asks to write: alone.
+    /// Returns a request for exclusive access. Await it to acquire.
     pub fn write(&self) -> Acquire {
         Acquire::new(&self.client, &self.line, Access::Exclusive)
     }
@@ -73,8 +76,7 @@ impl RwLock {
     }
 }
 
-/// A number of holders at a time, first come, first served; made by
-/// [`Althing::semaphore`](crate::Althing::semaphore).
+/// A fair counting semaphore; created by [`Althing::semaphore`](crate::Althing::semaphore).
 #[derive(Clone, Debug)]
 pub struct Semaphore {
     client: Arc<Client>,
@@ -88,15 +90,15 @@ impl Semaphore {
         Self { client: client.clone(), line, permits }
     }
 
-    /// Asks for a permit.
+    /// Returns a request for one permit. Await it to acquire.
     pub fn acquire(&self) -> Acquire {
         Acquire::new(&self.client, &self.line, Access::Permit(self.permits))
     }
 
-    /// Asks for a permit without waiting: `None` where there is none left.
+    /// Acquires a permit without waiting. Returns `None` if no permit is free.
     ///
     /// # Errors
-    /// Whatever else kept us from it.
+    /// The name or the number of permits is invalid, or the engine fails the request.
     pub async fn try_acquire(&self) -> Result<Option<Guard>, Error> {
         self.acquire().no_wait().or_none().await
     }

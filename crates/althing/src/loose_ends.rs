@@ -1,4 +1,4 @@
-//! What is not certain about the places that hang on a lease, and is put right as it is renewed.
+//! Repairs the effects of delayed requests and server failovers after each lease renewal.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -9,10 +9,10 @@ use crate::clock;
 use crate::engine::{Claim, Engine};
 use crate::words::Words;
 
-/// What may still arrive, and is put right with each renewal.
+/// Tracks the claims of one lease whose state on the server is uncertain.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LooseEnds {
-    /// Claims that may have a place of which nobody knows.
+    /// Claims without an owner that may still be in a queue.
     abandoned: Arc<Abandoned>,
     departed: Arc<Mutex<Departed>>,
     held: Arc<Held>,
@@ -20,27 +20,26 @@ pub(crate) struct LooseEnds {
 }
 
 impl LooseEnds {
-    /// From now on this claim is given up with each renewal: for as long as a request for its place
-    /// `may_arrive`, and otherwise until the engine has taken note.
+    /// Removes this claim after each renewal until the engine confirms. If an `enter` request
+    /// `may_arrive` late, the removals continue for [`REQUEST_DELAY_MAX`].
     pub(crate) fn abandon(&self, claim: &Arc<Claim>, may_arrive: bool) {
         let until = if may_arrive { clock::now() + ARRIVAL_MAX } else { Duration::ZERO };
         self.abandoned.lock().push((claim.clone(), until));
     }
 
-    /// From now on it is noted there if the place of a claim turns out to be gone.
+    /// Registers an admitted claim. Sets `is_removed` if a check after an outage finds it missing.
     pub(crate) fn note_holder(&self, claim: &Arc<Claim>, is_removed: &Arc<AtomicBool>) {
         self.held.note(claim, is_removed);
     }
 
-    /// What the places say.
     pub(crate) fn words(&self) -> &Words {
         &self.words
     }
 
-    /// So many have left in the time by which the next server may be behind, at most.
+    /// Maximum number of released claims remembered per renewal interval.
     const DEPARTED_MAX: usize = 1024;
 
-    /// A claim has left its place.
+    /// Remembers a released claim, to remove it again after a failover.
     pub(crate) fn note_departure(&self, claim: &Arc<Claim>) {
         let recent = &mut self.departed().recent;
         if recent.len() == Self::DEPARTED_MAX {
@@ -53,7 +52,8 @@ impl LooseEnds {
         self.departed.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The lease was renewed, perhaps after the server was away.
+    /// Starts the pending repairs. `had_outage` means that the server may have changed since the
+    /// previous renewal.
     pub(crate) fn tie(&self, engine: &Arc<dyn Engine>, was_away: bool) {
         let mut departed = self.departed();
         let former = std::mem::take(&mut departed.recent);
@@ -76,8 +76,8 @@ impl LooseEnds {
     }
 }
 
-/// What is held, each with where it is noted that its place is gone. A server that was replaced by
-/// one that is behind may know the lease and not the place.
+/// Admitted claims, each with its `is_removed` flag. A lagging failover server may know the lease
+/// but not the claim.
 #[derive(Debug, Default)]
 struct Held {
     all: Mutex<Vec<(Arc<Claim>, Weak<AtomicBool>)>>,
@@ -97,9 +97,9 @@ impl Held {
         held.push((claim.clone(), Arc::downgrade(is_removed)));
     }
 
-    /// Looks whether all of it is still there.
+    /// Looks up every claim and flags the missing ones as removed.
     async fn look_after(self: Arc<Self>, engine: Arc<dyn Engine>) {
-        // One at a time, for a server that is slow.
+        // Run one check at a time, so that checks do not pile up on a slow server.
         let Ok(_looking) = self.looking.try_lock() else { return };
         let all = self.lock().clone();
         for (claim, is_removed) in all {
@@ -112,25 +112,25 @@ impl Held {
     }
 }
 
-/// The last claims that have left, for a server that is replaced by one that did not hear of that:
-/// it still has their places, behind which others would wait for as long as the lease is renewed.
+/// Recently released claims. A lagging failover server may still have them, and they would block
+/// waiters for as long as the lease is renewed.
 #[derive(Debug, Default)]
 struct Departed {
-    /// Since the last renewal.
+    /// Released since the last renewal.
     recent: VecDeque<Arc<Claim>>,
-    /// Between that and the one before.
+    /// Released in the renewal interval before that.
     former: VecDeque<Arc<Claim>>,
 }
 
-/// Claims that are given up with each renewal, each with the time until which a request for its
-/// place may still arrive. Where none can, once is enough.
+/// Claims to remove after each renewal, each with the time until which a delayed `enter` request
+/// can recreate it. After that time, one confirmed removal is enough.
 #[derive(Debug, Default)]
 struct Abandoned {
     claims: Mutex<Vec<(Arc<Claim>, Duration)>>,
     leaving: tokio::sync::Mutex<()>,
 }
 
-/// No network and no system holds a request back for longer than this.
+/// The assumed maximum time that a network or server delays a request.
 pub(crate) const ARRIVAL_MAX: Duration = Duration::from_secs(900);
 
 impl Abandoned {
@@ -138,9 +138,9 @@ impl Abandoned {
         self.claims.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Gives places up that nobody has, or that may have come into being after their owner left.
+    /// Removes all abandoned claims from the engine, and forgets those that cannot reappear.
     async fn give_up(self: Arc<Self>, engine: Arc<dyn Engine>) {
-        // One at a time, for a server that is slow.
+        // Run one pass at a time, so that passes do not pile up on a slow server.
         let Ok(_leaving) = self.leaving.try_lock() else { return };
         let claims = self.lock().clone();
         for (claim, _) in claims {

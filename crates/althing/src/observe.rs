@@ -1,7 +1,7 @@
-//! What can be measured of everything that is held, told where every primitive passes.
+//! Metrics and trace events of the library.
 //!
-//! With the feature `metrics` it goes to the recorder that the program has installed for the crate
-//! of that name. Each has the label `kind`: `lock`, `rwlock` and so on.
+//! With the feature `metrics`, values go to the program's `metrics` recorder. Wait, hold and loss
+//! metrics have the label `kind`: `lock`, `rwlock` and so on.
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use crate::ErrorKind;
 use crate::engine::Kind;
 use crate::{Error, clock};
 
-/// A wish of that time was fulfilled, or not: `althing_wait_seconds`, with how it ended in the
-/// label `outcome` (`held`, `busy`, `error`).
+/// Records a finished acquire in `althing_wait_seconds`, with the label `outcome` (`held`, `busy`,
+/// `error`).
 pub(crate) fn waited(kind: Kind, since: Duration, error: Option<&Error>) {
-    // Nobody looks at the clock for nothing.
+    // Read the clock only if the value is recorded.
     let time = || clock::since(since);
     #[cfg(feature = "metrics")]
     {
@@ -28,8 +28,7 @@ pub(crate) fn waited(kind: Kind, since: Duration, error: Option<&Error>) {
     tracing::debug!(%kind, time = ?time(), error = error.map(tracing::field::display), "waited");
 }
 
-/// Something is held no longer that was since then: `althing_hold_seconds`; where it was lost,
-/// `althing_losses_total` too.
+/// Records the end of a hold in `althing_hold_seconds`, and a loss in `althing_losses_total`.
 pub(crate) fn held(kind: Kind, since: Duration, is_lost: bool) {
     let time = || clock::since(since);
     #[cfg(feature = "metrics")]
@@ -42,8 +41,7 @@ pub(crate) fn held(kind: Kind, since: Duration, is_lost: bool) {
     tracing::debug!(%kind, time = ?time(), is_lost, "held");
 }
 
-/// A lease was renewed, or that failed: `althing_renewals_total` with the label `outcome` (`kept`,
-/// `failed`).
+/// Counts a lease renewal in `althing_renewals_total`, with the label `outcome` (`kept`, `failed`).
 pub(crate) fn renewed(is_kept: bool) {
     #[cfg(feature = "metrics")]
     {
@@ -53,8 +51,8 @@ pub(crate) fn renewed(is_kept: bool) {
     tracing::trace!(is_kept, "renewed");
 }
 
-/// A service was called for a transaction: `althing_service_call_seconds`, with how it ended in the
-/// label `outcome` (`done`, `refused`, `failed`).
+/// Records a saga or TCC call in `althing_service_call_seconds`, with the label `outcome` (`done`,
+/// `refused`, `failed`).
 #[cfg(feature = "services")]
 pub(crate) fn record_service_call(outcome: &'static str, time: Duration) {
     #[cfg(feature = "metrics")]
@@ -62,18 +60,18 @@ pub(crate) fn record_service_call(outcome: &'static str, time: Duration) {
     tracing::trace!(outcome, ?time, "called");
 }
 
-/// One more of something, in the gauge of this name, for as long as this is kept.
+/// Increments the named gauge, and decrements it when dropped.
 #[cfg(feature = "services")]
 #[derive(Debug)]
 pub(crate) struct GaugeGuard(&'static str);
 
 #[cfg(feature = "services")]
 impl GaugeGuard {
-    /// Whether this is the coordinator that calls the services.
+    /// Gauge: 1 while this coordinator is the leader.
     pub(crate) const LEADS: &str = "althing_service_coordinator_leads";
-    /// Transactions across services that it carries out, and that have not ended.
+    /// Gauge: unfinished service transactions that this coordinator runs.
     pub(crate) const TRANSACTIONS: &str = "althing_service_transactions";
-    /// Calls that no service has answered for more than a second.
+    /// Gauge: service calls that have been failing for more than a second.
     pub(crate) const FAILING: &str = "althing_service_calls_failing";
 
     pub(crate) fn new(gauge: &'static str) -> Self {
@@ -81,7 +79,7 @@ impl GaugeGuard {
         Self(gauge)
     }
 
-    /// Has all of them there, also where another coordinator leads.
+    /// Registers all gauges, so that a standby coordinator exports them too.
     pub(crate) fn begin() {
         for gauge in [Self::LEADS, Self::TRANSACTIONS, Self::FAILING] {
             Self::change(gauge, 0.0);
@@ -102,9 +100,9 @@ impl Drop for GaugeGuard {
     }
 }
 
-/// A sweep looked for what transactions had left: `althing_transactions_resolved_total` and
-/// `althing_transactions_in_doubt`, the parts that it could not resolve, with the age of the oldest
-/// in `althing_transactions_in_doubt_seconds`.
+/// Records a recovery sweep in `althing_transactions_resolved_total`,
+/// `althing_transactions_in_doubt` (unresolved branches) and
+/// `althing_transactions_in_doubt_seconds` (age of the oldest).
 #[cfg(feature = "transactions")]
 pub(crate) fn record_sweep(findings: &crate::transaction::Findings) {
     let (resolved, doubts) = (findings.committed + findings.rolled_back, &findings.doubts);

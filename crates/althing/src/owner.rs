@@ -1,4 +1,4 @@
-//! Who holds something, and what the same owner holds twice.
+//! Owner names, and reentrant acquisition by the same owner.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, LazyLock, Mutex, PoisonError, Weak};
@@ -10,7 +10,7 @@ use crate::guard::{Guard, Holding};
 use crate::presence::LastError;
 use crate::{Error, ErrorKind};
 
-/// What a holder is called that did not say: its machine and its process.
+/// Returns the default owner name, `HOSTNAME:PID`.
 pub(crate) fn this_process() -> Arc<[u8]> {
     static NAME: LazyLock<Arc<[u8]>> = LazyLock::new(|| {
         let machine = rustix::system::uname();
@@ -20,11 +20,11 @@ pub(crate) fn this_process() -> Arc<[u8]> {
     NAME.clone()
 }
 
-/// What those owners hold who have a name.
+/// The held claims of named owners, by resource and owner name.
 #[derive(Debug, Default)]
 pub(crate) struct Owners(Mutex<BTreeMap<(Resource, String), Arc<Owned>>>);
 
-/// What one owner holds of one line. Who asks while another asks waits for that one's answer.
+/// One owner's claim on one resource. The mutex serializes the owner's concurrent requests.
 #[derive(Debug, Default)]
 pub(crate) struct Owned(AsyncMutex<Weak<Holding>>);
 
@@ -41,11 +41,11 @@ impl Owned {
         self.0.try_lock().map_or(true, |held| held.strong_count() > 0)
     }
 
-    /// What is held already, or else what `acquire` gets. Where the same owner asks already, the
-    /// answer is waited for; `None` for who does not want to wait.
+    /// Returns the owner's existing guard, or else awaits `acquire`. Waits for a concurrent request
+    /// of the same owner first, or returns `None` if `waits` is false.
     ///
     /// # Errors
-    /// What is held allows less than what is wanted: a reader cannot wait for itself to write.
+    /// The owner holds a read lock and requests the write lock, which would deadlock.
     pub(crate) async fn or_acquire(
         &self,
         wanted: Access,

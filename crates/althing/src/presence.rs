@@ -1,5 +1,20 @@
-//! A claim in a line: how it gets there, how it waits for its turn, and how it leaves whatever
-//! happens to the task that wanted it.
+//! The life cycle of a claim: joining the wait queue, waiting for admission, and leaving even if
+//! the task is cancelled.
+//!
+//! # Order of the flags
+//!
+//! 1. **Entering.** `pending_enter` holds the request in flight, so that `drop` can await it. A
+//!    request with an unknown outcome sets `enter_may_arrive`, which is never cleared.
+//! 2. **Admitted.** `was_admitted` is set once no member blocks the claim and the session is not
+//!    lost. From then on `is_removed` can be set, and is never cleared.
+//! 3. **Updating.** `update_in_flight` is set before a payload update is sent. It is cleared only
+//!    after the update has succeeded and [`PendingUpdates`](crate::words::PendingUpdates) has it.
+//! 4. **Leaving.** `leave_was_sent` is set before the `leave` request, and `has_left` after its
+//!    response. A cancelled release therefore makes `drop` send the request again.
+//!
+//! The claim's ID is reused only if no request for it can still arrive: `enter_may_arrive`,
+//! `update_in_flight`, a tracked update and an earlier `leave` request each prevent that. With
+//! `enter_may_arrive`, the claim is also removed again after later renewals.
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,33 +28,33 @@ use crate::engine::{Claim, Kind, QueuePosition, Resource, Token};
 use crate::session::{Loss, Session};
 use crate::{Error, ErrorKind, background};
 
-/// A claim that has a place in its line, or may have one.
+/// A claim that is, or may be, in its wait queue.
 ///
-/// Dropped, it leaves: in the background, for as long as its session lives, and never before a
-/// request for a place that is still on its way has been answered. So a task may be cancelled at
-/// any moment.
+/// Dropping it leaves the queue in the background. The removal first awaits a pending `enter`
+/// request, then retries until the lease expires. A task can therefore be cancelled at any point.
 pub(crate) struct ActiveClaim {
     client: Arc<Client>,
     session: Arc<Session>,
     claim: Arc<Claim>,
-    /// A request for the place that was not answered yet. The mutex is never locked: it lets a
-    /// guard be shared between threads, which this future could not.
+    /// The `enter` request that awaits its response. The mutex is never locked: it only makes the
+    /// guard `Sync`, which this future is not.
     entering: Mutex<Option<Entering>>,
-    /// Whether a request for the place went unanswered. It may still arrive, after we have left.
+    /// Whether an `enter` request had an unknown outcome. It may still arrive after the release.
     is_uncertain: bool,
-    /// Whether it was asked to leave, and perhaps not answered.
+    /// Whether a `leave` request was sent. Its response may be missing.
     is_leaving: bool,
     has_left: bool,
-    /// Whether it got what it wanted.
+    /// Whether the claim became a holder.
     was_admitted: bool,
-    /// Whether the place was seen to be gone while its lease lives on.
+    /// Whether the claim was found missing from its queue while the lease was valid.
     is_removed: Arc<AtomicBool>,
-    /// Whether it was to say something, and nobody has answered yet.
+    /// Whether a payload update was started and has not succeeded.
     is_unheard: AtomicBool,
     trouble: LastError,
 }
 
-/// Why a wish is not fulfilled yet, noted where patience may end before that.
+/// The latest reason why an acquire has not completed, from which a timeout error is built. The
+/// default value records nothing.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct LastError(Option<Arc<Mutex<Reason>>>);
 
@@ -52,7 +67,7 @@ enum Reason {
 }
 
 impl LastError {
-    /// Some that is noted.
+    /// Returns an instance that records reasons.
     pub(crate) fn noted() -> Self {
         Self(Some(Arc::default()))
     }
@@ -61,7 +76,7 @@ impl LastError {
         self.set(Reason::Failed(error.clone()));
     }
 
-    /// Somebody else has it.
+    /// Records that the engine responds and the request waits for other clients.
     pub(crate) fn note_busy(&self) {
         self.set(Reason::Busy);
     }
@@ -72,7 +87,7 @@ impl LastError {
         }
     }
 
-    /// What to say of a wish that was given up after so long.
+    /// Returns the error for a wait that has exceeded `limit`.
     pub(crate) fn after(&self, limit: Duration, line: &Resource) -> Error {
         let take = |noted: &Arc<Mutex<Reason>>| {
             std::mem::take(&mut *noted.lock().unwrap_or_else(PoisonError::into_inner))
@@ -122,25 +137,25 @@ impl ActiveClaim {
         &self.claim
     }
 
-    /// What the line is for.
     pub(crate) fn kind(&self) -> Kind {
         self.claim.line.kind()
     }
 
-    /// What the engine calls the place.
+    /// Returns the claim's key or node path on the server.
     pub(crate) fn key(&self) -> Option<String> {
         self.session.engine().key(&self.claim)
     }
 
-    /// Lets nobody else hang anything on the session.
+    /// Stops new claims from using this claim's session.
     pub(crate) fn retire_session(&self) {
         self.client.sessions().retire(&self.session);
     }
 
-    /// Gets into the line and waits until the claim is admitted.
+    /// Joins the wait queue and waits until the claim is admitted.
     ///
     /// # Errors
-    /// The claim does not want to wait and would have to; or the place was lost while waiting.
+    /// The claim is blocked and does not wait, it was lost while waiting, or the engine fails a
+    /// request.
     pub(crate) async fn admitted(&mut self) -> Result<Token, Error> {
         let Some(mut standing) = self.enter().await? else {
             if !self.is_uncertain {
@@ -151,7 +166,7 @@ impl ActiveClaim {
         };
         self.trouble.note_busy();
         if !standing.is_admitted(self.claim.access) {
-            // In a box, so that whoever need not wait has less to carry around.
+            // Boxing keeps the future of the uncontended path small.
             standing = self.wait(standing).boxed().await?;
         }
         match self.session.loss() {
@@ -164,7 +179,7 @@ impl ActiveClaim {
         }
     }
 
-    /// Waits until those who are before us have gone.
+    /// Waits until the blocking members have left.
     async fn wait(&self, mut standing: QueuePosition) -> Result<QueuePosition, Error> {
         while !standing.is_admitted(self.claim.access) {
             let waited = tokio::select! {
@@ -174,15 +189,15 @@ impl ActiveClaim {
             if let Err(error) = waited {
                 self.pause_after(error).await?;
             }
-            // That nobody is before us is worth something only while we are still there ourselves.
+            // Read the position again: the claim itself may have been removed.
             standing = self.look().await?.ok_or_else(|| self.lost(Loss::Removed))?;
-            // What was wrong on the way here is over.
+            // The engine responds again, so earlier errors no longer explain a timeout.
             self.trouble.note_busy();
         }
         Ok(standing)
     }
 
-    /// Takes a place, asking again until there is an answer.
+    /// Joins the wait queue, retrying transient errors.
     async fn enter(&mut self) -> Result<Option<QueuePosition>, Error> {
         let mut failures = 0_u64;
         loop {
@@ -197,7 +212,7 @@ impl ActiveClaim {
                 Ok(entered) => return Ok(entered),
                 Err(error) => {
                     self.is_uncertain |= error.kind() == ErrorKind::Unknown;
-                    // A connection that has broken since its last use is worth a second try.
+                    // Even without waiting, retry once: the connection may have broken while idle.
                     failures += 1;
                     if failures > 1 && !self.claim.waits {
                         return Err(error);
@@ -218,7 +233,7 @@ impl ActiveClaim {
         }
     }
 
-    /// Whether the place is gone; waits until it is.
+    /// Waits until the claim is removed from its queue.
     pub(crate) async fn removed(&self, token: Token) -> Loss {
         let engine = self.session.engine();
         loop {
@@ -230,29 +245,29 @@ impl ActiveClaim {
         }
     }
 
-    /// Takes note that the place is gone.
     pub(crate) fn note_removal(&self) {
         self.is_removed.store(true, Ordering::Relaxed);
     }
 
-    /// Why nothing is held by it any more, as far as is known without a question to the server.
+    /// Returns why the claim is lost, if it is, without a request to the server.
     pub(crate) fn loss(&self) -> Option<Loss> {
         let is_gone = self.session.engine().is_gone(&self.claim);
         if is_gone { Some(Loss::Removed) } else { self.noted_loss() }
     }
 
-    /// The same without what the engine knows.
+    /// Like [`Self::loss`], but ignores
+    /// [`WaitQueues::is_gone`](crate::engine::WaitQueues::is_gone).
     pub(crate) fn noted_loss(&self) -> Option<Loss> {
         let is_removed = self.is_removed.load(Ordering::Relaxed);
         if is_removed { Some(Loss::Removed) } else { self.session.loss() }
     }
 
-    /// Whether the place was given up.
     pub(crate) const fn has_left(&self) -> bool {
         self.has_left
     }
 
-    /// Has left. Where a request for the place may still arrive, what comes of it is looked after.
+    /// Marks the claim as out of the queue. Hands it to the reconciler if a delayed `enter` request
+    /// can recreate it.
     fn depart(&mut self) {
         self.has_left = true;
         if self.is_uncertain {
@@ -260,7 +275,7 @@ impl ActiveClaim {
         }
     }
 
-    /// Changes what the place says.
+    /// Replaces the claim's payload, retrying transient errors.
     pub(crate) async fn say(&self, payload: &[u8]) -> Result<(), Error> {
         let mut may_arrive = self.is_unheard.swap(true, Ordering::Relaxed);
         loop {
@@ -278,21 +293,21 @@ impl ActiveClaim {
         Ok(())
     }
 
-    /// Says nothing more; whether a word may still arrive.
+    /// Stops resending the payload. Returns whether an update may still arrive.
     fn falls_silent(&mut self) -> bool {
         self.session.words().forget(&self.claim) || *self.is_unheard.get_mut()
     }
 
-    /// Leaves, and waits until that is certain.
+    /// Leaves the queue and waits for confirmation or for the lease to expire.
     ///
     /// # Errors
-    /// The place was lost before.
+    /// The claim was already removed, or the engine rejects the request.
     pub(crate) async fn leave(&mut self) -> Result<(), Error> {
         let has_words = self.falls_silent();
         let may_arrive =
             std::mem::replace(&mut self.is_leaving, true) || self.is_uncertain || has_words;
         let left = leave(&self.session, &self.claim, may_arrive).await;
-        // Otherwise it is tried again when this is dropped.
+        // After an error, `drop` tries again.
         if left.is_ok() {
             self.depart();
         }
@@ -303,8 +318,8 @@ impl ActiveClaim {
         }
     }
 
-    /// Comes back a little later after an error that may be over by then, while the lease lives;
-    /// hands any other back.
+    /// Sleeps before the retry of a transient error. Fails on any other error, or if the lease is
+    /// lost.
     async fn pause_after(&self, error: Error) -> Result<(), Error> {
         if !error.is_transient() {
             return Err(error);
@@ -338,7 +353,8 @@ impl Drop for ActiveClaim {
         session.begin_release(&claim);
         background::spawn(&home, async move {
             if let Some(entering) = entering {
-                // It may have timers of the runtime on which it was begun, and end with that.
+                // The request may use timers of its original runtime, so skip it if that has
+                // stopped.
                 is_uncertain |= session.is_left_alone() || entering.await.is_err();
             }
             let left = leave(&session, &claim, may_arrive || is_uncertain).await;
@@ -350,8 +366,8 @@ impl Drop for ActiveClaim {
     }
 }
 
-/// Gives a place up, asking again until there is an answer or the place ends with its lease. Its
-/// name is free then, unless an earlier request about it `may_arrive` after that.
+/// Removes a claim, retrying until the engine responds or the lease expires. Returns `false` if the
+/// claim was already missing. Its ID becomes reusable unless an earlier request `may_arrive` later.
 async fn leave(session: &Session, claim: &Arc<Claim>, may_arrive: bool) -> Result<bool, Error> {
     let mut may_have_left = false;
     loop {
@@ -359,7 +375,7 @@ async fn leave(session: &Session, claim: &Arc<Claim>, may_arrive: bool) -> Resul
             Err(error) if error.is_transient() => {
                 may_have_left |= error.kind() == ErrorKind::Unknown;
             }
-            // It was ourselves who left, and only the answer was lost.
+            // Assume that an earlier attempt succeeded and only its response was lost.
             Ok(false) if may_have_left => return Ok(true),
             answer => {
                 if answer.is_ok() && !may_have_left && !may_arrive {
@@ -371,7 +387,7 @@ async fn leave(session: &Session, claim: &Arc<Claim>, may_arrive: bool) -> Resul
         }
         let term = session.term();
         if crate::clock::now() >= term.ends_at() {
-            // It was ours until we left, and has ended with its lease.
+            // The claim was held until the release began, and has now expired with its lease.
             return Ok(true);
         }
         tokio::time::sleep(term.pause().max(PAUSE_MIN)).await;
@@ -386,7 +402,7 @@ pub(crate) fn warn_if_persistent(failures: u64, line: &Resource, error: &Error) 
     }
 }
 
-/// The shortest pause between two requests of which the first has failed.
+/// Minimum delay before retrying a failed `leave` request.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
 impl fmt::Debug for ActiveClaim {
@@ -407,19 +423,24 @@ mod tests {
         let althing = Althing::connect("mem:words").await.expect("memory");
         let election = althing.election("leader");
         let lease = Duration::from_secs(1);
-        let guard = election.campaign("first").lease(lease).await.expect("nobody leads");
+        let guard =
+            election.campaign("first").lease(lease).await.expect("there is no other leader");
         let presence = guard.presence();
-        // As where the task was cancelled that waited for the answer.
+        // Simulate an update whose task was cancelled before the response.
         presence.is_unheard.store(true, Ordering::Relaxed);
-        guard.set_payload("new").await.expect("it leads");
+        guard.set_payload("new").await.expect("the leadership is held");
         let arrived = althing.engine().say(presence.claim(), b"old").await;
-        assert!(arrived.expect("memory answers"));
+        assert!(arrived.expect("the memory engine responds"));
         loop {
-            let leader = election.leader().await.expect("memory answers").expect("one leads");
+            let leader = election
+                .leader()
+                .await
+                .expect("the memory engine responds")
+                .expect("there is a leader");
             if leader.payload == b"new" {
                 break;
             }
-            guard.check().expect("it leads on");
+            guard.check().expect("the leadership is held");
             tokio::time::sleep(lease / 20).await;
         }
     }

@@ -1,5 +1,19 @@
-//! A lease that is kept alive in the background. All that a client holds with leases of one length
-//! hangs on one session: a thousand locks cost one renewal.
+//! A session: one lease that is renewed in the background.
+//!
+//! All claims with the same lease settings on one runtime share a session, so a thousand locks cost
+//! one renewal.
+//!
+//! # Order of state changes
+//!
+//! 1. Each renewal that is confirmed before [`Term::stop_at`] extends the term.
+//! 2. From `stop_at` on, the clock alone makes the session [`Loss::Unconfirmed`], even before the
+//!    renewal task runs. A later confirmation is ignored, so a lost session stays lost.
+//! 3. The renewal task stores the loss and wakes waiters when it stops.
+//! 4. [`Session::end`] stops that task, stores [`Loss::LeaseEnded`], and only then revokes the
+//!    lease, so guards are lost before other clients can acquire. It sets `has_ended` last, so
+//!    `drop` revokes again if `end` was cancelled.
+//!
+//! An unconfirmed session with a lock delay is never revoked; see [`Session::must_expire`].
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -19,19 +33,20 @@ use crate::term::Term;
 use crate::words::Words;
 use crate::{Error, ErrorKind, background, clock, observe};
 
-/// Why something is held no longer.
+/// The reason why a guard was lost.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Loss {
-    /// The engine says that the lease has ended.
+    /// The engine reported that the lease has expired or was revoked, or the connection was closed
+    /// with [`Althing::close`](crate::Althing::close).
     LeaseEnded,
-    /// The place in the line is gone, though its lease is not: somebody has taken it away, or it
-    /// has ended with a connection.
+    /// The claim was removed while its lease was valid, by another client or with a broken
+    /// connection.
     Removed,
-    /// Nobody confirmed the lease in time, so that another may hold it soon.
+    /// No renewal was confirmed in time, so another client may acquire the resource soon.
     Unconfirmed,
 }
 
-/// The reason, as the end of a sentence.
+/// Formats the reason as a clause, such as "its lease could not be renewed in time".
 impl fmt::Display for Loss {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -42,39 +57,39 @@ impl fmt::Display for Loss {
     }
 }
 
-/// How long a lease is, and how much longer others wait for one that was not given back.
+/// The lease duration and the lock delay of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Length {
     pub(crate) lease: Duration,
     pub(crate) delay: Duration,
 }
 
-/// A lease, and the task that keeps it.
+/// A lease and the task that renews it.
 #[derive(Debug)]
 pub(crate) struct Session {
     engine: Arc<dyn Engine>,
     lease: Lease,
-    /// How much longer than we believe in it the engine keeps others away.
+    /// The lock delay: how much longer the engine keeps the lease than the client relies on it.
     delay: Duration,
     state: watch::Sender<State>,
     loose: LooseEnds,
     releases: PendingReleases,
     names: Mutex<Names>,
-    /// Whether the engine was told that the lease is over.
+    /// Whether [`Session::end`] has completed, so that `drop` need not revoke the lease.
     has_ended: AtomicBool,
     keeper: AbortHandle,
     runtime: Handle,
 }
 
-/// Names for claims.
+/// The allocator of a session's claim IDs.
 #[derive(Debug)]
 struct Names {
     last: ClaimId,
-    /// Those of claims that have ended, for others to have.
+    /// IDs of finished claims that can be reused.
     free: Vec<ClaimId>,
 }
 
-/// What is known of a lease.
+/// The local view of a lease: its deadlines and whether it is lost.
 #[derive(Clone, Copy, Debug)]
 struct State {
     term: Term,
@@ -89,13 +104,13 @@ impl State {
 }
 
 impl Session {
-    /// Begins a lease and keeps it alive. The engine holds it for the delay longer than we believe
-    /// in it, which is what delays the next holder, and only where we do not leave by ourselves.
+    /// Requests a lease and starts renewing it. The engine's TTL is the lease duration plus the
+    /// lock delay, so the delay only affects claims that are not released.
     pub(crate) async fn open(engine: Arc<dyn Engine>, length: Length) -> Result<Arc<Self>, Error> {
         let sent = clock::now();
         let lease = engine.grant(length.lease.saturating_add(length.delay)).await?;
         let ttl = lease.ttl.saturating_sub(length.delay);
-        // With less than that, what is held would be lost sooner than anybody expects.
+        // If the delay shortens the lease by more than 1%, guards would be lost unexpectedly early.
         let rounded = length.lease / 100;
         if ttl.is_zero() || !length.delay.is_zero() && ttl + rounded < length.lease {
             let longest = lease.ttl;
@@ -136,47 +151,48 @@ impl Session {
         self.state.borrow().term
     }
 
-    /// Whether it is over, by the clock too: the task that would notice may not have run.
+    /// Returns the loss, if any. Also checks the clock, because the renewal task may not have run.
     pub(crate) fn loss(&self) -> Option<Loss> {
         self.state.borrow().loss()
     }
 
-    /// Whether it is time to renew it, for which the task that does so needs its thread.
+    /// Returns whether a renewal is due.
     pub(crate) fn is_due(&self) -> bool {
         clock::now() >= self.term().renew_at()
     }
 
-    /// Whether it is to end by itself. Its holders have stopped, but what they sent may still be on
-    /// its way, which is what the delay is for: nobody else may have it before that.
+    /// Returns whether the lease must expire instead of being revoked. Its holders have stopped,
+    /// but their requests may still be in flight, and the lock delay must pass first.
     pub(crate) fn runs_out(&self) -> bool {
         !self.delay.is_zero() && self.loss() == Some(Loss::Unconfirmed)
     }
 
-    /// Whether nobody renews it any more: it is over, or the runtime that it was opened on is.
+    /// Returns whether the renewal task has stopped, because of a loss or the shutdown of its
+    /// runtime.
     pub(crate) fn is_left_alone(&self) -> bool {
         self.keeper.is_finished()
     }
 
-    /// Waits until it is over.
+    /// Waits until the session is lost.
     ///
-    /// Many wait, and one task looks at the clock for all of them, which goes on while the machine
-    /// sleeps. The timer here is for where that task has ended with its runtime: it is begun anew
-    /// when the lease would have ended without a renewal, and not with each of those.
+    /// The renewal task watches the suspend-aware clock for all waiters. The timer here is a
+    /// fallback for when that task's runtime has shut down. It restarts at each old deadline, not
+    /// at each renewal.
     pub(crate) async fn lost(&self) -> Loss {
         let mut changes = self.state.subscribe();
         loop {
-            // One look at the state decides both: what changes after it is a change to wait for.
+            // Reading also marks the state as seen, so no later change is missed.
             let state = *changes.borrow_and_update();
             if let Some(loss) = state.loss() {
                 return loss;
             }
             let rest = state.term.stop_at().saturating_sub(clock::now());
-            // The sender is our own, and that nothing was told in time is as good.
+            // The channel cannot close while `self` exists, and a timeout just repeats the check.
             let _ = tokio::time::timeout(rest, changes.changed()).await;
         }
     }
 
-    /// A name for a new claim.
+    /// Returns an unused claim ID.
     pub(crate) fn name_claim(&self) -> ClaimId {
         let mut names = self.names();
         names.free.pop().unwrap_or_else(|| {
@@ -185,23 +201,23 @@ impl Session {
         })
     }
 
-    /// Takes note of a claim that has ended, about which no request can arrive any more.
+    /// Makes a finished claim's ID reusable. No request for that claim may still be in flight.
     pub(crate) fn take_name_of(&self, claim: &Claim) {
         if self.engine.remembers_names() {
             self.names().free.push(claim.id);
         }
     }
 
-    /// From now on it is noted there if the place of a claim turns out to be gone.
+    /// Registers an admitted claim. Sets `is_removed` if a check after an outage finds it missing.
     pub(crate) fn note_holder(&self, claim: &Arc<Claim>, is_removed: &Arc<AtomicBool>) {
         if !self.engine.ends_with_connection(&claim.line) {
             self.loose.note_holder(claim, is_removed);
         }
     }
 
-    /// Takes note of a claim that has left its place.
+    /// Remembers a released claim, to remove it again after a failover.
     pub(crate) fn note_departure(&self, claim: &Arc<Claim>) {
-        // A name that may be given again says nothing about who had it.
+        // A reused ID could make the repeated removal hit a newer claim.
         if !self.engine.remembers_names() && !self.engine.ends_with_connection(&claim.line) {
             self.loose.note_departure(claim);
         }
@@ -211,13 +227,12 @@ impl Session {
         self.names.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// From now on this claim is given up with each renewal: for as long as a request for its place
-    /// `may_arrive`, and otherwise until the engine has taken note.
+    /// See [`Reconciler::abandon`].
     pub(crate) fn abandon(&self, claim: &Arc<Claim>, may_arrive: bool) {
         self.loose.abandon(claim, may_arrive);
     }
 
-    /// Notes that a background task releases this claim, in case the runtime shuts down first.
+    /// Registers a background release, so that it completes even if the runtime shuts down first.
     pub(crate) fn begin_release(&self, claim: &Arc<Claim>) {
         if self.loss().is_none() && !self.engine.ends_with_connection(&claim.line) {
             self.releases.insert(&self.engine, claim);
@@ -228,12 +243,11 @@ impl Session {
         self.releases.remove(claim);
     }
 
-    /// What the places say that hang on it.
     pub(crate) fn words(&self) -> &Words {
         self.loose.words()
     }
 
-    /// Ends the lease now, whoever still holds something by it.
+    /// Ends the session, even if guards still use it.
     pub(crate) async fn end(&self) {
         self.keeper.abort();
         self.releases.clear();
@@ -245,7 +259,7 @@ impl Session {
     }
 }
 
-/// Ends a lease, asking again until there is an answer or it has ended by itself.
+/// Revokes a lease, retrying until that succeeds or the lease expires.
 async fn revoke(engine: &dyn Engine, lease: &Lease, term: Term) {
     let revoked = async {
         while engine.revoke(lease).await.is_err() {
@@ -259,7 +273,7 @@ async fn revoke(engine: &dyn Engine, lease: &Lease, term: Term) {
     }
 }
 
-/// Ends the lease, so that nobody has to wait for what hangs on it.
+/// Revokes the lease in the background, so that other clients need not wait for its expiry.
 impl Drop for Session {
     fn drop(&mut self) {
         self.keeper.abort();
@@ -273,8 +287,8 @@ impl Drop for Session {
 
 /// Renews a lease until it is lost.
 ///
-/// Renewals overlap: a server that is slow to answer still counts, from the moment at which it was
-/// asked, and one that never answers does not keep us from asking again.
+/// Renewals overlap. A slow response still extends the lease from the time its request was sent,
+/// and a missing response does not block the next attempt.
 async fn keep(
     engine: Arc<dyn Engine>,
     lease: Lease,
@@ -284,7 +298,7 @@ async fn keep(
 ) {
     let ask = async |sent| (sent, engine.renew(&lease).await);
     let mut questions = FuturesUnordered::new();
-    // When those were sent that have no answer yet.
+    // Send times of the renewals that await a response.
     let mut open = BTreeSet::new();
     let (mut was_away, mut breaks) = (false, engine.breaks());
     let mut ask_at = state.borrow().term.renew_at();
@@ -300,12 +314,13 @@ async fn keep(
             }
             Some((sent, answer)) = questions.next() => match answer {
                 Ok(true) => {
-                    // Whoever was told that it is lost may have acted on that: it stays lost.
+                    // A holder may already have acted on the loss, so a late confirmation is
+                    // ignored.
                     if !confirm(&state, sent, ttl) {
                         break Loss::Unconfirmed;
                     }
                     observe::renewed(true);
-                    // An earlier one that has no answer may have gone to a server that is gone.
+                    // An earlier renewal without a response may have gone to a server that failed.
                     was_away |= open.first().is_some_and(|first| *first < sent);
                     was_away |= std::mem::replace(&mut breaks, engine.breaks()) != breaks;
                     questions.clear();
@@ -328,7 +343,7 @@ async fn keep(
     state.send_modify(|state| state.loss = Some(loss));
 }
 
-/// Learns of a confirmation; `false` where it came too late.
+/// Extends the term after a successful renewal. Returns `false` if the confirmation came too late.
 fn confirm(state: &watch::Sender<State>, sent: Duration, ttl: Duration) -> bool {
     let mut is_in_time = false;
     state.send_if_modified(|state| {
@@ -336,7 +351,7 @@ fn confirm(state: &watch::Sender<State>, sent: Duration, ttl: Duration) -> bool 
         if is_in_time {
             state.term.confirm(sent, ttl);
         }
-        // Whoever waits for the end need not be woken for that.
+        // Do not wake the tasks that wait for a loss.
         false
     });
     is_in_time

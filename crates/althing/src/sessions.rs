@@ -1,4 +1,4 @@
-//! The sessions of one client.
+//! Shares sessions among the claims of one client.
 
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
@@ -11,9 +11,10 @@ use crate::engine::{Claim, Engine};
 use crate::session::{Length, Session};
 use crate::{Error, ErrorKind};
 
-/// One session for each length of leases and each runtime, and those that nobody new is given. The
-/// one that renews a lease may end or be held up, and nobody on another is to lose anything by
-/// that.
+/// The sessions of one client: one per lease configuration and runtime, plus retired ones.
+///
+/// Runtimes do not share sessions, so a stalled or stopped runtime cannot make another one lose its
+/// locks.
 #[derive(Debug)]
 pub(crate) struct Sessions {
     engine: Arc<dyn Engine>,
@@ -23,24 +24,23 @@ pub(crate) struct Sessions {
 #[derive(Debug, Default)]
 struct Open {
     current: Vec<(Home, Opening)>,
-    /// They end with what still hangs on them.
+    /// Sessions that take no new claims. Each ends with its last claim.
     former: Vec<Weak<Session>>,
-    /// Whether all have ended, and none begins any more.
+    /// Whether the client is closed, so that no new session may open.
     is_closed: bool,
 }
 
-/// Whom a session is for.
+/// The lease configuration and the runtime that identify a session.
 type Home = (Length, runtime::Id);
 
-/// A session that is being opened, or was: all who need it wait for one.
+/// The shared result of opening a session, which all requests for that session await.
 type Opening = Shared<BoxFuture<'static, Result<Arc<Session>, Error>>>;
 
-/// How long the engine is given to take note of the end of everything.
+/// Maximum wait for the engine to confirm the revocations when the client closes.
 const CLOSING_MAX: Duration = Duration::from_secs(5);
 
 impl Sessions {
-    /// How many lengths of leases are kept alive on one runtime while nobody holds anything. One
-    /// more, and all of them end as soon as nobody needs them.
+    /// Maximum number of sessions kept open per runtime. Opening one more retires all of them.
     const IDLE_MAX: usize = 16;
 
     pub(crate) fn new(engine: Arc<dyn Engine>) -> Self {
@@ -51,7 +51,7 @@ impl Sessions {
         &self.engine
     }
 
-    /// The session for leases of this length, which is opened if there is none.
+    /// Returns the current runtime's session for these lease settings, opening it if necessary.
     pub(crate) async fn of(&self, length: Length) -> Result<Arc<Session>, Error> {
         let home = (length, Handle::current().id());
         let opened = self.with(|open| {
@@ -60,13 +60,13 @@ impl Sessions {
         });
         match opened {
             Some(session) => {
-                // Whoever works between two locks and never waits would keep it from being renewed.
+                // A caller that never yields between locks would starve the renewal task.
                 if session.is_due() {
                     yield_now().await;
                 }
                 Ok(session)
             }
-            // In a box, so that whoever finds one has less to carry around.
+            // Boxing keeps the future of the common path small.
             None => self.open(home).boxed().await,
         }
     }
@@ -98,19 +98,19 @@ impl Sessions {
         opening?.await
     }
 
-    /// Gives `session` to nobody else, so that it ends with those who have it.
+    /// Stops giving `session` to new claims, so that it ends with its current ones.
     pub(crate) fn retire(&self, session: &Arc<Session>) {
         self.with(|open| open.set_aside(|_, other| Arc::ptr_eq(other, session)));
     }
 
-    /// Leaves a claim behind of which nobody knows whether it has a place: it is given up again
-    /// with each renewal, and goes at the latest with the session, which nobody new is given.
+    /// Abandons a claim that may still be in a queue. It is removed after each renewal, and at the
+    /// latest when the session, now retired, ends.
     pub(crate) fn abandon(&self, session: &Arc<Session>, claim: &Arc<Claim>, may_arrive: bool) {
         session.abandon(claim, may_arrive);
         self.retire(session);
     }
 
-    /// Ends all of them, whoever still holds something.
+    /// Ends all sessions, even if guards still use them.
     pub(crate) async fn end(&self) {
         let closed = || Open { is_closed: true, ..Open::default() };
         let Open { current, former, .. } = self.with(|open| std::mem::replace(open, closed()));
@@ -121,7 +121,7 @@ impl Sessions {
         let all: Vec<Arc<Session>> =
             current.chain(former.iter().filter_map(Weak::upgrade)).collect();
         let ended = join_all(all.iter().map(|session| session.end()));
-        // What the engine does not hear of now ends with its lease.
+        // Leases that are not revoked in time expire.
         let _ = tokio::time::timeout(CLOSING_MAX, ended).await;
     }
 
@@ -135,8 +135,8 @@ impl Open {
         self.current.iter().find(|(it, _)| it == home).map(|(_, opening)| opening)
     }
 
-    /// Gives these sessions to nobody new. One that is still being opened stays, but for one that
-    /// could not be.
+    /// Retires the open sessions that match the predicate and drops those that failed to open.
+    /// Sessions that are still opening stay.
     fn set_aside(&mut self, goes: impl Fn(&Home, &Arc<Session>) -> bool) {
         let Self { current, former, .. } = self;
         former.retain(|session| session.strong_count() > 0);
@@ -158,14 +158,13 @@ fn is_usable(session: &Session) -> bool {
     session.loss().is_none() && !session.is_left_alone()
 }
 
-/// What has come of it by now. Whoever wanted it may have gone before it was open, and nobody else
-/// has looked.
+/// Returns the result of opening, if it is ready. Polls the future, because its original caller may
+/// have been cancelled.
 fn outcome(opening: &Opening) -> Option<Result<Arc<Session>, Error>> {
     opening.clone().now_or_never()
 }
 
-/// Opens a session in a task of its own: those who wait for it may go, and what it has begun must
-/// not stand still with them.
+/// Opens a session in a separate task, so that it proceeds even if all callers are cancelled.
 fn begin(engine: Arc<dyn Engine>, length: Length) -> Opening {
     let task = tokio::spawn(Session::open(engine, length));
     let stopped = |_| Err(Error::new(ErrorKind::Unreachable, "the async runtime is shutting down"));
@@ -179,10 +178,10 @@ mod tests {
     use super::*;
     use crate::Althing;
 
-    /// The engine is memory, which nobody has to wait for.
+    /// The memory engine never blocks, so only the explicit yield lets other tasks run.
     #[tokio::test]
     async fn whoever_works_without_waiting_lets_the_lease_be_renewed() {
-        let althing = Althing::connect("mem:works").await.expect("it is always there");
+        let althing = Althing::connect("mem:works").await.expect("the memory engine opens");
         let sessions = Sessions::new(althing.engine().clone());
         let length = Length { lease: Duration::from_secs(1), delay: Duration::ZERO };
         let session = sessions.of(length).await.expect("a lease");
@@ -192,7 +191,7 @@ mod tests {
         let had_time = Arc::new(AtomicBool::new(false));
         let notes = had_time.clone();
         tokio::spawn(async move { notes.store(true, Ordering::Relaxed) });
-        sessions.of(length).await.expect("the same, or another one");
+        sessions.of(length).await.expect("a session");
         assert!(had_time.load(Ordering::Relaxed));
     }
 }

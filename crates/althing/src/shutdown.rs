@@ -15,11 +15,12 @@ use tokio::time::{sleep, timeout};
 
 use crate::engine::{Claim, ClaimId, Engine};
 
-/// The longest delay of a shutdown per lease.
+/// Maximum time that the releases of one lease delay a shutdown.
 const DELAY_MAX: Duration = Duration::from_secs(2);
 
 thread_local! {
-    /// Whether this thread completes releases. The runtime that waits for it drives no connections.
+    /// Whether this thread completes releases during a shutdown. The runtime that waits for the
+    /// thread drives no connections.
     pub(crate) static IS_COMPLETING: Cell<bool> = const { Cell::new(false) };
 }
 
@@ -73,7 +74,7 @@ impl Drop for PendingReleases {
     }
 }
 
-/// Sends the pending releases when it is dropped, and blocks until they are answered.
+/// Sends the pending releases when dropped, and blocks until the engine responds.
 struct Completion(Arc<Mutex<Claims>>);
 
 impl Drop for Completion {
@@ -82,7 +83,7 @@ impl Drop for Completion {
         if claims.is_empty() {
             return;
         }
-        // Runtimes cannot nest on one thread. After any failure the claims end with their lease.
+        // Runtimes cannot nest on one thread. After any failure the claims expire with their lease.
         let thread = std::thread::Builder::new().name("althing-release".to_owned());
         let _ = thread.spawn(move || release(&claims)).map(|thread| thread.join());
     }
@@ -115,7 +116,8 @@ mod tests {
         const TASKS: usize = 32;
         let runtime = || Builder::new_current_thread().enable_all().build().expect("a runtime");
         let althing = runtime().block_on(async {
-            let althing = Althing::connect("mem:running-tasks").await.expect("it is always there");
+            let althing =
+                Althing::connect("mem:running-tasks").await.expect("the memory engine opens");
             for number in 0..TASKS {
                 // One lease each, so that some tasks are dropped before their sentinel.
                 let lease = Duration::from_secs(600 + number as u64);

@@ -1,9 +1,8 @@
-//! How long the holder of a lease may believe in it, without asking anybody.
+//! Computes from the local clock how long a holder can rely on a lease.
 //!
-//! A lease of length T that was asked for at time s, by the holder's own clock, cannot end before
-//! s + T: the cluster begins to count when the request arrives, which is later. Whatever the holder
-//! does must be over by then, so it is told to end earlier, and killed before that moment with a
-//! margin for two clocks that do not run at the same rate.
+//! A lease of duration T that is requested at local time s cannot expire before s + T, because the
+//! server starts counting when the request arrives. The protected work must be over by then. It is
+//! asked to stop earlier, and is killed before s + T with a margin for clock drift.
 //!
 //! ```text
 //! s          s + T/4                    stop           kill    s + T
@@ -12,75 +11,75 @@
 
 use std::time::Duration;
 
-/// The grace and the margin are parts of the lease, but no longer than this.
+/// Maximum of the grace period and of the drift margin, which are otherwise fractions of the lease.
 const PART_MAX: Duration = Duration::from_secs(5);
-/// A pause is a part of the lease too, but whoever waits for somebody's next try waits no longer.
+/// Maximum retry delay, which is otherwise a fraction of the lease.
 const PAUSE_MAX: Duration = Duration::from_millis(250);
-/// A longer lease counts as this: ten years, to which times can be added.
+/// Maximum lease duration in calculations: ten years, so that deadlines cannot overflow.
 const TTL_MAX: Duration = Duration::from_secs(10 * 366 * 86_400);
 
-/// What the last confirmed request says about a lease. Times are the holder's own clock.
+/// The deadlines of a lease after its last confirmed request, on the holder's clock.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Term {
     sent: Duration,
     ttl: Duration,
-    /// Whoever holds something looks at these again and again.
+    /// Precomputed, because every guard check reads them.
     stop_at: Duration,
     kill_at: Duration,
 }
 
 impl Term {
-    /// A lease of length `ttl` that was confirmed by the answer to a request sent at `sent`.
+    /// Computes the deadlines of a lease of duration `ttl` whose request was sent at `sent`.
     pub fn new(sent: Duration, ttl: Duration) -> Self {
         let ttl = ttl.min(TTL_MAX);
         let kill_at = sent + ttl - (ttl / 10).min(PART_MAX);
         Self { sent, ttl, stop_at: kill_at - grace(ttl), kill_at }
     }
 
-    /// Learns of another confirmation. An answer to an older request says nothing new.
+    /// Applies a confirmed renewal. Ignores a response to an older request.
     pub fn confirm(&mut self, sent: Duration, ttl: Duration) {
         if sent >= self.sent {
             *self = Self::new(sent, ttl);
         }
     }
 
-    /// The length of the lease.
+    /// Returns the lease duration, capped at ten years.
     pub fn ttl(&self) -> Duration {
         self.ttl
     }
 
-    /// When to ask for the next confirmation.
+    /// Returns when to send the next renewal.
     pub fn renew_at(&self) -> Duration {
         self.sent + self.ttl / 4
     }
 
-    /// How long to wait for one answer, so that several endpoints can be asked in time.
+    /// Returns the timeout of one renewal attempt, which leaves time to try several endpoints.
     pub fn answer_max(&self) -> Duration {
         self.ttl / 6
     }
 
-    /// How long to wait after a confirmation that failed, so as not to ask in a tight loop.
+    /// Returns the delay before retrying a failed request.
     pub fn pause(&self) -> Duration {
         (self.ttl / 40).min(PAUSE_MAX)
     }
 
-    /// When to tell whoever relies on the lease to end, unless it is confirmed before.
+    /// Returns when to ask the protected work to stop, unless a renewal is confirmed first.
     pub fn stop_at(&self) -> Duration {
         self.stop_at
     }
 
-    /// When whoever relies on the lease must be gone.
+    /// Returns when the protected work must have stopped.
     pub fn kill_at(&self) -> Duration {
         self.kill_at
     }
 
-    /// Before this moment the lease cannot have ended by itself.
+    /// Returns the earliest time at which the lease can expire.
     pub fn ends_at(&self) -> Duration {
         self.sent + self.ttl
     }
 
-    /// When to kill what was told at `now` to end: it has its grace, but never beyond the moment
-    /// at which somebody else may be the holder.
+    /// Returns when to kill work that is asked to stop at `now`: after the grace period, but no
+    /// later than [`Term::kill_at`] and no earlier than `now`.
     pub fn kill_at_after(&self, now: Duration) -> Duration {
         (now + grace(self.ttl)).min(self.kill_at).max(now)
     }
@@ -122,10 +121,10 @@ mod tests {
             (term.stop_at(), term.kill_at(), term.ends_at()),
             (seconds(110), seconds(112), seconds(113))
         );
-        // A late answer to an earlier request takes nothing back.
+        // A late response to an earlier request does not shorten the term.
         term.confirm(seconds(102), seconds(10));
         assert_eq!(term.ends_at(), seconds(113));
-        // The cluster may have changed the length.
+        // The server may have changed the TTL.
         term.confirm(seconds(104), seconds(20));
         assert_eq!((term.ends_at(), term.ttl()), (seconds(124), seconds(20)));
     }
@@ -133,11 +132,11 @@ mod tests {
     #[test]
     fn the_grace_ends_with_the_lease() {
         let term = Term::new(seconds(100), seconds(10));
-        // Told early, because the key is gone: the whole grace.
+        // An early stop, for example after the key was deleted, gets the full grace period.
         assert_eq!(term.kill_at_after(seconds(101)), seconds(103));
         assert_eq!(term.kill_at_after(term.stop_at()), term.kill_at());
         assert_eq!(term.kill_at_after(seconds(108)), seconds(109));
-        // Told after it was too late: none.
+        // A stop after the deadline gets no grace period.
         assert_eq!(term.kill_at_after(seconds(200)), seconds(200));
     }
 

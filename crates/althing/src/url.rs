@@ -1,3 +1,5 @@
+//! Parses engine URLs and keeps their passwords out of messages.
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
@@ -6,12 +8,12 @@ use percent_encoding::percent_decode_str;
 
 use crate::{Error, ErrorKind};
 
-/// Where an engine is: `scheme://user:password@host:port,host:port/path?option=value`, or
-/// `scheme:path` for one that is a file.
+/// The address of an engine: `scheme://user:password@host:port,host:port/path?option=value`, or
+/// `scheme:path` for a file.
 ///
-/// A type of our own, since no URL of the standards names more than one host. Everything but the
-/// hosts may be percent-encoded. Shown, it has no password. Surrounding whitespace and a byte
-/// order mark are ignored.
+/// Unlike a standard URL, it can name several hosts. Every part except the hosts may be
+/// percent-encoded. Surrounding whitespace and a byte order mark are ignored. `Display` and `Debug`
+/// omit the password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct EngineUrl {
     scheme: String,
@@ -20,24 +22,24 @@ pub struct EngineUrl {
     hosts: Vec<Host>,
     path: String,
     options: BTreeMap<String, String>,
-    /// Whether the name of an unknown option can be a part of a password that was not encoded.
+    /// Whether errors must not quote option names, which may be fragments of an unencoded password.
     hides_options: bool,
 }
 
-/// One server: a name or an address, and perhaps a port.
+/// A server's host name or IP address, with an optional port.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Host {
-    /// The name or the address; an address of IPv6 without its brackets.
+    /// The host name or IP address. An IPv6 address has no brackets.
     pub name: String,
-    /// The port, where one is given.
+    /// The port, or `None` for the engine's default.
     pub port: Option<u16>,
 }
 
 impl EngineUrl {
-    /// The longest URL, in bytes.
+    /// Maximum URL length in bytes.
     const BYTES_MAX: usize = 4096;
 
-    /// The URL of these servers.
+    /// Creates a URL without credentials, path or options.
     pub fn new(scheme: &str, hosts: Vec<Host>) -> Self {
         Self {
             scheme: scheme.to_owned(),
@@ -50,65 +52,64 @@ impl EngineUrl {
         }
     }
 
-    /// The same, as a user with a password.
+    /// Sets the user name and password, without percent-encoding.
     #[must_use]
     pub fn with_login(mut self, user: &str, password: &str) -> Self {
         (self.user, self.password) = (Some(user.to_owned()), Some(password.to_owned()));
         self
     }
 
-    /// The same with an option.
+    /// Sets an option, replacing any earlier value.
     #[must_use]
     pub fn with(mut self, option: &str, value: impl Into<String>) -> Self {
         self.options.insert(option.to_owned(), value.into());
         self
     }
 
-    /// What stands before the first colon, in lower case.
+    /// Returns the scheme. Parsing converts it to lower case.
     pub fn scheme(&self) -> &str {
         &self.scheme
     }
 
-    /// Who we are to the server.
+    /// Returns the decoded user name.
     pub fn user(&self) -> Option<&str> {
         self.user.as_deref()
     }
 
-    /// The password.
+    /// Returns the decoded password.
     pub fn password(&self) -> Option<&str> {
         self.password.as_deref()
     }
 
-    /// The servers; empty where the engine is a file or none is named.
+    /// Returns the servers; empty if the URL names a file or no host.
     pub fn hosts(&self) -> &[Host] {
         &self.hosts
     }
 
-    /// What follows the hosts, without its first slash; or the file.
+    /// Returns the path after the hosts without its leading slash, or the file name.
     pub fn path(&self) -> &str {
         &self.path
     }
 
-    /// Takes an option out, so that [`EngineUrl::finish`] can tell those that nobody knows.
+    /// Removes and returns an option. [`EngineUrl::finish`] rejects the options that remain.
     pub fn take(&mut self, option: &str) -> Option<String> {
         self.options.remove(option)
     }
 
-    /// Takes out an option that is a number, a time in milliseconds or the like.
+    /// Removes and parses an option.
     ///
     /// # Errors
-    /// It is there and cannot be read.
+    /// The option is present and its value does not parse.
     pub fn take_parsed<T: FromStr>(&mut self, option: &str) -> Result<Option<T>, Error> {
         let Some(value) = self.take(option) else { return Ok(None) };
         let wrong = |_| wrong(format!("invalid value `{value}` for the URL option `{option}`"));
         value.parse().map(Some).map_err(wrong)
     }
 
-    /// Refuses what is left of the options: a word that is misspelt would be a setting that is
-    /// silently not there.
+    /// Rejects any remaining option, so that a misspelled setting is not silently ignored.
     ///
     /// # Errors
-    /// Some option was not taken; the message names it.
+    /// An option was not taken. The message names it, unless it may be part of a password.
     pub fn finish(&self) -> Result<(), Error> {
         let Some(option) = self.options.keys().next() else { return Ok(()) };
         if self.hides_options {
@@ -134,7 +135,7 @@ impl FromStr for EngineUrl {
             return Err(wrong(format!("the URL is longer than {} bytes", Self::BYTES_MAX)));
         }
         let text = text.trim_start_matches('\u{feff}').trim();
-        // An invisible character would name another file or prefix, and so another lock.
+        // An invisible character would select another file or prefix, and thus another lock.
         if text.contains(|c: char| c.is_control() || "\u{200b}\u{2060}\u{feff}".contains(c)) {
             let message = "the URL contains a control character or an invisible character";
             return Err(wrong(message.to_owned()).with_hint("remove it, or percent-encode it"));
@@ -149,8 +150,8 @@ impl FromStr for EngineUrl {
         let (authority, path) = split_authority(location);
         let mut url = Self::new(&scheme.to_ascii_lowercase(), Vec::new());
 
-        // A `/` or `?` in a password moves the `@` that ends it into the path or the query. The
-        // host is a part of the password then, and must reach neither a message nor the DNS.
+        // A `/` or `?` in a password moves the closing `@` into the path or the query. The apparent
+        // host is then part of the password and must reach neither a message nor DNS.
         let is_local = matches!(url.scheme(), "sqlite" | "file" | "mem");
         let has_login = !is_local && rest.rsplit_once('@').is_some_and(|(it, _)| it.contains(':'));
         let mut names = query.split('&').filter_map(|pair| pair.split('=').next());
@@ -161,7 +162,7 @@ impl FromStr for EngineUrl {
         if has_login && (path.contains('@') || names.any(|name| name.contains('@'))) {
             return Err(unclear());
         }
-        // A wrong separator makes `password=` a part of a value that errors quote.
+        // A wrong separator makes `password=` part of a value that errors quote.
         let values = query.split('&').filter(|pair| !pair.starts_with("password="));
         let values = values.filter_map(|pair| Some(pair.split_once('=')?.1));
         let hosts = authority.rsplit('@').next().unwrap_or_default();
@@ -204,7 +205,7 @@ impl EngineUrl {
 fn split_authority(location: &str) -> (&str, &str) {
     let Some(rest) = location.strip_prefix("//") else { return ("", location) };
     match rest.split_once('/') {
-        // With no host between them, the third slash is that of an absolute path.
+        // Without a host, the third slash starts an absolute path.
         Some(("", path)) if !path.is_empty() => ("", rest),
         parts => parts.unwrap_or((rest, "")),
     }
@@ -234,7 +235,7 @@ impl FromStr for Host {
 
     fn from_str(text: &str) -> Result<Self, Error> {
         let no_host = || {
-            // In `user:password` without a host, the password stands in place of the port.
+            // In `user:password` without a host, the password is in the position of the port.
             let shown = match text.split_once(':') {
                 Some((name, _)) if !name.starts_with('[') => format!("{name}:***"),
                 _ => text.to_owned(),
@@ -265,13 +266,13 @@ impl FromStr for Host {
 }
 
 impl Host {
-    /// `name:port`, with `port` where none is given, as sockets take it.
+    /// Returns `name:port` as a socket address string. `port` is the default if the host has none.
     pub fn with_port(&self, port: u16) -> String {
         Self { name: self.name.clone(), port: Some(self.port.unwrap_or(port)) }.to_string()
     }
 }
 
-/// As it stands in a URL.
+/// Formats the host as in a URL, with brackets around an IPv6 address.
 impl fmt::Display for Host {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { name, port } = self;
@@ -284,7 +285,7 @@ impl fmt::Display for Host {
     }
 }
 
-/// The URL without its password and its options.
+/// Formats the URL without its password and options.
 impl fmt::Display for EngineUrl {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.hosts.is_empty() {
@@ -350,7 +351,7 @@ mod tests {
     fn a_password_that_cuts_the_url_short_is_not_shown_either() {
         for text in ["postgres://app:Zm9v/YmFy@db/bank", "postgres://app:Zm9v?YmFy@db/bank"] {
             let error = text.parse::<EngineUrl>().expect_err(text);
-            let hint = error.next_step().expect("what to write instead");
+            let hint = error.next_step().expect("a hint");
             assert!(!error.to_string().contains("Zm9v") && hint.contains("%2F"), "{error}");
         }
     }

@@ -1,3 +1,5 @@
+//! Watches the members of a resource.
+
 use std::sync::Arc;
 
 use futures_util::stream::{self, BoxStream};
@@ -6,7 +8,7 @@ use crate::Error;
 use crate::client::Client;
 use crate::engine::{Member, Resource};
 
-/// Looks on at a line.
+/// Follows the members of a group; created by [`Group::watch`](crate::Group::watch).
 #[derive(Debug)]
 pub struct Watch {
     client: Arc<Client>,

@@ -1,3 +1,5 @@
+//! Resends payload updates that a delayed earlier update could overwrite.
+
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -5,8 +7,8 @@ use crate::clock;
 use crate::engine::{Claim, Engine};
 use crate::loose_ends::ARRIVAL_MAX;
 
-/// What places say whose owners had no answer to an earlier word. That may still arrive, and take
-/// the place of the later one, so the later one is said again with each renewal.
+/// The latest payloads of claims with an earlier update of unknown outcome. That update may still
+/// arrive and overwrite the latest payload, so the latest is resent after each renewal.
 #[derive(Debug, Default)]
 pub(crate) struct Words(Mutex<Vec<Word>>);
 
@@ -14,13 +16,13 @@ pub(crate) struct Words(Mutex<Vec<Word>>);
 struct Word {
     claim: Arc<Claim>,
     payload: Vec<u8>,
-    /// Until when an earlier one may arrive.
+    /// The time until which an earlier update may arrive.
     until: Duration,
 }
 
 impl Words {
-    /// Takes note of what a place says now, where an earlier word `may_arrive`, or may have been
-    /// able to when the place last said something.
+    /// Records a claim's latest payload if an earlier update `may_arrive`, or if the claim is
+    /// already tracked.
     pub(crate) fn note(&self, claim: &Arc<Claim>, payload: &[u8], may_arrive: bool) {
         let mut words = self.lock();
         let earlier = words.iter().position(|word| word.claim.id == claim.id);
@@ -31,8 +33,8 @@ impl Words {
         }
     }
 
-    /// Says nothing more for a claim that leaves; whether there was something. A word may be on its
-    /// way then, so that nobody else can have the claim's name.
+    /// Stops resending for a claim that leaves. Returns whether it was tracked: an update may then
+    /// be in flight, so its ID must not be reused.
     pub(crate) fn forget(&self, claim: &Claim) -> bool {
         let mut words = self.lock();
         let count = words.len();
@@ -44,7 +46,7 @@ impl Words {
         self.lock().is_empty()
     }
 
-    /// Says all of it again.
+    /// Resends all tracked payloads.
     pub(crate) async fn repeat(self: Arc<Self>, engine: Arc<dyn Engine>) {
         let words = self.lock().clone();
         for mut word in words {
@@ -58,9 +60,10 @@ impl Words {
         }
     }
 
-    /// What has to be said again, after a word was repeated: a newer one, whose place it may have
-    /// taken. It `was_there`, or was not; where there is no answer, the next renewal comes soon
-    /// enough.
+    /// Handles the result of a resend. Returns a newer update that the resend may have overwritten.
+    ///
+    /// `was_there` says whether the claim still existed. It is `None` after an error, which the
+    /// next renewal retries.
     fn after(&self, word: &Word, was_there: Option<bool>) -> Option<Word> {
         let mut words = self.lock();
         let position = words.iter().position(|it| it.claim.id == word.claim.id)?;
@@ -96,12 +99,12 @@ mod tests {
         words.note(&claim, b"old", true);
         let old = words.lock()[0].clone();
         words.note(&claim, b"new", false);
-        // The old one was on its way when the new one was said.
-        let newer = words.after(&old, Some(true)).expect("it has to be said again");
+        // The old update was in flight when the new one was sent.
+        let newer = words.after(&old, Some(true)).expect("the newer payload is resent");
         assert_eq!(newer.payload, b"new");
         assert!(words.after(&newer, Some(true)).is_none());
-        assert!(!words.is_empty(), "another may still arrive");
+        assert!(!words.is_empty(), "an earlier update may still arrive");
         assert!(words.after(&newer, Some(false)).is_none());
-        assert!(words.is_empty(), "the place is gone");
+        assert!(words.is_empty(), "the claim was removed");
     }
 }

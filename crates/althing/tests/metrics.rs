@@ -1,4 +1,4 @@
-//! What a program's recorder is told.
+//! Checks the metrics that the library records.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,7 +12,7 @@ use metrics::{
     SharedString, Unit,
 };
 
-/// How often each metric was told anything, by its name and labels.
+/// The number of recorded values per metric, by name and labels.
 #[derive(Clone, Debug, Default)]
 struct Counts(Arc<Mutex<BTreeMap<String, Arc<Count>>>>);
 
@@ -39,7 +39,7 @@ impl Counts {
     fn of(&self, key: &Key) -> Arc<Count> {
         let labels: Vec<&str> = key.labels().map(metrics::Label::value).collect();
         let name = format!("{} {}", key.name(), labels.join(" "));
-        self.0.lock().expect("no panic").entry(name).or_default().clone()
+        self.0.lock().expect("the mutex is not poisoned").entry(name).or_default().clone()
     }
 }
 
@@ -64,20 +64,20 @@ impl Recorder for Counts {
 #[tokio::test]
 async fn waits_and_holds_are_measured_by_kind_and_outcome() {
     let counts = Counts::default();
-    metrics::set_global_recorder(counts.clone()).expect("the only one");
+    metrics::set_global_recorder(counts.clone()).expect("no other recorder is installed");
     let althing = Althing::connect("mem:metrics").await.expect("memory");
     for _ in 0..2 {
-        let guard = althing.lock("job").acquire().await.expect("it is free");
-        assert!(althing.lock("job").try_acquire().await.expect("an answer").is_none());
-        guard.release().await.expect("it was held");
+        let guard = althing.lock("job").acquire().await.expect("the lock is free");
+        assert!(althing.lock("job").try_acquire().await.expect("a response").is_none());
+        guard.release().await.expect("the lock was held");
     }
-    drop(althing.group("workers").join("ann").await.expect("everybody may"));
-    // Nobody has noticed the end of the lease before the lock is given back.
-    let guard = althing.lock("job").acquire().await.expect("it is free");
+    drop(althing.group("workers").join("ann").await.expect("joining never blocks"));
+    // The lease is revoked, and only the release notices the loss.
+    let guard = althing.lock("job").acquire().await.expect("the lock is free");
     let lease = Lease { id: guard.lease().into(), ttl: Duration::ZERO };
     althing.engine().revoke(&lease).await.expect("memory");
     assert!(guard.release().await.is_err_and(|error| error.is_lost()));
-    let counts = counts.0.lock().expect("no panic");
+    let counts = counts.0.lock().expect("the mutex is not poisoned");
     let told: Vec<(&str, u64)> =
         counts.iter().map(|(name, count)| (&**name, count.0.load(Ordering::Relaxed))).collect();
     assert_eq!(

@@ -1,4 +1,4 @@
-//! An account in a file, which remembers the greatest token beside the balance.
+//! An account in a file that stores the highest fencing token next to the balance.
 
 use std::fs;
 use std::path::PathBuf;
@@ -16,7 +16,7 @@ impl File {
         Self { path: path.into() }
     }
 
-    /// The balance, and the greatest token that has written one.
+    /// Returns the balance and the highest token that has written it.
     fn read(&self) -> Result<(i64, u64)> {
         let Ok(text) = fs::read_to_string(&self.path) else { return Ok((0, 0)) };
         let (balance, token) = text.split_once(' ').ok_or("the account file is malformed")?;
@@ -30,7 +30,7 @@ impl Account for File {
     }
 
     async fn set(&mut self, balance: i64, token: Option<Token>) -> Result<bool> {
-        // The comparison and the write must be one step: a lock of the file system makes them one.
+        // The file lock makes the comparison and the write atomic.
         let alone = fs::File::create(self.path.with_extension("lock"))?;
         alone.lock()?;
         let greatest = self.read()?.1;

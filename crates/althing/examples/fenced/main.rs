@@ -1,9 +1,9 @@
-//! What a fencing token is for.
+//! Shows how a fencing token prevents a lost update.
 //!
-//! Two tellers add 100 to one account, each under the same lock. The first one reads the balance
-//! and is stopped for longer than its lease, as a garbage collector, a hypervisor or a laptop's lid
-//! can do to any process. The second one gets the lock, as it should, and pays in. Then the first
-//! one goes on where it was: between its last check and its write.
+//! Two tellers each add 100 to an account under the same lock. The first reads the balance and is
+//! then paused for longer than its lease, as by garbage collection or a suspended machine. The
+//! second acquires the lock and deposits. The first then resumes between its last lock check and
+//! its write.
 //!
 //! ```sh
 //! cargo run -p althing --features sqlite --example fenced
@@ -12,8 +12,8 @@
 //! cargo run -p althing --features sqlite,postgres --example fenced -- postgres://localhost/app
 //! ```
 //!
-//! The lock is kept in a file here; it could be on any engine. What matters is where the account
-//! is: the store that compares tokens refuses the late write, and the one that does not loses 100.
+//! The lock is in SQLite here, but any engine works. The outcome depends on the account's store: if
+//! it compares tokens it rejects the late write, and otherwise it loses 100.
 
 mod file;
 mod objects;
@@ -32,12 +32,11 @@ use althing::{Althing, Guard, Token};
 
 type Result<T> = std::result::Result<T, Box<dyn Error>>;
 
-/// Where the account is.
+/// A store that holds the account.
 trait Account {
     fn balance(&mut self) -> impl Future<Output = Result<i64>>;
 
-    /// Writes a balance. With a token it is refused, and `false`, where a greater one was there
-    /// before.
+    /// Writes a balance. Returns `false` if `token` is lower than a token of an earlier write.
     fn set(&mut self, balance: i64, token: Option<Token>) -> impl Future<Output = Result<bool>>;
 }
 
@@ -52,7 +51,7 @@ async fn main() -> Result<()> {
     }
 }
 
-/// The whole story, first without tokens and then with them.
+/// Runs the scenario, first without tokens and then with them.
 async fn tell(store: &str) -> Result<()> {
     let folder = std::env::temp_dir().join(format!("althing-fenced-{}", std::process::id()));
     std::fs::create_dir_all(&folder)?;
@@ -75,7 +74,7 @@ async fn tell_both(folder: &Path, store: &str) -> Result<()> {
     Ok(())
 }
 
-/// Lets both tellers pay in; the balance after that.
+/// Makes both deposits and returns the final balance.
 async fn two_deposits(locks: &str, store: &str, is_fenced: bool) -> Result<i64> {
     with(store, Deposit::Open).await?;
     let mut first = Command::new(std::env::current_exe()?)
@@ -97,14 +96,14 @@ async fn two_deposits(locks: &str, store: &str, is_fenced: bool) -> Result<i64> 
     println!("second teller: {said}");
     guard.release().await?;
 
-    // The first one goes on.
+    // Resume the first teller.
     drop(first.stdin.take());
     println!("first teller:  {}", lines.next().ok_or("the first teller exited before writing")??);
     first.wait()?;
     Ok(with(store, Deposit::Look).await?.parse()?)
 }
 
-/// The first teller, in a process of its own.
+/// Runs the first teller, in a child process.
 async fn teller(locks: &str, store: &str, is_fenced: bool) -> Result<()> {
     let althing = Althing::connect(locks).await?;
     let wish = althing.lock("account").acquire().lease(Duration::from_secs(2));
@@ -113,7 +112,7 @@ async fn teller(locks: &str, store: &str, is_fenced: bool) -> Result<()> {
     Ok(())
 }
 
-/// What somebody wants of the account.
+/// An operation on the account.
 enum Deposit<'a> {
     Open,
     PayIn { guard: &'a Guard, is_fenced: bool },
@@ -121,7 +120,7 @@ enum Deposit<'a> {
     Look,
 }
 
-/// Does it, on the account that `store` names.
+/// Runs the operation on the account in `store`.
 async fn with(store: &str, deposit: Deposit<'_>) -> Result<String> {
     match store.split_once(':') {
         Some(("file", path)) => deposit.on(&mut file::File::new(path)).await,
@@ -149,7 +148,7 @@ impl Deposit<'_> {
         guard.check()?;
         if is_late {
             println!("has the lock (token {}), reads {balance}, and is stopped", guard.token());
-            // Nothing of this process runs until somebody closes its input: no renewal, no check.
+            // Blocks the only thread until the parent closes stdin, so the lease is not renewed.
             std::io::stdin().lines().next();
         }
         let token = is_fenced.then(|| guard.token());

@@ -1,8 +1,8 @@
-//! An account in an object store, as S3 is one: an object has an ETag that changes with it, and a
-//! write can demand one (`If-Match`). That is enough for a fence: the greatest token is kept in the
-//! object, and what was read is what is written over, or nothing.
+//! An account in an S3-like object store. Each version of an object has an ETag, and a write can
+//! require one (`If-Match`). That is enough for fencing: the object stores the highest token, and a
+//! write succeeds only on the version that was read.
 //!
-//! The store here is a folder that keeps the same two promises.
+//! A folder stands in for the object store.
 
 use std::fs;
 use std::path::PathBuf;
@@ -16,18 +16,18 @@ struct Bucket {
     folder: PathBuf,
 }
 
-/// What an object is called while it has this content.
+/// The version of an object.
 type ETag = u64;
 
 impl Bucket {
-    /// An object and its ETag; nothing where there is none.
+    /// Returns an object and its ETag; an empty body and 0 if it does not exist.
     fn get(&self, name: &str) -> Result<(String, ETag)> {
         let text = fs::read_to_string(self.folder.join(name)).unwrap_or_default();
         let (etag, body) = text.split_once('\n').unwrap_or(("0", ""));
         Ok((body.to_owned(), etag.parse()?))
     }
 
-    /// Writes an object if it still has this ETag; `false` is what S3 calls 412 Precondition
+    /// Writes an object if it still has this ETag. `false` corresponds to S3's 412 Precondition
     /// Failed.
     fn put_if_match(&self, name: &str, etag: ETag, body: &str) -> Result<bool> {
         let alone = fs::File::create(self.folder.join("lock"))?;
@@ -52,7 +52,7 @@ impl Objects {
         Ok(Self { bucket: Bucket { folder: folder.into() } })
     }
 
-    /// The balance, the greatest token that has written one, and the ETag of both.
+    /// Returns the balance, the highest token that has written it, and the object's ETag.
     fn read(&self) -> Result<(i64, u64, ETag)> {
         let (body, etag) = self.bucket.get("account")?;
         let (balance, token) = body.split_once(' ').unwrap_or(("0", "0"));

@@ -1,5 +1,4 @@
-//! An account in PostgreSQL: the table has a column for the greatest token, and the write asks for
-//! it.
+//! An account in PostgreSQL. A column stores the highest fencing token, and each update checks it.
 
 use althing::Token;
 use tokio_postgres::{Client, NoTls};

@@ -1,5 +1,5 @@
-//! An account in Redis: a hash with the balance and the greatest token. A script compares and
-//! writes in one step.
+//! An account in a Redis hash with the balance and the highest fencing token. A script compares and
+//! writes atomically.
 
 use althing::Token;
 use redis::Script;

@@ -1,37 +1,40 @@
+//! The admission rule: which earlier members block a claim.
+
 use std::num::NonZeroU32;
 
 use super::line::Token;
 
-/// Whom a claim waits for: the rule of every primitive, and the only place that has it.
+/// The access mode of a claim, which determines the earlier members that block it. All primitives
+/// use this one rule.
 ///
-/// A claim is admitted once fewer than [`Access::permits`] of the places before it stand in its
-/// way. Until then it waits for one of the *nearest* that many to go. That is enough, for while all
-/// of them are there it cannot be admitted; and it wakes few: one for each release of a lock, and
-/// as many as a semaphore has permits.
+/// A claim is admitted once fewer than [`Access::permits`] earlier members block it. Until then it
+/// watches only that many blockers, the *nearest* ones, because it cannot be admitted while all of
+/// them remain. A release therefore wakes one waiter of a lock, and as many waiters of a semaphore
+/// as it has permits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Access {
-    /// Waits for everybody before it: a lock, a writer, a leader.
+    /// Blocked by every earlier member: a lock holder, writer or leader.
     Exclusive,
-    /// Waits for those before it that are not shared: a reader.
+    /// Blocked by earlier members that are not shared: a reader.
     Shared,
-    /// Waits until fewer than this many are before it: one of a semaphore's permits.
+    /// Admitted once fewer than this number of members are ahead: a semaphore permit.
     Permit(NonZeroU32),
-    /// Waits for nobody: a member of a group.
+    /// Never blocked: a group member or a party at a barrier.
     Open,
 }
 
 impl Access {
-    /// Whether the place lets others that are shared hold at the same time.
+    /// Returns whether this is a reader's access.
     pub const fn is_shared(self) -> bool {
         matches!(self, Self::Shared)
     }
 
-    /// Whether who holds so may also do what `wanted` allows.
+    /// Returns whether holding this access also grants `wanted`.
     pub(crate) fn covers(self, wanted: Self) -> bool {
         self == wanted || self == Self::Exclusive && wanted == Self::Shared
     }
 
-    /// How many places in its way are too many; `None` where nobody is in its way.
+    /// Returns the number of blockers at which a claim must wait, or `None` if it never waits.
     pub const fn permits(self) -> Option<NonZeroU32> {
         match self {
             Self::Exclusive | Self::Shared => Some(NonZeroU32::MIN),
@@ -40,8 +43,8 @@ impl Access {
         }
     }
 
-    /// The places that a claim has to wait for, out of all `before` it, the nearest first, each
-    /// with whether it is shared.
+    /// Selects the nearest members that block a claim. `before` lists all earlier members, nearest
+    /// first, as `(token, is_shared)`.
     pub fn ahead(self, before: impl IntoIterator<Item = (Token, bool)>) -> Vec<Token> {
         let Some(permits) = self.permits() else { return Vec::new() };
         let in_the_way = before.into_iter().filter(|(_, shared)| !(self.is_shared() && *shared));
@@ -49,21 +52,20 @@ impl Access {
     }
 }
 
-/// Where a claim stands in its line.
+/// The position of a claim in its wait queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QueuePosition {
-    /// The number of its place.
+    /// The claim's fencing token.
     pub token: Token,
-    /// The nearest places before it that stand in its way, as [`Access::ahead`] gives them: never
-    /// more than it has permits.
+    /// The nearest blocking members, as selected by [`Access::ahead`]; at most one per permit.
     ///
-    /// Where a server lines claims up by itself, and tells nobody who is before whom, this is the
-    /// place in which the claim waits: it has another one when it is its turn.
+    /// If the server queues claims itself and does not reveal their order, this is the waiting
+    /// claim's own provisional token. The claim gets another token on admission.
     pub ahead: Vec<Token>,
 }
 
 impl QueuePosition {
-    /// Whether the claim holds what it wants.
+    /// Returns whether a claim with this access holds the resource.
     pub fn is_admitted(&self, access: Access) -> bool {
         access.permits().is_none_or(|permits| self.ahead.len() < permits.get() as usize)
     }
@@ -77,7 +79,7 @@ mod tests {
         Token::new(number).expect("not zero")
     }
 
-    /// Who holds, when the line is made of these, each with the number of its place.
+    /// Returns the 1-based positions of the holders in a queue with these access modes.
     fn holders(line: &[Access]) -> Vec<u64> {
         let numbered: Vec<(u64, Access)> = (1..).zip(line.iter().copied()).collect();
         let is_holder = |(number, access): &(u64, Access)| {

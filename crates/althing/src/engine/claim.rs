@@ -1,3 +1,5 @@
+//! Leases and claims.
+
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,55 +10,55 @@ use super::line::Resource;
 /// A lease that an engine has granted.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Lease {
-    /// What the engine calls it.
+    /// The engine's ID for the lease.
     pub id: Arc<str>,
-    /// How long it lasts without being renewed.
+    /// Time until the lease expires if it is not renewed.
     pub ttl: Duration,
 }
 
-/// Somebody wants a place in a line.
+/// A request to join the wait queue of a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Claim {
-    /// Which line.
+    /// The resource to acquire.
     pub line: Resource,
-    /// Which claim.
+    /// The ID that makes requests for this claim idempotent.
     pub id: ClaimId,
-    /// What its place hangs on.
+    /// The lease whose expiry removes the claim.
     pub lease: Lease,
-    /// Whom it waits for.
+    /// The access mode, which determines the members that block the claim.
     pub access: Access,
-    /// Whether it stays in the line if it has to wait.
+    /// Whether the claim stays in the queue if it is not admitted immediately.
     pub waits: bool,
-    /// What its place says.
+    /// The initial payload that other clients see.
     pub payload: Arc<[u8]>,
 }
 
-/// The name of a claim, drawn by whoever makes it: so a request of which nobody knows whether it
-/// arrived can be made again, and a place given up of which nobody knows whether it exists. Where
-/// the engine [remembers names](super::WaitQueues::remembers_names), a claim may have that of one
-/// on the same lease that has ended, if no request about it can arrive any more.
+/// A client-generated claim ID. It lets the client repeat a request whose outcome is unknown, and
+/// remove a claim that may or may not exist.
+///
+/// If the engine [remembers IDs](super::WaitQueues::remembers_names), a claim may reuse the ID of a
+/// finished claim on the same lease, once no request for that claim can still arrive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClaimId(u128);
 
 impl ClaimId {
-    /// The claim of this number.
+    /// Creates an ID from its numeric value.
     pub const fn new(number: u128) -> Self {
         Self(number)
     }
 
-    /// One that nobody else has.
+    /// Returns a random ID.
     pub(crate) fn random() -> Self {
         Self(rand::random())
     }
 
-    /// The one after this. Whoever has drawn one has those after it to themselves as well: two who
-    /// draw are too far apart to meet.
+    /// Returns the following ID. Sequences from random 128-bit starts are too far apart to overlap.
     pub(crate) const fn next(self) -> Self {
         Self(self.0.wrapping_add(1))
     }
 }
 
-/// 32 hexadecimal digits.
+/// Formats the ID as 32 hexadecimal digits.
 impl fmt::Display for ClaimId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:032x}", self.0)

@@ -1,45 +1,47 @@
+//! Key-value entries and conditional writes.
+
 use std::time::Duration;
 
-/// What a key holds.
+/// A key with its value and revision.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// The key.
+    /// The key: 1 to 512 bytes without control characters.
     pub key: String,
-    /// Its value.
+    /// The stored bytes.
     pub value: Vec<u8>,
-    /// Greater after every write of this key, also where it was deleted in between.
+    /// Increases with every write of this key, even across a deletion.
     pub revision: u64,
 }
 
-/// A change that is wanted of one key.
+/// A put or delete of one key, with an optional condition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Write {
-    /// The key.
+    /// The key: 1 to 512 bytes without control characters.
     pub key: String,
-    /// The value; `None` deletes.
+    /// The new value; `None` deletes the key.
     pub value: Option<Vec<u8>>,
-    /// What must be so, or else nothing is written.
+    /// The precondition. If it fails, nothing is written.
     pub condition: Condition,
-    /// How long the entry lasts; for ever where there is none.
+    /// Time until the entry expires; `None` if it never does.
     pub ttl: Option<Duration>,
 }
 
-/// What a write asks of the entry that is there.
+/// The precondition of a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Condition {
-    /// Nothing.
+    /// The write is unconditional.
     Any,
-    /// There is none.
+    /// The key must not exist.
     Absent,
-    /// It has this revision, which is never 0.
+    /// The entry must have this revision, which is never 0.
     Revision(u64),
 }
 
-/// What became of a write.
+/// The outcome of a conditional write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Written {
-    /// The entry has this revision now; after a deletion, a number that nothing depends on.
+    /// The write succeeded with this new revision. After a deletion the number is meaningless.
     Done(u64),
-    /// The condition does not hold. Nothing was written.
+    /// The condition failed. Nothing was written.
     Refused,
 }

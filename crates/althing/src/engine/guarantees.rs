@@ -1,79 +1,82 @@
+//! The guarantees that an engine reports about itself.
+
 use std::time::Duration;
 
 use super::line::Kind;
 
-/// What an engine promises, as data: for programs that choose, and for people who are asked what
-/// happens if.
+/// The scope, durability and limits of an engine, as found when connecting.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Guarantees {
-    /// What it is, as in `Redis 7.0.15 at localhost:6379`, without a password.
+    /// A description without a password, such as `Redis 7.0.15 at localhost:6379`.
     pub engine: String,
-    /// Between whom it coordinates.
+    /// The scope within which clients coordinate.
     pub reach: Reach,
-    /// What a lock that is held survives, and the order of tokens with it.
+    /// The failures that held locks and the order of fencing tokens survive.
     pub durability: Durability,
-    /// Whether claims are admitted in the order in which they came.
+    /// Whether claims are admitted in arrival order.
     pub is_fair: bool,
-    /// How a waiting claim learns that its turn has come.
+    /// Whether waiters are notified or poll.
     pub wakes: Wakes,
-    /// The shortest and the longest lease.
+    /// The minimum and maximum lease duration.
     pub lease: (Duration, Duration),
-    /// Whether an entry can end by itself.
+    /// Whether keys can have a TTL.
     pub has_expiring_entries: bool,
-    /// Whether a lock ends with the connection that it was taken through, and not with its lease
-    /// alone. Then a connection that breaks frees it at once, and its holder learns of that a
-    /// moment later; others cannot be kept away after a death; which lines there are cannot be
-    /// seen; and of those who wait for a lock in another process, only the first can.
+    /// Whether a lock is released when its connection closes, as well as when its lease expires.
+    ///
+    /// If so, a broken connection frees the lock immediately, and the holder learns of it shortly
+    /// after. Lock delays and listing resources are unsupported. Of the waiters in another process,
+    /// only the first is visible.
     pub ends_with_connection: bool,
-    /// Kinds of line that it cannot keep right, each with the reason. They are refused.
+    /// The resource kinds that the engine does not support, each with the reason.
     pub refused: Vec<(Kind, &'static str)>,
-    /// What was found on the server that takes something away from the above.
+    /// Server settings that weaken these guarantees.
     pub weaknesses: Vec<Weakness>,
 }
 
-/// Between whom an engine coordinates.
+/// The scope within which an engine coordinates clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Reach {
     /// Tasks of one process.
     Process,
     /// Processes of one machine.
     Machine,
-    /// Whoever reaches the server.
+    /// All clients that can reach the server.
     Network,
 }
 
-/// What the state of an engine survives.
+/// The failures that an engine's state survives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Durability {
-    /// Nothing: it ends with the process.
+    /// None: the state is lost when the engine's process exits.
     Process,
-    /// A restart of the server, if its disk is whole.
+    /// A server restart with an intact disk.
     Restart,
-    /// The loss of a minority of its servers, disks included.
+    /// The loss of a minority of the servers, including their disks.
     Minority,
 }
 
-/// How a waiting claim learns that its turn has come.
+/// How a waiter learns that it may be admitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Wakes {
-    /// It is told.
+    /// The engine notifies the waiter.
     Told,
-    /// It asks again, this often.
+    /// The waiter polls, at intervals up to this duration.
     Asks(Duration),
 }
 
-/// Something about a server that breaks a promise.
+/// A server setting that weakens a guarantee.
 ///
-/// A grave one is refused when the engine is opened, unless the URL names it: `?accept=eviction`.
-/// Any other is a warning in the log.
+/// A serious weakness makes connecting fail, unless the URL accepts it, as in `?accept=eviction`. A
+/// minor weakness is logged as a warning.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Weakness {
-    /// The word by which it is accepted.
+    /// The value of the URL option `accept` that accepts this weakness.
     pub word: &'static str,
-    /// What was found, and what can happen because of it: one sentence.
+    /// The setting and its risk, in one sentence.
     pub found: String,
-    /// What to change on the server: one sentence.
+    /// How to fix the server, in one sentence.
     pub remedy: String,
-    /// Whether two can hold one lock, or tokens go back, without a server being lost.
+    /// Whether the weakness is serious: two clients can hold one lock, or tokens can go backwards,
+    /// without the loss of a server.
     pub is_grave: bool,
 }

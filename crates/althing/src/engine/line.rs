@@ -1,3 +1,5 @@
+//! Resources, their members and fencing tokens.
+
 use std::fmt;
 use std::num::NonZeroU64;
 use std::str::FromStr;
@@ -6,21 +8,22 @@ use std::time::Duration;
 
 use crate::{Error, ErrorKind};
 
-/// The number of a place in a line, and the fencing token of what it gets.
+/// A fencing token, which also orders the members of a wait queue.
 ///
-/// It is greater than that of every place which the same line ever had. Send it along with whatever
-/// is done under a lock, and let the receiver refuse what carries a smaller one than it has seen:
-/// that holds also where a holder was stopped for longer than its lease and does not know it yet.
+/// It is greater than the token of every earlier member of the same resource. Send it with every
+/// write made under a lock, and let the receiver reject a token lower than one it has seen. That
+/// stays safe even if a holder was paused beyond its lease and has not noticed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Token(NonZeroU64);
 
 impl Token {
-    /// The token of this number, from 1 to 2^63 - 1, so that it fits every database's integers.
+    /// Returns `None` unless `number` is between 1 and 2^63 - 1, a range that every database can
+    /// store.
     pub fn new(number: u64) -> Option<Self> {
         NonZeroU64::new(number).filter(|number| i64::try_from(number.get()).is_ok()).map(Self)
     }
 
-    /// The number.
+    /// Returns the token as an integer, from 1 to 2^63 - 1.
     pub const fn number(self) -> u64 {
         self.0.get()
     }
@@ -32,25 +35,25 @@ impl fmt::Display for Token {
     }
 }
 
-/// What a line is for. Lines of different kinds never meet, also under one name.
+/// The kind of a resource. Each kind has a separate namespace.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Kind {
-    /// One holder at a time.
+    /// A lock with one holder at a time.
     Lock,
-    /// One writer, or any number of readers.
+    /// A lock with one writer or any number of readers.
     ReadWriteLock,
-    /// A number of holders at a time.
+    /// A semaphore with a fixed number of permits.
     Semaphore,
-    /// One leader, who says something.
+    /// A leader election.
     Election,
-    /// All who are there.
+    /// A membership group.
     Group,
-    /// All who have come.
+    /// A barrier for a fixed number of parties.
     Barrier,
 }
 
 impl Kind {
-    /// All of them.
+    /// All kinds, in sort order.
     pub const ALL: [Self; 6] = [
         Self::Lock,
         Self::ReadWriteLock,
@@ -60,7 +63,7 @@ impl Kind {
         Self::Barrier,
     ];
 
-    /// The word for it in keys, tables and messages.
+    /// Returns the name used in keys, tables and messages, such as `rwlock`.
     pub const fn word(self) -> &'static str {
         match self {
             Self::Lock => "lock",
@@ -82,14 +85,14 @@ impl fmt::Display for Kind {
 impl FromStr for Kind {
     type Err = Error;
 
-    /// Reads a word that [`Kind::word`] gives.
+    /// Parses a name returned by [`Kind::word`].
     fn from_str(word: &str) -> Result<Self, Error> {
         let found = Self::ALL.into_iter().find(|kind| kind.word() == word);
         found.ok_or_else(|| Error::new(ErrorKind::Input, format!("unknown resource kind `{word}`")))
     }
 }
 
-/// Which line: what it is for, and its name.
+/// The kind and name of a lock, election or other primitive. Each resource has one wait queue.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Resource {
     kind: Kind,
@@ -97,11 +100,10 @@ pub struct Resource {
 }
 
 impl Resource {
-    /// The longest name, in bytes: what every engine can keep in an index.
+    /// Maximum name length in bytes, chosen so that every engine can index it.
     pub const NAME_BYTES_MAX: usize = 512;
 
-    /// The line of this kind and name. Names are compared byte by byte: case counts, and so does
-    /// everything else.
+    /// Validates a resource name. Names are compared byte by byte, so they are case-sensitive.
     ///
     /// # Errors
     /// The name is empty, too long, or has a control character.
@@ -110,23 +112,23 @@ impl Resource {
         Ok(Self { kind, name: name.into() })
     }
 
-    /// What it is for.
+    /// Returns the kind of primitive.
     pub const fn kind(&self) -> Kind {
         self.kind
     }
 
-    /// Its name.
+    /// Returns the name, without the kind.
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The error of who does not want to wait.
+    /// Returns the error for a request that does not wait for the holder.
     pub(crate) fn busy(&self) -> Error {
         Error::new(ErrorKind::Busy, format!("{self} is held by another client"))
     }
 }
 
-/// What is held of it, as a sentence begins with it.
+/// Formats the resource as the subject of a message, such as "the lock `job`".
 impl fmt::Display for Resource {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let what = match self.kind {
@@ -141,7 +143,7 @@ impl fmt::Display for Resource {
     }
 }
 
-/// Whether `name` can be the name of a line or a key.
+/// Validates the name of a resource or key. `what` names it in the error.
 pub(crate) fn check_name(what: &str, name: &str) -> Result<(), Error> {
     let wrong = |why: String| {
         let hint = "use 1 to 512 bytes of UTF-8 without control characters";
@@ -159,22 +161,22 @@ pub(crate) fn check_name(what: &str, name: &str) -> Result<(), Error> {
     Ok(())
 }
 
-/// Somebody's place in a line.
+/// A holder or waiter in the wait queue of a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
-    /// Its number. Where a server lines claims up by itself, a place that waits has one above all
-    /// tokens, and gets another when it is its turn.
+    /// The fencing token. If the server queues claims itself, a waiter has a provisional token
+    /// above all real ones and gets another on admission.
     pub token: Token,
-    /// Whether it lets others that are shared hold at the same time.
+    /// Whether the member is a reader.
     pub is_shared: bool,
-    /// What its owner says: who they are, where they can be found, or anything.
+    /// Data published by the member, such as its name or address.
     pub payload: Vec<u8>,
-    /// How long it has been there, where the engine knows.
+    /// Time since the member joined the queue, if the engine records it.
     pub age: Option<Duration>,
 }
 
 impl Member {
-    /// Whether a line is as it was known: the same places, which say the same.
+    /// Returns whether both lists have the same tokens and payloads, in the same order.
     pub fn are_as_known(now: &[Self], known: &[Self]) -> bool {
         let is_same = |(a, b): (&Self, &Self)| a.token == b.token && a.payload == b.payload;
         now.len() == known.len() && now.iter().zip(known).all(is_same)
@@ -207,7 +209,7 @@ mod tests {
     #[test]
     fn every_kind_is_read_back_from_its_word() {
         for kind in Kind::ALL {
-            assert_eq!(kind.word().parse::<Kind>().expect("its own word"), kind);
+            assert_eq!(kind.word().parse::<Kind>().expect("a valid kind"), kind);
         }
         assert!("Lock".parse::<Kind>().is_err());
     }

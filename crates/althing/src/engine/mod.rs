@@ -1,19 +1,18 @@
-//! What an engine does, so that every primitive works on it.
+//! The interface that an engine implements to support every primitive.
 //!
-//! An engine keeps **lines**. Whoever wants something takes the last **place** in its line. The
-//! place gets a number, the [`Token`]: greater than that of every place that the line ever had. A
-//! place hangs on a **lease**, and goes when its owner leaves or the lease ends, which it does by
-//! itself unless it is renewed.
+//! An engine keeps a **wait queue** for each [`Resource`]. A [`Claim`] joins the end of the queue
+//! as a [`Member`] and gets a [`Token`] greater than that of every earlier member. Each member is
+//! attached to a [`Lease`]. It is removed when it leaves, or when the lease expires without
+//! renewal.
 //!
-//! That is all. Who has nobody before them holds the lock; who has fewer than three, one of three
-//! permits; the first in the line leads, the whole line is the group. [`Access`] is the one place
-//! that says who waits for whom, and a place's token is the fencing token of whatever it gets.
+//! All primitives follow from that. The first member holds the lock or leads the election, the
+//! first three hold a semaphore with three permits, and all members form a group. [`Access`] alone
+//! decides which members block a claim. A member's token is its fencing token.
 //!
-//! Beside the lines an engine keeps [`Entries`]: keys with a value and a revision.
+//! An engine also stores [`Entries`]: keys with a value and a revision.
 //!
-//! An engine answers what it is asked, and remembers nothing of its own about who holds what. It
-//! need not retry, keep leases alive or clean up after a caller that went away: that is done once,
-//! for all of them, by the crate.
+//! An engine only answers requests and does not track which claims are admitted. The crate retries
+//! requests, renews leases and cleans up after cancelled callers, for all engines.
 
 mod access;
 mod claim;
@@ -52,114 +51,114 @@ pub type Place = Member;
 #[deprecated(since = "0.1.0", note = "use `QueuePosition`")]
 pub type Standing = QueuePosition;
 
-/// A server, a file or a piece of memory that keeps lines and entries.
+/// A backend that stores wait queues and key-value entries: a server, a file or memory.
 ///
-/// `althing-conformance` is the suite that says whether one does it right.
+/// The `althing-conformance` suite tests an implementation.
 pub trait Engine: WaitQueues + Entries + fmt::Debug + Send + Sync + 'static {
-    /// What it promises, with what was found out about the server when it was opened.
+    /// Returns the engine's guarantees, including the weaknesses found when connecting.
     fn guarantees(&self) -> &Guarantees;
 
-    /// How often a connection to the server has broken. The next one may lead to another server,
-    /// which took over and has not heard of the last that was done.
+    /// Returns how often a connection has broken. After a break, the engine may reach a failover
+    /// server that lacks the latest writes.
     fn breaks(&self) -> u64 {
         0
     }
 
-    /// Waits until what the engine runs in this very process has stopped, which it does once nobody
-    /// has the engine any more; a few seconds at most.
+    /// Waits, at most a few seconds, until the engine's in-process server has stopped. That server
+    /// stops when the last reference to the engine is dropped.
     fn stopped(&self) -> BoxFuture<'static, ()> {
         Box::pin(std::future::ready(()))
     }
 }
 
-/// The lines, and the leases that places hang on.
+/// Leases and the wait queues of resources.
 ///
-/// Each call is one question and one answer. Where there is none in a reasonable time the call
-/// fails with [`ErrorKind::Unknown`](crate::ErrorKind::Unknown); it never waits for ever, but for
-/// the two that say so. A call may be dropped at any moment, and made again.
+/// Each call is one request and one response. It fails with
+/// [`ErrorKind::Unknown`](crate::ErrorKind::Unknown) if no response arrives in reasonable time.
+/// Only [`gone`](Self::gone) and [`changed`](Self::changed) may wait indefinitely. Any call may be
+/// cancelled at any point and repeated.
 #[async_trait]
 pub trait WaitQueues: Send + Sync {
-    /// Begins a lease. Its length is `ttl`, or what the engine makes of that, which the answer
-    /// says.
+    /// Grants a lease. The engine may adjust `ttl`; the result has the actual duration.
     async fn grant(&self, ttl: Duration) -> Result<Lease, Error>;
 
-    /// Gives a lease its whole length again, counted from no earlier than this call. `false` where
-    /// it has ended, which is for ever.
+    /// Restarts the lease's TTL, from no earlier than this call. Returns `false` if the lease has
+    /// expired or was revoked, which is final.
     async fn renew(&self, lease: &Lease) -> Result<bool, Error>;
 
-    /// Ends a lease, and with it all its places. One that has ended already is no error.
+    /// Revokes a lease and removes its members. Succeeds if the lease no longer exists.
     async fn revoke(&self, lease: &Lease) -> Result<(), Error>;
 
-    /// Takes the last place in the claim's line, if it has none yet: made twice, the call gives the
-    /// same place. `None` where the claim would have to wait and does not want to; it has no place
-    /// then.
+    /// Appends the claim to its wait queue. A repeated call returns the same member. Returns
+    /// `None`, and leaves no member, if the claim is blocked and does not wait.
     ///
     /// # Errors
-    /// [`ErrorKind::Lost`](crate::ErrorKind::Lost) where the lease has ended.
+    /// [`ErrorKind::Lost`](crate::ErrorKind::Lost) if the lease no longer exists.
     async fn enter(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error>;
 
-    /// Where the claim stands; `None` where its place is gone.
+    /// Returns the claim's queue position, or `None` if it is not in the queue.
     async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error>;
 
-    /// Waits until one of these places is gone, however it went, and comes back soon after; at once
-    /// where one is gone already. It may come back without a reason, but not in a tight loop.
+    /// Waits until one of these members is removed, for any reason. Returns immediately if one is
+    /// already missing. May return spuriously, but not in a tight loop.
     async fn gone(&self, line: &Resource, places: &[Token]) -> Result<(), Error>;
 
-    /// Whether a place in this line ends with the connection that it was taken on. No other server
-    /// knows of it then, and [`is_gone`](Self::is_gone) tells when it has ended.
+    /// Returns whether members of this resource are removed when their connection closes. If so, no
+    /// other server knows them, and [`is_gone`](Self::is_gone) reports their removal.
     fn ends_with_connection(&self, _line: &Resource) -> bool {
         false
     }
 
-    /// Whether a place that the claim had is known to be gone, without a question to the server.
+    /// Returns whether the claim is known to be removed, without a request to the server.
     fn is_gone(&self, _claim: &Claim) -> bool {
         false
     }
 
-    /// Gives the claim's place up; `false` where it had none.
+    /// Removes the claim from its queue. Returns `false` if it was not there.
     async fn leave(&self, claim: &Claim) -> Result<bool, Error>;
 
-    /// Whether the server remembers every name that a claim ever had, and is slower for it. Claims
-    /// then get the names of those that have ended.
+    /// Returns whether the server retains every claim ID and slows down as they accumulate. If so,
+    /// new claims reuse the IDs of finished ones.
     fn remembers_names(&self) -> bool {
         false
     }
 
-    /// Changes what the claim's place says; `false` where it has none.
+    /// Replaces the claim's payload. Returns `false` if the claim is not in the queue.
     async fn say(&self, claim: &Claim, payload: &[u8]) -> Result<bool, Error>;
 
-    /// What a claim's place is called on the engine itself, for whoever wants to look at it there
-    /// or to write on the condition that it exists; `None` where it has no such name. Where the
-    /// engine [remembers names](Self::remembers_names), a later place may be called the same, and
-    /// the condition has to be that it is still the one with this token.
+    /// Returns the claim's key or node path on the server, if it has one, for inspection or
+    /// conditional writes.
+    ///
+    /// If the engine [remembers IDs](Self::remembers_names), a later member may have the same key,
+    /// so a condition must also compare the token.
     fn key(&self, _claim: &Claim) -> Option<String> {
         None
     }
 
-    /// Every place of a line, the first one first.
+    /// Returns all members of a resource, in queue order.
     async fn places(&self, line: &Resource) -> Result<Vec<Member>, Error>;
 
-    /// Waits until a line is not as it was known, be it a place or what one says; otherwise as
+    /// Waits until the members or their payloads differ from `known`. May return spuriously, like
     /// [`WaitQueues::gone`].
     async fn changed(&self, line: &Resource, known: &[Member]) -> Result<(), Error>;
 
-    /// Every line that has a place, in order.
+    /// Returns all resources that have a member, sorted by kind and name.
     async fn lines(&self) -> Result<Vec<Resource>, Error>;
 }
 
-/// Keys with values.
+/// An engine's key-value store.
 #[async_trait]
 pub trait Entries: Send + Sync {
-    /// The entry of a key.
+    /// Returns the entry of `key`, or `None` if it does not exist.
     async fn read(&self, key: &str) -> Result<Option<Entry>, Error>;
 
-    /// The entries whose keys begin with `prefix`, in the order of the keys' bytes.
+    /// Returns the entries whose keys start with `prefix`, sorted by key bytes.
     async fn list(&self, prefix: &str) -> Result<Vec<Entry>, Error>;
 
     /// Writes or deletes an entry, if its condition holds.
     async fn write(&self, write: &Write) -> Result<Written, Error>;
 
-    /// Waits until the entries under `prefix` are not as they were known; otherwise as
+    /// Waits until the entries under `prefix` differ from `known`. May return spuriously, like
     /// [`WaitQueues::gone`].
     async fn altered(&self, prefix: &str, known: &[Entry]) -> Result<(), Error>;
 }

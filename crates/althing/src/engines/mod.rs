@@ -1,4 +1,4 @@
-//! The engines, each behind a feature of its own name but for memory, which is always there.
+//! The engine implementations. Each has a cargo feature, except the in-memory engine.
 
 #[cfg(feature = "embedded")]
 mod embedded;
@@ -27,7 +27,7 @@ mod runtime_probe;
 #[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
 #[cfg_attr(
     not(all(feature = "mysql", feature = "postgres", feature = "sqlite")),
-    allow(dead_code, unused_imports, reason = "each of them needs a part of it")
+    allow(dead_code, unused_imports, reason = "each SQL engine uses only a part of this module")
 )]
 pub(crate) mod sql;
 #[cfg(feature = "sqlite")]
@@ -41,7 +41,7 @@ use crate::engine::Engine;
 use crate::url::EngineUrl;
 use crate::{Error, ErrorKind};
 
-/// Opens the engine that a URL names.
+/// Connects to the engine that the URL's scheme selects.
 pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     match url.scheme() {
         "mem" => url.finish().map(|()| memory::open(url)),
@@ -63,7 +63,7 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
     }
 }
 
-/// Every scheme, and the feature that it needs.
+/// Every URL scheme with its cargo feature.
 const SCHEMES: [(&str, Option<&str>); 11] = [
     ("mem", None),
     ("althing", Some("embedded")),

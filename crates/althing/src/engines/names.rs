@@ -1,13 +1,15 @@
+//! A cache from fencing tokens to server-side key or node names.
+
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
 use crate::engine::Token;
 
-/// How many are remembered.
+/// Maximum number of cached names.
 const COUNT_MAX: usize = 4096;
 
-/// What the places that were seen last are called on the server, by their tokens. That spares a
-/// look at a whole line to whoever waits for one place in it, and may be forgotten at any time.
+/// The server-side names of recently seen members, by token. It lets a waiter watch one member
+/// without listing the queue. Entries may be evicted at any time.
 #[derive(Debug, Default)]
 pub(crate) struct MemberNames(Mutex<BTreeMap<Token, String>>);
 

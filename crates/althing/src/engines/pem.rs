@@ -1,5 +1,5 @@
-//! Reads the certificate and key files that a URL names. Errors never quote their contents, which
-//! the errors of PEM parsers do.
+//! Reads the certificate and key files that a URL names. Unlike the errors of PEM parsers, these
+//! errors never quote file contents.
 
 use crate::{Error, ErrorKind};
 

@@ -1,28 +1,31 @@
+//! Detects that the runtime driving a connection has shut down.
+
 use tokio::runtime::{self, Handle};
 use tokio::task::AbortHandle;
 
 use crate::shutdown::IS_COMPLETING;
 
-/// The runtime that a connection was opened on. It ends with that, and nobody is told: what is
-/// asked on it then has no answer.
+/// Detects the shutdown of the runtime that opened a connection. Such a connection reports no
+/// error; its requests just never complete.
 #[derive(Debug)]
 pub(crate) struct RuntimeProbe {
-    /// It does nothing for as long as it can.
+    /// An idle task that finishes only when the runtime cancels it.
     resident: AbortHandle,
     runtime: runtime::Id,
 }
 
 impl RuntimeProbe {
-    /// The runtime of the caller.
+    /// Creates a probe for the current runtime.
     ///
     /// # Panics
-    /// There is none.
+    /// If called outside a tokio runtime.
     pub(crate) fn here() -> Self {
         let resident = tokio::spawn(std::future::pending::<()>()).abort_handle();
         Self { resident, runtime: Handle::current().id() }
     }
 
-    /// Whether it has ended, or may be blocked in its shutdown until the caller returns.
+    /// Returns whether the runtime has shut down, or may be blocked in its shutdown until the
+    /// caller returns.
     pub(crate) fn is_gone(&self) -> bool {
         self.resident.is_finished() || IS_COMPLETING.get() && self.runtime != Handle::current().id()
     }

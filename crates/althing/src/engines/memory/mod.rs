@@ -1,6 +1,7 @@
-//! The engine `mem:`, for the tasks of one process: to begin with, and for tests.
+//! The `mem:` engine, which coordinates the tasks of one process. It suits tests and first steps.
 //!
-//! `mem:` and `mem:NAME` are one state each, shared by all who open them while any of them is open.
+//! `mem:` and each `mem:NAME` is a separate store. Connections to the same URL share the store,
+//! which is dropped with the last of them.
 
 mod state;
 
@@ -22,17 +23,17 @@ use crate::engine::{
 use crate::url::EngineUrl;
 use state::State;
 
-/// The states of this process that somebody has open.
+/// The open stores of this process, by name.
 static OPEN: Mutex<BTreeMap<String, Weak<Memory>>> = Mutex::new(BTreeMap::new());
 
-/// One state, and what it promises.
+/// One named in-memory store.
 #[derive(Debug)]
 struct Memory {
     state: Mutex<State>,
     guarantees: Guarantees,
 }
 
-/// The state of this name.
+/// Returns the store that the URL names, creating it if necessary.
 pub(crate) fn open(url: &EngineUrl) -> Arc<dyn Engine> {
     let name = url.path();
     let mut open = OPEN.lock().unwrap_or_else(PoisonError::into_inner);
@@ -64,10 +65,10 @@ fn guarantees(name: &str) -> Guarantees {
 }
 
 impl Memory {
-    /// The state as it is now: what has ended by itself is gone.
+    /// Locks the state after removing expired leases and entries.
     ///
-    /// Nothing here has to be waited for, and a task that has enough to do would keep its thread
-    /// for itself. So it waits all the same now and then, and lets others on.
+    /// This engine never blocks, so a busy task could starve its thread. Consuming tokio's
+    /// cooperative budget makes the task yield periodically.
     async fn now(&self) -> MutexGuard<'_, State> {
         coop::consume_budget().await;
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
@@ -75,11 +76,11 @@ impl Memory {
         state
     }
 
-    /// Waits for a change, and no longer than until something ends by itself.
+    /// Waits for a change, or until the next lease or entry can expire.
     async fn wait(&self, changes: &mut watch::Receiver<()>) {
         let next_end = self.now().await.next_end();
         tokio::select! {
-            // An error says that what was watched is gone, which is a change.
+            // An error means that the watched member was removed, which is a change too.
             _ = changes.changed() => {}
             () = clock::wait_until(next_end) => drop(self.now().await),
         }
@@ -188,16 +189,16 @@ mod tests {
 
     #[tokio::test]
     async fn whoever_never_waits_leaves_time_for_others() {
-        let althing = Althing::connect("mem:busy").await.expect("it is always there");
+        let althing = Althing::connect("mem:busy").await.expect("the memory engine opens");
         let lock = althing.lock("job");
-        // The first one waits until there is a lease.
-        let mut guard = lock.acquire().await.expect("it is free");
+        // The first acquire yields anyway, because it opens the session.
+        let mut guard = lock.acquire().await.expect("the lock is free");
         let had_time = Arc::new(AtomicBool::new(false));
         let notes = had_time.clone();
         tokio::spawn(async move { notes.store(true, Ordering::Relaxed) });
         for _ in 0..10_000 {
-            guard.release().await.expect("it is held");
-            guard = lock.acquire().await.expect("it is free");
+            guard.release().await.expect("the lock is held");
+            guard = lock.acquire().await.expect("the lock is free");
         }
         assert!(had_time.load(Ordering::Relaxed));
     }

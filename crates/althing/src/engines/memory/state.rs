@@ -1,5 +1,4 @@
-//! The state of `mem:` at one moment: who is in which line, and what each key holds. It has no
-//! clock; it is told the time.
+//! The state machine of the `mem:` engine. The caller supplies the time.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -14,31 +13,30 @@ use crate::engine::{
 };
 use crate::{Error, ErrorKind};
 
-/// A number that nothing was given before. They are counted for all states together, so that
-/// neither a line that is empty nor a state that nobody has open must be remembered for its
-/// numbers.
+/// Returns a new token, revision or lease ID. One counter serves all stores, so numbers keep
+/// increasing after an empty queue or a closed store is dropped.
 fn next() -> u64 {
     static LAST: AtomicU64 = AtomicU64::new(0);
     LAST.fetch_add(1, Ordering::Relaxed) + 1
 }
 
-/// Leases, lines and entries.
+/// The leases, wait queues and entries of one store.
 #[derive(Debug, Default)]
 pub(super) struct State {
     now: Duration,
-    /// Nothing ends by itself before this time.
+    /// No lease or entry expires before this time.
     next_end: Duration,
-    /// When each lease ends.
+    /// The expiry time of each lease.
     leases: BTreeMap<Arc<str>, Duration>,
     lines: BTreeMap<Resource, BTreeMap<Token, Occupied>>,
     entries: BTreeMap<String, Kept>,
-    /// Who waits for a change of a line.
+    /// Notifies the watchers of each resource.
     line_watchers: BTreeMap<Resource, watch::Sender<()>>,
-    /// Who waits for a change of any entry.
+    /// Notifies watchers of a change to any entry.
     entry_watchers: watch::Sender<()>,
 }
 
-/// A place that somebody has.
+/// A holder or waiter, as stored in its queue.
 #[derive(Debug)]
 struct Occupied {
     claim: ClaimId,
@@ -46,7 +44,7 @@ struct Occupied {
     is_shared: bool,
     payload: Vec<u8>,
     since: Duration,
-    /// Dropped with the place, which whoever waits for that is told.
+    /// Dropped with the member, which wakes the tasks that wait for its removal.
     departure: watch::Sender<()>,
 }
 
@@ -58,7 +56,7 @@ struct Kept {
 }
 
 impl State {
-    /// Lets the time be `now`: what has ended by then is gone.
+    /// Advances the time to `now` and removes expired leases and entries.
     pub(super) fn advance(&mut self, now: Duration) {
         self.now = now;
         if now < self.next_end {
@@ -79,7 +77,7 @@ impl State {
         self.next_end = ends.min().unwrap_or(Duration::MAX);
     }
 
-    /// A time before which nothing ends by itself.
+    /// Returns a time before which no lease or entry expires.
     pub(super) fn next_end(&self) -> Duration {
         self.next_end
     }
@@ -107,7 +105,7 @@ impl State {
         if let Some(standing) = self.look(claim) {
             return Ok(Some(standing));
         }
-        let token = Token::new(next()).expect("nobody counts that far");
+        let token = Token::new(next()).expect("the counter stays below 2^63");
         let standing = self.standing(claim, token);
         if !claim.waits && !standing.is_admitted(claim.access) {
             return Ok(None);
@@ -138,7 +136,7 @@ impl State {
     pub(super) fn say(&mut self, claim: &Claim, payload: &[u8]) -> bool {
         let Some(token) = self.find(claim) else { return false };
         let place = self.lines.get_mut(&claim.line).and_then(|places| places.get_mut(&token));
-        place.expect("it was found").payload = payload.to_vec();
+        place.expect("the member was just found").payload = payload.to_vec();
         self.tell(&claim.line);
         true
     }
@@ -158,14 +156,14 @@ impl State {
         self.lines.keys().cloned().collect()
     }
 
-    /// What tells that a place is gone, for each of these that is still there.
+    /// Subscribes to the removal of each of these members that still exists.
     pub(super) fn departures(&self, line: &Resource, places: &[Token]) -> Vec<watch::Receiver<()>> {
         let Some(there) = self.lines.get(line) else { return Vec::new() };
         let there = places.iter().filter_map(|token| there.get(token));
         there.map(|place| place.departure.subscribe()).collect()
     }
 
-    /// What tells that a line has changed.
+    /// Subscribes to changes of a resource's members.
     pub(super) fn changes(&mut self, line: &Resource) -> watch::Receiver<()> {
         self.line_watchers.retain(|_, watchers| watchers.receiver_count() > 0);
         self.line_watchers.entry(line.clone()).or_default().subscribe()
@@ -207,12 +205,12 @@ impl State {
         Written::Done(revision)
     }
 
-    /// What tells that an entry has changed.
+    /// Subscribes to changes of any entry.
     pub(super) fn entry_changes(&self) -> watch::Receiver<()> {
         self.entry_watchers.subscribe()
     }
 
-    /// The time after `ttl`, at which something will end.
+    /// Returns the expiry time for `ttl` and includes it in `next_expiry`.
     fn end_after(&mut self, ttl: Duration) -> Duration {
         let end = self.now.saturating_add(ttl);
         self.next_end = self.next_end.min(end);
@@ -231,7 +229,7 @@ impl State {
         QueuePosition { token, ahead }
     }
 
-    /// Ends a lease, and empties the places that hang on it.
+    /// Removes a lease and its members.
     fn end(&mut self, lease: &Arc<str>) {
         if self.leases.remove(lease).is_none() {
             return;
@@ -242,7 +240,7 @@ impl State {
         }
     }
 
-    /// Takes places out of a line.
+    /// Removes members from a queue, and notifies watchers if there were any.
     fn vacate(&mut self, line: &Resource, take: impl FnOnce(&mut BTreeMap<Token, Occupied>)) {
         let Some(places) = self.lines.get_mut(line) else { return };
         let before = places.len();

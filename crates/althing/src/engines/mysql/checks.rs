@@ -1,4 +1,4 @@
-//! What a server must be, and what is made there when it is opened.
+//! Checks the server's version and settings, and installs the schema.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,7 @@ const SETTINGS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN (
 /// that; the setting stays on.
 const SEMI_SYNC: &str = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_%'";
 
-/// What the server promises.
+/// Reads the server's settings and derives its guarantees. Fails on an unusable server.
 pub(super) async fn examine(pool: &Arc<Pool<MySql>>) -> Result<Guarantees, Error> {
     let settings = variables(pool, SETTINGS).await?;
     let is = |name: &str, value: &str| settings.get(name).is_some_and(|found| found == value);
@@ -105,15 +105,15 @@ fn weaknesses(is_unsynced: bool, replicas: usize) -> Vec<Weakness> {
     unsynced.into_iter().chain(asynchronous).collect()
 }
 
-/// Makes the tables and procedures where they are missing, or older than these.
+/// Creates the tables and procedures if they are missing or outdated.
 pub(super) async fn install(pool: &Arc<Pool<MySql>>, prefix: &str) -> Result<(), Error> {
-    /// A procedure, or a column, that another one who starts has made.
+    /// Error codes for a procedure or column that a concurrent client has already created.
     const EXISTS: [u16; 2] = [1304, 1060];
     const DENIED: [u16; 4] = [1044, 1142, 1227, 1370];
     if has_schema(pool, prefix, 2).await? {
         return Ok(());
     }
-    // Whoever made them goes on with those that take their place.
+    // Procedures of version 1 are replaced. Clients of that version work with the new ones.
     let is_older = has_schema(pool, prefix, 1).await?;
     let schema = SCHEMA.replace("{prefix}", prefix);
     let statements = schema.split("$$").map(str::trim).filter(|statement| !statement.is_empty());
@@ -142,7 +142,7 @@ pub(super) async fn install(pool: &Arc<Pool<MySql>>, prefix: &str) -> Result<(),
     Ok(())
 }
 
-/// Whether there is all that a version of the schema has.
+/// Returns whether this version of the schema is fully installed.
 async fn has_schema(pool: &Arc<Pool<MySql>>, prefix: &str, version: u32) -> Result<bool, Error> {
     match pool.run(format!("CALL {prefix}_schema_{version}()")).await {
         Err(error) if matches!(failure::code(&error), Some(1305 | 1146)) => Ok(false),
@@ -150,7 +150,7 @@ async fn has_schema(pool: &Arc<Pool<MySql>>, prefix: &str, version: u32) -> Resu
     }
 }
 
-/// The name of the procedure that a statement makes.
+/// Returns the name of the procedure that a statement creates.
 fn procedure(statement: &str) -> Option<&str> {
     let (_, rest) = statement.split_once("CREATE PROCEDURE ")?;
     rest.split('(').next()

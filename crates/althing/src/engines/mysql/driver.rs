@@ -1,3 +1,5 @@
+//! Opens MySQL connections and runs queries on them.
+
 use std::time::{Duration, Instant};
 
 use async_trait::async_trait;
@@ -11,16 +13,16 @@ use crate::engines::sql::{Driver, REQUEST_TIMEOUT, Row, Value};
 use crate::url::{EngineUrl, Host};
 use crate::{Error, ErrorKind};
 
-/// How connections to one of several servers are made.
+/// The connection settings for one or more MySQL or MariaDB servers.
 pub(crate) struct MySql {
-    /// One for each server.
+    /// The options for each host of the URL.
     servers: Vec<Opts>,
     tls: Tls,
     name: String,
 }
 
 impl MySql {
-    /// Reads a URL and its options.
+    /// Parses the URL and consumes its options.
     pub(crate) fn new(url: &mut EngineUrl) -> Result<Self, Error> {
         const PORT: u16 = 3306;
         let database = url.path().trim_matches('/').to_owned();
@@ -60,7 +62,7 @@ impl MySql {
         Ok(Self { servers, tls, name: socket.unwrap_or_else(|| names.join(",")) })
     }
 
-    /// The same with the settings that the servers give to everybody.
+    /// Drops the session setup statements, so that connections use the server's defaults.
     #[cfg(feature = "transactions")]
     pub(crate) fn plain(mut self) -> Self {
         for server in &mut self.servers {
@@ -70,16 +72,16 @@ impl MySql {
         self
     }
 
-    /// Where the servers are.
+    /// Returns the hosts or the socket path, for messages.
     pub(super) fn place(&self) -> &str {
         &self.name
     }
 
-    /// Gets ready to use a server; `None` where it is one of several, and does not write.
+    /// Connects to one server. Returns `None` if it is read-only and the URL names several servers.
     async fn enter(&self, server: &Opts) -> Result<Option<Conn>, mysql_async::Error> {
         let mut connection = self.tls.connect(server).await?;
-        // On a cluster of Galera, what others have done must be seen. Any other server refuses the
-        // setting, and does not need it.
+        // On Galera, reads must see the writes of other nodes. Other servers reject the setting and
+        // do not need it.
         let _ = connection.query_drop("SET SESSION wsrep_sync_wait = 7").await;
         let is_useful = self.servers.len() == 1 || writes(&mut connection).await;
         Ok(is_useful.then_some(connection))
@@ -94,13 +96,14 @@ impl Driver for MySql {
         format!("the database at {}", self.name)
     }
 
-    /// The first server that lets us in and, of several, writes.
+    /// Connects to the first server that accepts the connection and, if there are several, is
+    /// writable.
     async fn connect(&self) -> Result<Conn, Error> {
         let deadline = Instant::now() + REQUEST_TIMEOUT;
         let (mut failed, mut is_silent) = (None, false);
         for (left, server) in (1..=self.servers.len()).rev().zip(&self.servers) {
-            // One that says nothing leaves time for the next; whoever asked has patience for the
-            // last.
+            // The remaining servers share the remaining time. The caller's timeout limits the last
+            // one.
             let rest = deadline.saturating_duration_since(Instant::now());
             let share = match u32::try_from(left) {
                 Ok(1) => Duration::MAX,
@@ -121,8 +124,7 @@ impl Driver for MySql {
     }
 
     async fn is_open(&self, connection: &mut Conn, silence: Duration) -> bool {
-        /// For so long a connection is believed to be there; after that it costs a round trip to
-        /// know.
+        /// Maximum idle time after which a connection is reused without a ping.
         const TRUSTED: Duration = Duration::from_secs(1);
         silence < TRUSTED || connection.ping().await.is_ok()
     }
@@ -134,7 +136,7 @@ impl Driver for MySql {
         arguments: &[Value],
     ) -> Result<Vec<Row>, Error> {
         let rows: Result<Vec<mysql_async::Row>, _> = if arguments.is_empty() {
-            // Not every statement can be prepared. All columns of these answers are text.
+            // Not every statement can be prepared. The text protocol returns all columns as text.
             connection.query(query).await
         } else {
             let arguments = Params::Positional(arguments.iter().map(argument).collect());
@@ -148,13 +150,13 @@ impl Driver for MySql {
     }
 }
 
-/// Whether a server is a primary, as far as its settings tell.
+/// Returns whether the server's `read_only` setting is off.
 async fn writes(connection: &mut Conn) -> bool {
     let setting = connection.query_first::<String, _>("SELECT @@GLOBAL.read_only").await;
     matches!(setting, Ok(Some(setting)) if !is_read_only(&setting))
 }
 
-/// Reads the setting `read_only`. MariaDB 12 has the words OFF, ON, NO_LOCK and NO_LOCK_NO_ADMIN.
+/// Parses the setting `read_only`. MariaDB 12 has the values OFF, ON, NO_LOCK and NO_LOCK_NO_ADMIN.
 pub(super) fn is_read_only(setting: &str) -> bool {
     !matches!(setting, "0" | "OFF")
 }
@@ -176,7 +178,7 @@ fn row(row: mysql_async::Row) -> Row {
         mysql_async::Value::UInt(number) => {
             i64::try_from(number).map_or(Value::Null, Value::Number)
         }
-        // No routine answers with anything else.
+        // No routine returns any other type.
         _ => Value::Null,
     };
     Row(row.unwrap().into_iter().map(value).collect())

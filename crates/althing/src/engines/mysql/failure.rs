@@ -1,14 +1,14 @@
-//! What the errors of MySQL and MariaDB mean.
+//! Maps MySQL and MariaDB errors to [`Error`].
 
 use std::error::Error as StdError;
 
 use crate::engines::sql::lease_expired;
 use crate::{Error, ErrorKind};
 
-/// Two transactions met, and this one was not done.
+/// The error code of a transaction that was rolled back because of a deadlock.
 pub(super) const DEADLOCK: u16 = 1213;
 
-/// An error while connecting: nothing was done.
+/// Maps a connection error. No statement has run.
 pub(super) fn of_connecting(error: mysql_async::Error, place: &str) -> Error {
     let mysql_async::Error::Server(said) = &error else {
         if error.to_string().contains("invalid peer certificate") {
@@ -36,7 +36,7 @@ pub(super) fn of_connecting(error: mysql_async::Error, place: &str) -> Error {
     found.with_source(error)
 }
 
-/// An error in place of an answer.
+/// Maps the error of a query.
 pub(super) fn of_asking(error: mysql_async::Error) -> Error {
     let mysql_async::Error::Server(said) = &error else {
         let message = "lost the connection to the database before it responded";
@@ -44,12 +44,12 @@ pub(super) fn of_asking(error: mysql_async::Error) -> Error {
     };
     let message = format!("database error: {}", said.message);
     let found = match said.code {
-        // Conflicts, locks that others hold, a server that only reads now, a node that is not
-        // ready: nothing was done.
+        // Nothing was done: a conflict, a lock wait timeout, a read-only server or a node that is
+        // not ready.
         DEADLOCK | 1205 | 1290 | 1792 | 1836 | 1047 | 1317 | 1969 => {
             Error::new(ErrorKind::Unreachable, message)
         }
-        // Only places refer to something, which is their lease.
+        // The only foreign key is that from a member to its lease.
         1452 => return lease_expired(),
         1053 | 1927 => Error::new(ErrorKind::Unknown, message),
         1044 | 1142 | 1227 | 1370 => Error::new(ErrorKind::Denied, message)
@@ -64,7 +64,7 @@ pub(super) fn of_asking(error: mysql_async::Error) -> Error {
     found.with_source(error)
 }
 
-/// The server's own number for what went wrong.
+/// Returns the server's error code.
 pub(super) fn code(error: &Error) -> Option<u16> {
     match error.source()?.downcast_ref::<mysql_async::Error>()? {
         mysql_async::Error::Server(said) => Some(said.code),

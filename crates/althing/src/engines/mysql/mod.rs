@@ -1,17 +1,17 @@
-//! The engine `mysql://`, on MySQL 8.0 and MariaDB 10.5 or newer.
+//! The `mysql://` engine, for MySQL 8.0 and MariaDB 10.5 or newer.
 //!
-//! Every call is one `CALL althing_enter(...)`, and so one round trip, and every change one
-//! transaction; `schema.sql` has the procedures. They are made when the engine is opened, if they
-//! are missing. A line is locked by the row of a small table on which its name falls, which also
-//! has the last number that was drawn: as nothing but rows decides, it holds on a cluster of Galera
-//! too, where whoever loses a conflict tries again.
+//! Every operation is one procedure call, such as `CALL althing_enter(...)`: one round trip and one
+//! transaction. Connecting installs the procedures from `schema.sql` if they are missing. Each
+//! resource name maps to a row of a small table, which serializes changes to the queue and stores
+//! the last token. Only rows decide, so the engine also works on Galera, where a transaction that
+//! loses a conflict is retried.
 //!
-//! There is no way to be told anything by MySQL, so whoever waits asks again: at first after a few
-//! milliseconds, later less often, sooner again when the line has moved and few are before them,
-//! and when the lease of whom they wait for would end. Of those in one process who wait for their
-//! turn in the same line, the first one asks, and when it has had it the next.
+//! MySQL has no notifications, so waiters poll. The interval starts at a few milliseconds and
+//! grows. It shrinks again when the queue advances and few members are ahead, and a waiter also
+//! polls when its blocker's lease would expire. Of a process's waiters in one queue, only the first
+//! polls.
 //!
-//! Everything runs on connections of its own. No lock of a session is used.
+//! The engine opens dedicated connections and uses no session-level locks.
 
 mod checks;
 mod driver;
@@ -31,10 +31,10 @@ use crate::engine::{Engine, Guarantees};
 use crate::url::EngineUrl;
 pub(crate) use driver::MySql;
 
-/// The first and the longest pause of whoever waits.
+/// The initial and maximum polling interval of a waiter.
 const ASKS: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(200));
 
-/// The procedures of one prefix in one database.
+/// The stored procedures with one prefix in one database.
 #[derive(Debug)]
 struct Procedures {
     pool: Arc<Pool<MySql>>,
@@ -43,7 +43,7 @@ struct Procedures {
     subscriptions: Arc<Subscriptions>,
 }
 
-/// Opens the database of a URL, and makes what is missing there.
+/// Connects to the database and installs the schema if necessary.
 pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     let prefix = prefix(url)?;
     let pool = Pool::new(MySql::new(url)?);

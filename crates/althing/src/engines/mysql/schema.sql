@@ -1,15 +1,15 @@
--- What Althing keeps in a database, and how it is changed. Every change is one call of one
--- procedure, so that no client that stops in the middle can leave a lock behind.
+-- Althing's tables and procedures. Every change is one procedure call, so a client that stops
+-- midway leaves no row locked.
 
--- A line is locked by locking the row that its name falls on, which has the last number that was
--- drawn for any of these lines: so nothing has to be kept for the names of lines that are empty.
+-- Each resource name maps to one of these rows. Locking the row locks the queue, and the row stores
+-- the last token of all its resources, so empty queues need no state.
 CREATE TABLE IF NOT EXISTS {prefix}_numbers (
   bucket INT PRIMARY KEY,
   last BIGINT NOT NULL
 ) ENGINE=InnoDB
 $$
 
--- They begin with the time, so that tokens grow even where somebody has dropped all of this.
+-- Tokens start at the current time, so they keep increasing even if the tables are dropped.
 INSERT IGNORE INTO {prefix}_numbers
 SELECT sixteens.n * 16 + ones.n,
        UNIX_TIMESTAMP() * 1000 + MICROSECOND(UTC_TIMESTAMP(6)) DIV 1000 FROM
@@ -21,16 +21,15 @@ SELECT sixteens.n * 16 + ones.n,
    SELECT 12 UNION SELECT 13 UNION SELECT 14 UNION SELECT 15) sixteens
 $$
 
--- A lease lives while its row is there. Whoever finds one whose time is over deletes it, which
--- waits for a renewal that is on its way: so nobody takes over from a holder that is just being
--- confirmed.
+-- A lease exists as long as its row does. Deleting an expired lease waits for a concurrent renewal,
+-- so no client takes over from a holder whose renewal is being confirmed.
 CREATE TABLE IF NOT EXISTS {prefix}_leases (
   id BIGINT PRIMARY KEY,
   ends DATETIME(6) NOT NULL
 ) ENGINE=InnoDB
 $$
 
--- Of a lease that was begun before there was this column, nobody knows when.
+-- Leases from before this column existed have an unknown start time.
 ALTER TABLE {prefix}_leases ADD COLUMN begins DATETIME(6) NOT NULL DEFAULT '1970-01-01'
 $$
 
@@ -58,8 +57,8 @@ CREATE TABLE IF NOT EXISTS {prefix}_entries (
 ) ENGINE=InnoDB
 $$
 
--- What begins later than now was begun before the clock was set back. It begins anew: the time that
--- it had left is not known, and its holder may live.
+-- A start time in the future means that the clock was set back. The lease restarts, because its
+-- remaining time is unknown and its holder may be alive.
 CREATE PROCEDURE {prefix}_mend() SQL SECURITY INVOKER
 BEGIN
   IF EXISTS (SELECT * FROM {prefix}_leases WHERE begins > UTC_TIMESTAMP(6)) THEN
@@ -72,7 +71,7 @@ BEGIN
 END
 $$
 
--- Ends the leases whose time is over of those places that stand in the way.
+-- Deletes the expired leases of blocking members.
 CREATE PROCEDURE {prefix}_clear(
   of_kind VARBINARY(16), of_name VARBINARY(512), below BIGINT, shares BOOLEAN, permits BIGINT
 ) SQL SECURITY INVOKER
@@ -107,7 +106,7 @@ $$
 
 CREATE PROCEDURE {prefix}_grant(of_lease BIGINT, lasts BIGINT) SQL SECURITY INVOKER
 BEGIN
-  -- What nobody stands behind is found by nobody else.
+  -- An expired lease that blocks no claim would otherwise never be found.
   CALL {prefix}_mend();
   IF EXISTS (SELECT * FROM {prefix}_leases WHERE ends <= UTC_TIMESTAMP(6)) THEN
     DELETE FROM {prefix}_leases WHERE ends <= UTC_TIMESTAMP(6) ORDER BY id LIMIT 100;
@@ -134,8 +133,8 @@ BEGIN
 END
 $$
 
--- The token of the claim's place, then the nearest that stand in its way. Nothing where the claim
--- has no place, which may have been taken away a moment ago.
+-- Returns the claim's token, then those of its nearest blockers. Returns no rows if the claim is
+-- not in the queue; it may just have been removed.
 CREATE PROCEDURE {prefix}_standing(
   of_kind VARBINARY(16), of_name VARBINARY(512), own BIGINT, shares BOOLEAN, permits BIGINT
 ) SQL SECURITY INVOKER
@@ -150,8 +149,8 @@ BEGIN
 END
 $$
 
--- As above. Nothing where the claim would have to wait and does not want to; 0 where its lease has
--- ended.
+-- Returns the same rows as above; none if the claim is blocked and does not wait; 0 if its lease
+-- has expired.
 CREATE PROCEDURE {prefix}_enter(
   of_kind VARBINARY(16), of_name VARBINARY(512), of_claim VARBINARY(32), of_lease BIGINT,
   shares BOOLEAN, permits BIGINT, waits BOOLEAN, says LONGBLOB
@@ -204,14 +203,14 @@ BEGIN
 END
 $$
 
--- How long all of these places are there for certain, in microseconds, and how many are in the line
--- up to the last of them, of whom a hundred are counted; nothing where one is gone, or it is worth
--- another look whether it is.
+-- Returns the microseconds until the first lease of these members expires, and the number of
+-- members up to the last of them, capped at 100. Returns no rows if a member is gone or may be
+-- gone.
 CREATE PROCEDURE {prefix}_rest(of_kind VARBINARY(16), of_name VARBINARY(512), tokens LONGBLOB)
 SQL SECURITY INVOKER
 BEGIN
   DECLARE wanted BIGINT DEFAULT 1 + LENGTH(tokens) - LENGTH(REPLACE(tokens, ',', ''));
-  -- The greatest comes first.
+  -- The tokens are in descending order.
   DECLARE greatest_one BIGINT DEFAULT SUBSTRING_INDEX(tokens, ',', 1);
   DECLARE smallest BIGINT DEFAULT SUBSTRING_INDEX(tokens, ',', -1);
   SELECT TIMESTAMPDIFF(MICROSECOND, UTC_TIMESTAMP(6), MIN(lease.ends)),
@@ -248,7 +247,7 @@ BEGIN
 END
 $$
 
--- Each place with its age and the rest of its lease, in microseconds.
+-- Returns each member with its age and remaining lease time, in microseconds.
 CREATE PROCEDURE {prefix}_line(of_kind VARBINARY(16), of_name VARBINARY(512)) SQL SECURITY INVOKER
 BEGIN
   SELECT place.token, place.is_shared, place.payload,
@@ -268,7 +267,7 @@ BEGIN
 END
 $$
 
--- The entries from one key to another, with the rest of their time in microseconds.
+-- Returns the entries in a key range, with their remaining TTL in microseconds.
 CREATE PROCEDURE {prefix}_list(
   first_key VARBINARY(2048), last_key VARBINARY(2048), with_values BOOLEAN
 ) SQL SECURITY INVOKER
@@ -281,7 +280,8 @@ BEGIN
 END
 $$
 
--- The new revision; nothing where the entry is not as expected: -1 is anything, 0 is no entry.
+-- Returns the new revision, or no rows if the condition fails. -1 means any revision, 0 an absent
+-- key.
 CREATE PROCEDURE {prefix}_write(
   of_key VARBINARY(512), expected BIGINT, says LONGBLOB, lasts BIGINT
 ) SQL SECURITY INVOKER
@@ -312,7 +312,7 @@ BEGIN
 END
 $$
 
--- Says that all of the above is there.
+-- Marks this version of the schema as fully installed.
 CREATE PROCEDURE {prefix}_schema_2() SQL SECURITY INVOKER
 BEGIN
   SELECT 1 FROM {prefix}_numbers, {prefix}_leases, {prefix}_places, {prefix}_entries LIMIT 0;

@@ -1,4 +1,4 @@
-//! `ssl-mode` and `ssl-ca`, with the meaning that they have for MySQL's own programs.
+//! The URL options `ssl-mode` and `ssl-ca`, with the same meaning as in MySQL's client programs.
 
 use mysql_async::{Conn, DriverError, Opts, OptsBuilder, SslOpts};
 
@@ -15,7 +15,7 @@ pub(super) enum Tls {
 }
 
 impl Tls {
-    /// Takes the TLS options out of a URL.
+    /// Removes and parses the URL's TLS options.
     pub(super) fn read(url: &mut EngineUrl) -> Result<Self, Error> {
         let file = url.take("ssl-ca");
         let default = if file.is_some() { "VERIFY_CA" } else { "PREFERRED" };

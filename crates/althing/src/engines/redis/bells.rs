@@ -1,32 +1,33 @@
+//! Dispatches Redis pub/sub messages to waiting tasks.
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use redis::{PushInfo, PushKind, Value};
 use tokio::sync::Notify;
 
-/// Who waits for which channel of a server.
+/// The listeners of each pub/sub channel.
 ///
-/// It knows nothing of connections. A listener is woken when its connection is lost, and when
-/// somebody else's farewell to a channel has overtaken its own subscription; then it subscribes
-/// again.
+/// This type is independent of connections. A listener is also woken if its connection is lost, or
+/// if another task's `UNSUBSCRIBE` overtakes its subscription. It then subscribes again.
 #[derive(Debug, Default)]
 pub(super) struct Bells(Mutex<Channels>);
 
 #[derive(Debug, Default)]
 struct Channels {
     listeners: BTreeMap<String, Vec<Arc<Bell>>>,
-    /// Those that nobody listens to any more and the server still sends.
+    /// Channels that are still subscribed but have no listener.
     deserted: Vec<String>,
 }
 
 #[derive(Debug)]
 struct Bell {
-    /// Rings only for messages that begin with this.
+    /// Only messages with this prefix wake the listener.
     prefix: String,
     rung: Notify,
 }
 
-/// Somebody who waits for any of some channels, until this is dropped.
+/// A task's registration for a set of channels. Dropping it unregisters.
 #[derive(Debug)]
 pub(super) struct Listener {
     bells: Arc<Bells>,
@@ -35,11 +36,11 @@ pub(super) struct Listener {
 }
 
 impl Bells {
-    /// Listens for messages that begin with `prefix`.
+    /// Registers a listener for messages that start with `prefix`.
     pub(super) fn listen(self: &Arc<Self>, channels: Vec<String>, prefix: &str) -> Listener {
         let bell = Arc::new(Bell { prefix: prefix.to_owned(), rung: Notify::new() });
         let mut all = self.lock();
-        // Whoever took leave of a channel in order to listen to it would be woken by that.
+        // Keep these channels subscribed: the `UNSUBSCRIBE` would wake the new listener.
         all.deserted.retain(|channel| !channels.contains(channel));
         for channel in &channels {
             all.listeners.entry(channel.clone()).or_default().push(bell.clone());
@@ -47,12 +48,12 @@ impl Bells {
         Listener { bells: self.clone(), channels, bell }
     }
 
-    /// Takes the channels from which the server can be asked to spare us.
+    /// Takes the channels that have no listener, to unsubscribe from them.
     pub(super) fn take_leave(self: &Arc<Self>) -> Farewell {
         Farewell { bells: self.clone(), channels: std::mem::take(&mut self.lock().deserted) }
     }
 
-    /// Wakes those whom it concerns that the server has said this.
+    /// Wakes the listeners that a push message concerns.
     pub(super) fn hear(&self, push: &PushInfo) {
         let word = |position| match push.data.get(position) {
             Some(Value::BulkString(bytes)) => str::from_utf8(bytes).unwrap_or_default(),
@@ -66,7 +67,7 @@ impl Bells {
         }
     }
 
-    /// Wakes everybody, since their connection is of no use any more.
+    /// Wakes all listeners, because their connection is no longer usable.
     pub(super) fn ring_all(&self) {
         self.lock().listeners.values().flatten().for_each(|bell| bell.rung.notify_one());
     }
@@ -82,8 +83,8 @@ impl Bells {
     }
 }
 
-/// Channels that nobody listens to. Dropped before it is [said](Farewell::said), it is left to
-/// the next one.
+/// Channels to unsubscribe from. If dropped before [`Self::confirm`], the channels are left for the
+/// next attempt.
 #[derive(Debug)]
 pub(super) struct Farewell {
     bells: Arc<Bells>,
@@ -95,7 +96,7 @@ impl Farewell {
         &self.channels
     }
 
-    /// The server has taken note.
+    /// Records that the server has confirmed the `UNSUBSCRIBE`.
     pub(super) fn said(mut self) {
         self.channels.clear();
     }
@@ -110,12 +111,11 @@ impl Drop for Farewell {
 }
 
 impl Listener {
-    /// What it listens to.
     pub(super) fn channels(&self) -> &[String] {
         &self.channels
     }
 
-    /// Waits until there is a reason to look; one since the last time counts.
+    /// Waits for a wakeup. Returns immediately if one has arrived since the last call.
     pub(super) async fn rung(&self) {
         self.bell.rung.notified().await;
     }
@@ -171,7 +171,7 @@ mod tests {
         drop(one);
         assert!(deserted().is_empty());
         drop(other);
-        // Whoever wanted to say so may have gone before that.
+        // An unconfirmed unsubscribe returns its channels.
         assert_eq!((deserted(), deserted()), (vec!["a".into()], vec!["a".into()]));
         bells.take_leave().said();
         assert!(deserted().is_empty());

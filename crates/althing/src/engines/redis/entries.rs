@@ -1,3 +1,5 @@
+//! The key-value store on Redis.
+
 use async_trait::async_trait;
 
 use super::Redis;
@@ -45,7 +47,8 @@ impl Entries for Redis {
     }
 }
 
-/// A key, its value, its revision, and for how many microseconds it lasts: -1 for ever.
+/// An entry as the script returns it: key, value, revision, and remaining TTL in microseconds or
+/// -1.
 type Found = (String, Vec<u8>, u64, i64);
 
 fn entry((key, value, revision, _): Found) -> Entry {

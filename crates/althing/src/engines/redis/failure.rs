@@ -1,4 +1,4 @@
-//! What a server says when it refuses, in our words.
+//! Maps Redis errors to [`Error`].
 
 use redis::{ErrorKind as Kind, RedisError};
 
@@ -7,7 +7,7 @@ use crate::{Error, ErrorKind};
 
 const NOT_RUNNING: &str = "is Redis running there? Check the host and the port";
 
-/// Nobody could be reached in time.
+/// Returns the error for a connection attempt that timed out.
 pub(super) fn no_way(server: &Server) -> Error {
     let error =
         Error::new(ErrorKind::Unreachable, format!("{} cannot be reached", server.address()));
@@ -19,7 +19,7 @@ pub(super) fn no_way(server: &Server) -> Error {
     }
 }
 
-/// A question went unanswered.
+/// Returns the error for a request that timed out.
 pub(super) fn no_answer(server: &Server) -> Error {
     Error::new(
         ErrorKind::Unknown,
@@ -27,14 +27,13 @@ pub(super) fn no_answer(server: &Server) -> Error {
     )
 }
 
-/// Whether another connection may do better.
+/// Returns whether a new connection may avoid the error.
 pub(super) fn is_of_connection(error: &RedisError) -> bool {
-    // After a failover, the name may lead to another server.
+    // After a failover, the host name may resolve to the new primary.
     error.is_io_error() || code(error) == "READONLY"
 }
 
-/// Says what went wrong, and who is to blame; `was_asked` where the server may have done it all the
-/// same.
+/// Maps a Redis error. `was_sent` means that the server may have executed the request.
 pub(super) fn explain(server: &Server, error: RedisError, was_asked: bool) -> Error {
     let (kind, what, hint) = match error.kind() {
         Kind::Io if was_asked => {
@@ -56,10 +55,10 @@ pub(super) fn explain(server: &Server, error: RedisError, was_asked: bool) -> Er
     if hint.is_empty() { explained } else { explained.with_hint(hint) }
 }
 
-/// The word by which the server says what is wrong.
+/// Returns the Redis error code, such as `NOAUTH`.
 fn code(error: &RedisError) -> &str {
     let detail = error.detail().unwrap_or_default();
-    // What a script may not do has no word of its own.
+    // A permission error inside a script has no specific code.
     let denials = ["ACL failure in script", "The user executing the script"];
     if denials.iter().any(|denial| detail.contains(denial)) {
         return "NOPERM";
@@ -67,12 +66,12 @@ fn code(error: &RedisError) -> &str {
     if detail.starts_with("DB index") {
         return "NODB";
     }
-    // Before Redis 7, the word that a script was refused with stands amid a longer sentence.
+    // Before Redis 7, the code of an error inside a script is in the middle of the message.
     let inner = detail.split_once(": -").and_then(|(_, inner)| inner.split(' ').next());
     inner.or_else(|| error.code()).unwrap_or_default()
 }
 
-/// Who is to blame, the end of a sentence that begins with the server, and what to do.
+/// Returns the kind, the message text after the server's address, and the hint for an error code.
 fn by_code(code: &str) -> (ErrorKind, &'static str, &'static str) {
     match code {
         "NOAUTH" => (
@@ -98,7 +97,7 @@ fn by_code(code: &str) -> (ErrorKind, &'static str, &'static str) {
         ),
         "LOADING" | "MASTERDOWN" | "TRYAGAIN" => (ErrorKind::Unreachable, "is not ready yet", ""),
         "BUSY" => (ErrorKind::Unreachable, "is busy running a script", ""),
-        // The former primary, perhaps: the name may lead to the new one in a moment.
+        // This may be the former primary, and the host name may soon resolve to the new one.
         "READONLY" => (
             ErrorKind::Unreachable,
             "is a replica and rejects writes",

@@ -1,4 +1,4 @@
-//! What a server is, and which of its settings take something away from what the engine promises.
+//! Checks the server's role and the settings that weaken its guarantees.
 
 use std::collections::BTreeMap;
 
@@ -9,19 +9,19 @@ use super::server::Server;
 use crate::engine::{Durability, Guarantees, Reach, Wakes, Weakness};
 use crate::{Error, ErrorKind};
 
-/// What was found out.
+/// The server's `INFO` output and persistence settings.
 struct Findings {
     info: InfoDict,
-    /// `appendfsync`; `None` where we may not ask.
+    /// The value of `appendfsync`; `None` if the server hides it.
     sync: Option<String>,
-    /// `no-appendfsync-on-rewrite`.
+    /// Whether `no-appendfsync-on-rewrite` is on.
     pauses_sync: bool,
 }
 
-/// Asks the server what it is.
+/// Reads the server's settings and derives its guarantees.
 ///
 /// # Errors
-/// It is none on which locks could be kept at all.
+/// The server is unreachable or cannot store locks at all.
 pub(super) async fn inspect(server: &Server) -> Result<Guarantees, Error> {
     let info =
         |mut connection| async move { redis::cmd("INFO").query_async(&mut connection).await };
@@ -70,9 +70,10 @@ impl Findings {
         }
     }
 
-    /// Refuses what is no server for us, whatever anybody accepts.
+    /// Rejects cluster nodes, sentinels and read-only replicas. The `accept` option cannot override
+    /// this.
     fn refuse(&self, engine: &str) -> Result<(), Error> {
-        // Valkey has a name of its own for it.
+        // Valkey calls the field `server_mode`.
         let mode = self.word("redis_mode") + &self.word("server_mode");
         let (what, hint) = match (&*mode, &*self.word("role")) {
             ("cluster", _) => (

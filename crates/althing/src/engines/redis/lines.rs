@@ -1,3 +1,5 @@
+//! Leases and wait queues on Redis.
+
 use std::time::Duration;
 
 use async_trait::async_trait;
@@ -8,9 +10,9 @@ use crate::engine::{
 };
 use crate::{Error, ErrorKind};
 
-/// The shortest lease: one that a round trip to another continent does not outlast.
+/// Minimum lease duration, longer than an intercontinental round trip.
 pub(super) const LEASE_MIN: Duration = Duration::from_millis(500);
-/// The longest lease: ten years, so that the scripts' numbers stay exact.
+/// Maximum lease duration: ten years, so that the script's numbers stay exact.
 pub(super) const LEASE_MAX: Duration = Duration::from_secs(10 * 365 * 86_400);
 
 #[async_trait]
@@ -83,7 +85,7 @@ impl WaitQueues for Redis {
 
     async fn lines(&self) -> Result<Vec<Resource>, Error> {
         let words: Vec<String> = self.server.run("lines", None::<&str>).await?;
-        // A kind that only a later version knows is none of ours.
+        // Skip resource kinds that only a later version knows.
         let mut lines: Vec<Resource> = words.iter().filter_map(|word| read(word).ok()).collect();
         lines.sort();
         Ok(lines)
@@ -91,7 +93,7 @@ impl WaitQueues for Redis {
 }
 
 impl Redis {
-    /// The places of a line, and for how many microseconds all of them stay if no lease is renewed.
+    /// Returns a resource's members, and the microseconds until the first of their leases expires.
     async fn look_at(&self, line: &Resource) -> Result<(Vec<Member>, Option<u64>), Error> {
         let found: Vec<(u64, String, Vec<u8>, i64, i64)> =
             self.server.run("places", word(line)).await?;
@@ -108,12 +110,12 @@ impl Redis {
     }
 }
 
-/// A length of time as the scripts take it.
+/// Converts a duration to the script's unit, capped at the maximum lease.
 pub(super) fn microseconds(length: Duration) -> u64 {
     length.min(LEASE_MAX).as_micros().try_into().expect("ten years of microseconds fit in 64 bits")
 }
 
-/// A line in keys and channels.
+/// Returns `KIND:NAME`, the form of a resource in keys and channels.
 fn word(line: &Resource) -> String {
     format!("{}:{}", line.kind(), line.name())
 }
@@ -125,8 +127,7 @@ fn read(word: &str) -> Result<Resource, Error> {
 
 const READER: &str = "reader";
 
-/// Whether a claim waits for readers, and they for it. Only in a line that has some is that worth
-/// remembering.
+/// Returns the role that the script stores for a claim. Only read-write locks need one.
 fn role(claim: &Claim) -> &'static str {
     match (claim.access, claim.line.kind()) {
         (Access::Shared, _) => READER,
@@ -135,12 +136,12 @@ fn role(claim: &Claim) -> &'static str {
     }
 }
 
-/// How many places in its way are too many for a claim; 0 where none is in its way.
+/// Returns the number of blockers at which the claim must wait, or 0 if it never waits.
 fn permits(claim: &Claim) -> u32 {
     claim.access.permits().map_or(0, |permits| permits.get())
 }
 
-/// A claim's place, and those ahead of it.
+/// Parses the script's result: the claim's token, then the tokens of its blockers.
 fn standing(numbers: &[u64]) -> Result<Option<QueuePosition>, Error> {
     let [token, ahead @ ..] = numbers else { return Ok(None) };
     let ahead = ahead.iter().map(|token| token_of(*token)).collect::<Result<_, Error>>()?;

@@ -1,30 +1,27 @@
-//! The engine `redis://`: lines and entries on one server of Redis or Valkey.
+//! The `redis://` engine, for a single Redis or Valkey server.
 //!
-//! Every operation is one script, which the server runs at one moment (`state.lua`, which also says
-//! what is kept where). So the number of a place is drawn in the same moment in which the place is
-//! taken, and an uncontended lock costs one question to take and one to give back.
+//! Every operation is one atomic call of the script `state.lua`, which also documents the key
+//! layout. A claim gets its token in the same step in which it joins the queue. An uncontended lock
+//! costs one request to acquire and one to release.
 //!
-//! **Tokens** are `max(the last one + 1, the server's clock in microseconds)`. They grow even over
-//! a restart that has forgotten everything, unless the clock went back as well.
+//! **Tokens** are `max(previous token + 1, server time in microseconds)`. They increase even across
+//! a restart that loses all data, unless the clock also goes back.
 //!
-//! **Leases** end by the server's clock. One list has all that ends by itself, and each script
-//! first removes what has ended by then: a dead holder, or a dead waiter at any position, is gone
-//! before anybody is told where he stands, and a lease that was found to be over cannot be renewed
-//! any more. Where the clock goes back, the scripts go on from where it was. Where it jumps ahead,
-//! leases end early: two may believe for a moment that they hold one lock, and the token tells them
-//! apart.
+//! **Leases** expire by the server's clock. One list holds all expiry times, and every call first
+//! removes expired leases and entries. Crashed holders and waiters therefore disappear before any
+//! position is reported, and an expired lease cannot be renewed. If the clock goes back, the script
+//! continues from its last time. If the clock jumps forward, leases expire early: two clients may
+//! briefly believe that they hold one lock, and only the token distinguishes them.
 //!
-//! **Waiting** is a subscription to a channel of exactly the place that is waited for. Whoever
-//! waits also looks again when the lease of that place would end, since a dead holder tells nobody,
-//! and now and then without a reason.
+//! **Waiters** subscribe to a channel of the member that blocks them. They also check when that
+//! member's lease would expire, because a crash publishes nothing, and periodically as a fallback.
 //!
-//! What a server forgets, others can take: what it keeps over a restart, and what happens if a
-//! replica takes its place, is found out when it is opened, and stands in the [`Guarantees`].
+//! A lock that the server loses can be acquired again. Connecting determines what survives a
+//! restart or a failover, and reports it in the [`Guarantees`].
 //!
-//! **One server**, not a majority of several that know nothing of each other: these would agree
-//! neither on the order of a line nor on who has the last permit of a semaphore, and could not
-//! decide on the condition of a write; and one that comes back empty takes away what the others
-//! have promised with it. Servers that agree are those of `etcd:`.
+//! **Redlock**, a majority of independent servers, is not supported. Such servers cannot agree on
+//! queue order, on the last permit of a semaphore or on a conditional write, and one that restarts
+//! empty breaks the majority. Use `etcd:` for replication.
 
 mod bells;
 mod entries;
@@ -44,23 +41,22 @@ use crate::url::EngineUrl;
 use bells::Listener;
 use server::Server;
 
-/// One server, and what it promises.
+/// The engine on one Redis server.
 #[derive(Debug)]
 struct Redis {
     server: Server,
     guarantees: Guarantees,
 }
 
-/// The server that a URL names: `redis://user:password@host:port/database`, or `rediss://` for TLS.
+/// Connects to `redis://user:password@host:port/database`, or `rediss://` for TLS.
 ///
-/// Its options are `prefix`, which tells apart the applications that share a server, and `ca`, a
-/// file with the certificate that a server's must come from. `socket` names a Unix socket in place
-/// of the host.
+/// The option `prefix` separates applications that share a server. `ca` names a CA certificate
+/// file. `socket` names a Unix socket in place of the host.
 pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     let server = Server::new(url)?;
     url.finish()?;
     let guarantees = inspection::inspect(&server).await?;
-    // What we may not do is better known now than when a lock is waited for.
+    // Detect missing permissions now instead of during the first wait.
     server.subscribe(&server.listen(["greeting".to_owned()], "")).await?;
     server.run::<u64>("greet", None::<&str>).await?;
     Ok(Arc::new(Redis { server, guarantees }))
@@ -77,10 +73,10 @@ impl Engine for Redis {
 }
 
 impl Redis {
-    /// Waits until the listener hears something, which is `true`; or until something that lasts so
-    /// many microseconds may have ended, where that is known.
+    /// Waits for a wakeup and returns `true`. Returns `false` after `lasts_us` microseconds, when a
+    /// lease or entry may have expired, or after 15 to 30 seconds.
     async fn wait(&self, listener: &Listener, lasts_us: Option<u64>) -> bool {
-        /// Not all who wait for the same place ask at once whether it is gone.
+        /// Maximum jitter in microseconds, so that waiters do not all poll at the same moment.
         const SPREAD_US: u64 = 20_000;
         let end =
             lasts_us.map(|lasts| Duration::from_micros(lasts + rand::random_range(0..SPREAD_US)));

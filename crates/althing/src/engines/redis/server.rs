@@ -1,3 +1,5 @@
+//! Connections to one Redis server, with timeouts and reconnection.
+
 use std::fmt;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -23,19 +25,19 @@ use crate::engines::runtime_probe::RuntimeProbe;
 use crate::url::{EngineUrl, Host};
 use crate::{Error, ErrorKind};
 
-/// The way to one server. Its connections are replaced as soon as they are unusable.
+/// The client of one Redis server. It replaces connections that become unusable.
 pub(super) struct Server {
     client: Client,
-    /// `host:port`.
+    /// `host:port` or the socket path.
     address: String,
-    /// What all of our keys and channels begin with, in braces: so whoever shares keys out between
-    /// servers keeps these together.
+    /// The prefix of all keys and channels. Its braces form a hash tag, which keeps the keys on one
+    /// shard.
     root: String,
     script: Script,
     bells: Arc<Bells>,
     commands: Mutex<Option<Connection>>,
     subscriptions: Mutex<Option<Connection>>,
-    /// How often the connection for commands was replaced.
+    /// The number of times the command connection was replaced.
     breaks: AtomicU64,
 }
 
@@ -47,15 +49,16 @@ enum Purpose {
     Subscriptions,
 }
 
-/// A connection, and whether anything more should be asked through it.
+/// A connection with its health state.
 #[derive(Clone)]
 struct Connection {
     connection: MultiplexedConnection,
     is_over: Arc<AtomicBool>,
-    /// When the last answer came.
+    /// The time of the last response.
     heard: Arc<std::sync::Mutex<Instant>>,
     runtime_probe: Arc<RuntimeProbe>,
-    /// The number of breaks when it was opened. Each break can lead to another server.
+    /// The server's reconnect count when this connection opened. Each reconnect can reach another
+    /// server.
     breaks: u64,
 }
 
@@ -74,7 +77,8 @@ impl Connection {
         *self.heard.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
     }
 
-    /// Whether nothing is heard for so long, from now on; `false` if that is so until `deadline`.
+    /// Returns `true` once no response has arrived for `long`, counted from now. Returns `false` if
+    /// `deadline` comes first.
     async fn falls_silent(&self, long: Duration, deadline: Instant) -> bool {
         let mut since = Instant::now();
         while since + long < deadline {
@@ -91,13 +95,13 @@ impl Connection {
 }
 
 impl Server {
-    /// How long one question may take in all.
+    /// Maximum duration of one request, including connecting.
     const ANSWER_MAX: Duration = Duration::from_secs(5);
-    /// How long a connection may be silent before new questions get another one. It may be dead,
-    /// which nobody tells; a lease could not wait until the question itself is given up.
+    /// Maximum time without a response before new requests use a new connection. The old one may be
+    /// dead without an error, and a lease renewal cannot wait for the request timeout.
     const SILENCE_MAX: Duration = Duration::from_secs(1);
 
-    /// The server that the URL names, not asked yet.
+    /// Parses the URL. Does not connect.
     pub(super) fn new(url: &mut EngineUrl) -> Result<Self, Error> {
         let prefix = url.take("prefix").unwrap_or_else(|| "althing".to_owned());
         if prefix.is_empty() || prefix.contains(['{', '}']) {
@@ -118,23 +122,22 @@ impl Server {
         })
     }
 
-    /// `host:port`.
+    /// Returns `host:port` or the socket path.
     pub(super) fn address(&self) -> &str {
         &self.address
     }
 
-    /// How often the connection broke.
+    /// Returns the number of times the command connection was replaced.
     pub(super) fn breaks(&self) -> u64 {
         self.breaks.load(Ordering::Relaxed)
     }
 
-    /// Whether it is asked over TLS.
     pub(super) fn is_secret(&self) -> bool {
         let address = self.client.get_connection_info().addr();
         matches!(address, ConnectionAddr::TcpTls { .. })
     }
 
-    /// Does one operation of `state.lua`.
+    /// Runs one operation of `state.lua`.
     pub(super) async fn run<T: FromRedisValue>(
         &self,
         operation: &str,
@@ -146,7 +149,7 @@ impl Server {
             .await
     }
 
-    /// Asks one question. It is answered, or fails, within [`Server::ANSWER_MAX`].
+    /// Sends one request. It completes or fails within [`Server::REQUEST_TIMEOUT`].
     pub(super) async fn ask<T, Answer: Future<Output = RedisResult<T>>>(
         &self,
         question: impl FnOnce(MultiplexedConnection) -> Answer,
@@ -185,7 +188,8 @@ impl Server {
         })
     }
 
-    /// Gets ready to listen to these channels, for messages that begin with `prefix`.
+    /// Registers a listener for messages on these channels that start with `prefix`. Sends no
+    /// request.
     pub(super) fn listen(
         &self,
         channels: impl IntoIterator<Item = String>,
@@ -195,7 +199,8 @@ impl Server {
         self.bells.listen(channels.collect(), prefix)
     }
 
-    /// Lets the listener hear all that is said from now on, or wakes it.
+    /// Subscribes to the listener's channels and unsubscribes from unused ones. Afterwards the
+    /// listener gets every message, or is woken to subscribe again.
     pub(super) async fn subscribe(&self, listener: &Listener) -> Result<(), Error> {
         let subscribe = |mut connection: MultiplexedConnection| {
             let mut other = connection.clone();
@@ -214,7 +219,7 @@ impl Server {
         self.ask_on(Purpose::Subscriptions, subscribe).await
     }
 
-    /// The connection, which is opened if there is none.
+    /// Returns the connection for `purpose`, opening one if there is no usable one.
     async fn connect(&self, purpose: Purpose) -> RedisResult<Connection> {
         let mut current = match purpose {
             Purpose::Commands => self.commands.lock().await,
@@ -250,7 +255,7 @@ impl Server {
         Ok(current.insert(Connection { connection, is_over, heard, runtime_probe, breaks }).clone())
     }
 
-    /// Asks nothing more through a connection. What was asked before may still be answered.
+    /// Stops using a connection for new requests. Pending requests may still complete.
     fn give_up(&self, is_over: &AtomicBool) {
         if !is_over.swap(true, Ordering::Relaxed) {
             self.bells.ring_all();
@@ -264,7 +269,7 @@ impl fmt::Debug for Server {
     }
 }
 
-/// What the URL says of the way to the server, and its address.
+/// Builds the Redis client from the URL. Also returns the server's address for messages.
 fn client(url: &mut EngineUrl) -> Result<(Client, String), Error> {
     const PORT: u16 = 6379;
     let wrong = |message: String| Error::new(ErrorKind::Input, message);
@@ -318,7 +323,7 @@ fn client(url: &mut EngineUrl) -> Result<(Client, String), Error> {
         None => None,
     };
     let client = if is_secret {
-        // Where the program has chosen its own cryptography, that stays.
+        // This keeps a crypto provider that the program has already installed.
         let _ = rustls::crypto::ring::default_provider().install_default();
         Client::build_with_tls(info, TlsCertificates { client_tls: None, root_cert })
     } else {

@@ -1,31 +1,31 @@
--- Who is in which line, and what each key holds, on one server. The server runs one script at a
--- time and none by halves, so that each operation at the end of this file happens at one moment.
+-- The wait queues and entries on one Redis server. The server runs one script at a time, so each
+-- operation at the end of this file is atomic.
 --
--- KEYS[1] is the prefix in braces, which every key begins with:
+-- KEYS[1] is the prefix of every key, in braces. RESOURCE stands for `KIND:NAME`.
 --
---   :last            the last number that was given to anything
---   :back            by how much the server's clock was seen to go back, in microseconds
---   :ends            what ends by itself (`lease:ID`, `entry:KEY`), sorted by when
---   :lease:ID        the claims whose places hang on a lease
---   :lines           the lines that have a place
---   :line:LINE       the claims in a line, sorted by the numbers of their places
---   :writers:LINE    those of them that readers have to wait for
---   :place:CLAIM     what is known of a place
---   :entries         every key that has an entry
---   :entry:KEY       what the entry is
+--   :last              the last token, revision or lease ID issued
+--   :back              the total of backward clock steps, in microseconds
+--   :ends              leases and entries (`lease:ID`, `entry:KEY`), sorted by expiry time
+--   :lease:ID          the claims attached to a lease
+--   :lines             the resources that have a member
+--   :line:RESOURCE     the claims in a wait queue, sorted by token
+--   :writers:RESOURCE  those of the claims that block readers
+--   :place:CLAIM       the fields of one member
+--   :entries           the keys of all entries
+--   :entry:KEY         the fields of one entry
 --
--- The channels are `:gone:TOKEN` for one place, `:line:LINE` for a line, and `:entries`.
+-- The channels are `:gone:TOKEN` for one member, `:line:RESOURCE` for a queue, and `:entries`.
 
 local root = KEYS[1] .. ':'
 local call = redis.call
 
--- Numbers are below 2^53, which Lua keeps exactly; by itself it would write them with an exponent.
+-- Formats an integer without an exponent. All numbers are below 2^53, so Lua keeps them exact.
 local function text(number)
   return string.format('%.0f', number)
 end
 
--- The server's clock in microseconds, set right where it has gone back: what was to end in ten
--- seconds would otherwise end an hour late.
+-- Returns the server's time in microseconds, corrected for backward steps. Without that, setting
+-- the clock back by an hour would extend every lease by an hour.
 local last, back = unpack(call('MGET', root .. 'last', root .. 'back'))
 last, back = tonumber(last or 0), tonumber(back or 0)
 local time = call('TIME')
@@ -35,16 +35,16 @@ if now < last then
   now = last
 end
 
--- A number greater than every one before it. It is the time, so that this also holds where the
--- server has forgotten the last one.
+-- Returns a number greater than all earlier ones. It is based on the time, so this also holds after
+-- the server has lost its data.
 local function next_number()
   last = math.max(last + 1, now)
   call('SET', root .. 'last', text(last))
   return last
 end
 
--- Wakes whoever listens. One that cannot be woken looks again by itself; an error here would leave
--- the operation half done.
+-- Wakes the subscribers. Ignores errors, which would leave the operation half done; waiters also
+-- poll.
 local function tell(channel, message)
   redis.pcall('PUBLISH', root .. channel, message or '')
 end
@@ -76,7 +76,7 @@ local function remove(key)
   tell('entries', key)
 end
 
--- Ends a lease with all its places, or an entry.
+-- Removes a lease with its members, or an entry.
 local function finish(what)
   call('ZREM', root .. 'ends', what)
   local key = string.match(what, '^entry:(.*)$')
@@ -89,8 +89,8 @@ local function finish(what)
   call('DEL', root .. what)
 end
 
--- The number of a claim's place, and those that it has to wait for, the nearest first. `before`
--- says what comes before it.
+-- Returns a claim's token and the tokens of its blockers, nearest first. `before` is the score
+-- bound of the earlier members.
 local function standing(line, role, token, before, permits)
   local tokens = { token }
   if permits ~= '0' then
@@ -104,7 +104,7 @@ local function standing(line, role, token, before, permits)
   return tokens
 end
 
--- How long something lasts if nobody renews it; -1 for ever.
+-- Returns the remaining TTL in microseconds, or -1 if there is none.
 local function left(what)
   local ends = what and call('ZSCORE', root .. 'ends', what)
   return ends and tonumber(ends) - now or -1
@@ -118,7 +118,7 @@ local function allow_writes_when_full()
   call('DEL', root .. 'nothing')
 end
 
--- Shows that we may write here.
+-- Checks that the user has write permission.
 function operations.greet()
   allow_writes_when_full()
   return next_number()
@@ -144,8 +144,8 @@ function operations.revoke(lease)
   finish(lease)
 end
 
--- The number of the place and those ahead of it; nothing where the claim would have to wait and
--- does not want to; 0 where its lease has ended.
+-- Returns the claim's token and its blockers; an empty list if it is blocked and does not wait; 0
+-- if its lease has expired.
 function operations.enter(claim, line, role, permits, lease, waits, payload)
   if not call('ZSCORE', root .. 'ends', lease) then
     return { 0 }
@@ -178,7 +178,7 @@ function operations.look(claim, line, role, permits)
   return token and standing(line, role, tonumber(token), '(' .. token, permits) or {}
 end
 
--- How long all of these places stay if no lease is renewed; 0 where one is gone.
+-- Returns the time until the first lease of these members expires; 0 if a member is gone.
 function operations.stay(line)
   local shortest
   for position = 3, #ARGV do
@@ -190,7 +190,7 @@ function operations.stay(line)
     local lease = call('HGET', root .. 'place:' .. claim, 'lease')
     local stays = left(lease)
     if stays < 0 then
-      -- Somebody has taken the end of the lease away, and nothing else would end it.
+      -- The lease's expiry time was deleted externally, so it would never expire.
       finish(lease)
       return 0
     end
@@ -237,7 +237,7 @@ end
 
 function operations.list(prefix)
   local entries = {}
-  -- No key has the byte 255: they are UTF-8.
+  -- Keys are UTF-8, so none contains the byte 255.
   local keys = call('ZRANGEBYLEX', root .. 'entries', '[' .. prefix, '(' .. prefix .. '\255')
   for _, key in ipairs(keys) do
     entries[#entries + 1] = entry(key)
@@ -245,8 +245,8 @@ function operations.list(prefix)
   return entries
 end
 
--- The revision, or 0 where the entry is not as expected: `any`, or a revision, which is 0 where
--- there is none.
+-- Returns the new revision, or 0 if the condition fails. The condition is `any` or a revision, with
+-- 0 for an absent key.
 function operations.write(key, expected, length, value)
   local name = root .. 'entry:' .. key
   if expected ~= 'any' and expected ~= (call('HGET', name, 'revision') or '0') then
@@ -267,7 +267,7 @@ function operations.write(key, expected, length, value)
   return revision
 end
 
--- What has ended by now is gone before anything else is done.
+-- Remove expired leases and entries before every operation.
 for _, what in ipairs(call('ZRANGEBYSCORE', root .. 'ends', '-inf', text(now))) do
   finish(what)
 end

@@ -1,16 +1,16 @@
-//! What the engines on databases share.
+//! The logic shared by the SQL engines.
 //!
-//! They keep the same four things: leases, places, entries, and the last number that was drawn. A
-//! server has a routine for each call of the contract, made when the engine is opened, so that
-//! every change is one transaction which needs nobody's connection to end: a client that is stopped
-//! at any moment holds nobody up. Three rules make it right:
+//! Each database stores leases, members, entries and the last token. It has one routine per engine
+//! operation, installed when connecting. Every change is one transaction that completes without
+//! further input from the client, so a paused client blocks no other. Correctness rests on three
+//! rules:
 //!
-//! - Changes of one line come one after the other, and its numbers are drawn in between. So the
-//!   order of the tokens is the order in which the places came.
-//! - A lease lives while its row is there, and its places with it. Whoever finds one whose time is
-//!   over deletes it, which waits for a renewal that is on its way.
-//! - The database's clock is the only one. A lease that begins later than now was begun before that
-//!   was set back, and begins anew.
+//! - Changes to one queue are serialized, and tokens are assigned within them. Token order is
+//!   therefore arrival order.
+//! - A lease and its members exist as long as the lease's row does. A routine that finds an expired
+//!   lease deletes it, which waits for a concurrent renewal.
+//! - Only the database's clock is used. A lease with a start time in the future predates a backward
+//!   clock step, and restarts from now.
 
 mod pause;
 mod pool;
@@ -38,107 +38,107 @@ pub(super) use prefix::prefix;
 pub(super) use subscriptions::{Subscription, Subscriptions};
 pub(super) use value::{Row, Value};
 
-/// A database server with the routines.
+/// A database on which the engine's routines are installed.
 #[async_trait]
 pub(super) trait Server: fmt::Debug + Send + Sync + 'static {
-    /// How whoever waits learns that it is worth asking again.
+    /// The type that wakes a waiter when it should query again.
     type ChangeWaiter: ChangeWaiter;
 
     fn guarantees(&self) -> &Guarantees;
 
-    /// How many connections to it have broken.
+    /// Returns the number of connections that have broken.
     fn breaks(&self) -> u64 {
         0
     }
 
-    /// Calls a routine: one round trip, and one transaction that is done or not.
+    /// Calls a routine, in one round trip and one transaction.
     async fn call(&self, routine: &'static str, arguments: &[Value]) -> Result<Vec<Row>, Error>;
 
-    /// Begins to listen. What happens from now on is told.
+    /// Subscribes to changes of `topic` from now on.
     fn listen(&self, topic: Topic) -> Self::ChangeWaiter;
 }
 
-/// What somebody waits for.
+/// The change that a waiter waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Topic {
-    /// One of these places of a line to go; the greatest comes first.
+    /// The removal of one of these members, listed by descending token.
     Removal(Resource, Vec<Token>),
-    /// A line to change.
+    /// Any change to the members of a resource.
     Resource(Resource),
-    /// An entry under this prefix to change.
+    /// Any change to an entry under this prefix.
     Keys(String),
 }
 
-/// Says when it is worth asking again.
+/// Decides when a waiter queries the database again.
 pub(super) trait ChangeWaiter: Send {
-    /// Comes back with some news, or after some time, but no later than `at_most`.
+    /// Waits for a notification or the polling interval, but no longer than `at_most`.
     fn next(&mut self, at_most: Duration) -> impl Future<Output = ()> + Send;
 
-    /// Learns how many are before whoever waits, where the server says that.
+    /// Passes on the number of members ahead of the waiter, if the server reports it.
     fn has_before_it(&mut self, _count: u32) {}
 
-    /// Learns that what it waited for has happened.
+    /// Records that the awaited change has happened.
     fn ends(&mut self) {}
 }
 
-/// An engine on such a server.
+/// Implements [`Engine`] with the routines of a [`Server`].
 #[derive(Debug)]
 pub(super) struct Database<S>(pub(super) S);
 
-/// The shortest and the longest lease.
+/// The minimum and maximum lease duration.
 pub(super) const LEASE_RANGE: (Duration, Duration) =
     (Duration::from_millis(100), Duration::from_secs(366 * 24 * 3600));
 
-/// A length within what a lease can have.
+/// Clamps `ttl` to the supported lease range.
 pub(super) fn lease_length(ttl: Duration) -> Duration {
     ttl.clamp(LEASE_RANGE.0, LEASE_RANGE.1)
 }
 
-/// The name of a lease: drawn, so that no number can be given twice, whatever the database forgets.
+/// Returns a random lease ID, so that IDs do not repeat even if the database loses data.
 pub(super) fn new_lease() -> i64 {
     rand::random_range(1..=i64::MAX)
 }
 
-/// The number that is the name of a lease.
+/// Parses a lease's ID.
 pub(super) fn lease_number(lease: &Lease) -> Result<i64, Error> {
     let foreign = |_| Error::new(ErrorKind::Input, format!("invalid lease ID `{}`", lease.id));
     lease.id.parse().map_err(foreign)
 }
 
-/// Before how many places in its way a claim is admitted; 0 where nobody is in its way.
+/// Returns the number of blockers at which a claim must wait, or 0 if it never waits.
 pub(super) fn permits(access: Access) -> i64 {
     access.permits().map_or(0, |permits| i64::from(permits.get()))
 }
 
-/// What a lost lease is for whoever wants to enter with it.
+/// Returns the error for a claim whose lease no longer exists.
 pub(super) fn lease_expired() -> Error {
     Error::new(ErrorKind::Lost, "the lease has expired")
 }
 
-/// A time as databases count it.
+/// Converts a duration to the database's unit, capped so that adding a timestamp cannot overflow.
 pub(super) fn microseconds(time: Duration) -> i64 {
     i64::try_from(time.as_micros()).unwrap_or(i64::MAX / 2).min(i64::MAX / 2)
 }
 
-/// The last of all keys that begin with `prefix`, or more than it: keys have at most 512 bytes, and
-/// no character has more of them, or greater ones, than this one.
+/// Returns an inclusive upper bound of all keys with this prefix. Keys have at most 512 bytes, and
+/// U+10FFFF has the greatest UTF-8 encoding.
 pub(super) fn last_key(prefix: &str) -> String {
     format!("{prefix}{}", "\u{10ffff}".repeat(Resource::NAME_BYTES_MAX / 4))
 }
 
-/// What a write asks of the entry, as a number: -1 is nothing, 0 that there is none.
+/// Encodes a write's condition for the routines: -1 for none, 0 for absent, else the revision.
 pub(super) fn expected(condition: Condition) -> i64 {
     match condition {
         Condition::Any => -1,
         Condition::Absent => 0,
-        // No entry has such a revision, nor has one that does not fit.
+        // No entry has revision 0 or one above `i64::MAX`, so these conditions must fail.
         Condition::Revision(0) => i64::MAX,
         Condition::Revision(revision) => i64::try_from(revision).unwrap_or(i64::MAX),
     }
 }
 
 impl<S: Server> Database<S> {
-    /// Calls a routine on a line.
+    /// Calls a routine whose first arguments are a resource's kind and name.
     async fn on_line(
         &self,
         routine: &'static str,
@@ -149,7 +149,7 @@ impl<S: Server> Database<S> {
         self.0.call(routine, &line.into_iter().chain(more).collect::<Vec<_>>()).await
     }
 
-    /// A line, and how long it stays as it is if nobody does anything.
+    /// Returns a resource's members, and the time until the first of their leases expires.
     async fn line(&self, line: &Resource) -> Result<(Vec<Member>, Duration), Error> {
         let mut rest = Duration::MAX;
         let rows = self.on_line("line", line, []).await?;
@@ -166,7 +166,7 @@ impl<S: Server> Database<S> {
         Ok((places, rest))
     }
 
-    /// The entries from one key to another, and how long they stay as they are by themselves.
+    /// Returns the entries from `first` to `last` inclusive, and the time until the first expires.
     async fn entries(
         &self,
         first: &str,
@@ -188,7 +188,7 @@ impl<S: Server> Database<S> {
     }
 }
 
-/// The token of the claim's own place comes first, then those in its way.
+/// Parses a routine's result: the claim's token, then the tokens of its blockers.
 fn standing(rows: &[Row]) -> Result<Option<QueuePosition>, Error> {
     let Some((own, ahead)) = rows.split_first() else { return Ok(None) };
     let ahead = ahead.iter().map(|row| row.token(0)).collect::<Result<_, _>>()?;
@@ -236,7 +236,7 @@ impl<S: Server> WaitQueues for Database<S> {
             return Err(lease_expired());
         }
         let standing = standing(&rows)?;
-        // A place that was taken, and is gone before anybody could look, went with its lease.
+        // A claim that cannot be refused and is missing from the result was removed with its lease.
         let may_be_refused = !claim.waits && permits(claim.access) > 0;
         if standing.is_none() && !may_be_refused { Err(lease_expired()) } else { Ok(standing) }
     }
@@ -257,7 +257,7 @@ impl<S: Server> WaitQueues for Database<S> {
         let tokens = Value::from(tokens.join(","));
         let mut news = self.0.listen(Topic::Removal(line.clone(), places));
         while let [rest] = &self.on_line("rest", line, [tokens.clone()]).await?[..] {
-            // Only where nobody is told anything, how many are before them is worth counting.
+            // Only servers without notifications count the members ahead.
             if rest.0.len() > 1 {
                 news.has_before_it(rest.number(1)?.try_into().unwrap_or(u32::MAX));
             }
@@ -325,7 +325,7 @@ impl<S: Server> Entries for Database<S> {
         let mut news = self.0.listen(Topic::Keys(prefix.to_owned()));
         loop {
             let (entries, rest) = self.entries(prefix, &last_key(prefix), false).await?;
-            // No two writes of a key have one revision.
+            // Every write of a key has a new revision, so values need no comparison.
             let is_same = |(now, then): (&Entry, &Entry)| {
                 now.key == then.key && now.revision == then.revision
             };
@@ -367,19 +367,19 @@ mod tests {
         assert_eq!(expected(Condition::Revision(u64::MAX)), i64::MAX);
     }
 
-    /// A server that changes just after it has been read.
+    /// A fake server whose data changes right after the first read.
     #[derive(Debug, Default)]
     struct Changing {
         has_changed: AtomicBool,
         news: watch::Sender<()>,
     }
 
-    /// Whoever has missed the news waits for ever.
+    /// A waiter without a polling fallback, which hangs if it misses the notification.
     struct Heard(watch::Receiver<()>);
 
     impl ChangeWaiter for Heard {
         async fn next(&mut self, _: Duration) {
-            self.0.changed().await.expect("the server is there");
+            self.0.changed().await.expect("the server is alive");
         }
     }
 
@@ -388,7 +388,7 @@ mod tests {
         type ChangeWaiter = Heard;
 
         fn guarantees(&self) -> &Guarantees {
-            unreachable!("nobody asks for them")
+            unreachable!("the test reads no guarantees")
         }
 
         async fn call(&self, routine: &'static str, _: &[Value]) -> Result<Vec<Row>, Error> {
@@ -421,10 +421,12 @@ mod tests {
         let (one, two, three) = (database(), database(), database());
         let (places, entries) = ([place], [entry]);
         let noticed = async {
-            one.gone(&line, &[token]).await.expect("an answer");
-            two.changed(&line, &places).await.expect("an answer");
-            three.altered("k", &entries).await.expect("an answer");
+            one.gone(&line, &[token]).await.expect("a response");
+            two.changed(&line, &places).await.expect("a response");
+            three.altered("k", &entries).await.expect("a response");
         };
-        tokio::time::timeout(Duration::from_secs(10), noticed).await.expect("it is noticed");
+        tokio::time::timeout(Duration::from_secs(10), noticed)
+            .await
+            .expect("every change is noticed");
     }
 }

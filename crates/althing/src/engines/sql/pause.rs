@@ -1,12 +1,13 @@
+//! Polling intervals with exponential backoff.
+
 use std::time::Duration;
 
 use super::ChangeWaiter;
 
-/// The pause between two questions of somebody who is told nothing: it grows, and no two are alike,
-/// so that many who wait do not ask at once.
+/// A polling interval that grows exponentially, with jitter to spread out waiters.
 ///
-/// In a line that moves it begins anew, in proportion to how many are still before: whoever is next
-/// asks soon, and all of them together not much more often than one alone.
+/// When the queue advances, the interval resets in proportion to the number of members ahead. The
+/// next waiter polls soon, and the total rate stays close to that of a single waiter.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Backoff {
     first: Duration,
@@ -16,12 +17,12 @@ pub(crate) struct Backoff {
 }
 
 impl Backoff {
-    /// The pause after the first question, and the longest one.
+    /// Creates a backoff with an initial and a maximum interval.
     pub(crate) const fn new(first: Duration, longest: Duration) -> Self {
         Self { first, next: first, longest, before: None }
     }
 
-    /// The next pause.
+    /// Returns the next interval and increases the following one.
     pub(crate) fn length(&mut self) -> Duration {
         let length = self.next.mul_f64(rand::random_range(0.5..1.0));
         self.next = self.next.mul_f64(1.3).min(self.longest);

@@ -1,3 +1,5 @@
+//! The connection pool of the SQL engines, with timeouts and conflict retries.
+
 use std::fmt;
 use std::pin::pin;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -13,20 +15,20 @@ use crate::engines::runtime_probe::RuntimeProbe;
 use crate::shutdown::IS_COMPLETING;
 use crate::{Error, ErrorKind};
 
-/// How one connection to a server is made, and what is done with it.
+/// The database-specific operations that a [`Pool`] needs.
 #[async_trait]
 pub(crate) trait Driver: Send + Sync + 'static {
     type Connection: Send + 'static;
 
-    /// What the server is, for messages: as in `PostgreSQL at localhost`.
+    /// Describes the server for messages, such as `PostgreSQL at localhost`.
     fn server(&self) -> String;
 
     async fn connect(&self) -> Result<Self::Connection, Error>;
 
-    /// Whether a connection is still there that nobody has used for so long.
+    /// Returns whether a connection is still usable after this idle time.
     async fn is_open(&self, connection: &mut Self::Connection, silence: Duration) -> bool;
 
-    /// Asks one question, in one round trip where it was asked before.
+    /// Runs one query. A query that is already prepared takes one round trip.
     async fn query(
         &self,
         connection: &mut Self::Connection,
@@ -34,38 +36,38 @@ pub(crate) trait Driver: Send + Sync + 'static {
         arguments: &[Value],
     ) -> Result<Vec<Row>, Error>;
 
-    /// Whether a transaction met another one and was not done because of that.
+    /// Returns whether a transaction was rolled back because of a conflict with another one.
     fn is_conflict(error: &Error) -> bool;
 }
 
-/// A few connections of our own: one that is always there, and more while there is much to do.
+/// A small pool of connections that opens them on demand.
 pub(crate) struct Pool<D: Driver> {
     driver: D,
-    /// Those that nobody uses, and since when.
+    /// Idle connections, each with the time of its last use.
     idle: Mutex<Vec<(Open<D>, Instant)>>,
     slots: Semaphore,
-    /// How many connections broke.
+    /// The number of connections that have broken.
     breaks: AtomicU64,
 }
 
-/// A connection, and where it was opened.
+/// A connection, with a probe for the runtime that drives it.
 struct Open<D: Driver> {
     connection: D::Connection,
     runtime_probe: RuntimeProbe,
 }
 
-/// How long a connection or an answer may take.
+/// Maximum time to connect, and maximum time to wait for a response.
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long an answer may take before nothing more is asked on the connections that are open: a
-/// router may have forgotten them all. A lease has no time to try one after the other.
+/// Maximum wait for a response before all idle connections are dropped. A NAT may have dropped them
+/// all, and a lease renewal has no time to try each one.
 const SILENCE_MAX: Duration = Duration::from_secs(1);
 
 impl<D: Driver> Pool<D> {
-    /// How many connections there are at most.
+    /// Maximum number of concurrent queries, not counting urgent ones.
     const SIZE: usize = 4;
-    /// How long one stays that nobody uses.
+    /// Maximum idle time after which a connection is reused.
     const IDLE_MAX: Duration = Duration::from_secs(60);
-    /// How often a transaction that meets others is tried.
+    /// Maximum number of attempts for a transaction that conflicts with others.
     const TRIES: u32 = 10;
 
     pub(crate) fn new(driver: D) -> Arc<Self> {
@@ -77,10 +79,10 @@ impl<D: Driver> Pool<D> {
         &self.driver
     }
 
-    /// Asks one question. A transaction that cannot be done beside others is tried again.
+    /// Runs one query and retries it after a transaction conflict.
     ///
-    /// The question is a task of its own: a caller who goes away costs no connection. What is
-    /// urgent does not wait behind others; there is never much of it.
+    /// The query runs in a separate task, so a cancelled caller does not cost a connection. Urgent
+    /// queries, which are rare, bypass the concurrency limit.
     pub(crate) async fn query(
         self: &Arc<Self>,
         query: String,
@@ -104,7 +106,7 @@ impl<D: Driver> Pool<D> {
         })
     }
 
-    /// Runs one statement that has no arguments.
+    /// Runs one statement without arguments.
     pub(crate) async fn run(
         self: &Arc<Self>,
         statement: impl Into<String>,
@@ -115,9 +117,9 @@ impl<D: Driver> Pool<D> {
     async fn answer(&self, query: &str, arguments: &[Value]) -> Result<Vec<Row>, Error> {
         let lent = timeout(REQUEST_TIMEOUT, self.connection()).await;
         let mut open = lent.map_err(|_| self.unreachable())??;
-        // A connection that does not answer in time is dropped, and closed by that.
+        // A connection that times out is dropped, which closes it.
         let answer = self.in_time(&mut open.connection, query, arguments).await;
-        // Neither does one go back whose server has become a standby, or is about to end.
+        // So is a connection whose server has become a standby or is shutting down.
         match &answer {
             Err(error) if error.is_transient() => self.note_break(),
             _ => self.idle().push((open, Instant::now())),
@@ -125,7 +127,7 @@ impl<D: Driver> Pool<D> {
         answer
     }
 
-    /// Asks, and does not wait for ever.
+    /// Runs a query with a timeout. Drops all idle connections if the response is slow.
     async fn in_time(
         &self,
         connection: &mut D::Connection,
@@ -141,7 +143,7 @@ impl<D: Driver> Pool<D> {
         answer.unwrap_or_else(|_| Err(self.timeout_error()))
     }
 
-    /// Asks until the transaction met no other.
+    /// Runs a query, retrying transaction conflicts with random backoff.
     async fn insist(
         &self,
         connection: &mut D::Connection,
@@ -160,7 +162,7 @@ impl<D: Driver> Pool<D> {
         }
     }
 
-    /// The connection that was used last, so that those that are not needed grow old; or a new one.
+    /// Returns the most recently used connection, so that surplus ones age out, or opens a new one.
     async fn connection(&self) -> Result<Open<D>, Error> {
         loop {
             let idle = {
@@ -188,7 +190,7 @@ impl<D: Driver> Pool<D> {
         self.breaks.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// How many connections broke so far.
+    /// Returns the number of connections that have broken.
     pub(crate) fn breaks(&self) -> u64 {
         self.breaks.load(Ordering::Relaxed)
     }
@@ -197,13 +199,13 @@ impl<D: Driver> Pool<D> {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Nobody could be asked in time.
+    /// Returns the error for a timeout before the request was sent.
     pub(crate) fn unreachable(&self) -> Error {
         let message = format!("{} cannot be reached", self.driver.server());
         Error::new(ErrorKind::Unreachable, message)
     }
 
-    /// Somebody was asked and said nothing.
+    /// Returns the error for a timeout after the request was sent.
     pub(crate) fn timeout_error(&self) -> Error {
         let message = format!("timed out waiting for a response from {}", self.driver.server());
         Error::new(ErrorKind::Unknown, message)

@@ -1,7 +1,9 @@
+//! Validates the name prefix of tables and routines.
+
 use crate::url::EngineUrl;
 use crate::{Error, ErrorKind};
 
-/// What the names of all tables and routines begin with: the option `prefix` of the URL.
+/// Removes and validates the URL option `prefix`, with which all table and routine names start.
 pub(crate) fn prefix(url: &mut EngineUrl) -> Result<String, Error> {
     const BYTES_MAX: usize = 32;
     let prefix = url.take("prefix").unwrap_or_else(|| "althing".to_owned());
@@ -23,10 +25,13 @@ mod tests {
     fn a_prefix_is_a_plain_word() {
         let read =
             |text: &str| prefix(&mut format!("mysql://db?prefix={text}").parse().expect(text));
-        assert_eq!(read("app_1").expect("a word"), "app_1");
+        assert_eq!(read("app_1").expect("a valid prefix"), "app_1");
         for bad in ["", "1a", "A", "a-b", "a%27", "a%20b", &"a".repeat(33)] {
             assert_eq!(read(bad).expect_err(bad).kind(), ErrorKind::Input);
         }
-        assert_eq!(prefix(&mut "mysql://db".parse().expect("a URL")).expect("a word"), "althing");
+        assert_eq!(
+            prefix(&mut "mysql://db".parse().expect("a URL")).expect("the default prefix"),
+            "althing"
+        );
     }
 }

@@ -1,3 +1,5 @@
+//! Wakes the tasks of this process that wait for a database change.
+
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -7,7 +9,7 @@ use tokio::sync::Notify;
 use super::{Backoff, ChangeWaiter, Topic};
 use crate::engine::{Kind, Resource, Token};
 
-/// Who waits for what in this process.
+/// The waiters of this process and the changes that they wait for.
 #[derive(Debug, Default)]
 pub(crate) struct Subscriptions {
     state: Mutex<State>,
@@ -17,18 +19,17 @@ pub(crate) struct Subscriptions {
 struct State {
     last: u64,
     waiting: BTreeMap<u64, (Topic, Arc<Notify>)>,
-    /// Whether somebody tells them what happens.
+    /// Whether change notifications currently arrive, so that waiters need not poll.
     is_told: bool,
 }
 
 impl State {
-    /// The one that asks, of those who wait for places of a line to go as somebody does who waits
-    /// for these.
+    /// Returns the ID of the waiter that polls on behalf of a waiter blocked by these members.
     fn first_with(&self, line: &Resource, places: &[Token]) -> Option<u64> {
         let asks_for_all = |others: &[Token]| {
-            // Where one after the other has its turn, what is in the way of the first is in the way
-            // of all. A reader's turn may come before that of a writer who came first, though, and
-            // whoever watches their own place waits for no turn at all.
+            // If waiters are admitted in order, whatever blocks the first blocks all. Otherwise
+            // only waiters with the same nearest blocker share a poller: a reader may be admitted
+            // before an earlier writer, and a holder may be watching its own claim.
             let has_turns = matches!(line.kind(), Kind::Lock | Kind::Election) || places.len() > 1;
             others.len() == places.len() && (has_turns || others.first() == places.first())
         };
@@ -46,7 +47,7 @@ impl State {
         concerned.for_each(|(_, news)| news.notify_one());
     }
 
-    /// Whether news come to this one without a question.
+    /// Returns whether this waiter is woken without polling, by notifications or by another waiter.
     fn is_told(&self, number: u64) -> bool {
         let relies_on_another = || match self.waiting.get(&number) {
             Some((Topic::Removal(line, places), _)) => {
@@ -58,20 +59,20 @@ impl State {
     }
 }
 
-/// Somebody who waits.
+/// One waiter's registration. Dropping it hands the polling to the next waiter.
 #[derive(Debug)]
 pub(crate) struct Subscription {
     subscriptions: Arc<Subscriptions>,
     number: u64,
     news: Arc<Notify>,
-    /// Between two questions, while nobody tells anything.
+    /// The polling interval, used while no notifications arrive.
     pause: Backoff,
-    /// Whether it was told that what it waits for has happened.
+    /// Whether the awaited change has happened.
     has_ended: bool,
 }
 
 impl Subscriptions {
-    /// Begins to wait.
+    /// Registers a waiter for `topic`.
     pub(crate) fn subscribe(self: &Arc<Self>, topic: Topic, pause: Backoff) -> Subscription {
         let news = Arc::new(Notify::new());
         let mut state = self.state();
@@ -81,12 +82,13 @@ impl Subscriptions {
         Subscription { subscriptions: self.clone(), number, news, pause, has_ended: false }
     }
 
-    /// Wakes whom something concerns.
+    /// Wakes the waiters whose topic matches.
     pub(crate) fn wake(&self, is_concerned: impl Fn(&Topic) -> bool) {
         self.state().wake(is_concerned);
     }
 
-    /// From now on what happens is told, or not. All are woken, for nobody knows what was missed.
+    /// Records whether notifications arrive. Wakes all waiters, because they may have missed a
+    /// change.
     pub(crate) fn set_push_enabled(&self, is_told: bool) {
         self.state().is_told = is_told;
         self.wake(|_| true);
@@ -103,12 +105,12 @@ impl Subscriptions {
 
 impl ChangeWaiter for Subscription {
     async fn next(&mut self, at_most: Duration) {
-        /// How long whoever is told waits at most before asking all the same.
+        /// Maximum wait for a notification before polling anyway.
         const NET: Duration = Duration::from_secs(5);
         let is_told = self.subscriptions.state().is_told(self.number);
         let pause =
             if is_told { NET.mul_f64(rand::random_range(0.5..1.0)) } else { self.pause.length() };
-        // That nothing came in time is as good.
+        // A timeout also leads to a new query.
         let _ = tokio::time::timeout(pause.min(at_most), self.news.notified()).await;
     }
 
@@ -130,7 +132,7 @@ impl Drop for Subscription {
             return;
         };
         if self.has_ended {
-            // So it has for all who wait for the same, such as the readers behind one writer.
+            // Wake all waiters with the same blocker, such as the readers behind one writer.
             state.wake(|topic| match topic {
                 Topic::Removal(it, others) => *it == line && others.first() == places.first(),
                 _ => false,
@@ -161,12 +163,12 @@ mod tests {
         for (kind, before, behind, takes_turns) in [
             (Kind::Lock, &[1][..], &[2][..], true),
             (Kind::Semaphore, &[2, 1], &[3, 2], true),
-            // Who believes that there can be more holders may have its turn first.
+            // A waiter that assumes more permits may be admitted first.
             (Kind::Semaphore, &[1], &[3, 2], false),
-            // As may a reader, when the writer before it goes away.
+            // So may a reader, when the writer ahead of it leaves.
             (Kind::ReadWriteLock, &[1], &[2], false),
         ] {
-            // In whichever order they came to wait.
+            // The order of subscribing does not matter.
             let mut second = subscribe(&subscriptions, kind, behind);
             let mut first = subscribe(&subscriptions, kind, before);
             let mut waiting = Box::pin(second.next(Duration::MAX));
@@ -183,7 +185,7 @@ mod tests {
             drop(first);
             if was_first {
                 let told = tokio::time::timeout(Duration::from_secs(2), waiting).await;
-                told.expect("nobody is before it any more");
+                told.expect("the second waiter takes over the polling");
             }
         }
     }
@@ -195,7 +197,7 @@ mod tests {
         let (gives_up, mut is_in, second, third) = (reader(), reader(), reader(), reader());
         let told = || [&second, &third].map(|reader| reader.news.notified().now_or_never());
         drop(gives_up);
-        assert_eq!(told(), [None, None], "one of them is to ask");
+        assert_eq!(told(), [None, None], "only the next waiter is woken, to poll");
         assert_eq!(is_in.news.notified().now_or_never(), Some(()));
         is_in.ends();
         drop(is_in);

@@ -1,9 +1,11 @@
+//! Arguments and result rows of database routines.
+
 use std::time::Duration;
 
 use crate::engine::Token;
 use crate::{Error, ErrorKind};
 
-/// What goes into a routine and comes out of it.
+/// An argument or result value of a routine.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Value {
     Null,
@@ -37,8 +39,8 @@ impl From<Vec<u8>> for Value {
     }
 }
 
-/// A row of an answer. What does not look as it must is an error: somebody has changed the
-/// routines.
+/// A result row. An unexpected column is an error, because it means that the routines were
+/// modified.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Row(pub(crate) Vec<Value>);
 
@@ -66,12 +68,12 @@ impl Row {
         number.and_then(Token::new).ok_or_else(|| self.unexpected(column))
     }
 
-    /// A time in microseconds. What is over already is no time at all.
+    /// Reads a duration in microseconds. A negative value becomes zero.
     pub(crate) fn time(&self, column: usize) -> Result<Duration, Error> {
         self.number(column).map(|time| Duration::from_micros(time.try_into().unwrap_or(0)))
     }
 
-    /// Some databases give text as bytes.
+    /// Reads a text column. Some databases return text as bytes.
     pub(crate) fn text(&self, column: usize) -> Result<String, Error> {
         match self.0.get(column) {
             Some(Value::Text(text)) => Ok(text.clone()),

@@ -1,3 +1,5 @@
+//! Access to the SQLite file: a read connection, a writer thread and a sync thread.
+
 use std::fs;
 use std::path::Path;
 use std::sync::mpsc::{Receiver, SyncSender};
@@ -14,10 +16,10 @@ use crate::{Error, ErrorKind};
 
 const SCHEMA: &str = include_str!("schema.sql");
 
-/// How long a writer waits for others.
+/// Maximum wait for another process's write lock.
 const PATIENCE: Duration = Duration::from_secs(5);
 
-/// A file, opened twice: so that who reads does not wait for who writes.
+/// An SQLite file with separate read and write connections, so that reads do not wait for writes.
 #[derive(Debug)]
 pub(super) struct File {
     prefix: String,
@@ -26,7 +28,7 @@ pub(super) struct File {
     writer: mpsc::Sender<Call>,
 }
 
-/// A routine to be run by the thread that writes.
+/// A routine call queued for the writer thread.
 #[derive(Debug)]
 struct Call {
     routine: &'static str,
@@ -37,7 +39,7 @@ struct Call {
 type Answer = Result<Vec<Row>, Error>;
 
 impl File {
-    /// How many calls wait at most, and are written at once.
+    /// Maximum number of queued calls, and of calls in one write transaction.
     const CALLS_MAX: usize = 64;
 
     pub(super) fn open(path: &Path, prefix: &str) -> Result<Self, Error> {
@@ -53,7 +55,7 @@ impl File {
             let message = format!("cannot open the write-ahead log of {}", path.display());
             Error::new(ErrorKind::Denied, message).with_source(error)
         })?;
-        let identity = Identity::of(path, connection.path().expect("it is a file"));
+        let identity = Identity::of(path, connection.path().expect("the database is a file"));
         let identity = identity.map_err(|error| {
             let message = format!("the file {} disappeared while it was opened", path.display());
             Error::new(ErrorKind::Server, message).with_source(error)
@@ -66,7 +68,7 @@ impl File {
         Ok(Self { prefix: prefix.to_owned(), identity, reader, writer })
     }
 
-    /// Does what a routine does, in one transaction.
+    /// Runs a routine in one transaction.
     pub(super) async fn call(
         self: &Arc<Self>,
         routine: &'static str,
@@ -91,8 +93,7 @@ impl File {
         answered.await.map_err(|_| ending())?
     }
 
-    /// Does what a routine does that only reads; nothing where something is over and has to be
-    /// removed before.
+    /// Runs a read-only routine. Returns `None` if expired rows must be deleted first.
     pub(super) fn read(
         &self,
         routine: &'static str,
@@ -107,7 +108,7 @@ impl File {
         answer.map(Some).map_err(failure)
     }
 
-    /// A number that changes when the file does.
+    /// Returns SQLite's `data_version`, which changes when another connection commits.
     pub(super) fn version(&self) -> Result<i64, Error> {
         let version = self.reader().pragma_query_value(None, "data_version", |row| row.get(0));
         version.map_err(failure)
@@ -118,19 +119,18 @@ impl File {
     }
 }
 
-/// Begins a thread, which ends with what it is asked by.
+/// Spawns a worker thread. The thread exits when its channel closes.
 fn spawn(run: impl FnOnce() + Send + 'static) -> Result<(), Error> {
     let thread = std::thread::Builder::new().name("althing-sqlite".to_owned()).spawn(run);
     let failed = |error| Error::new(ErrorKind::Server, "cannot start a thread").with_source(error);
     thread.map(|_| ()).map_err(failed)
 }
 
-/// Writes what is asked for, until nobody can ask any more. What comes meanwhile is written
-/// together.
+/// Runs queued calls in batches, one transaction each, until the channel closes.
 ///
-/// SQLite itself does not wait for the disk here, for it would do so while it keeps all others from
-/// writing, and one that is stopped in that moment would stop them too. [`keep`] waits afterwards,
-/// and only for what must survive a crash of the machine: nobody holds a lease after that.
+/// SQLite does not sync here, because it would hold the write lock meanwhile, and a process paused
+/// at that point would block all others. [`sync_loop`] syncs afterwards, and only for results that
+/// must survive a machine crash. Leases need not survive one.
 fn write(
     mut connection: Connection,
     prefix: &str,
@@ -147,7 +147,7 @@ fn write(
                 Err(error) => Err(error.clone()),
             };
             let has_given = answer.as_ref().is_ok_and(|rows| !rows.is_empty());
-            // Whoever asked may have gone away.
+            // The caller may have been cancelled.
             if has_given && routines::is_kept(call.routine) {
                 let _ = keeper.send((call.answer, answer));
             } else {
@@ -157,15 +157,15 @@ fn write(
     }
 }
 
-/// An answer that is given when the disk has what it says, and to whom.
+/// A response that is sent once the write-ahead log is synced, with its channel.
 type Kept = (oneshot::Sender<Answer>, Answer);
 
-/// Waits for the disk, once for all who wait for it.
+/// Syncs the write-ahead log once per batch of pending responses, then sends them.
 fn keep(log: &fs::File, kept: &Receiver<Kept>) {
     let mut failed = None;
     while let Ok(first) = kept.recv() {
         let together: Vec<Kept> = std::iter::once(first).chain(kept.try_iter()).collect();
-        // What a disk has failed to write once it may call written the next time.
+        // A sync failure is permanent: a later sync can report success for the lost data.
         failed = failed.or_else(|| {
             let error = log.sync_data().err()?;
             let message = format!("cannot sync the write-ahead log to disk: {error}");
@@ -178,7 +178,8 @@ fn keep(log: &fs::File, kept: &Receiver<Kept>) {
     }
 }
 
-/// The answer to each call. All of them are done or none, but for one that fails by itself.
+/// Runs calls in one transaction and returns the result of each. A failing call is rolled back
+/// alone.
 fn write_together(
     connection: &mut Connection,
     prefix: &str,
@@ -190,8 +191,8 @@ fn write_together(
     let mut answers = Vec::new();
     for call in calls {
         let answer = write_one(&mut transaction, prefix, call).map_err(failure);
-        // Where the disk is full, SQLite gives up all of a transaction by itself, and would do the
-        // next call without one.
+        // On a full disk SQLite rolls back the whole transaction, and the next call would run
+        // outside it.
         if transaction.is_autocommit()
             && let Err(error) = answer
         {
@@ -223,7 +224,7 @@ fn connect(path: &Path) -> rusqlite::Result<Connection> {
     let mut connection = Connection::open(path)?;
     connection.busy_handler(Some(wait_for_others))?;
     connection.set_prepared_statement_cache_capacity(64);
-    // Whoever changes the mode has to be alone, and is not made to wait.
+    // Changing the journal mode needs an exclusive lock and bypasses the busy handler.
     let start = Instant::now();
     loop {
         let mode = connection
@@ -240,19 +241,19 @@ fn connect(path: &Path) -> rusqlite::Result<Connection> {
     Ok(connection)
 }
 
-/// The log that SQLite writes to before the file itself. It is there as long as somebody has the
-/// file open, and no lock is on it that would go when we close it.
+/// Opens the write-ahead log for syncing. It exists while any connection is open. SQLite holds no
+/// POSIX lock on it, so closing this descriptor releases none.
 fn log(connection: &Connection) -> std::io::Result<fs::File> {
-    let path = connection.path().expect("it is a file");
+    let path = connection.path().expect("the database is a file");
     let log = fs::File::options().read(true).write(true).open(format!("{path}-wal"))?;
-    // Where it is new, its folder has to know it after a crash too.
+    // Sync the folder, so that a newly created log survives a crash.
     if let Some(folder) = Path::new(path).parent() {
         fs::File::open(folder)?.sync_all()?;
     }
     Ok(log)
 }
 
-/// Waits a little longer each time: most of those who write are done after a few milliseconds.
+/// SQLite's busy handler. Backs off gradually, because most writes finish within milliseconds.
 fn wait_for_others(times: i32) -> bool {
     const PAUSE_MAX: u64 = 5_000;
     let pause = Duration::from_micros(200 * (1 + times.unsigned_abs() as u64)).as_micros();
@@ -271,7 +272,7 @@ fn is_busy(error: &rusqlite::Error) -> bool {
     matches!(error.sqlite_error_code(), Some(ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked))
 }
 
-/// What an error of SQLite means. Nothing was done.
+/// Maps an SQLite error. The operation had no effect.
 fn failure(error: rusqlite::Error) -> Error {
     let (kind, hint) = match error.sqlite_error_code() {
         _ if is_busy(&error) => {
@@ -292,15 +293,15 @@ fn failure(error: rusqlite::Error) -> Error {
     Error::new(kind, format!("SQLite error: {error}")).with_hint(hint).with_source(error)
 }
 
-/// What would have answered is gone.
+/// Returns the error for a call whose worker thread or runtime has stopped.
 pub(super) fn ending() -> Error {
     Error::new(ErrorKind::Unknown, "the process is shutting down")
 }
 
-/// Whether a file is on another machine, as far as the system tells.
+/// Returns whether the file is on a known network file system. Always `false` outside Linux.
 pub(super) fn is_on_network(path: &Path) -> bool {
-    /// NFS, SMB of three ages, 9P, AFS, Ceph, Lustre, GFS2, OCFS2, Coda and NCP, as Linux numbers
-    /// them. FUSE is missing because it serves local file systems too.
+    /// Linux magic numbers of NFS, three SMB variants, 9P, AFS, Ceph, Lustre, GFS2, OCFS2, Coda and
+    /// NCP. FUSE is missing because it also serves local file systems.
     const NETWORK: [u32; 12] = [
         0x6969,
         0x517b,

@@ -1,17 +1,15 @@
-//! The engine `sqlite:PATH`, for the processes of one machine: a file, and no server.
+//! The `sqlite:PATH` engine, which coordinates the processes of one machine through a file.
 //!
-//! Writers come one after the other: SQLite sees to that, and it ends the turn of one that dies. So
-//! every call is a transaction in which what is over is removed first. Leases are counted by the
-//! clock that the machine counts since it was started, which nobody can set; after a restart all of
-//! them are over, for none of their holders lives.
+//! SQLite serializes writers and releases the write lock of a crashed process. Every call is a
+//! transaction that first deletes expired rows. Leases use the time since boot, which cannot be
+//! set. A reboot ends all leases, because none of their holders survives it.
 //!
-//! Whoever waits is told by one thread, which looks often, and cheaply, whether the file has
-//! changed.
+//! One thread polls the file for changes, which is cheap, and wakes the waiters.
 //!
-//! A process that is stopped in the middle of a write stops all others until it goes on or is
-//! killed: nothing that shares a file can help that. But such a moment is short, since nobody waits
-//! for the disk then. Whoever gets a token or has written an entry waits for it afterwards; others
-//! may read an entry in the moment before.
+//! A process that is paused during a write blocks all others until it resumes or is killed; that is
+//! inherent in sharing a file. The window is short, because the disk is not synced within it. A
+//! call that gets a token or writes an entry waits for the sync afterwards, so other clients can
+//! read an entry shortly before it is durable.
 
 mod file;
 mod identity;
@@ -31,7 +29,7 @@ use crate::{Error, ErrorKind};
 use file::File;
 use watcher::Watcher;
 
-/// The tables of one prefix in one file.
+/// The tables with one prefix in one file.
 #[derive(Debug)]
 struct Tables {
     file: Arc<File>,
@@ -39,7 +37,8 @@ struct Tables {
     guarantees: Guarantees,
 }
 
-/// The file that a URL names. What is in memory is another one for each connection.
+/// Returns the file that the URL names. Rejects `:memory:`, which each connection would see
+/// separately.
 pub(crate) fn path_of(url: &EngineUrl) -> Result<String, Error> {
     let path = url.path();
     if url.scheme() != "sqlite" || path.is_empty() || path.contains(":memory:") {
@@ -59,7 +58,7 @@ pub(crate) fn path_of(url: &EngineUrl) -> Result<String, Error> {
     Ok(path.to_owned())
 }
 
-/// Opens a file, which is made if there is none.
+/// Opens the database file, creating it if necessary.
 pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     let prefix = prefix(url)?;
     url.finish()?;

@@ -1,5 +1,5 @@
-//! What the calls do, as SQL. In each statement the first parameter is the time; the others are the
-//! arguments of the call.
+//! The engine's routines as SQL statements. The first parameter of each statement is the current
+//! time; the others are the call's arguments.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -14,17 +14,17 @@ const NEAREST: &str = "
    WHERE kind = ?2 AND name = ?3 AND token < ?4 AND NOT (?5 AND is_shared)
    ORDER BY token DESC LIMIT ?6";
 
-/// Whether a routine changes nothing, unless something is over.
+/// Returns whether a routine is read-only, apart from deleting expired rows.
 pub(super) fn only_reads(routine: &str) -> bool {
     ["look", "rest", "line", "lines", "list", "tokens"].contains(&routine)
 }
 
-/// Whether what a routine gives must survive a crash of the machine: tokens and entries.
+/// Returns whether a routine's result must survive a machine crash: tokens and entries.
 pub(super) fn is_kept(routine: &str) -> bool {
     ["enter", "write"].contains(&routine)
 }
 
-/// Whether a lease or an entry is over. While others write this may be a false alarm.
+/// Returns whether any lease or entry has expired. A concurrent write can cause a false positive.
 pub(super) fn is_anything_over(connection: &Connection, prefix: &str) -> rusqlite::Result<bool> {
     let call = Call { connection, prefix, arguments: &[] };
     let leases = "SELECT 1 FROM {prefix}_leases WHERE ends <= ?1 OR begins > ?1 LIMIT 1";
@@ -32,14 +32,15 @@ pub(super) fn is_anything_over(connection: &Connection, prefix: &str) -> rusqlit
     Ok(!call.at(now(), leases)?.is_empty() || !call.at(date(), entries)?.is_empty())
 }
 
-/// Removes what is over: leases that have ended, or began before the machine did.
+/// Deletes expired leases and entries, and leases whose start time shows that they predate a
+/// reboot.
 pub(super) fn end_what_is_over(connection: &Connection, prefix: &str) -> rusqlite::Result<()> {
     let call = Call { connection, prefix, arguments: &[] };
     call.at(now(), "DELETE FROM {prefix}_leases WHERE ends <= ?1 OR begins > ?1")?;
     call.at(date(), "DELETE FROM {prefix}_entries WHERE ends <= ?1").map(|_| ())
 }
 
-/// Does what a routine does. All that is there is alive.
+/// Runs a routine. Expired rows must already be deleted.
 pub(super) fn run(
     connection: &Connection,
     prefix: &str,
@@ -88,11 +89,11 @@ const LIST: &str = "
   SELECT key, revision, ends - ?1, iif(?4, value, NULL) FROM {prefix}_entries
    WHERE key BETWEEN ?2 AND ?3 ORDER BY key";
 
-/// The arguments are the line, the claim, its lease, whether it shares, its permits, whether it
-/// waits, and its payload.
+/// Appends a claim to its queue. Returns its token and its blockers, no rows if it is refused, or 0
+/// if its lease is gone.
 fn enter(call: &Call<'_>) -> rusqlite::Result<Vec<Row>> {
     let [kind, name, claim, lease, shares, permits, waits, payload] = call.arguments else {
-        unreachable!("a place takes eight arguments")
+        unreachable!("`enter` takes eight arguments")
     };
     if call.with(&[lease], "SELECT id FROM {prefix}_leases WHERE id = ?2")?.is_empty() {
         return Ok(vec![Row(vec![Value::Number(0)])]);
@@ -120,10 +121,10 @@ fn enter(call: &Call<'_>) -> rusqlite::Result<Vec<Row>> {
 
 const NEXT: &str = "UPDATE {prefix}_numbers SET last = last + 1 RETURNING last";
 
-/// The arguments are the line, the claim, whether it shares, and its permits.
+/// Returns a claim's token and its blockers, or no rows if it is not in the queue.
 fn look(call: &Call<'_>) -> rusqlite::Result<Vec<Row>> {
     let [kind, name, claim, shares, permits] = call.arguments else {
-        unreachable!("a look takes five arguments")
+        unreachable!("`look` takes five arguments")
     };
     let own = "SELECT token FROM {prefix}_places WHERE claim = ?4 AND kind = ?2 AND name = ?3";
     let mut standing = call.with(&[kind, name, claim], own)?;
@@ -133,10 +134,10 @@ fn look(call: &Call<'_>) -> rusqlite::Result<Vec<Row>> {
     Ok(standing)
 }
 
-/// The arguments are the key, the revision that is expected, the value, and how long it lasts.
+/// Applies a conditional write. Returns the new revision, or no rows if the condition fails.
 fn write(call: &Call<'_>) -> rusqlite::Result<Vec<Row>> {
     let [key, expected, value, lasts] = call.arguments else {
-        unreachable!("a write takes four arguments")
+        unreachable!("`write` takes four arguments")
     };
     let found = call.with(&[key], "SELECT revision FROM {prefix}_entries WHERE key = ?2")?;
     let found = found.first().map_or(&Value::Number(0), |row| &row.0[0]);
@@ -154,7 +155,7 @@ fn write(call: &Call<'_>) -> rusqlite::Result<Vec<Row>> {
     Ok(next)
 }
 
-/// One call of a routine.
+/// The connection, table prefix and arguments of one routine call.
 #[derive(Clone, Copy)]
 struct Call<'a> {
     connection: &'a Connection,
@@ -163,13 +164,13 @@ struct Call<'a> {
 }
 
 impl Call<'_> {
-    /// Runs a statement with these arguments.
+    /// Runs a statement with the lease clock's time and these arguments.
     fn with(&self, arguments: &[&Value], statement: &str) -> rusqlite::Result<Vec<Row>> {
         let arguments: Vec<Value> = arguments.iter().map(|value| (*value).clone()).collect();
         Call { arguments: &arguments, ..*self }.at(now(), statement)
     }
 
-    /// Runs a statement with all arguments at a time.
+    /// Runs a statement with `time` and all of the call's arguments.
     fn at(&self, time: i64, statement: &str) -> rusqlite::Result<Vec<Row>> {
         let statement = statement.replace("{prefix}", self.prefix);
         let mut statement = self.connection.prepare_cached(&statement)?;
@@ -197,7 +198,7 @@ impl Call<'_> {
 
 fn read(value: ValueRef<'_>) -> Value {
     match value {
-        // No statement gives a fraction.
+        // No statement returns a floating-point number.
         ValueRef::Null | ValueRef::Real(_) => Value::Null,
         ValueRef::Integer(number) => Value::Number(number),
         ValueRef::Text(text) => Value::Text(String::from_utf8_lossy(text).into_owned()),
@@ -205,12 +206,13 @@ fn read(value: ValueRef<'_>) -> Value {
     }
 }
 
-/// The clock of leases. It is read while nobody else writes, so that no lease has begun after it.
+/// Returns the lease clock, in microseconds since boot. A writer reads it under the write lock, so
+/// no lease of this boot starts later.
 fn now() -> i64 {
     microseconds(clock::now())
 }
 
-/// The clock of entries, which outlive the machine's days.
+/// Returns the Unix time in microseconds. Entries use it because they survive reboots.
 fn date() -> i64 {
     microseconds(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default())
 }

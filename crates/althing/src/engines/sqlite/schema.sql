@@ -1,7 +1,6 @@
--- Times are microseconds: of leases and places by a clock that begins with the machine and never
--- jumps, of entries since 1970.
+-- Times are in microseconds: since boot for leases and members, since 1970 for entries.
 
--- It begins with the time, so that tokens grow even where somebody has dropped all of this.
+-- Tokens start at the current time, so they keep increasing even if the tables are dropped.
 CREATE TABLE IF NOT EXISTS {prefix}_numbers (last INTEGER NOT NULL) STRICT;
 INSERT INTO {prefix}_numbers SELECT CAST(unixepoch('subsec') * 1000 AS INTEGER)
  WHERE NOT EXISTS (SELECT * FROM {prefix}_numbers);

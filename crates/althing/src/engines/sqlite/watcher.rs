@@ -1,4 +1,4 @@
-//! The thread that looks whether the file has changed, for whoever waits in this process.
+//! The thread that polls the SQLite file for changes and wakes this process's waiters.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,11 +9,11 @@ use super::file::File;
 use crate::engine::Token;
 use crate::engines::sql::{Backoff, Subscription, Subscriptions, Topic};
 
-/// The first and the longest pause between two looks. One costs a few microseconds.
+/// The initial and maximum polling interval. One poll costs a few microseconds.
 pub(super) const LOOKS: (Duration, Duration) =
     (Duration::from_micros(500), Duration::from_millis(4));
 
-/// Looks while somebody waits.
+/// Runs the polling thread while there are waiters.
 #[derive(Debug)]
 pub(super) struct Watcher {
     file: Arc<File>,
@@ -32,13 +32,13 @@ impl Watcher {
         if thread.as_ref().is_none_or(JoinHandle::is_finished) {
             let (file, subscriptions) = (self.file.clone(), self.subscriptions.clone());
             let watching = std::thread::Builder::new().name("althing-sqlite".to_owned());
-            // Without a thread whoever waits asks by themselves.
+            // If the thread cannot start, each waiter polls by itself.
             *thread = watching.spawn(move || watch(&file, &subscriptions)).ok();
         }
         subscription
     }
 
-    /// Looks now, for we have written something ourselves.
+    /// Triggers a poll now, after a call of this process that may have written.
     pub(super) fn look(&self) {
         if let Some(thread) = &*self.thread.lock().unwrap_or_else(PoisonError::into_inner) {
             thread.thread().unpark();
@@ -46,7 +46,7 @@ impl Watcher {
     }
 }
 
-/// Looks until nobody has waited for a while.
+/// Polls the file until there has been no waiter for a while.
 fn watch(file: &File, subscriptions: &Subscriptions) {
     const IDLE_MAX: u32 = 250;
     let (mut version, mut idle) = (None, 0);
@@ -66,10 +66,10 @@ fn watch(file: &File, subscriptions: &Subscriptions) {
     subscriptions.set_push_enabled(false);
 }
 
-/// Wakes who waited for a place that is gone, and all who wait for something else to change.
+/// Wakes the waiters whose blocker was removed, and all watchers of resources and keys.
 fn tell(file: &File, subscriptions: &Subscriptions) {
     let Ok(Some(rows)) = file.read("tokens", &[]) else {
-        // Something is over, or wrong: whoever asks now finds out.
+        // A row has expired or the read failed. Each waiter finds out with its next query.
         subscriptions.wake(|_| true);
         return park_timeout(LOOKS.1);
     };

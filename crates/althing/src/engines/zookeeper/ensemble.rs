@@ -1,4 +1,4 @@
-//! How the servers are reached, and what their answers mean.
+//! Connects to the ZooKeeper servers and maps their errors.
 
 use std::fmt;
 use std::sync::{Arc, MutexGuard, PoisonError, Weak};
@@ -14,17 +14,17 @@ use crate::engines::runtime_probe::RuntimeProbe;
 use crate::url::EngineUrl;
 use crate::{Error, ErrorKind};
 
-/// How long a call may take.
+/// Maximum duration of one call.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
-/// The pause before something is asked again.
+/// Delay before retrying a failed request.
 const PAUSE: Duration = Duration::from_millis(50);
-/// A server that says nothing for so long is given up, on the session that all calls share.
+/// Maximum time without a response before a session switches to another server.
 const SILENCE_MAX: Duration = Duration::from_secs(4);
-/// Longer than any server lets a session be: it answers with the longest it has.
+/// A session timeout above any server's limit, so that the server grants its maximum.
 const FOREVER: Duration = Duration::from_secs(24 * 60 * 60);
-/// The port at which servers serve clients.
+/// The default client port.
 const PORT: u16 = 2181;
-/// An error code that the client library has no name for.
+/// An error code that the client library does not define.
 const EPHEMERAL_ON_LOCAL_SESSION: i32 = -120;
 
 /// The servers, the credentials, and the session for requests that need no lease.
@@ -33,9 +33,9 @@ const EPHEMERAL_ON_LOCAL_SESSION: i32 = -120;
 /// session of a lease if there is one.
 pub(super) struct Ensemble {
     addresses: Vec<String>,
-    /// `name:password`.
+    /// The digest credentials, `name:password`.
     user: Option<String>,
-    /// The session while there is no lease.
+    /// The session that is used while there is no lease.
     unleased: Mutex<Option<(Client, RuntimeProbe)>>,
     leased: std::sync::Mutex<Vec<LeaseSession>>,
 }
@@ -54,20 +54,22 @@ impl Ensemble {
         Self { addresses, user, unleased: Mutex::default(), leased: std::sync::Mutex::default() }
     }
 
-    /// Where they are, as `host:port`.
+    /// Returns the servers as `host:port`.
     pub(super) fn addresses(&self) -> &[String] {
         &self.addresses
     }
 
-    /// How nodes are made: for everybody, or for nobody but the user that we are.
+    /// Returns the options for new nodes. Only the authenticated user has access, or anyone if
+    /// there is no user.
     pub(super) fn mode(&self, mode: CreateMode) -> CreateOptions<'static> {
         let acls = if self.user.is_some() { Acls::creator_all() } else { Acls::anyone_all() };
         mode.with_acls(acls)
     }
 
-    /// Begins a session that lasts so long without a word from us, or what the servers make of
-    /// that. A server that falls silent is left early enough to try another, and one more, before
-    /// anything is lost; but for a short session, which takes as long to begin.
+    /// Opens a session with this timeout, which the servers may adjust.
+    ///
+    /// The session leaves a silent server early enough to try two more before it expires. A short
+    /// session keeps the client's default, because connecting alone can take that long.
     pub(super) async fn begin(&self, length: Duration) -> Result<Client, Refusal> {
         const SILENCE_MIN: Duration = Duration::from_millis(500);
         let silence_max = Some((length / 8).min(SILENCE_MAX)).filter(|it| *it >= SILENCE_MIN);
@@ -90,7 +92,8 @@ impl Ensemble {
         self.close_unleased();
     }
 
-    /// Requests in flight complete first. Watches fire, and their owners set them again.
+    /// Closes the session that has no lease. Requests in flight complete first. Watches fire, and
+    /// their owners set them again.
     fn close_unleased(&self) {
         if let Ok(mut session) = self.unleased.try_lock() {
             *session = None;
@@ -101,7 +104,7 @@ impl Ensemble {
         self.leased.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The newest live session of a lease on this runtime.
+    /// Returns the newest live session of a lease on this runtime.
     fn adopted(&self) -> Option<Client> {
         let (leased, here) = (self.leased(), Handle::current().id());
         let local = leased.iter().rev().filter(|(_, home)| *home == here);
@@ -138,9 +141,9 @@ impl Ensemble {
         }
     }
 
-    /// The session that all calls share, begun anew where it has ended.
+    /// Returns the session for requests that need no lease, opening one if necessary.
     pub(super) async fn shared(&self, deadline: Instant) -> Result<Client, Refusal> {
-        // Where no server answers, each who waits here tries it for as long.
+        // Without a deadline, callers would queue for the mutex and each wait a full timeout.
         timeout_at(deadline, self.share()).await.unwrap_or(Err(Refusal::NoHosts))
     }
 
@@ -156,12 +159,12 @@ impl Ensemble {
             return Ok(client.clone());
         }
         let client = self.connect(FOREVER, Some(SILENCE_MAX), true).await?;
-        // A lease may have begun in the meantime.
+        // A lease may have been granted in the meantime.
         *shared = self.adopted().is_none().then(|| (client.clone(), RuntimeProbe::here()));
         Ok(client)
     }
 
-    /// Asks something that changes nothing, again and again until there is an answer.
+    /// Runs a read-only request, retrying transient errors until the timeout.
     pub(super) async fn read<T, F>(&self, ask: impl Fn(Client) -> F) -> Result<T, Refusal>
     where
         F: Future<Output = Result<T, Refusal>>,
@@ -179,21 +182,21 @@ impl Ensemble {
     }
 }
 
-/// Without the password.
+/// Omits the password.
 impl fmt::Debug for Ensemble {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Ensemble").field("addresses", &self.addresses).finish_non_exhaustive()
     }
 }
 
-/// Waits for an answer, but not for ever.
+/// Awaits a response for at most [`TIMEOUT`].
 pub(super) async fn in_time<T>(
     answer: impl Future<Output = Result<T, Refusal>>,
 ) -> Result<T, Refusal> {
     timeout(TIMEOUT, answer).await.unwrap_or(Err(Refusal::Timeout))
 }
 
-/// Limits the reads in flight. A session answers in order, so a renewal waits behind all of them.
+/// Limits the reads in flight. A session responds in order, so a renewal waits behind all of them.
 pub(super) fn in_batches<F: Future>(
     reads: impl Iterator<Item = F>,
 ) -> impl Future<Output = Vec<F::Output>> {
@@ -201,7 +204,7 @@ pub(super) fn in_batches<F: Future>(
     stream::iter(reads.collect::<Vec<_>>()).buffered(IN_FLIGHT_MAX).collect()
 }
 
-/// Whether a new connection, or a new session, may bring another answer.
+/// Returns whether a retry on a new connection or session may succeed.
 fn is_passing(refusal: &Refusal) -> bool {
     matches!(
         refusal,
@@ -215,12 +218,12 @@ fn is_passing(refusal: &Refusal) -> bool {
     )
 }
 
-/// What a refusal means to whoever asked.
+/// Maps a ZooKeeper error to an [`Error`].
 pub(super) fn judge(refusal: Refusal) -> Error {
     let (kind, message, hint) = match &refusal {
         Refusal::NoHosts | Refusal::Throttled => {
-            let hint = "a majority of the servers must be running and connected, and `maxClientCnxns` \
-                 must allow another connection from this machine";
+            let hint = "a majority of the servers must be running and connected, and \
+                        `maxClientCnxns` must allow another connection from this machine";
             (ErrorKind::Unreachable, "no ZooKeeper server accepts the request", Some(hint))
         }
         Refusal::SessionExpired | Refusal::ClientClosed | Refusal::SessionMoved => {
@@ -268,11 +271,11 @@ mod tests {
 
     use super::*;
 
-    /// Each would otherwise begin to wait when the one before it has given up.
+    /// The timeouts of concurrent requests must not add up.
     #[tokio::test]
     async fn all_who_ask_in_vain_learn_of_it_together() {
         let silent = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let address = silent.local_addr().expect("it has one");
+        let address = silent.local_addr().expect("a bound address");
         let url = format!("zookeeper://{address}").parse().expect("a URL");
         let ensemble = Ensemble::of(&url);
         let start = Instant::now();

@@ -1,10 +1,10 @@
-//! Entries: a persistent node each, all below one.
+//! The key-value store on ZooKeeper: one persistent node per entry, under a common parent.
 //!
-//! A node's version begins anew when the node does, so that it cannot tell whether an entry is
-//! still the one that was read. So every deletion counts in the version of one more node, and a
-//! write with a condition holds only while that stands. Every write touches another one, for those
-//! who look on, and gets its revision from there: all that happens in one transaction has the same
-//! number.
+//! A node's version restarts when the node is recreated, so the version alone does not identify an
+//! entry. Every deletion therefore increments the version of the `deletions` node, and a write that
+//! requires a revision also checks that version. Every write also updates the `changes` node. That
+//! wakes watchers and yields the write's revision, because all changes of one transaction share a
+//! zxid.
 
 use async_trait::async_trait;
 use futures_util::future::{join, join3};
@@ -73,7 +73,7 @@ impl Entries for ZooKeeper {
         let client = self.ensemble.shared(Instant::now() + TIMEOUT).await.map_err(judge)?;
         let written = in_time(self.write_by(&client, write)).await;
         written.map_err(|refusal| match refusal {
-            // It was the session that ended, and nobody knows whether before the write or after.
+            // The session ended, and it is unknown whether the write was applied first.
             Refusal::SessionExpired | Refusal::ClientClosed => judge(Refusal::ConnectionLoss),
             refusal => judge(refusal),
         })
@@ -94,12 +94,12 @@ impl Entries for ZooKeeper {
 }
 
 impl ZooKeeper {
-    /// Looks at the entry and writes if it is still so, again and again until it was.
+    /// Reads the entry and writes it if it is unchanged. Repeats after a concurrent change.
     async fn write_by(&self, client: &Client, write: &Write) -> Result<Written, Refusal> {
         let (path, deletions) = (self.paths.entry(&write.key), self.paths.deletions());
         loop {
-            // Each is sent at once, in this order: we see what anybody has been told of, and do not
-            // take a key that was deleted and made anew for the one that it was.
+            // The requests are pipelined in this order. The sync makes all acknowledged writes
+            // visible, and reading the deletion counter first detects a recreated key.
             let synced = client.sync("/");
             let counted = client.check_stat(&deletions);
             let found = client.check_stat(&path);
@@ -122,14 +122,15 @@ impl ZooKeeper {
                 return Ok(Written::Done(0));
             }
             match self.commit(client, write, found.as_ref(), &counted).await {
-                // Somebody was faster.
+                // A concurrent write came first.
                 Err(Refusal::NoNode | Refusal::NodeExists | Refusal::BadVersion) => {}
                 written => return written.map(Written::Done),
             }
         }
     }
 
-    /// Writes, if the entry is there or not as it was `found`, and the same one where it matters.
+    /// Commits the write if the entry still exists, or is still absent, as `found`. A write that
+    /// requires a revision also needs an unchanged entry.
     async fn commit(
         &self,
         client: &Client,
@@ -161,7 +162,7 @@ impl ZooKeeper {
         }
     }
 
-    /// Makes the nodes that are there for all entries.
+    /// Creates the parent node of the entries and the two counter nodes.
     async fn prepare(&self, client: &Client) -> Result<(), Refusal> {
         for path in [self.paths.entries(), self.paths.changes(), self.paths.deletions()] {
             client.mkdir(&path, &self.ensemble.mode(CreateMode::Persistent)).await?;
@@ -174,7 +175,7 @@ fn entry(key: String, value: Vec<u8>, stat: &Stat) -> Entry {
     Entry { key, value, revision: revision(stat) }
 }
 
-/// The number of the transaction that wrote a node last.
+/// Returns the zxid of the node's last write.
 fn revision(stat: &Stat) -> u64 {
     stat.mzxid.unsigned_abs()
 }

@@ -1,13 +1,13 @@
-//! Leases: each is a session of its own, since a node can hang on nothing else.
+//! Leases on ZooKeeper. Each lease is a separate session, because ephemeral nodes belong to
+//! sessions.
 //!
-//! ZooKeeper's client keeps a session alive for as long as it exists, and no longer than the
-//! servers hear of it. So a lease ends here too where nobody renews it, as on every other engine.
+//! The ZooKeeper client keeps its session alive for as long as it exists and reaches the servers.
+//! This module therefore closes a session whose lease is not renewed, to match the other engines.
 //!
-//! A renewal asks the leader, through the server that we are connected to. The leader counts a
-//! session from the last time at which it was told of a word of ours, which is a little earlier:
-//! clients speak at least every fifth of the session's length, and servers tell the leader every
-//! half tick, of which the shortest session has two. A lease is said to be so much shorter than its
-//! session.
+//! A renewal is a `sync`, which reaches the leader through the connected server. The leader times a
+//! session from the last client activity reported to it, which is slightly earlier. Clients ping at
+//! least every fifth of the session timeout, and servers report every half tick, a quarter of the
+//! minimum session timeout. The lease is shorter than its session by these two amounts.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -22,35 +22,35 @@ use crate::engine::{Claim, ClaimId, Lease, Token};
 use crate::engines::runtime_probe::RuntimeProbe;
 use crate::{Error, ErrorKind};
 
-/// The leases that we have begun and that have not ended yet, as far as we know.
+/// The leases of this client that are not known to have ended.
 #[derive(Debug)]
 pub(super) struct Leases {
     tenures: Arc<Mutex<Tenures>>,
-    /// How those fare that were told to end.
+    /// State watchers of the sessions that are closing.
     ending: Mutex<BTreeMap<Arc<str>, StateWatcher>>,
-    /// The shortest session that the servers grant.
+    /// The minimum session timeout that the servers grant.
     shortest: Duration,
 }
 
 type Tenures = BTreeMap<Arc<str>, Arc<Tenure>>;
 
-/// One session, and what hangs on it.
+/// The ZooKeeper session of one lease, with its claims.
 #[derive(Debug)]
 pub(super) struct Tenure {
     pub(super) client: Arc<Client>,
     pub(super) runtime_probe: RuntimeProbe,
-    /// Until when it was renewed, by our clock.
+    /// The local time at which the session is closed unless it is renewed.
     ends_at: Mutex<Duration>,
-    /// Every claim that may have a node, with that node where it is known. Nobody else can make or
-    /// find one of this client's.
+    /// Every claim that may have a node, with the node if it is known. Only this client creates or
+    /// looks up these claims.
     claims: Mutex<BTreeMap<ClaimId, Held>>,
 }
 
-/// What is known of a claim's node.
+/// The client's knowledge of one claim's node.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Held {
     pub(super) node: Option<(Seat, Token)>,
-    /// Whether it was told to go, and nobody heard the answer.
+    /// Whether a delete request was sent and its outcome is unknown.
     pub(super) is_leaving: bool,
 }
 
@@ -59,14 +59,14 @@ impl Leases {
         Self { tenures: Arc::default(), ending: Mutex::default(), shortest }
     }
 
-    /// The longest lease of a session of this length.
+    /// Returns the longest lease that a session with this timeout guarantees.
     pub(super) fn within(&self, session: Duration) -> Duration {
         (session * 4 / 5).saturating_sub(self.shortest / 4)
     }
 
-    /// Begins a session that is long enough for such a lease, if the servers grant that.
+    /// Opens a session that is long enough for `ttl`, if the servers allow that.
     pub(super) async fn grant(&self, ensemble: &Ensemble, ttl: Duration) -> Result<Lease, Error> {
-        // What is longer than any session is cut by the servers, and must not overflow before.
+        // The cap prevents overflow. The servers limit the timeout further.
         let ttl = ttl.min(Duration::from_secs(1_000_000));
         let sent = clock::now();
         let client = ensemble.begin((ttl + self.shortest / 4) * 5 / 4).await.map_err(judge)?;
@@ -86,7 +86,7 @@ impl Leases {
         Ok(lease)
     }
 
-    /// Asks the leader whether the session lives.
+    /// Confirms with the leader that the session is alive, and extends the lease.
     pub(super) async fn renew(&self, lease: &Lease) -> Result<bool, Error> {
         let Ok(tenure) = self.of(lease) else { return Ok(false) };
         let sent = clock::now();
@@ -103,7 +103,7 @@ impl Leases {
         }
     }
 
-    /// Ends the session, and waits until the servers know. Asked again, it waits on.
+    /// Closes the session and waits for confirmation. A repeated call continues to wait.
     pub(super) async fn revoke(&self, lease: &Lease) -> Result<(), Error> {
         let tenure = self.tenures().remove(&lease.id);
         let mut state = {
@@ -115,7 +115,7 @@ impl Leases {
             let Some(state) = ending.get(&lease.id) else { return Ok(()) };
             state.clone()
         };
-        // The client ends the session when nobody has a part of it any more.
+        // The client closes the session when its last handle is dropped.
         drop(tenure);
         let ended = async {
             while !state.peek_state().is_terminated() && !state.changed().await.is_terminated() {}
@@ -123,7 +123,7 @@ impl Leases {
         tokio::time::timeout(TIMEOUT, ended).await.map_err(|_| judge(Refusal::Timeout))
     }
 
-    /// The session of a lease.
+    /// Returns the session of a lease, or [`ErrorKind::Lost`].
     pub(super) fn of(&self, lease: &Lease) -> Result<Arc<Tenure>, Error> {
         let ended = || Error::new(ErrorKind::Lost, "the lease has expired");
         self.tenures().get(&lease.id).cloned().ok_or_else(ended)
@@ -135,7 +135,7 @@ impl Leases {
 }
 
 impl Tenure {
-    /// What is known of a claim; `None` where it was never made, or was given up.
+    /// Returns the state of a claim, or `None` if it was never entered or has left.
     pub(super) fn held(&self, claim: &Claim) -> Option<Held> {
         lock(&self.claims).get(&claim.id).cloned()
     }
@@ -149,7 +149,7 @@ impl Tenure {
     }
 }
 
-/// Ends a session that nobody has renewed, which its client would keep alive for ever.
+/// Closes a session once its lease is no longer renewed. The client would otherwise keep it alive.
 async fn end_in_time(tenures: Weak<Mutex<Tenures>>, id: Arc<str>, tenure: Weak<Tenure>) {
     while let Some(ends_at) = tenure.upgrade().map(|tenure| *lock(&tenure.ends_at)) {
         if clock::now() < ends_at {

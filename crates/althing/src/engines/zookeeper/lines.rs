@@ -1,4 +1,4 @@
-//! Lines: places are ephemeral nodes of the session that their lease is.
+//! Wait queues on ZooKeeper. Each member is an ephemeral node of its lease's session.
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -18,8 +18,7 @@ use crate::engine::{
 };
 use crate::{Error, ErrorKind};
 
-/// A wait ends after so long even where nothing was told: whoever waits looks again, in case a word
-/// was lost.
+/// Maximum wait for a watch event. The waiter then checks again, in case an event was lost.
 const WAIT_MAX: Duration = Duration::from_secs(60);
 
 #[async_trait]
@@ -38,7 +37,7 @@ impl WaitQueues for ZooKeeper {
 
     async fn enter(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
         let tenure = self.leases.of(&claim.lease)?;
-        // A node whose making went unanswered is found again, and no second one is made.
+        // If an earlier create request had no response, find its node instead of creating another.
         if tenure.held(claim).is_some()
             && let Some(standing) = self.look(claim).await?
         {
@@ -75,7 +74,7 @@ impl WaitQueues for ZooKeeper {
         let names: Vec<String> = match known {
             Some(names) => names,
             None => {
-                // Not by way of what is remembered, which forgets the oldest first.
+                // Collect the names here, because the cache may evict them again.
                 let mut seen = BTreeMap::new();
                 for (seat, stat, _) in self.occupied(&dir).await? {
                     self.names.note(token(&stat)?, &seat.name);
@@ -89,7 +88,7 @@ impl WaitQueues for ZooKeeper {
         let watch = |client: Client| {
             let paths: Vec<String> = names.iter().map(|name| format!("{dir}/{name}")).collect();
             async move {
-                // A server that is behind must not say that what is not there yet is gone.
+                // Sync first: a lagging server would report a new node as missing.
                 let synced = client.sync("/");
                 let watches = paths.iter().map(|path| client.get_and_watch_data(path));
                 let (synced, watches) = join(synced, try_join_all(watches)).await;
@@ -132,14 +131,14 @@ impl WaitQueues for ZooKeeper {
                     (Ok((.., data)), Ok((_, children))) => Ok(vec![data, children]),
                     (Err(Refusal::NoNode), _) | (_, Err(Refusal::NoNode)) => {
                         let (stat, made) = client.check_and_watch_stat(&dir).await?;
-                        // Where it was made just now, this watch tells nothing of its places.
+                        // If the node was just created, this watch does not cover its children.
                         Ok(if stat.is_none() { vec![made] } else { Vec::new() })
                     }
                     (Err(refusal), _) | (_, Err(refusal)) => Err(refusal),
                 }
             }
         };
-        // Whatever happens after this look is told.
+        // The watches are set before the read, so no later change is missed.
         let watchers = self.ensemble.read(watch).await.map_err(judge)?;
         if !watchers.is_empty() && Member::are_as_known(&self.places(line).await?, known) {
             any(watchers).await;
@@ -175,7 +174,8 @@ impl WaitQueues for ZooKeeper {
 }
 
 impl ZooKeeper {
-    /// The standing, unless the claim would have to wait and does not want to: then it leaves.
+    /// Returns the position. If the claim is blocked and does not wait, removes it and returns
+    /// `None`.
     async fn unless_it_waits(
         &self,
         claim: &Claim,
@@ -238,7 +238,7 @@ impl ZooKeeper {
         Ok(was_there)
     }
 
-    /// Writes to the line's node too, so that whoever looks on at the line is told.
+    /// Sets the claim's payload. Also writes the queue's parent node, to wake its watchers.
     async fn speak(&self, claim: &Claim, payload: &[u8]) -> Result<bool, Error> {
         let Ok(tenure) = self.leases.of(&claim.lease) else { return Ok(false) };
         let Some((seat, _)) = tenure.held(claim).and_then(|held| held.node) else {
@@ -258,7 +258,7 @@ impl ZooKeeper {
         }
     }
 
-    /// Makes the claim's node, and reads who else is there; both are on their way at once.
+    /// Creates the claim's node and lists the queue, with both requests pipelined.
     async fn take(
         &self,
         tenure: &Tenure,
@@ -272,7 +272,7 @@ impl ZooKeeper {
             let made = client.create(&path, &claim.payload, &ephemeral);
             let (made, seats) = join(made, seats(client, line)).await;
             match made {
-                // The servers remove containers that were left by all.
+                // The servers delete empty container nodes.
                 Err(Refusal::NoNode) => {
                     client.mkdir(line, &self.ensemble.mode(CreateMode::Container)).await?;
                 }
@@ -290,7 +290,8 @@ impl ZooKeeper {
         }
     }
 
-    /// The node of a claim whose making went unanswered. One of another session is none of ours.
+    /// Finds the node of a claim whose create request had no response. Ignores nodes of other
+    /// sessions.
     async fn find(
         &self,
         client: &Client,
@@ -308,7 +309,7 @@ impl ZooKeeper {
         Ok(Some(own))
     }
 
-    /// Where a claim stands among these; `None` where its node is not among them.
+    /// Computes a claim's position among these nodes. Returns `None` if its node is missing.
     async fn standing(
         &self,
         client: &Client,
@@ -340,12 +341,12 @@ impl ZooKeeper {
             if tokens.len() == ahead.len() {
                 return Ok(Some(QueuePosition { token: own_token, ahead: tokens }));
             }
-            // One of them has gone meanwhile, and another may be behind it.
+            // A blocker has left meanwhile, and an earlier member may block the claim now.
             all = in_time(seats(client, &line)).await.map_err(judge)?;
         }
     }
 
-    /// Every place of a line with what it says, the first one first.
+    /// Reads every member's node and payload, in queue order.
     async fn occupied(&self, line: &str) -> Result<Vec<(Seat, Stat, Vec<u8>)>, Error> {
         let read = |client: Client| {
             let line = line.to_owned();
@@ -373,7 +374,7 @@ impl ZooKeeper {
     }
 }
 
-/// What hung on a session that has ended is gone, and that is an answer.
+/// Maps an ended session to `None` or `false`, because its nodes no longer exist.
 fn none_if_lost<T: Default>(answer: Result<T, Error>) -> Result<T, Error> {
     match answer {
         Err(error) if error.is_lost() => Ok(T::default()),
@@ -381,7 +382,7 @@ fn none_if_lost<T: Default>(answer: Result<T, Error>) -> Result<T, Error> {
     }
 }
 
-/// The places of a line as they are now, also where our server is behind.
+/// Lists the nodes of a queue. Syncs first, in case the connected server lags.
 async fn seats(client: &Client, line: &str) -> Result<Vec<Seat>, Refusal> {
     let (synced, names) = join(client.sync("/"), client.list_children(line)).await;
     synced?;
@@ -393,7 +394,7 @@ fn none_where_missing(refusal: Refusal) -> Result<Vec<String>, Refusal> {
     if refusal == Refusal::NoNode { Ok(Vec::new()) } else { Err(refusal) }
 }
 
-/// Which of the places before a claim it has to wait for, given whether each is shared.
+/// Returns the indexes of the blockers among the earlier members, given whether each is shared.
 fn nearest(access: Access, before: impl Iterator<Item = bool>) -> Vec<usize> {
     let numbered = (1..)
         .zip(before)
@@ -405,17 +406,17 @@ fn is_admitted(access: Access, ahead: usize) -> bool {
     access.permits().is_none_or(|permits| ahead < permits.get() as usize)
 }
 
-/// Waits for the first word of any of these.
+/// Waits until one of the watches fires, or for [`WAIT_MAX`].
 pub(super) async fn any(watchers: Vec<OneshotWatcher>) {
-    // One whose session has ended with its runtime panics, where others say so.
+    // A watcher panics instead of reporting an event if its session ended with its runtime.
     let told =
         watchers.into_iter().map(|watcher| AssertUnwindSafe(watcher.changed()).catch_unwind());
     let told = told.map(Box::pin);
-    // Whether it was told or took too long, whoever waits has to look.
+    // The caller checks again after an event and after a timeout.
     let _ = timeout(WAIT_MAX, select_all(told)).await;
 }
 
-/// The number of the transaction that made a node.
+/// Returns a node's fencing token: the zxid of its creation.
 fn token(stat: &Stat) -> Result<Token, Error> {
     let message = "ZooKeeper returned a node without a creation zxid";
     number(stat).ok_or_else(|| Error::new(ErrorKind::Server, message))

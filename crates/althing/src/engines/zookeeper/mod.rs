@@ -1,18 +1,16 @@
-//! The engine `zookeeper://`: an ensemble of ZooKeeper, 3.5.3 or newer.
+//! The `zookeeper://` engine, for ZooKeeper 3.5.3 or newer.
 //!
-//! A lease is a session of its own, a place an ephemeral node of it, and its token the number of
-//! the transaction that made the node: that grows over all nodes, for as long as the ensemble has
-//! its data. A claim makes its node and lists the line at once, and watches only the nodes in its
-//! way. The claim's name is a part of the node's, so that after an answer that was lost the node is
-//! found again and no second one is made; and a node of another session is never taken for one's
-//! own.
+//! A lease is a session, and a member is an ephemeral node of that session. Its token is the zxid
+//! that created the node, which increases across all nodes for as long as the ensemble keeps its
+//! data. A claim creates its node and lists the queue in one round trip, then watches only its
+//! blockers. The node's name contains the claim ID, so a retry after a lost response finds the node
+//! instead of creating another. Nodes of other sessions are never mistaken for it.
 //!
-//! What the ensemble removes again by itself are the nodes of lines that nobody stands in: they are
-//! containers.
+//! The parent node of each queue is a container, which the servers delete once it is empty.
 //!
-//! The URL's path is below which node everything is, `althing` if there is none. With a user and a
-//! password, nobody else may touch what we make. Servers bound the length of a session, and so of a
-//! lease; [`leases`] says why a lease is a little shorter than its session.
+//! The URL's path is the root node, `althing` by default. With a user and password, only that user
+//! can access the created nodes. The servers limit session timeouts, and thereby leases; [`leases`]
+//! explains why a lease is slightly shorter than its session.
 
 mod ensemble;
 mod entries;
@@ -35,14 +33,14 @@ use ensemble::{Ensemble, TIMEOUT, in_time, judge};
 use leases::Leases;
 use nodes::{Paths, encode};
 
-/// The oldest version whose containers can be relied on.
+/// The oldest version with reliable container nodes.
 const VERSION_MIN: [u32; 3] = [3, 5, 3];
-/// A session for which the servers grant the shortest that they have, if that is longer.
+/// The session timeout requested to discover the servers' minimum.
 const SHORT: Duration = Duration::from_secs(1);
-/// What [`SHORT`] becomes on servers that are set up as they come.
+/// The minimum session timeout of the default server configuration.
 const SHORTEST_USUAL: Duration = Duration::from_secs(4);
 
-/// An ensemble.
+/// The engine on one ZooKeeper ensemble.
 #[derive(Debug)]
 struct ZooKeeper {
     ensemble: Ensemble,
@@ -58,7 +56,7 @@ impl Engine for ZooKeeper {
     }
 }
 
-/// Connects to the ensemble that a URL names.
+/// Connects to the ensemble that the URL names.
 pub(crate) async fn open(url: &EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     url.finish()?;
     let path = url.path().trim_matches('/');
@@ -82,7 +80,7 @@ pub(crate) async fn open(url: &EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     let short = ensemble.begin(SHORT).await;
     let shortest = short.map_or(SHORTEST_USUAL, |client| client.session_timeout());
     let leases = Leases::new(shortest);
-    // One server alone has no such list, and one that we may not read tells nothing.
+    // A standalone server has no member list. An unreadable list counts as empty.
     let config = config.map(|(config, _)| config).unwrap_or_default();
     let voters = String::from_utf8_lossy(&config).matches(":participant").count();
     let guarantees = Guarantees {
@@ -101,8 +99,8 @@ pub(crate) async fn open(url: &EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     Ok(Arc::new(ZooKeeper { ensemble, paths, leases, names: MemberNames::default(), guarantees }))
 }
 
-/// The version of the first server that tells it, as it tells it and as numbers. Those that are set
-/// up to tell nobody are taken for new ones.
+/// Returns the first version that a server reports to `srvr`, as text and as numbers. Servers that
+/// disable the command are assumed to be recent.
 async fn version(addresses: &[String]) -> Option<(String, [u32; 3])> {
     for address in addresses {
         let asked = async {

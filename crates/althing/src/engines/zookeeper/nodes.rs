@@ -1,28 +1,28 @@
-//! Which nodes there are, and what they are called.
+//! The layout and naming of Althing's ZooKeeper nodes.
 //!
 //! ```text
-//! ROOT/lock/NAME/CLAIM-x-SEQUENCE     a place in a line; `s` for one that is shared
+//! ROOT/lock/NAME/CLAIM-x-SEQUENCE     a queue member; `s` instead of `x` for a reader
 //! ROOT/entries/KEY                    an entry
-//! ROOT/deletions, ROOT/changes        counters, of deletions and of all writes of entries
+//! ROOT/deletions, ROOT/changes        counters of entry deletions and of all entry writes
 //! ```
 
 use percent_encoding::{AsciiSet, CONTROLS, percent_decode_str, utf8_percent_encode};
 
 use crate::engine::{Claim, ClaimId, Kind, Resource};
 
-/// What cannot be in a node's name, or stands for something else there. What is no ASCII is encoded
-/// too: servers refuse a part of it.
+/// Characters that are invalid or special in a node name. Non-ASCII characters are always encoded,
+/// because servers reject some of them.
 const ENCODED: &AsciiSet = &CONTROLS.add(b'/').add(b'%').add(b'.');
 
-/// The paths of one application.
+/// Builds the node paths under one root.
 #[derive(Debug)]
 pub(super) struct Paths {
-    /// Without a slash at its end.
+    /// The absolute root path, without a trailing slash.
     root: String,
 }
 
 impl Paths {
-    /// All below `root`, which is a path without its first slash.
+    /// Takes the root path without its leading slash.
     pub(super) fn new(root: &str) -> Self {
         Self { root: format!("/{root}") }
     }
@@ -31,7 +31,7 @@ impl Paths {
         format!("{}/{}", self.kind(line.kind()), encode(line.name()))
     }
 
-    /// Below which all lines of a kind are.
+    /// Returns the parent node of all queues of one kind.
     pub(super) fn kind(&self, kind: Kind) -> String {
         format!("{}/{kind}", self.root)
     }
@@ -61,7 +61,7 @@ pub(super) fn decode(name: &str) -> Option<String> {
     percent_decode_str(name).decode_utf8().ok().map(String::from)
 }
 
-/// A place as its node's name tells.
+/// A member's node, as parsed from its name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Seat {
     pub(super) name: String,
@@ -71,12 +71,12 @@ pub(super) struct Seat {
 }
 
 impl Seat {
-    /// The name without its sequence, which the server adds.
+    /// Returns the node name up to the sequence number, which the server appends.
     pub(super) fn stem(claim: &Claim) -> String {
         format!("{}-{}-", claim.id, if claim.access.is_shared() { 's' } else { 'x' })
     }
 
-    /// Reads a node's name; `None` where it is no place.
+    /// Parses a node name. Returns `None` if the node is not a member.
     pub(super) fn read(name: String) -> Option<Self> {
         let mut parts = name.splitn(3, '-');
         let claim = u128::from_str_radix(parts.next()?, 16).ok().map(ClaimId::new)?;
@@ -85,7 +85,7 @@ impl Seat {
             "x" => false,
             _ => return None,
         };
-        // Servers count with 32 bits, and a wider number would go on with the same lower ones.
+        // Servers use 32-bit sequence numbers. Truncating a wider one preserves the differences.
         let sequence = parts.next()?.parse::<i64>().ok()? as i32;
         Some(Self { name, claim, is_shared, sequence })
     }
@@ -94,8 +94,8 @@ impl Seat {
         self.claim == claim.id
     }
 
-    /// How far behind `other` it is; below zero where it is before it. The sequence goes round
-    /// after two thousand million places, so that only its differences tell who came first.
+    /// Returns the distance behind `other`, negative if this node is ahead. Sequence numbers wrap
+    /// around at 2^31, so only their difference gives the order.
     pub(super) fn behind(&self, other: &Self) -> i32 {
         self.sequence.wrapping_sub(other.sequence)
     }
@@ -106,7 +106,7 @@ mod tests {
     use super::*;
 
     fn seat(sequence: &str) -> Seat {
-        Seat::read(format!("{}-x-{sequence}", ClaimId::new(7))).expect("a place")
+        Seat::read(format!("{}-x-{sequence}", ClaimId::new(7))).expect("a member's node name")
     }
 
     #[test]
