@@ -12,7 +12,8 @@ use tracing::Instrument as _;
 use crate::client::Client;
 use crate::engine::{Access, Claim, Resource};
 use crate::guard::Guard;
-use crate::presence::{ActiveClaim, LastError, warn_if_persistent};
+use crate::last_error::{LastError, warn_if_persistent};
+use crate::presence::ActiveClaim;
 use crate::session::{Length, Session};
 use crate::{Error, ErrorKind, boxed, clock, observe, owner};
 

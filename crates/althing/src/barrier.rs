@@ -10,7 +10,7 @@ use tokio::time::{Instant, timeout};
 use crate::acquire::Patience;
 use crate::client::Client;
 use crate::engine::{Access, Kind, Member, Resource, Token};
-use crate::presence::LastError;
+use crate::last_error::LastError;
 use crate::{Acquire, Error, ErrorKind, Watch};
 
 /// A reusable barrier that opens when a fixed number of parties have arrived; created by

@@ -18,6 +18,7 @@ mod error;
 mod group;
 mod guard;
 pub mod kv;
+mod last_error;
 mod lock;
 mod loose_ends;
 mod observe;

@@ -7,7 +7,7 @@ use tokio::sync::Mutex as AsyncMutex;
 
 use crate::engine::{Access, Resource};
 use crate::guard::{Guard, Holding};
-use crate::presence::LastError;
+use crate::last_error::LastError;
 use crate::{Error, ErrorKind};
 
 /// Returns the default owner name, `HOSTNAME:PID`.

@@ -24,7 +24,8 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, FutureExt as _};
 
 use crate::client::Client;
-use crate::engine::{Claim, Kind, QueuePosition, Resource, Token};
+use crate::engine::{Claim, Kind, QueuePosition, Token};
+use crate::last_error::{LastError, warn_if_persistent};
 use crate::session::{Loss, Session};
 use crate::{Error, ErrorKind, background};
 
@@ -51,58 +52,6 @@ pub(crate) struct ActiveClaim {
     /// Whether a payload update was started and has not succeeded.
     is_unheard: AtomicBool,
     trouble: LastError,
-}
-
-/// The latest reason why an acquire has not completed, from which a timeout error is built. The
-/// default value records nothing.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct LastError(Option<Arc<Mutex<Reason>>>);
-
-#[derive(Debug, Default)]
-enum Reason {
-    #[default]
-    Unanswered,
-    Failed(Error),
-    Busy,
-}
-
-impl LastError {
-    /// Returns an instance that records reasons.
-    pub(crate) fn noted() -> Self {
-        Self(Some(Arc::default()))
-    }
-
-    pub(crate) fn note(&self, error: &Error) {
-        self.set(Reason::Failed(error.clone()));
-    }
-
-    /// Records that the engine responds and the request waits for other clients.
-    pub(crate) fn note_busy(&self) {
-        self.set(Reason::Busy);
-    }
-
-    fn set(&self, reason: Reason) {
-        if let Some(noted) = &self.0 {
-            *noted.lock().unwrap_or_else(PoisonError::into_inner) = reason;
-        }
-    }
-
-    /// Returns the error for a wait that has exceeded `limit`.
-    pub(crate) fn after(&self, limit: Duration, line: &Resource) -> Error {
-        let take = |noted: &Arc<Mutex<Reason>>| {
-            std::mem::take(&mut *noted.lock().unwrap_or_else(PoisonError::into_inner))
-        };
-        match self.0.as_ref().map(take).unwrap_or_default() {
-            Reason::Unanswered => Error::new(
-                ErrorKind::Unknown,
-                format!("timed out waiting for {line}: no response from the engine"),
-            ),
-            Reason::Failed(error) => error,
-            Reason::Busy => {
-                Error::new(ErrorKind::Busy, format!("timed out waiting for {line} after {limit:?}"))
-            }
-        }
-    }
 }
 
 type Entering = BoxFuture<'static, Result<Option<QueuePosition>, Error>>;
@@ -394,20 +343,12 @@ async fn leave(session: &Session, claim: &Arc<Claim>, may_arrive: bool) -> Resul
     }
 }
 
-/// Logs an error that keeps a wait from succeeding, at doubling intervals. A wait without a limit
-/// would otherwise never report it.
-pub(crate) fn warn_if_persistent(failures: u64, line: &Resource, error: &Error) {
-    if failures >= 8 && failures.is_power_of_two() {
-        tracing::warn!("still waiting for {line} after {failures} failed attempts: {error}");
-    }
-}
-
 /// Minimum delay before retrying a failed `leave` request.
 const PAUSE_MIN: Duration = Duration::from_millis(1);
 
 impl fmt::Debug for ActiveClaim {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Presence").field("claim", &self.claim).finish_non_exhaustive()
+        f.debug_struct("ActiveClaim").field("claim", &self.claim).finish_non_exhaustive()
     }
 }
 
