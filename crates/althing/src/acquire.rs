@@ -9,12 +9,12 @@ use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio::time::timeout;
 use tracing::Instrument as _;
 
+use crate::active_claim::ActiveClaim;
 use crate::client::Client;
 use crate::engine::{Access, Claim, Resource};
 use crate::guard::Guard;
 use crate::last_error::{LastError, warn_if_persistent};
-use crate::presence::ActiveClaim;
-use crate::session::{Length, Session};
+use crate::session::{LeaseSettings, Session};
 use crate::{Error, ErrorKind, boxed, clock, observe, owner};
 
 /// A request for a lock, permit, leadership or group membership. Await it to get a [`Guard`].
@@ -39,23 +39,23 @@ use crate::{Error, ErrorKind, boxed, clock, observe, owner};
 #[derive(Debug)]
 pub struct Acquire {
     client: Arc<Client>,
-    line: Result<Resource, Error>,
+    resource: Result<Resource, Error>,
     access: Access,
-    patience: Patience,
-    length: Length,
+    wait_policy: WaitPolicy,
+    settings: LeaseSettings,
     owner: Option<String>,
     payload: Option<Arc<[u8]>>,
 }
 
 /// Delay before retrying a failed attempt to acquire.
-const PAUSE: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 /// How long a request waits for other clients.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Patience {
+pub(crate) enum WaitPolicy {
     Forever,
     AtMost(Duration),
-    None,
+    NoWait,
 }
 
 impl Acquire {
@@ -64,15 +64,15 @@ impl Acquire {
 
     pub(crate) fn new(
         client: &Arc<Client>,
-        line: &Result<Resource, Error>,
+        resource: &Result<Resource, Error>,
         access: Access,
     ) -> Self {
         Self {
             client: client.clone(),
-            line: line.clone(),
+            resource: resource.clone(),
             access,
-            patience: Patience::Forever,
-            length: Length { lease: Self::LEASE, delay: Duration::ZERO },
+            wait_policy: WaitPolicy::Forever,
+            settings: LeaseSettings { lease: Self::LEASE, delay: Duration::ZERO },
             owner: None,
             payload: None,
         }
@@ -84,7 +84,7 @@ impl Acquire {
     /// Otherwise it fails with the last engine error, or with [`ErrorKind::Unknown`] if the engine
     /// has not responded.
     pub fn wait(mut self, limit: Duration) -> Self {
-        self.patience = Patience::AtMost(limit);
+        self.wait_policy = WaitPolicy::AtMost(limit);
         self
     }
 
@@ -96,7 +96,7 @@ impl Acquire {
 
     /// Fails with [`ErrorKind::Busy`] instead of waiting for another holder.
     pub fn no_wait(mut self) -> Self {
-        self.patience = Patience::None;
+        self.wait_policy = WaitPolicy::NoWait;
         self
     }
 
@@ -112,7 +112,7 @@ impl Acquire {
     /// sooner; a long lease survives longer engine outages. Each engine has a minimum and a maximum
     /// ([`Guarantees::lease`](crate::engine::Guarantees::lease)).
     pub fn lease(mut self, length: Duration) -> Self {
-        self.length.lease = length;
+        self.settings.lease = length;
         self
     }
 
@@ -122,7 +122,7 @@ impl Acquire {
     /// holder arrive before the next holder starts. The claim of a crashed waiter also stays in the
     /// queue this much longer.
     pub fn delay(mut self, delay: Duration) -> Self {
-        self.length.delay = delay;
+        self.settings.delay = delay;
         self
     }
 
@@ -152,88 +152,96 @@ impl Acquire {
 
     async fn acquire(&self) -> Result<Guard, Error> {
         // An invalid name fails before any request is sent.
-        let line = self.line.as_ref().map_err(Clone::clone)?;
+        let resource = self.resource.as_ref().map_err(Clone::clone)?;
         let guarantees = self.client.engine().guarantees();
-        if !self.length.delay.is_zero() && guarantees.ends_with_connection {
+        if !self.settings.delay.is_zero() && guarantees.ends_with_connection {
             let message = format!("{} does not support a lock delay", guarantees.engine);
             let hint = "remove the delay, or remove `mode=advisory` from the URL";
             return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
         }
         // Only a wait with a time limit needs the last error.
-        let is_told = matches!(self.patience, Patience::AtMost(_));
-        let trouble = if is_told { LastError::noted() } else { LastError::default() };
+        let has_time_limit = matches!(self.wait_policy, WaitPolicy::AtMost(_));
+        let last_error = if has_time_limit { LastError::recording() } else { LastError::default() };
         let start = clock::now();
-        let span = tracing::debug_span!("acquire", %line);
-        let acquired = pin!(self.hold(line, &trouble).instrument(span));
-        let got = match self.patience {
-            Patience::Forever | Patience::None => acquired.await,
-            Patience::AtMost(limit) => {
+        let span = tracing::debug_span!("acquire", %resource);
+        let acquired = pin!(self.acquire_or_share(resource, &last_error).instrument(span));
+        let result = match self.wait_policy {
+            WaitPolicy::Forever | WaitPolicy::NoWait => acquired.await,
+            WaitPolicy::AtMost(limit) => {
                 let acquired = timeout(limit, acquired).await;
-                acquired.unwrap_or_else(|_| Err(trouble.after(limit, line)))
+                acquired.unwrap_or_else(|_| Err(last_error.timeout_error(limit, resource)))
             }
         };
-        observe::waited(line.kind(), start, got.as_ref().err());
-        got
+        observe::record_wait(resource.kind(), start, result.as_ref().err());
+        result
     }
 
     /// Acquires the resource, or shares the guard of the same owner.
-    async fn hold(&self, line: &Resource, trouble: &LastError) -> Result<Guard, Error> {
-        let acquired = pin!(self.stand_in_line(line, trouble));
+    async fn acquire_or_share(
+        &self,
+        resource: &Resource,
+        last_error: &LastError,
+    ) -> Result<Guard, Error> {
+        let acquired = pin!(self.queue_and_wait(resource, last_error));
         let Some(owner) = &self.owner else { return acquired.await };
-        let shared = self.client.owners().of(line, owner);
-        let waits = self.patience != Patience::None;
-        let held = shared.or_acquire(self.access, waits, trouble, acquired).boxed().await;
-        held.unwrap_or_else(|| Err(line.busy()))
+        let shared = self.client.owners().slot(resource, owner);
+        let waits = self.wait_policy != WaitPolicy::NoWait;
+        let held = shared.or_acquire(self.access, waits, last_error, acquired).boxed().await;
+        held.unwrap_or_else(|| Err(resource.busy()))
     }
 
     /// Joins the wait queue and waits for admission. A waiting request retries while the engine is
     /// unreachable. If its claim is lost before admission, it rejoins at the end of the queue.
-    async fn stand_in_line(&self, line: &Resource, trouble: &LastError) -> Result<Guard, Error> {
-        let waits = self.patience != Patience::None;
+    async fn queue_and_wait(
+        &self,
+        resource: &Resource,
+        last_error: &LastError,
+    ) -> Result<Guard, Error> {
+        let waits = self.wait_policy != WaitPolicy::NoWait;
         let (mut is_second_try, mut failures) = (false, 0);
         loop {
-            let session = match self.client.sessions().of(self.length).await {
+            let session = match self.client.sessions().get_or_open(self.settings).await {
                 Ok(session) => session,
                 Err(error) if error.is_transient() && waits => {
-                    tracing::debug!(%error, %line, "request failed, retrying");
+                    tracing::debug!(%error, %resource, "request failed, retrying");
                     failures += 1;
-                    warn_if_persistent(failures, line, &error);
-                    trouble.note(&error);
-                    tokio::time::sleep(PAUSE).await;
+                    warn_if_persistent(failures, resource, &error);
+                    last_error.record(&error);
+                    tokio::time::sleep(RETRY_DELAY).await;
                     continue;
                 }
                 Err(error) => return Err(error),
             };
-            let claim = self.claim(line, &session);
-            let mut presence = ActiveClaim::new(&self.client, session, claim, trouble);
-            let error = match presence.admitted().await {
-                Ok(token) => return Ok(Guard::new(presence, token)),
+            let claim = self.claim(resource, &session);
+            let mut active_claim = ActiveClaim::new(&self.client, session, claim, last_error);
+            let error = match active_claim.acquire().await {
+                Ok(token) => return Ok(Guard::new(active_claim, token)),
                 Err(error) => error,
             };
             if !error.is_lost() || !waits && is_second_try {
                 return Err(error);
             }
             // The lease may have expired before a renewal has noticed, so retry on a new session.
-            presence.retire_session();
-            drop(presence);
+            active_claim.retire_session();
+            drop(active_claim);
             if is_second_try {
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
             is_second_try = true;
         }
     }
 
-    fn claim(&self, line: &Resource, session: &Session) -> Claim {
+    fn claim(&self, resource: &Resource, session: &Session) -> Claim {
         let owner = || match &self.owner {
             Some(owner) => owner.as_bytes().into(),
-            None => owner::this_process(),
+            None => owner::default_name(),
         };
         Claim {
-            line: line.clone(),
-            id: session.name_claim(),
+            line: resource.clone(),
+            id: session.next_claim_id(),
             lease: session.lease().clone(),
             access: self.access,
-            waits: self.patience != Patience::None,
+            waits: self.wait_policy != WaitPolicy::NoWait,
             payload: self.payload.clone().unwrap_or_else(owner),
         }
     }

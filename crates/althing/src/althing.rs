@@ -50,7 +50,7 @@ impl Althing {
     pub async fn connect_with(mut url: EngineUrl) -> Result<Self, Error> {
         let accepted = url.take("accept").unwrap_or_default();
         let engine = engines::open(&mut url).await?;
-        judge(engine.guarantees(), &accepted)?;
+        check_weaknesses(engine.guarantees(), &accepted)?;
         Ok(Self::with_engine(engine))
     }
 
@@ -172,7 +172,7 @@ impl Althing {
 }
 
 /// Fails on a serious weakness and logs a minor one, unless `accepted` names it.
-fn judge(guarantees: &Guarantees, accepted: &str) -> Result<(), Error> {
+fn check_weaknesses(guarantees: &Guarantees, accepted: &str) -> Result<(), Error> {
     let accepts = |word| accepted.split(',').any(|it| it.trim().eq_ignore_ascii_case(word));
     for Weakness { word, found, remedy, is_grave } in &guarantees.weaknesses {
         // Accepting `fsync` implies accepting the lesser risk of `full-page-writes`.

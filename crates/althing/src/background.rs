@@ -10,23 +10,23 @@ use tokio::runtime::Handle;
 /// tests share it.
 pub(crate) fn spawn(home: &Handle, work: impl Future<Output = ()> + Send + 'static) {
     /// Maximum wait for `home` to start the work: no thread may be driving that runtime.
-    const PATIENCE: Duration = Duration::from_millis(250);
-    let waiting = Arc::new(Mutex::new(Some(work)));
+    const START_TIMEOUT: Duration = Duration::from_millis(250);
+    let pending = Arc::new(Mutex::new(Some(work)));
     let take =
-        |waiting: &Mutex<Option<_>>| waiting.lock().unwrap_or_else(PoisonError::into_inner).take();
-    let begun = waiting.clone();
+        |pending: &Mutex<Option<_>>| pending.lock().unwrap_or_else(PoisonError::into_inner).take();
+    let for_home = pending.clone();
     let task = home.spawn(async move {
-        if let Some(work) = take(&begun) {
+        if let Some(work) = take(&for_home) {
             work.await;
         }
     });
     let Ok(here) = Handle::try_current() else { return };
     // A runtime that has shut down cancels a new task before it starts.
-    let patience = if task.is_finished() { Duration::ZERO } else { PATIENCE };
+    let delay = if task.is_finished() { Duration::ZERO } else { START_TIMEOUT };
     if here.id() != home.id() || task.is_finished() {
         here.spawn(async move {
-            tokio::time::sleep(patience).await;
-            if let Some(work) = take(&waiting) {
+            tokio::time::sleep(delay).await;
+            if let Some(work) = take(&pending) {
                 work.await;
             }
         });
@@ -46,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn work_goes_on_where_its_home_has_ended() {
+    fn work_runs_after_its_runtime_has_shut_down() {
         for home in runtimes() {
             let handle = home.handle().clone();
             drop(home);
@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn work_does_not_wait_for_a_runtime_that_stands_still() {
+    fn work_does_not_wait_for_an_undriven_runtime() {
         let [home, here] = runtimes();
         let handle = home.handle().clone();
         here.block_on(async {

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use tokio::time::{Instant, timeout};
 
-use crate::acquire::Patience;
+use crate::acquire::WaitPolicy;
 use crate::client::Client;
 use crate::engine::{Access, Kind, Member, Resource, Token};
 use crate::last_error::LastError;
@@ -21,17 +21,17 @@ use crate::{Acquire, Error, ErrorKind, Watch};
 #[derive(Clone, Debug)]
 pub struct Barrier {
     client: Arc<Client>,
-    line: Result<Resource, Error>,
+    resource: Result<Resource, Error>,
     parties: NonZeroU32,
 }
 
 /// Delay before retrying a failed read of the parties.
-const PAUSE: Duration = Duration::from_millis(250);
+const RETRY_DELAY: Duration = Duration::from_millis(250);
 
 impl Barrier {
     pub(crate) fn new(client: &Arc<Client>, name: &str, parties: u32) -> Self {
-        let (line, parties) = client.counted_resource(Kind::Barrier, name, parties);
-        Self { client: client.clone(), line, parties }
+        let (resource, parties) = client.counted_resource(Kind::Barrier, name, parties);
+        Self { client: client.clone(), resource, parties }
     }
 
     /// Arrives and waits until all parties have arrived. Short for `arrive().await`.
@@ -44,18 +44,18 @@ impl Barrier {
 
     /// Returns a request to pass the barrier, on which a wait limit and a lease can be set.
     pub fn arrive(&self) -> Arrive {
-        Arrive { barrier: self.clone(), patience: Patience::Forever, lease: Acquire::LEASE }
+        Arrive { barrier: self.clone(), wait_policy: WaitPolicy::Forever, lease: Acquire::LEASE }
     }
 
     /// Returns the last token of the round that includes `own`, if that round is complete.
-    fn round(&self, places: &[Member], own: Token) -> Option<Token> {
+    fn round(&self, members: &[Member], own: Token) -> Option<Token> {
         // Parties up to the highest mark belong to a complete round, even if some have not seen
         // that.
-        let before = places.iter().filter_map(mark).max();
+        let before = members.iter().filter_map(parse_mark).max();
         if before.is_some_and(|last| own <= last) {
             return before;
         }
-        let mut waiting = places.iter().map(|place| place.token).filter(|it| Some(*it) > before);
+        let mut waiting = members.iter().map(|member| member.token).filter(|it| Some(*it) > before);
         waiting.nth(self.parties.get() as usize - 1).filter(|last| own <= *last)
     }
 }
@@ -68,7 +68,7 @@ impl Barrier {
 #[derive(Debug)]
 pub struct Arrive {
     barrier: Barrier,
-    patience: Patience,
+    wait_policy: WaitPolicy,
     lease: Duration,
 }
 
@@ -78,13 +78,13 @@ impl Arrive {
     /// The limit does not cover the time after the barrier has opened, in which each party waits
     /// until the others have seen it open.
     pub fn wait(mut self, limit: Duration) -> Self {
-        self.patience = Patience::AtMost(limit);
+        self.wait_policy = WaitPolicy::AtMost(limit);
         self
     }
 
     /// Fails with [`ErrorKind::Busy`] unless all other parties have already arrived.
     pub fn no_wait(mut self) -> Self {
-        self.patience = Patience::None;
+        self.wait_policy = WaitPolicy::NoWait;
         self
     }
 
@@ -95,31 +95,31 @@ impl Arrive {
     }
 
     async fn pass(self) -> Result<(), Error> {
-        let Barrier { client, line, .. } = &self.barrier;
+        let Barrier { client, resource, .. } = &self.barrier;
         let start = Instant::now();
-        let join = Acquire::new(client, line, Access::Open).payload(b"").lease(self.lease);
-        let guard = match self.patience {
-            Patience::Forever => join.await?,
-            Patience::AtMost(limit) => join.wait(limit).await?,
-            Patience::None => join.no_wait().await?,
+        let join = Acquire::new(client, resource, Access::Open).payload(b"").lease(self.lease);
+        let guard = match self.wait_policy {
+            WaitPolicy::Forever => join.await?,
+            WaitPolicy::AtMost(limit) => join.wait(limit).await?,
+            WaitPolicy::NoWait => join.no_wait().await?,
         };
-        let line = &guard.presence().claim().line;
-        let mut watch = Watch::new(client, line.clone());
+        let resource = &guard.active_claim().claim().line;
+        let mut watch = Watch::new(client, resource.clone());
         let passed = guard.run(async {
-            let trouble = LastError::noted();
-            let opened = self.until_open(line, &mut watch, guard.token(), &trouble);
-            let last = match self.patience {
-                Patience::Forever | Patience::None => opened.await?,
-                Patience::AtMost(limit) => {
+            let last_error = LastError::recording();
+            let opened = self.until_open(resource, &mut watch, guard.token(), &last_error);
+            let last = match self.wait_policy {
+                WaitPolicy::Forever | WaitPolicy::NoWait => opened.await?,
+                WaitPolicy::AtMost(limit) => {
                     let opened = timeout(limit.saturating_sub(start.elapsed()), opened).await;
-                    opened.unwrap_or_else(|_| Err(trouble.after(limit, line)))?
+                    opened.unwrap_or_else(|_| Err(last_error.timeout_error(limit, resource)))?
                 }
             };
             // A party that leaves no longer counts, so all stay until each has seen the barrier
             // open. The mark proves the round complete to parties that read after some have left.
             guard.set_payload(last.to_string()).await?;
-            let is_late = |place: &Member| place.token <= last && !is_marked(place);
-            while next_members(&mut watch, &trouble).await?.iter().any(is_late) {}
+            let is_late = |member: &Member| member.token <= last && !is_marked(member);
+            while next_members(&mut watch, &last_error).await?.iter().any(is_late) {}
             Ok(())
         });
         passed.await??;
@@ -133,26 +133,26 @@ impl Arrive {
     /// Waits until the round of `own` is complete. Returns the last token of that round.
     async fn until_open(
         &self,
-        line: &Resource,
+        resource: &Resource,
         watch: &mut Watch,
         own: Token,
-        trouble: &LastError,
+        last_error: &LastError,
     ) -> Result<Token, Error> {
         loop {
-            let places = if self.patience == Patience::None {
+            let members = if self.wait_policy == WaitPolicy::NoWait {
                 watch.changed().await?;
                 watch.members()
             } else {
-                next_members(watch, trouble).await?
+                next_members(watch, last_error).await?
             };
-            if let Some(last) = self.barrier.round(places, own) {
+            if let Some(last) = self.barrier.round(members, own) {
                 return Ok(last);
             }
-            if self.patience == Patience::None {
-                let message = format!("{line} is still waiting for other parties");
+            if self.wait_policy == WaitPolicy::NoWait {
+                let message = format!("{resource} is still waiting for other parties");
                 return Err(Error::new(ErrorKind::Busy, message));
             }
-            trouble.note_busy();
+            last_error.record_busy();
         }
     }
 }
@@ -169,26 +169,26 @@ impl IntoFuture for Arrive {
 /// Returns the members after the next change, retrying transient errors.
 async fn next_members<'a>(
     watch: &'a mut Watch,
-    trouble: &LastError,
+    last_error: &LastError,
 ) -> Result<&'a [Member], Error> {
     while let Err(error) = watch.changed().await {
         if !error.is_transient() {
             return Err(error);
         }
         tracing::debug!(%error, "request failed, retrying");
-        trouble.note(&error);
-        tokio::time::sleep(PAUSE).await;
+        last_error.record(&error);
+        tokio::time::sleep(RETRY_DELAY).await;
     }
     Ok(watch.members())
 }
 
 /// Parses the mark in a member's payload: the last token of the round in which it passed.
-fn mark(place: &Member) -> Option<Token> {
-    std::str::from_utf8(&place.payload).ok()?.parse().ok().and_then(Token::new)
+fn parse_mark(member: &Member) -> Option<Token> {
+    std::str::from_utf8(&member.payload).ok()?.parse().ok().and_then(Token::new)
 }
 
-fn is_marked(place: &Member) -> bool {
-    mark(place).is_some()
+fn is_marked(member: &Member) -> bool {
+    parse_mark(member).is_some()
 }
 
 #[cfg(test)]
@@ -196,25 +196,25 @@ mod tests {
     use super::*;
     use crate::Althing;
 
-    fn place(token: u64, payload: &str) -> Member {
+    fn member(token: u64, payload: &str) -> Member {
         let token = Token::new(token).expect("not zero");
         Member { token, is_shared: false, payload: payload.into(), age: None }
     }
 
     #[tokio::test]
-    async fn a_round_takes_nobody_from_the_one_before() {
+    async fn a_round_excludes_the_parties_of_the_previous_round() {
         let althing = Althing::connect("mem:rounds").await.expect("memory");
         let barrier = althing.barrier("gate", NonZeroU32::new(2).expect("two"));
-        let round = |places: &[Member], own| {
-            let last = barrier.round(places, Token::new(own).expect("not zero"));
+        let round = |members: &[Member], own| {
+            let last = barrier.round(members, Token::new(own).expect("not zero"));
             last.map(Token::number)
         };
-        assert_eq!(round(&[place(1, "")], 1), None);
-        assert_eq!(round(&[place(1, ""), place(2, "")], 1), Some(2));
+        assert_eq!(round(&[member(1, "")], 1), None);
+        assert_eq!(round(&[member(1, ""), member(2, "")], 1), Some(2));
         // The first party has passed, the second has not noticed yet, and a third arrives.
-        let late = [place(1, "2"), place(2, ""), place(3, "")];
+        let late = [member(1, "2"), member(2, ""), member(3, "")];
         assert_eq!((round(&late, 2), round(&late, 3)), (Some(2), None));
-        let full = [place(2, "2"), place(3, ""), place(4, ""), place(5, "")];
+        let full = [member(2, "2"), member(3, ""), member(4, ""), member(5, "")];
         assert_eq!([3, 4, 5].map(|own| round(&full, own)), [Some(4), Some(4), None]);
     }
 }

@@ -7,13 +7,13 @@ use tokio::runtime::Handle;
 
 use crate::engine::{Engine, Kind, Resource};
 use crate::owner::Owners;
-use crate::sessions::Sessions;
+use crate::session_pool::SessionPool;
 use crate::{Error, ErrorKind};
 
 /// The sessions, named owners and runtime of one connection.
 #[derive(Debug)]
 pub(crate) struct Client {
-    sessions: Sessions,
+    sessions: SessionPool,
     owners: Owners,
     /// The runtime for background releases.
     runtime: Handle,
@@ -24,7 +24,7 @@ impl Client {
     /// If called outside a tokio runtime.
     pub(crate) fn new(engine: Arc<dyn Engine>) -> Self {
         Self {
-            sessions: Sessions::new(engine),
+            sessions: SessionPool::new(engine),
             owners: Owners::default(),
             runtime: Handle::current(),
         }
@@ -34,7 +34,7 @@ impl Client {
         self.sessions.engine()
     }
 
-    pub(crate) fn sessions(&self) -> &Sessions {
+    pub(crate) fn sessions(&self) -> &SessionPool {
         &self.sessions
     }
 
@@ -47,7 +47,7 @@ impl Client {
     }
 
     /// Validates the name and checks that the engine supports this kind of resource.
-    pub(crate) fn line(&self, kind: Kind, name: &str) -> Result<Resource, Error> {
+    pub(crate) fn resource(&self, kind: Kind, name: &str) -> Result<Resource, Error> {
         let guarantees = self.engine().guarantees();
         if let Some((_, why)) = guarantees.refused.iter().find(|(refused, _)| *refused == kind) {
             let message =
@@ -68,7 +68,7 @@ impl Client {
         count: u32,
     ) -> (Result<Resource, Error>, NonZeroU32) {
         match NonZeroU32::new(count) {
-            Some(count) => (self.line(kind, name), count),
+            Some(count) => (self.resource(kind, name), count),
             None => {
                 let unit = if kind == Kind::Barrier { "party" } else { "permit" };
                 let message = format!("a {kind} needs at least one {unit}");

@@ -37,7 +37,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn it_counts_up_and_can_be_waited_for() {
+    async fn wait_until_returns_at_or_after_the_deadline() {
         let start = now();
         wait_until(start).await;
         let end = start + Duration::from_millis(30);

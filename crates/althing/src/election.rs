@@ -26,12 +26,12 @@ use crate::{Acquire, Error, Watch};
 #[derive(Clone, Debug)]
 pub struct Election {
     client: Arc<Client>,
-    line: Result<Resource, Error>,
+    resource: Result<Resource, Error>,
 }
 
 impl Election {
     pub(crate) fn new(client: &Arc<Client>, name: &str) -> Self {
-        Self { client: client.clone(), line: client.line(Kind::Election, name) }
+        Self { client: client.clone(), resource: client.resource(Kind::Election, name) }
     }
 
     /// Returns a request that completes when this candidate becomes the leader.
@@ -39,8 +39,8 @@ impl Election {
     /// Releasing the guard resigns. [`Guard::set_payload`](crate::Guard::set_payload) updates the
     /// published payload.
     pub fn campaign(&self, payload: impl AsRef<[u8]>) -> Acquire {
-        let wish = Acquire::new(&self.client, &self.line, Access::Exclusive);
-        wish.payload(payload.as_ref())
+        let request = Acquire::new(&self.client, &self.resource, Access::Exclusive);
+        request.payload(payload.as_ref())
     }
 
     /// Returns the current leader and its payload, or `None` if there is no leader.
@@ -48,8 +48,8 @@ impl Election {
     /// # Errors
     /// The name is invalid, or the engine fails the request.
     pub async fn leader(&self) -> Result<Option<Member>, Error> {
-        let line = self.line.clone()?;
-        Ok(self.client.engine().places(&line).await?.into_iter().next())
+        let resource = self.resource.clone()?;
+        Ok(self.client.engine().places(&resource).await?.into_iter().next())
     }
 
     /// Returns an observer of leader changes, without campaigning.
@@ -57,8 +57,8 @@ impl Election {
     /// # Errors
     /// The name is invalid, or the engine does not support elections.
     pub fn observe(&self) -> Result<Observer, Error> {
-        let line = self.line.clone()?;
-        Ok(Observer { watch: Watch::new(&self.client, line), told: None })
+        let resource = self.resource.clone()?;
+        Ok(Observer { watch: Watch::new(&self.client, resource), reported: None })
     }
 }
 
@@ -66,7 +66,7 @@ impl Election {
 #[derive(Debug)]
 pub struct Observer {
     watch: Watch,
-    told: Option<Option<Member>>,
+    reported: Option<Option<Member>>,
 }
 
 impl Observer {
@@ -82,8 +82,12 @@ impl Observer {
             self.watch.changed().await?;
             let leader = self.watch.members().first();
             let current = leader.map_or(&[][..], std::slice::from_ref);
-            if !self.told.as_ref().is_some_and(|it| Member::are_as_known(current, it.as_slice())) {
-                self.told = Some(leader.cloned());
+            if !self
+                .reported
+                .as_ref()
+                .is_some_and(|it| Member::are_as_known(current, it.as_slice()))
+            {
+                self.reported = Some(leader.cloned());
                 return Ok(());
             }
         }
@@ -92,7 +96,7 @@ impl Observer {
     /// Returns the leader as of the last [`Observer::changed`]. Returns `None` if there was no
     /// leader, and before the first call.
     pub fn leader(&self) -> Option<&Member> {
-        self.told.as_ref()?.as_ref()
+        self.reported.as_ref()?.as_ref()
     }
 
     /// Converts this into a stream of leaders, starting with the current one. An item `Ok(None)`

@@ -23,12 +23,12 @@ use crate::{Acquire, Error, Watch};
 #[derive(Clone, Debug)]
 pub struct Group {
     client: Arc<Client>,
-    line: Result<Resource, Error>,
+    resource: Result<Resource, Error>,
 }
 
 impl Group {
     pub(crate) fn new(client: &Arc<Client>, name: &str) -> Self {
-        Self { client: client.clone(), line: client.line(Kind::Group, name) }
+        Self { client: client.clone(), resource: client.resource(Kind::Group, name) }
     }
 
     /// Returns a request to join the group.
@@ -36,8 +36,8 @@ impl Group {
     /// Releasing the guard leaves the group. [`Guard::set_payload`](crate::Guard::set_payload)
     /// updates the published payload.
     pub fn join(&self, payload: impl AsRef<[u8]>) -> Acquire {
-        let wish = Acquire::new(&self.client, &self.line, Access::Open);
-        wish.payload(payload.as_ref())
+        let request = Acquire::new(&self.client, &self.resource, Access::Open);
+        request.payload(payload.as_ref())
     }
 
     /// Returns the current members, in the order they joined.
@@ -45,8 +45,8 @@ impl Group {
     /// # Errors
     /// The name is invalid, or the engine fails the request.
     pub async fn members(&self) -> Result<Vec<Member>, Error> {
-        let line = self.line.clone()?;
-        self.client.engine().places(&line).await
+        let resource = self.resource.clone()?;
+        self.client.engine().places(&resource).await
     }
 
     /// Returns a watch on the members, without joining.
@@ -54,6 +54,6 @@ impl Group {
     /// # Errors
     /// The name is invalid, or the engine does not support groups.
     pub fn watch(&self) -> Result<Watch, Error> {
-        Ok(Watch::new(&self.client, self.line.clone()?))
+        Ok(Watch::new(&self.client, self.resource.clone()?))
     }
 }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::active_claim::ActiveClaim;
 use crate::engine::Token;
-use crate::presence::ActiveClaim;
 use crate::session::Loss;
 use crate::{Error, clock, observe};
 
@@ -25,12 +25,12 @@ use crate::{Error, clock, observe};
 /// [`Guard::release`] or [`Althing::close`](crate::Althing::close) before the runtime ends.
 #[must_use = "dropping the guard releases the lock"]
 #[derive(Debug)]
-pub struct Guard(Arc<Holding>);
+pub struct Guard(Arc<HeldClaim>);
 
 /// The held claim, shared by all guards of the same owner.
 #[derive(Debug)]
-pub(crate) struct Holding {
-    presence: ActiveClaim,
+pub(crate) struct HeldClaim {
+    active_claim: ActiveClaim,
     token: Token,
     since: Duration,
     /// Whether the release found the claim already lost.
@@ -38,16 +38,16 @@ pub(crate) struct Holding {
 }
 
 impl Guard {
-    pub(crate) fn new(presence: ActiveClaim, token: Token) -> Self {
-        Self(Arc::new(Holding { presence, token, since: clock::now(), was_lost: false }))
+    pub(crate) fn new(active_claim: ActiveClaim, token: Token) -> Self {
+        Self(Arc::new(HeldClaim { active_claim, token, since: clock::now(), was_lost: false }))
     }
 
-    pub(crate) fn holding(&self) -> &Arc<Holding> {
+    pub(crate) fn held_claim(&self) -> &Arc<HeldClaim> {
         &self.0
     }
 
-    pub(crate) fn presence(&self) -> &ActiveClaim {
-        &self.0.presence
+    pub(crate) fn active_claim(&self) -> &ActiveClaim {
+        &self.0.active_claim
     }
 
     /// Returns the fencing token, which is greater than that of every earlier holder. Send it with
@@ -61,12 +61,12 @@ impl Guard {
     /// A transaction on that engine can make a write conditional on it. On etcd, compare the key's
     /// create revision with the token, because a later holder may reuse the key.
     pub fn key(&self) -> Option<String> {
-        self.presence().key()
+        self.active_claim().key()
     }
 
     /// Returns the engine's ID for the guard's lease.
     pub fn lease(&self) -> &str {
-        &self.presence().session().lease().id
+        &self.active_claim().session().lease().id
     }
 
     /// Checks from local state whether the guard is still held. Sends no request.
@@ -74,14 +74,14 @@ impl Guard {
     /// # Errors
     /// [`ErrorKind::Lost`](crate::ErrorKind::Lost), with the reason, if the guard is lost.
     pub fn check(&self) -> Result<(), Error> {
-        self.loss().map_or(Ok(()), |loss| Err(self.presence().lost(loss)))
+        self.loss().map_or(Ok(()), |loss| Err(self.active_claim().lost(loss)))
     }
 
     /// Returns how long the guard stays held without another renewal; zero once it is lost.
     pub fn remaining(&self) -> Duration {
         match self.loss() {
             Some(_) => Duration::ZERO,
-            None => self.presence().session().term().stop_at().saturating_sub(clock::now()),
+            None => self.active_claim().session().term().stop_at().saturating_sub(clock::now()),
         }
     }
 
@@ -92,7 +92,7 @@ impl Guard {
         match self.loss() {
             Some(Loss::LeaseEnded | Loss::Removed) => Duration::ZERO,
             None | Some(Loss::Unconfirmed) => {
-                self.presence().session().term().kill_at().saturating_sub(clock::now())
+                self.active_claim().session().term().kill_at().saturating_sub(clock::now())
             }
         }
     }
@@ -106,9 +106,9 @@ impl Guard {
             return loss;
         }
         tokio::select! {
-            loss = self.presence().session().lost() => loss,
-            loss = self.presence().removed(self.token()) => {
-                self.presence().note_removal();
+            loss = self.active_claim().session().lost() => loss,
+            loss = self.active_claim().wait_for_removal(self.token()) => {
+                self.active_claim().mark_removed();
                 loss
             }
         }
@@ -132,7 +132,7 @@ impl Guard {
     pub async fn run<T>(&self, work: impl Future<Output = T>) -> Result<T, Error> {
         tokio::select! {
             biased;
-            loss = self.lost() => Err(self.presence().lost(loss)),
+            loss = self.lost() => Err(self.active_claim().lost(loss)),
             // Work that blocks its thread can finish after a loss that the other branch missed.
             done = work => self.check().map(|()| done),
         }
@@ -145,12 +145,12 @@ impl Guard {
     /// The guard is lost, or the engine rejects the update.
     pub async fn set_payload(&self, payload: impl AsRef<[u8]>) -> Result<(), Error> {
         self.check()?;
-        let said = self.presence().say(payload.as_ref()).await;
-        let is_alive = self.presence().session().loss().is_none();
-        if is_alive && said.as_ref().is_err_and(Error::is_lost) {
-            self.presence().note_removal();
+        let result = self.active_claim().set_payload(payload.as_ref()).await;
+        let is_alive = self.active_claim().session().loss().is_none();
+        if is_alive && result.as_ref().is_err_and(Error::is_lost) {
+            self.active_claim().mark_removed();
         }
-        said
+        result
     }
 
     /// Former name of [`Self::set_payload`].
@@ -166,9 +166,9 @@ impl Guard {
     /// The guard was already lost, so another client may have held the resource; or the engine
     /// rejects the release.
     pub async fn release(self) -> Result<(), Error> {
-        let holding = match Arc::try_unwrap(self.0) {
+        let held_claim = match Arc::try_unwrap(self.0) {
             // The engine's response shows whether the claim still existed.
-            Ok(holding) => Some(holding),
+            Ok(held_claim) => Some(held_claim),
             Err(shared) => {
                 let shared = Self(shared);
                 shared.check()?;
@@ -176,31 +176,31 @@ impl Guard {
             }
         };
         // Other guards of the same owner still hold the claim.
-        let Some(mut holding) = holding else { return Ok(()) };
-        if let Some(loss) = holding.presence.noted_loss() {
-            return Err(holding.presence.lost(loss));
+        let Some(mut held_claim) = held_claim else { return Ok(()) };
+        if let Some(loss) = held_claim.active_claim.recorded_loss() {
+            return Err(held_claim.active_claim.lost(loss));
         }
-        let left = holding.presence.leave().await;
-        holding.was_lost = left.as_ref().is_err_and(Error::is_lost);
+        let left = held_claim.active_claim.leave().await;
+        held_claim.was_lost = left.as_ref().is_err_and(Error::is_lost);
         left
     }
 
     fn loss(&self) -> Option<Loss> {
-        self.presence().loss()
+        self.active_claim().loss()
     }
 }
 
-impl Drop for Holding {
+impl Drop for HeldClaim {
     fn drop(&mut self) {
-        let is_held = !self.presence.has_left();
-        let is_lost = self.was_lost || is_held && self.presence.loss().is_some();
-        observe::held(self.presence.kind(), self.since, is_lost);
+        let is_held = !self.active_claim.has_left();
+        let is_lost = self.was_lost || is_held && self.active_claim.loss().is_some();
+        observe::record_hold(self.active_claim.kind(), self.since, is_lost);
     }
 }
 
-impl From<Arc<Holding>> for Guard {
-    fn from(holding: Arc<Holding>) -> Self {
-        Self(holding)
+impl From<Arc<HeldClaim>> for Guard {
+    fn from(held_claim: Arc<HeldClaim>) -> Self {
+        Self(held_claim)
     }
 }
 

@@ -9,59 +9,60 @@ use crate::{Error, ErrorKind};
 /// The latest reason why an acquire has not completed, from which a timeout error is built. The
 /// default value records nothing.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LastError(Option<Arc<Mutex<Reason>>>);
+pub(crate) struct LastError(Option<Arc<Mutex<WaitReason>>>);
 
 #[derive(Debug, Default)]
-enum Reason {
+enum WaitReason {
     #[default]
-    Unanswered,
+    NoResponse,
     Failed(Error),
     Busy,
 }
 
 impl LastError {
     /// Returns an instance that records reasons.
-    pub(crate) fn noted() -> Self {
+    pub(crate) fn recording() -> Self {
         Self(Some(Arc::default()))
     }
 
-    pub(crate) fn note(&self, error: &Error) {
-        self.set(Reason::Failed(error.clone()));
+    pub(crate) fn record(&self, error: &Error) {
+        self.set(WaitReason::Failed(error.clone()));
     }
 
     /// Records that the engine responds and the request waits for other clients.
-    pub(crate) fn note_busy(&self) {
-        self.set(Reason::Busy);
+    pub(crate) fn record_busy(&self) {
+        self.set(WaitReason::Busy);
     }
 
-    fn set(&self, reason: Reason) {
-        if let Some(noted) = &self.0 {
-            *noted.lock().unwrap_or_else(PoisonError::into_inner) = reason;
+    fn set(&self, reason: WaitReason) {
+        if let Some(recorded) = &self.0 {
+            *recorded.lock().unwrap_or_else(PoisonError::into_inner) = reason;
         }
     }
 
     /// Returns the error for a wait that has exceeded `limit`.
-    pub(crate) fn after(&self, limit: Duration, line: &Resource) -> Error {
-        let take = |noted: &Arc<Mutex<Reason>>| {
-            std::mem::take(&mut *noted.lock().unwrap_or_else(PoisonError::into_inner))
+    pub(crate) fn timeout_error(&self, limit: Duration, resource: &Resource) -> Error {
+        let take = |recorded: &Arc<Mutex<WaitReason>>| {
+            std::mem::take(&mut *recorded.lock().unwrap_or_else(PoisonError::into_inner))
         };
         match self.0.as_ref().map(take).unwrap_or_default() {
-            Reason::Unanswered => Error::new(
+            WaitReason::NoResponse => Error::new(
                 ErrorKind::Unknown,
-                format!("timed out waiting for {line}: no response from the engine"),
+                format!("timed out waiting for {resource}: no response from the engine"),
             ),
-            Reason::Failed(error) => error,
-            Reason::Busy => {
-                Error::new(ErrorKind::Busy, format!("timed out waiting for {line} after {limit:?}"))
-            }
+            WaitReason::Failed(error) => error,
+            WaitReason::Busy => Error::new(
+                ErrorKind::Busy,
+                format!("timed out waiting for {resource} after {limit:?}"),
+            ),
         }
     }
 }
 
 /// Logs an error that keeps a wait from succeeding, at doubling intervals. A wait without a limit
 /// would otherwise never report it.
-pub(crate) fn warn_if_persistent(failures: u64, line: &Resource, error: &Error) {
+pub(crate) fn warn_if_persistent(failures: u64, resource: &Resource, error: &Error) {
     if failures >= 8 && failures.is_power_of_two() {
-        tracing::warn!("still waiting for {line} after {failures} failed attempts: {error}");
+        tracing::warn!("still waiting for {resource} after {failures} failed attempts: {error}");
     }
 }

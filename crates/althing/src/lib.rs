@@ -9,6 +9,7 @@ mod barrier;
 mod boxed;
 mod client;
 // Shared with the command-line tool; not part of the documented API.
+mod active_claim;
 #[doc(hidden)]
 pub mod clock;
 mod election;
@@ -20,23 +21,22 @@ mod guard;
 pub mod kv;
 mod last_error;
 mod lock;
-mod loose_ends;
 mod observe;
 mod owner;
-mod presence;
+mod reconcile;
 #[cfg(feature = "services")]
 pub mod services;
 mod session;
-mod sessions;
+mod session_pool;
 mod shutdown;
 // Shared with the command-line tool; not part of the documented API.
+mod payload_updates;
 #[doc(hidden)]
 pub mod term;
 #[cfg(feature = "transactions")]
 pub mod transaction;
 mod url;
 mod watch;
-mod words;
 
 pub use acquire::Acquire;
 pub use althing::Althing;

@@ -11,17 +11,17 @@ use crate::{Acquire, Error, Guard};
 #[derive(Clone, Debug)]
 pub struct Lock {
     client: Arc<Client>,
-    line: Result<Resource, Error>,
+    resource: Result<Resource, Error>,
 }
 
 impl Lock {
     pub(crate) fn new(client: &Arc<Client>, name: &str) -> Self {
-        Self { client: client.clone(), line: client.line(Kind::Lock, name) }
+        Self { client: client.clone(), resource: client.resource(Kind::Lock, name) }
     }
 
     /// Returns a request for the lock. Await it to acquire.
     pub fn acquire(&self) -> Acquire {
-        Acquire::new(&self.client, &self.line, Access::Exclusive)
+        Acquire::new(&self.client, &self.resource, Access::Exclusive)
     }
 
     /// Acquires the lock without waiting. Returns `None` if the lock is held.
@@ -40,17 +40,17 @@ impl Lock {
 #[derive(Clone, Debug)]
 pub struct RwLock {
     client: Arc<Client>,
-    line: Result<Resource, Error>,
+    resource: Result<Resource, Error>,
 }
 
 impl RwLock {
     pub(crate) fn new(client: &Arc<Client>, name: &str) -> Self {
-        Self { client: client.clone(), line: client.line(Kind::ReadWriteLock, name) }
+        Self { client: client.clone(), resource: client.resource(Kind::ReadWriteLock, name) }
     }
 
     /// Returns a request for shared access. Await it to acquire.
     pub fn read(&self) -> Acquire {
-        Acquire::new(&self.client, &self.line, Access::Shared)
+        Acquire::new(&self.client, &self.resource, Access::Shared)
     }
 
     /// Acquires a read lock without waiting. Returns `None` if a writer holds the lock or waits for
@@ -64,7 +64,7 @@ impl RwLock {
 
     /// Returns a request for exclusive access. Await it to acquire.
     pub fn write(&self) -> Acquire {
-        Acquire::new(&self.client, &self.line, Access::Exclusive)
+        Acquire::new(&self.client, &self.resource, Access::Exclusive)
     }
 
     /// Acquires the write lock without waiting. Returns `None` if the lock is held.
@@ -80,19 +80,19 @@ impl RwLock {
 #[derive(Clone, Debug)]
 pub struct Semaphore {
     client: Arc<Client>,
-    line: Result<Resource, Error>,
+    resource: Result<Resource, Error>,
     permits: NonZeroU32,
 }
 
 impl Semaphore {
     pub(crate) fn new(client: &Arc<Client>, name: &str, permits: u32) -> Self {
-        let (line, permits) = client.counted_resource(Kind::Semaphore, name, permits);
-        Self { client: client.clone(), line, permits }
+        let (resource, permits) = client.counted_resource(Kind::Semaphore, name, permits);
+        Self { client: client.clone(), resource, permits }
     }
 
     /// Returns a request for one permit. Await it to acquire.
     pub fn acquire(&self) -> Acquire {
-        Acquire::new(&self.client, &self.line, Access::Permit(self.permits))
+        Acquire::new(&self.client, &self.resource, Access::Permit(self.permits))
     }
 
     /// Acquires a permit without waiting. Returns `None` if no permit is free.

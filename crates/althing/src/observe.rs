@@ -12,7 +12,7 @@ use crate::{Error, clock};
 
 /// Records a finished acquire in `althing_wait_seconds`, with the label `outcome` (`held`, `busy`,
 /// `error`).
-pub(crate) fn waited(kind: Kind, since: Duration, error: Option<&Error>) {
+pub(crate) fn record_wait(kind: Kind, since: Duration, error: Option<&Error>) {
     // Read the clock only if the value is recorded.
     let time = || clock::since(since);
     #[cfg(feature = "metrics")]
@@ -29,7 +29,7 @@ pub(crate) fn waited(kind: Kind, since: Duration, error: Option<&Error>) {
 }
 
 /// Records the end of a hold in `althing_hold_seconds`, and a loss in `althing_losses_total`.
-pub(crate) fn held(kind: Kind, since: Duration, is_lost: bool) {
+pub(crate) fn record_hold(kind: Kind, since: Duration, is_lost: bool) {
     let time = || clock::since(since);
     #[cfg(feature = "metrics")]
     {
@@ -42,7 +42,7 @@ pub(crate) fn held(kind: Kind, since: Duration, is_lost: bool) {
 }
 
 /// Counts a lease renewal in `althing_renewals_total`, with the label `outcome` (`kept`, `failed`).
-pub(crate) fn renewed(is_kept: bool) {
+pub(crate) fn record_renewal(is_kept: bool) {
     #[cfg(feature = "metrics")]
     {
         let outcome = if is_kept { "kept" } else { "failed" };

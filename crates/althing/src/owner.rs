@@ -6,12 +6,12 @@ use std::sync::{Arc, LazyLock, Mutex, PoisonError, Weak};
 use tokio::sync::Mutex as AsyncMutex;
 
 use crate::engine::{Access, Resource};
-use crate::guard::{Guard, Holding};
+use crate::guard::{Guard, HeldClaim};
 use crate::last_error::LastError;
 use crate::{Error, ErrorKind};
 
 /// Returns the default owner name, `HOSTNAME:PID`.
-pub(crate) fn this_process() -> Arc<[u8]> {
+pub(crate) fn default_name() -> Arc<[u8]> {
     static NAME: LazyLock<Arc<[u8]>> = LazyLock::new(|| {
         let machine = rustix::system::uname();
         let name = format!("{}:{}", machine.nodename().to_string_lossy(), std::process::id());
@@ -22,21 +22,21 @@ pub(crate) fn this_process() -> Arc<[u8]> {
 
 /// The held claims of named owners, by resource and owner name.
 #[derive(Debug, Default)]
-pub(crate) struct Owners(Mutex<BTreeMap<(Resource, String), Arc<Owned>>>);
+pub(crate) struct Owners(Mutex<BTreeMap<(Resource, String), Arc<OwnerSlot>>>);
 
 /// One owner's claim on one resource. The mutex serializes the owner's concurrent requests.
 #[derive(Debug, Default)]
-pub(crate) struct Owned(AsyncMutex<Weak<Holding>>);
+pub(crate) struct OwnerSlot(AsyncMutex<Weak<HeldClaim>>);
 
 impl Owners {
-    pub(crate) fn of(&self, line: &Resource, owner: &str) -> Arc<Owned> {
+    pub(crate) fn slot(&self, resource: &Resource, owner: &str) -> Arc<OwnerSlot> {
         let mut owners = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        owners.retain(|_, owned| Arc::strong_count(owned) > 1 || owned.is_held());
-        owners.entry((line.clone(), owner.to_owned())).or_default().clone()
+        owners.retain(|_, slot| Arc::strong_count(slot) > 1 || slot.is_held());
+        owners.entry((resource.clone(), owner.to_owned())).or_default().clone()
     }
 }
 
-impl Owned {
+impl OwnerSlot {
     fn is_held(&self) -> bool {
         self.0.try_lock().map_or(true, |held| held.strong_count() > 0)
     }
@@ -50,13 +50,13 @@ impl Owned {
         &self,
         wanted: Access,
         waits: bool,
-        trouble: &LastError,
+        last_error: &LastError,
         acquire: impl Future<Output = Result<Guard, Error>>,
     ) -> Option<Result<Guard, Error>> {
         let mut held = match self.0.try_lock() {
             Ok(held) => held,
             Err(_) if waits => {
-                trouble.note_busy();
+                last_error.record_busy();
                 self.0.lock().await
             }
             Err(_) => return None,
@@ -64,7 +64,7 @@ impl Owned {
         if let Some(guard) = held.upgrade().map(Guard::from)
             && guard.check().is_ok()
         {
-            let held = guard.presence().claim();
+            let held = guard.active_claim().claim();
             return Some(if held.access.covers(wanted) {
                 Ok(guard)
             } else {
@@ -74,10 +74,10 @@ impl Owned {
                 Err(Error::new(ErrorKind::Input, message).with_hint(hint))
             });
         }
-        let got = acquire.await;
-        if let Ok(guard) = &got {
-            *held = Arc::downgrade(guard.holding());
+        let result = acquire.await;
+        if let Ok(guard) = &result {
+            *held = Arc::downgrade(guard.held_claim());
         }
-        Some(got)
+        Some(result)
     }
 }

@@ -27,10 +27,10 @@ use tokio::sync::watch;
 use tokio::task::AbortHandle;
 
 use crate::engine::{Claim, ClaimId, Engine, Lease};
-use crate::loose_ends::LooseEnds;
+use crate::payload_updates::PendingUpdates;
+use crate::reconcile::Reconciler;
 use crate::shutdown::PendingReleases;
 use crate::term::Term;
-use crate::words::Words;
 use crate::{Error, ErrorKind, background, clock, observe};
 
 /// The reason why a guard was lost.
@@ -59,7 +59,7 @@ impl fmt::Display for Loss {
 
 /// The lease duration and the lock delay of a session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Length {
+pub(crate) struct LeaseSettings {
     pub(crate) lease: Duration,
     pub(crate) delay: Duration,
 }
@@ -71,19 +71,19 @@ pub(crate) struct Session {
     lease: Lease,
     /// The lock delay: how much longer the engine keeps the lease than the client relies on it.
     delay: Duration,
-    state: watch::Sender<State>,
-    loose: LooseEnds,
+    state: watch::Sender<LeaseState>,
+    reconciler: Reconciler,
     releases: PendingReleases,
-    names: Mutex<Names>,
+    claim_ids: Mutex<ClaimIds>,
     /// Whether [`Session::end`] has completed, so that `drop` need not revoke the lease.
     has_ended: AtomicBool,
-    keeper: AbortHandle,
+    renewal_task: AbortHandle,
     runtime: Handle,
 }
 
 /// The allocator of a session's claim IDs.
 #[derive(Debug)]
-struct Names {
+struct ClaimIds {
     last: ClaimId,
     /// IDs of finished claims that can be reused.
     free: Vec<ClaimId>,
@@ -91,28 +91,31 @@ struct Names {
 
 /// The local view of a lease: its deadlines and whether it is lost.
 #[derive(Clone, Copy, Debug)]
-struct State {
+struct LeaseState {
     term: Term,
     loss: Option<Loss>,
 }
 
-impl State {
+impl LeaseState {
     fn loss(&self) -> Option<Loss> {
-        let is_over = || clock::now() >= self.term.stop_at();
-        self.loss.or_else(|| is_over().then_some(Loss::Unconfirmed))
+        let is_past_deadline = || clock::now() >= self.term.stop_at();
+        self.loss.or_else(|| is_past_deadline().then_some(Loss::Unconfirmed))
     }
 }
 
 impl Session {
     /// Requests a lease and starts renewing it. The engine's TTL is the lease duration plus the
     /// lock delay, so the delay only affects claims that are not released.
-    pub(crate) async fn open(engine: Arc<dyn Engine>, length: Length) -> Result<Arc<Self>, Error> {
+    pub(crate) async fn open(
+        engine: Arc<dyn Engine>,
+        settings: LeaseSettings,
+    ) -> Result<Arc<Self>, Error> {
         let sent = clock::now();
-        let lease = engine.grant(length.lease.saturating_add(length.delay)).await?;
-        let ttl = lease.ttl.saturating_sub(length.delay);
+        let lease = engine.grant(settings.lease.saturating_add(settings.delay)).await?;
+        let ttl = lease.ttl.saturating_sub(settings.delay);
         // If the delay shortens the lease by more than 1%, guards would be lost unexpectedly early.
-        let rounded = length.lease / 100;
-        if ttl.is_zero() || !length.delay.is_zero() && ttl + rounded < length.lease {
+        let tolerance = settings.lease / 100;
+        if ttl.is_zero() || !settings.delay.is_zero() && ttl + tolerance < settings.lease {
             let longest = lease.ttl;
             revoke(&*engine, &lease, Term::new(sent, lease.ttl)).await;
             let message =
@@ -120,21 +123,22 @@ impl Session {
             let hint = "use a shorter lease or a shorter delay";
             return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
         }
-        let state = watch::Sender::new(State { term: Term::new(sent, ttl), loss: None });
+        let state = watch::Sender::new(LeaseState { term: Term::new(sent, ttl), loss: None });
         let runtime = Handle::current();
-        let loose = LooseEnds::default();
-        let keeping = keep(engine.clone(), lease.clone(), ttl, state.clone(), loose.clone());
-        let keeper = runtime.spawn(keeping).abort_handle();
+        let reconciler = Reconciler::default();
+        let renewing =
+            renew_until_lost(engine.clone(), lease.clone(), ttl, state.clone(), reconciler.clone());
+        let renewal_task = runtime.spawn(renewing).abort_handle();
         Ok(Arc::new(Self {
             engine,
             lease,
-            delay: length.delay,
+            delay: settings.delay,
             state,
-            loose,
+            reconciler,
             releases: PendingReleases::new(),
-            names: Mutex::new(Names { last: ClaimId::random(), free: Vec::new() }),
+            claim_ids: Mutex::new(ClaimIds { last: ClaimId::random(), free: Vec::new() }),
             has_ended: AtomicBool::new(false),
-            keeper,
+            renewal_task,
             runtime,
         }))
     }
@@ -157,20 +161,20 @@ impl Session {
     }
 
     /// Returns whether a renewal is due.
-    pub(crate) fn is_due(&self) -> bool {
+    pub(crate) fn is_renewal_due(&self) -> bool {
         clock::now() >= self.term().renew_at()
     }
 
     /// Returns whether the lease must expire instead of being revoked. Its holders have stopped,
     /// but their requests may still be in flight, and the lock delay must pass first.
-    pub(crate) fn runs_out(&self) -> bool {
+    pub(crate) fn must_expire(&self) -> bool {
         !self.delay.is_zero() && self.loss() == Some(Loss::Unconfirmed)
     }
 
     /// Returns whether the renewal task has stopped, because of a loss or the shutdown of its
     /// runtime.
-    pub(crate) fn is_left_alone(&self) -> bool {
-        self.keeper.is_finished()
+    pub(crate) fn has_stopped_renewing(&self) -> bool {
+        self.renewal_task.is_finished()
     }
 
     /// Waits until the session is lost.
@@ -193,43 +197,43 @@ impl Session {
     }
 
     /// Returns an unused claim ID.
-    pub(crate) fn name_claim(&self) -> ClaimId {
-        let mut names = self.names();
-        names.free.pop().unwrap_or_else(|| {
-            names.last = names.last.next();
-            names.last
+    pub(crate) fn next_claim_id(&self) -> ClaimId {
+        let mut claim_ids = self.claim_ids();
+        claim_ids.free.pop().unwrap_or_else(|| {
+            claim_ids.last = claim_ids.last.next();
+            claim_ids.last
         })
     }
 
     /// Makes a finished claim's ID reusable. No request for that claim may still be in flight.
-    pub(crate) fn take_name_of(&self, claim: &Claim) {
+    pub(crate) fn recycle_claim_id(&self, claim: &Claim) {
         if self.engine.remembers_names() {
-            self.names().free.push(claim.id);
+            self.claim_ids().free.push(claim.id);
         }
     }
 
     /// Registers an admitted claim. Sets `is_removed` if a check after an outage finds it missing.
-    pub(crate) fn note_holder(&self, claim: &Arc<Claim>, is_removed: &Arc<AtomicBool>) {
+    pub(crate) fn track_holder(&self, claim: &Arc<Claim>, is_removed: &Arc<AtomicBool>) {
         if !self.engine.ends_with_connection(&claim.line) {
-            self.loose.note_holder(claim, is_removed);
+            self.reconciler.track_holder(claim, is_removed);
         }
     }
 
     /// Remembers a released claim, to remove it again after a failover.
-    pub(crate) fn note_departure(&self, claim: &Arc<Claim>) {
+    pub(crate) fn record_release(&self, claim: &Arc<Claim>) {
         // A reused ID could make the repeated removal hit a newer claim.
         if !self.engine.remembers_names() && !self.engine.ends_with_connection(&claim.line) {
-            self.loose.note_departure(claim);
+            self.reconciler.record_release(claim);
         }
     }
 
-    fn names(&self) -> MutexGuard<'_, Names> {
-        self.names.lock().unwrap_or_else(PoisonError::into_inner)
+    fn claim_ids(&self) -> MutexGuard<'_, ClaimIds> {
+        self.claim_ids.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// See [`Reconciler::abandon`].
     pub(crate) fn abandon(&self, claim: &Arc<Claim>, may_arrive: bool) {
-        self.loose.abandon(claim, may_arrive);
+        self.reconciler.abandon(claim, may_arrive);
     }
 
     /// Registers a background release, so that it completes even if the runtime shuts down first.
@@ -243,15 +247,15 @@ impl Session {
         self.releases.remove(claim);
     }
 
-    pub(crate) fn words(&self) -> &Words {
-        self.loose.words()
+    pub(crate) fn pending_updates(&self) -> &PendingUpdates {
+        self.reconciler.pending_updates()
     }
 
     /// Ends the session, even if guards still use it.
     pub(crate) async fn end(&self) {
-        self.keeper.abort();
+        self.renewal_task.abort();
         self.releases.clear();
-        if !self.runs_out() {
+        if !self.must_expire() {
             self.state.send_modify(|state| state.loss = Some(Loss::LeaseEnded));
             revoke(&*self.engine, &self.lease, self.term()).await;
         }
@@ -276,8 +280,8 @@ async fn revoke(engine: &dyn Engine, lease: &Lease, term: Term) {
 /// Revokes the lease in the background, so that other clients need not wait for its expiry.
 impl Drop for Session {
     fn drop(&mut self) {
-        self.keeper.abort();
-        if *self.has_ended.get_mut() || self.runs_out() {
+        self.renewal_task.abort();
+        if *self.has_ended.get_mut() || self.must_expire() {
             return;
         }
         let (engine, lease, term) = (self.engine.clone(), self.lease.clone(), self.term());
@@ -289,52 +293,52 @@ impl Drop for Session {
 ///
 /// Renewals overlap. A slow response still extends the lease from the time its request was sent,
 /// and a missing response does not block the next attempt.
-async fn keep(
+async fn renew_until_lost(
     engine: Arc<dyn Engine>,
     lease: Lease,
     ttl: Duration,
-    state: watch::Sender<State>,
-    loose: LooseEnds,
+    state: watch::Sender<LeaseState>,
+    reconciler: Reconciler,
 ) {
-    let ask = async |sent| (sent, engine.renew(&lease).await);
-    let mut questions = FuturesUnordered::new();
+    let renew = async |sent| (sent, engine.renew(&lease).await);
+    let mut renewals = FuturesUnordered::new();
     // Send times of the renewals that await a response.
-    let mut open = BTreeSet::new();
-    let (mut was_away, mut breaks) = (false, engine.breaks());
-    let mut ask_at = state.borrow().term.renew_at();
+    let mut in_flight = BTreeSet::new();
+    let (mut had_outage, mut breaks) = (false, engine.breaks());
+    let mut next_renewal = state.borrow().term.renew_at();
     let loss = loop {
         let term = state.borrow().term;
         tokio::select! {
             () = clock::wait_until(term.stop_at()) => break Loss::Unconfirmed,
-            () = clock::wait_until(ask_at) => {
+            () = clock::wait_until(next_renewal) => {
                 let now = clock::now();
-                questions.push(ask(now));
-                open.insert(now);
-                ask_at = now + term.answer_max();
+                renewals.push(renew(now));
+                in_flight.insert(now);
+                next_renewal = now + term.answer_max();
             }
-            Some((sent, answer)) = questions.next() => match answer {
+            Some((sent, response)) = renewals.next() => match response {
                 Ok(true) => {
                     // A holder may already have acted on the loss, so a late confirmation is
                     // ignored.
                     if !confirm(&state, sent, ttl) {
                         break Loss::Unconfirmed;
                     }
-                    observe::renewed(true);
+                    observe::record_renewal(true);
                     // An earlier renewal without a response may have gone to a server that failed.
-                    was_away |= open.first().is_some_and(|first| *first < sent);
-                    was_away |= std::mem::replace(&mut breaks, engine.breaks()) != breaks;
-                    questions.clear();
-                    open.clear();
-                    ask_at = state.borrow().term.renew_at();
-                    loose.tie(&engine, std::mem::take(&mut was_away));
+                    had_outage |= in_flight.first().is_some_and(|first| *first < sent);
+                    had_outage |= std::mem::replace(&mut breaks, engine.breaks()) != breaks;
+                    renewals.clear();
+                    in_flight.clear();
+                    next_renewal = state.borrow().term.renew_at();
+                    reconciler.on_renewal(&engine, std::mem::take(&mut had_outage));
                 }
                 Ok(false) => break Loss::LeaseEnded,
                 Err(error) => {
                     tracing::debug!(%error, "lease renewal failed");
-                    open.remove(&sent);
-                    was_away = true;
-                    observe::renewed(false);
-                    ask_at = ask_at.min(clock::now() + term.pause());
+                    in_flight.remove(&sent);
+                    had_outage = true;
+                    observe::record_renewal(false);
+                    next_renewal = next_renewal.min(clock::now() + term.pause());
                 }
             },
         }
@@ -344,7 +348,7 @@ async fn keep(
 }
 
 /// Extends the term after a successful renewal. Returns `false` if the confirmation came too late.
-fn confirm(state: &watch::Sender<State>, sent: Duration, ttl: Duration) -> bool {
+fn confirm(state: &watch::Sender<LeaseState>, sent: Duration, ttl: Duration) -> bool {
     let mut is_in_time = false;
     state.send_if_modified(|state| {
         is_in_time = clock::now() < state.term.stop_at();

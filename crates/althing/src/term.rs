@@ -12,9 +12,9 @@
 use std::time::Duration;
 
 /// Maximum of the grace period and of the drift margin, which are otherwise fractions of the lease.
-const PART_MAX: Duration = Duration::from_secs(5);
+const GRACE_AND_MARGIN_MAX: Duration = Duration::from_secs(5);
 /// Maximum retry delay, which is otherwise a fraction of the lease.
-const PAUSE_MAX: Duration = Duration::from_millis(250);
+const RETRY_DELAY_MAX: Duration = Duration::from_millis(250);
 /// Maximum lease duration in calculations: ten years, so that deadlines cannot overflow.
 const TTL_MAX: Duration = Duration::from_secs(10 * 366 * 86_400);
 
@@ -32,7 +32,7 @@ impl Term {
     /// Computes the deadlines of a lease of duration `ttl` whose request was sent at `sent`.
     pub fn new(sent: Duration, ttl: Duration) -> Self {
         let ttl = ttl.min(TTL_MAX);
-        let kill_at = sent + ttl - (ttl / 10).min(PART_MAX);
+        let kill_at = sent + ttl - (ttl / 10).min(GRACE_AND_MARGIN_MAX);
         Self { sent, ttl, stop_at: kill_at - grace(ttl), kill_at }
     }
 
@@ -60,7 +60,7 @@ impl Term {
 
     /// Returns the delay before retrying a failed request.
     pub fn pause(&self) -> Duration {
-        (self.ttl / 40).min(PAUSE_MAX)
+        (self.ttl / 40).min(RETRY_DELAY_MAX)
     }
 
     /// Returns when to ask the protected work to stop, unless a renewal is confirmed first.
@@ -86,7 +86,7 @@ impl Term {
 }
 
 fn grace(ttl: Duration) -> Duration {
-    (ttl / 5).min(PART_MAX)
+    (ttl / 5).min(GRACE_AND_MARGIN_MAX)
 }
 
 #[cfg(test)]
@@ -98,7 +98,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_is_over_before_another_can_hold() {
+    fn all_deadlines_precede_the_expiry() {
         for milliseconds in [1, 1000, 2000, 10_000, 60_000, 3_600_000] {
             let sent = seconds(100);
             let term = Term::new(sent, Duration::from_millis(milliseconds));
@@ -107,8 +107,8 @@ mod tests {
             assert!(term.stop_at() < term.kill_at(), "{term:?}");
             assert!(term.kill_at() < term.ends_at(), "{term:?}");
             // Two endpoints that hang leave time for a third.
-            let asked_twice = term.renew_at() + 2 * (term.answer_max() + term.pause());
-            assert!(asked_twice < term.stop_at(), "{term:?}");
+            let after_two_attempts = term.renew_at() + 2 * (term.answer_max() + term.pause());
+            assert!(after_two_attempts < term.stop_at(), "{term:?}");
         }
     }
 
@@ -141,11 +141,11 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_lease_has_an_end() {
+    fn the_maximum_ttl_does_not_overflow() {
         let mut term = Term::new(seconds(100), Duration::MAX);
         term.confirm(seconds(200), Duration::MAX);
         assert!(term.stop_at() < term.ends_at());
-        assert_eq!(term.pause(), PAUSE_MAX);
+        assert_eq!(term.pause(), RETRY_DELAY_MAX);
     }
 
     #[test]

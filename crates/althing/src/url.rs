@@ -102,8 +102,9 @@ impl EngineUrl {
     /// The option is present and its value does not parse.
     pub fn take_parsed<T: FromStr>(&mut self, option: &str) -> Result<Option<T>, Error> {
         let Some(value) = self.take(option) else { return Ok(None) };
-        let wrong = |_| wrong(format!("invalid value `{value}` for the URL option `{option}`"));
-        value.parse().map(Some).map_err(wrong)
+        let input_error =
+            |_| input_error(format!("invalid value `{value}` for the URL option `{option}`"));
+        value.parse().map(Some).map_err(input_error)
     }
 
     /// Rejects any remaining option, so that a misspelled setting is not silently ignored.
@@ -114,16 +115,16 @@ impl EngineUrl {
         let Some(option) = self.options.keys().next() else { return Ok(()) };
         if self.hides_options {
             let message = format!("the `{}:` URL has an unknown option", self.scheme);
-            return Err(wrong(message).with_hint(ENCODE));
+            return Err(input_error(message).with_hint(ENCODING_HINT));
         }
-        Err(wrong(format!("the `{}:` URL has the unknown option `{option}`", self.scheme)))
+        Err(input_error(format!("the `{}:` URL has the unknown option `{option}`", self.scheme)))
     }
 }
 
-const ENCODE: &str = "write `scheme://user:password@host/path`; within a part write `@` as %40, \
-                      `/` as %2F, `?` as %3F, `&` as %26 and `%` as %25";
+const ENCODING_HINT: &str = "write `scheme://user:password@host/path`; within a part write \
+                             `@` as %40, `/` as %2F, `?` as %3F, `&` as %26 and `%` as %25";
 
-fn wrong(message: String) -> Error {
+fn input_error(message: String) -> Error {
     Error::new(ErrorKind::Input, message)
 }
 
@@ -132,19 +133,21 @@ impl FromStr for EngineUrl {
 
     fn from_str(text: &str) -> Result<Self, Error> {
         if text.len() > Self::BYTES_MAX {
-            return Err(wrong(format!("the URL is longer than {} bytes", Self::BYTES_MAX)));
+            return Err(input_error(format!("the URL is longer than {} bytes", Self::BYTES_MAX)));
         }
         let text = text.trim_start_matches('\u{feff}').trim();
         // An invisible character would select another file or prefix, and thus another lock.
         if text.contains(|c: char| c.is_control() || "\u{200b}\u{2060}\u{feff}".contains(c)) {
             let message = "the URL contains a control character or an invisible character";
-            return Err(wrong(message.to_owned()).with_hint("remove it, or percent-encode it"));
+            return Err(
+                input_error(message.to_owned()).with_hint("remove it, or percent-encode it")
+            );
         }
         let is_scheme = |c: char| c.is_ascii_alphanumeric() || "+-._".contains(c);
         let parts = text.split_once(':').filter(|(scheme, _)| scheme.chars().all(is_scheme));
         let Some((scheme, rest)) = parts else {
             let hint = "for example `redis://localhost` or `sqlite:locks.db`";
-            return Err(wrong("the engine URL has no scheme".to_owned()).with_hint(hint));
+            return Err(input_error("the engine URL has no scheme".to_owned()).with_hint(hint));
         };
         let (location, query) = rest.split_once('?').unwrap_or((rest, ""));
         let (authority, path) = split_authority(location);
@@ -156,8 +159,8 @@ impl FromStr for EngineUrl {
         let has_login = !is_local && rest.rsplit_once('@').is_some_and(|(it, _)| it.contains(':'));
         let mut names = query.split('&').filter_map(|pair| pair.split('=').next());
         let unclear = || {
-            wrong("cannot determine where the password in the URL ends".to_owned())
-                .with_hint(ENCODE)
+            input_error("cannot determine where the password in the URL ends".to_owned())
+                .with_hint(ENCODING_HINT)
         };
         if has_login && (path.contains('@') || names.any(|name| name.contains('@'))) {
             return Err(unclear());
@@ -169,13 +172,15 @@ impl FromStr for EngineUrl {
         let has_password = |part: &str| part.to_ascii_lowercase().contains("password=");
         if !is_local && values.chain([hosts, path]).any(has_password) {
             let hint = "write `?` before the first option and `&` between options";
-            return Err(wrong("the URL has a misplaced `password=`".to_owned()).with_hint(hint));
+            return Err(
+                input_error("the URL has a misplaced `password=`".to_owned()).with_hint(hint)
+            );
         }
         url.hides_options = has_login && query.contains('@') || query.contains("password=");
-        match url.read(authority, path, query) {
+        match url.parse_parts(authority, path, query) {
             Ok(()) => Ok(url),
             Err(_) if url.hides_options => {
-                Err(wrong("the URL is invalid".to_owned()).with_hint(ENCODE))
+                Err(input_error("the URL is invalid".to_owned()).with_hint(ENCODING_HINT))
             }
             Err(error) => Err(error),
         }
@@ -183,7 +188,7 @@ impl FromStr for EngineUrl {
 }
 
 impl EngineUrl {
-    fn read(&mut self, authority: &str, path: &str, query: &str) -> Result<(), Error> {
+    fn parse_parts(&mut self, authority: &str, path: &str, query: &str) -> Result<(), Error> {
         (self.path, self.options) = (decode(path)?, options(query)?);
         let (login, hosts) = authority.rsplit_once('@').unwrap_or(("", authority));
         let (user, password) =
@@ -217,7 +222,7 @@ fn options(query: &str) -> Result<BTreeMap<String, String>, Error> {
         let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
         let name = decode(name.trim())?;
         if options.insert(name.clone(), decode(value)?).is_some() {
-            return Err(wrong(format!("the URL has the option `{name}` twice")));
+            return Err(input_error(format!("the URL has the option `{name}` twice")));
         }
     }
     Ok(options)
@@ -227,30 +232,32 @@ fn decode(text: &str) -> Result<String, Error> {
     let decoded = percent_decode_str(text).decode_utf8();
     decoded
         .map(String::from)
-        .map_err(|_| wrong("the URL is not valid UTF-8 after percent-decoding".to_owned()))
+        .map_err(|_| input_error("the URL is not valid UTF-8 after percent-decoding".to_owned()))
 }
 
 impl FromStr for Host {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
-        let no_host = || {
+        let invalid_host = || {
             // In `user:password` without a host, the password is in the position of the port.
             let shown = match text.split_once(':') {
                 Some((name, _)) if !name.starts_with('[') => format!("{name}:***"),
                 _ => text.to_owned(),
             };
-            wrong(format!("invalid host `{shown}`; write `name`, `name:port` or `[::1]:port`"))
+            input_error(format!(
+                "invalid host `{shown}`; write `name`, `name:port` or `[::1]:port`"
+            ))
         };
         let (name, port) = match text.strip_prefix('[') {
             Some(rest) => {
-                let (name, after) = rest.split_once(']').ok_or_else(no_host)?;
+                let (name, after) = rest.split_once(']').ok_or_else(invalid_host)?;
                 (
                     name,
                     if after.is_empty() {
                         None
                     } else {
-                        Some(after.strip_prefix(':').ok_or_else(no_host)?)
+                        Some(after.strip_prefix(':').ok_or_else(invalid_host)?)
                     },
                 )
             }
@@ -258,9 +265,9 @@ impl FromStr for Host {
         };
         let is_clean = |c: char| !c.is_whitespace() && !matches!(c, '/' | '@' | '[' | ']');
         if name.is_empty() || !name.chars().all(is_clean) {
-            return Err(no_host());
+            return Err(invalid_host());
         }
-        let port = port.map(|port| port.parse().map_err(|_| no_host())).transpose()?;
+        let port = port.map(|port| port.parse().map_err(|_| invalid_host())).transpose()?;
         Ok(Self { name: name.to_owned(), port })
     }
 }
@@ -372,7 +379,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_named() {
+    fn a_parse_error_names_the_invalid_part() {
         for (text, named) in [
             ("localhost", "scheme"),
             ("redis://a:port", "`a:***`"),

@@ -12,13 +12,13 @@ use crate::engine::{Member, Resource};
 #[derive(Debug)]
 pub struct Watch {
     client: Arc<Client>,
-    line: Resource,
+    resource: Resource,
     known: Option<Vec<Member>>,
 }
 
 impl Watch {
-    pub(crate) fn new(client: &Arc<Client>, line: Resource) -> Self {
-        Self { client: client.clone(), line, known: None }
+    pub(crate) fn new(client: &Arc<Client>, resource: Resource) -> Self {
+        Self { client: client.clone(), resource, known: None }
     }
 
     /// Waits until the members or their payloads change. The first call only reads the current
@@ -32,11 +32,11 @@ impl Watch {
         let engine = self.client.engine();
         loop {
             if let Some(known) = &self.known {
-                engine.changed(&self.line, known).await?;
+                engine.changed(&self.resource, known).await?;
             }
-            let places = engine.places(&self.line).await?;
-            if !self.known.as_ref().is_some_and(|known| Member::are_as_known(&places, known)) {
-                self.known = Some(places);
+            let members = engine.places(&self.resource).await?;
+            if !self.known.as_ref().is_some_and(|known| Member::are_as_known(&members, known)) {
+                self.known = Some(members);
                 return Ok(());
             }
         }

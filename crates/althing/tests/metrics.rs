@@ -78,10 +78,10 @@ async fn waits_and_holds_are_measured_by_kind_and_outcome() {
     althing.engine().revoke(&lease).await.expect("memory");
     assert!(guard.release().await.is_err_and(|error| error.is_lost()));
     let counts = counts.0.lock().expect("the mutex is not poisoned");
-    let told: Vec<(&str, u64)> =
+    let recorded: Vec<(&str, u64)> =
         counts.iter().map(|(name, count)| (&**name, count.0.load(Ordering::Relaxed))).collect();
     assert_eq!(
-        told,
+        recorded,
         [
             ("althing_hold_seconds group", 1),
             ("althing_hold_seconds lock", 3),

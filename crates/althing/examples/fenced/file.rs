@@ -31,8 +31,8 @@ impl Account for File {
 
     async fn set(&mut self, balance: i64, token: Option<Token>) -> Result<bool> {
         // The file lock makes the comparison and the write atomic.
-        let alone = fs::File::create(self.path.with_extension("lock"))?;
-        alone.lock()?;
+        let lock_file = fs::File::create(self.path.with_extension("lock"))?;
+        lock_file.lock()?;
         let greatest = self.read()?.1;
         let token = token.map_or(greatest, Token::number);
         if token < greatest {

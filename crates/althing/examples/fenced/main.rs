@@ -45,22 +45,22 @@ async fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
     match &arguments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         ["teller", locks, store, is_fenced] => teller(locks, store, *is_fenced == "true").await,
-        [] => tell("").await,
-        [store] => tell(store).await,
+        [] => run("").await,
+        [store] => run(store).await,
         _ => Err("usage: fenced [STORE]".into()),
     }
 }
 
 /// Runs the scenario, first without tokens and then with them.
-async fn tell(store: &str) -> Result<()> {
+async fn run(store: &str) -> Result<()> {
     let folder = std::env::temp_dir().join(format!("althing-fenced-{}", std::process::id()));
     std::fs::create_dir_all(&folder)?;
-    let told = tell_both(&folder, store).await;
+    let result = run_both(&folder, store).await;
     std::fs::remove_dir_all(&folder)?;
-    told
+    result
 }
 
-async fn tell_both(folder: &Path, store: &str) -> Result<()> {
+async fn run_both(folder: &Path, store: &str) -> Result<()> {
     let locks = format!("sqlite:{}", folder.join("locks.db").display());
     let file = format!("file:{}", folder.join("account").display());
     let store = if store.is_empty() { &file } else { store };
@@ -76,7 +76,7 @@ async fn tell_both(folder: &Path, store: &str) -> Result<()> {
 
 /// Makes both deposits and returns the final balance.
 async fn two_deposits(locks: &str, store: &str, is_fenced: bool) -> Result<i64> {
-    with(store, Deposit::Open).await?;
+    run_on(store, Operation::Reset).await?;
     let mut first = Command::new(std::env::current_exe()?)
         .args(["teller", locks, store, if is_fenced { "true" } else { "false" }])
         .stdin(Stdio::piped())
@@ -92,57 +92,57 @@ async fn two_deposits(locks: &str, store: &str, is_fenced: bool) -> Result<i64> 
     let althing = Althing::connect(locks).await?;
     println!("second teller: waits for the lock");
     let guard = althing.lock("account").acquire().await?;
-    let said = with(store, Deposit::PayIn { guard: &guard, is_fenced }).await?;
-    println!("second teller: {said}");
+    let outcome = run_on(store, Operation::Deposit { guard: &guard, is_fenced }).await?;
+    println!("second teller: {outcome}");
     guard.release().await?;
 
     // Resume the first teller.
     drop(first.stdin.take());
     println!("first teller:  {}", lines.next().ok_or("the first teller exited before writing")??);
     first.wait()?;
-    Ok(with(store, Deposit::Look).await?.parse()?)
+    Ok(run_on(store, Operation::ReadBalance).await?.parse()?)
 }
 
 /// Runs the first teller, in a child process.
 async fn teller(locks: &str, store: &str, is_fenced: bool) -> Result<()> {
     let althing = Althing::connect(locks).await?;
-    let wish = althing.lock("account").acquire().lease(Duration::from_secs(2));
-    let guard = wish.await?;
-    println!("{}", with(store, Deposit::PayInLate { guard: &guard, is_fenced }).await?);
+    let request = althing.lock("account").acquire().lease(Duration::from_secs(2));
+    let guard = request.await?;
+    println!("{}", run_on(store, Operation::PausedDeposit { guard: &guard, is_fenced }).await?);
     Ok(())
 }
 
 /// An operation on the account.
-enum Deposit<'a> {
-    Open,
-    PayIn { guard: &'a Guard, is_fenced: bool },
-    PayInLate { guard: &'a Guard, is_fenced: bool },
-    Look,
+enum Operation<'a> {
+    Reset,
+    Deposit { guard: &'a Guard, is_fenced: bool },
+    PausedDeposit { guard: &'a Guard, is_fenced: bool },
+    ReadBalance,
 }
 
 /// Runs the operation on the account in `store`.
-async fn with(store: &str, deposit: Deposit<'_>) -> Result<String> {
+async fn run_on(store: &str, operation: Operation<'_>) -> Result<String> {
     match store.split_once(':') {
-        Some(("file", path)) => deposit.on(&mut file::File::new(path)).await,
-        Some(("objects", folder)) => deposit.on(&mut objects::Objects::new(folder)?).await,
+        Some(("file", path)) => operation.on(&mut file::File::new(path)).await,
+        Some(("objects", folder)) => operation.on(&mut objects::Objects::new(folder)?).await,
         #[cfg(feature = "redis")]
-        Some(("redis", _)) => deposit.on(&mut redis::Redis::connect(store).await?).await,
+        Some(("redis", _)) => operation.on(&mut redis::Redis::connect(store).await?).await,
         #[cfg(feature = "postgres")]
-        Some(("postgres", _)) => deposit.on(&mut postgres::Postgres::connect(store).await?).await,
+        Some(("postgres", _)) => operation.on(&mut postgres::Postgres::connect(store).await?).await,
         _ => Err(format!("unsupported store {store}; enable its cargo feature").into()),
     }
 }
 
-impl Deposit<'_> {
+impl Operation<'_> {
     async fn on(self, account: &mut impl Account) -> Result<String> {
         let (guard, is_fenced, is_late) = match self {
-            Self::Open => {
+            Self::Reset => {
                 account.set(0, None).await?;
                 return Ok("open".to_owned());
             }
-            Self::Look => return Ok(account.balance().await?.to_string()),
-            Self::PayIn { guard, is_fenced } => (guard, is_fenced, false),
-            Self::PayInLate { guard, is_fenced } => (guard, is_fenced, true),
+            Self::ReadBalance => return Ok(account.balance().await?.to_string()),
+            Self::Deposit { guard, is_fenced } => (guard, is_fenced, false),
+            Self::PausedDeposit { guard, is_fenced } => (guard, is_fenced, true),
         };
         let balance = account.balance().await?;
         guard.check()?;

@@ -30,8 +30,8 @@ impl Bucket {
     /// Writes an object if it still has this ETag. `false` corresponds to S3's 412 Precondition
     /// Failed.
     fn put_if_match(&self, name: &str, etag: ETag, body: &str) -> Result<bool> {
-        let alone = fs::File::create(self.folder.join("lock"))?;
-        alone.lock()?;
+        let lock_file = fs::File::create(self.folder.join("lock"))?;
+        lock_file.lock()?;
         if self.get(name)?.1 != etag {
             return Ok(false);
         }

@@ -26,8 +26,8 @@ impl Postgres {
 
 impl Account for Postgres {
     async fn balance(&mut self) -> Result<i64> {
-        let question = "SELECT balance FROM althing_example_account WHERE id = 1";
-        Ok(self.client.query_one(question, &[]).await?.get(0))
+        let query = "SELECT balance FROM althing_example_account WHERE id = 1";
+        Ok(self.client.query_one(query, &[]).await?.get(0))
     }
 
     async fn set(&mut self, balance: i64, token: Option<Token>) -> Result<bool> {

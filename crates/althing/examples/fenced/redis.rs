@@ -29,8 +29,8 @@ impl Redis {
 
 impl Account for Redis {
     async fn balance(&mut self) -> Result<i64> {
-        let mut question = redis::cmd("HGET");
-        Ok(question.arg(KEY).arg("balance").query_async(&mut self.connection).await?)
+        let mut query = redis::cmd("HGET");
+        Ok(query.arg(KEY).arg("balance").query_async(&mut self.connection).await?)
     }
 
     async fn set(&mut self, balance: i64, token: Option<Token>) -> Result<bool> {

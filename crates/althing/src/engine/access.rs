@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU32;
 
-use super::line::Token;
+use super::resource::Token;
 
 /// The access mode of a claim, which determines the earlier members that block it. All primitives
 /// use this one rule.
@@ -47,8 +47,8 @@ impl Access {
     /// first, as `(token, is_shared)`.
     pub fn ahead(self, before: impl IntoIterator<Item = (Token, bool)>) -> Vec<Token> {
         let Some(permits) = self.permits() else { return Vec::new() };
-        let in_the_way = before.into_iter().filter(|(_, shared)| !(self.is_shared() && *shared));
-        in_the_way.map(|(token, _)| token).take(permits.get() as usize).collect()
+        let blockers = before.into_iter().filter(|(_, shared)| !(self.is_shared() && *shared));
+        blockers.map(|(token, _)| token).take(permits.get() as usize).collect()
     }
 }
 
@@ -80,18 +80,19 @@ mod tests {
     }
 
     /// Returns the 1-based positions of the holders in a queue with these access modes.
-    fn holders(line: &[Access]) -> Vec<u64> {
-        let numbered: Vec<(u64, Access)> = (1..).zip(line.iter().copied()).collect();
+    fn holders(resource: &[Access]) -> Vec<u64> {
+        let numbered: Vec<(u64, Access)> = (1..).zip(resource.iter().copied()).collect();
         let is_holder = |(number, access): &(u64, Access)| {
             let before = numbered.iter().rev().filter(|(other, _)| other < number);
-            let ahead = access.ahead(before.map(|(other, who)| (token(*other), who.is_shared())));
+            let ahead =
+                access.ahead(before.map(|(other, access)| (token(*other), access.is_shared())));
             QueuePosition { token: token(*number), ahead }.is_admitted(*access)
         };
-        numbered.iter().filter(|place| is_holder(place)).map(|(number, _)| *number).collect()
+        numbered.iter().filter(|member| is_holder(member)).map(|(number, _)| *number).collect()
     }
 
     #[test]
-    fn who_holds_follows_from_who_is_before() {
+    fn admission_depends_on_the_earlier_members() {
         use Access::{Exclusive, Open, Shared};
         let permit = Access::Permit(NonZeroU32::new(2).expect("two"));
         assert_eq!(holders(&[Exclusive, Exclusive, Exclusive]), [1]);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use super::access::Access;
-use super::line::Resource;
+use super::resource::Resource;
 
 /// A lease that an engine has granted.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::line::Kind;
+use super::resource::Kind;
 
 /// The scope, durability and limits of an engine, as found when connecting.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -18,14 +18,14 @@ mod access;
 mod claim;
 mod entry;
 mod guarantees;
-mod line;
+mod resource;
 
 pub use access::{Access, QueuePosition};
 pub use claim::{Claim, ClaimId, Lease};
 pub use entry::{Condition, Entry, Write, Written};
 pub use guarantees::{Durability, Guarantees, Reach, Wakes, Weakness};
-pub(crate) use line::check_name;
-pub use line::{Kind, Member, Resource, Token};
+pub(crate) use resource::check_name;
+pub use resource::{Kind, Member, Resource, Token};
 
 use std::fmt;
 use std::time::Duration;
@@ -101,7 +101,7 @@ pub trait WaitQueues: Send + Sync {
 
     /// Waits until one of these members is removed, for any reason. Returns immediately if one is
     /// already missing. May return spuriously, but not in a tight loop.
-    async fn gone(&self, line: &Resource, places: &[Token]) -> Result<(), Error>;
+    async fn gone(&self, resource: &Resource, members: &[Token]) -> Result<(), Error>;
 
     /// Returns whether members of this resource are removed when their connection closes. If so, no
     /// other server knows them, and [`is_gone`](Self::is_gone) reports their removal.
@@ -136,11 +136,11 @@ pub trait WaitQueues: Send + Sync {
     }
 
     /// Returns all members of a resource, in queue order.
-    async fn places(&self, line: &Resource) -> Result<Vec<Member>, Error>;
+    async fn places(&self, resource: &Resource) -> Result<Vec<Member>, Error>;
 
     /// Waits until the members or their payloads differ from `known`. May return spuriously, like
     /// [`WaitQueues::gone`].
-    async fn changed(&self, line: &Resource, known: &[Member]) -> Result<(), Error>;
+    async fn changed(&self, resource: &Resource, known: &[Member]) -> Result<(), Error>;
 
     /// Returns all resources that have a member, sorted by kind and name.
     async fn lines(&self) -> Result<Vec<Resource>, Error>;

@@ -59,7 +59,7 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
         "postgres" | "postgresql" => postgres::open(url).await,
         #[cfg(feature = "sqlite")]
         "sqlite" => sqlite::open(url).await,
-        other => Err(unknown(other)),
+        other => Err(unknown_scheme(other)),
     }
 }
 
@@ -78,7 +78,7 @@ const SCHEMES: [(&str, Option<&str>); 11] = [
     ("mysql", Some("mysql")),
 ];
 
-fn unknown(scheme: &str) -> Error {
+fn unknown_scheme(scheme: &str) -> Error {
     if scheme == "redis+quorum" {
         let message =
             "Redlock is not supported: independent Redis servers cannot order waiters or tokens";

@@ -24,7 +24,7 @@ use crate::url::EngineUrl;
 use state::State;
 
 /// The open stores of this process, by name.
-static OPEN: Mutex<BTreeMap<String, Weak<Memory>>> = Mutex::new(BTreeMap::new());
+static OPEN_STORES: Mutex<BTreeMap<String, Weak<Memory>>> = Mutex::new(BTreeMap::new());
 
 /// One named in-memory store.
 #[derive(Debug)]
@@ -36,7 +36,7 @@ struct Memory {
 /// Returns the store that the URL names, creating it if necessary.
 pub(crate) fn open(url: &EngineUrl) -> Arc<dyn Engine> {
     let name = url.path();
-    let mut open = OPEN.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut open = OPEN_STORES.lock().unwrap_or_else(PoisonError::into_inner);
     open.retain(|_, state| state.strong_count() > 0);
     if let Some(memory) = open.get(name).and_then(Weak::upgrade) {
         return memory;
@@ -69,7 +69,7 @@ impl Memory {
     ///
     /// This engine never blocks, so a busy task could starve its thread. Consuming tokio's
     /// cooperative budget makes the task yield periodically.
-    async fn now(&self) -> MutexGuard<'_, State> {
+    async fn lock_state(&self) -> MutexGuard<'_, State> {
         coop::consume_budget().await;
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
         state.advance(clock::now());
@@ -78,11 +78,11 @@ impl Memory {
 
     /// Waits for a change, or until the next lease or entry can expire.
     async fn wait(&self, changes: &mut watch::Receiver<()>) {
-        let next_end = self.now().await.next_end();
+        let next_expiry = self.lock_state().await.next_expiry();
         tokio::select! {
             // An error means that the watched member was removed, which is a change too.
             _ = changes.changed() => {}
-            () = clock::wait_until(next_end) => drop(self.now().await),
+            () = clock::wait_until(next_expiry) => drop(self.lock_state().await),
         }
     }
 }
@@ -96,84 +96,84 @@ impl Engine for Memory {
 #[async_trait]
 impl WaitQueues for Memory {
     async fn grant(&self, ttl: Duration) -> Result<Lease, Error> {
-        Ok(self.now().await.grant(ttl))
+        Ok(self.lock_state().await.grant(ttl))
     }
 
     async fn renew(&self, lease: &Lease) -> Result<bool, Error> {
-        Ok(self.now().await.renew(lease))
+        Ok(self.lock_state().await.renew(lease))
     }
 
     async fn revoke(&self, lease: &Lease) -> Result<(), Error> {
-        self.now().await.revoke(lease);
+        self.lock_state().await.revoke(lease);
         Ok(())
     }
 
     async fn enter(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
-        self.now().await.enter(claim)
+        self.lock_state().await.enter(claim)
     }
 
     async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
-        Ok(self.now().await.look(claim))
+        Ok(self.lock_state().await.look(claim))
     }
 
-    async fn gone(&self, line: &Resource, places: &[Token]) -> Result<(), Error> {
-        let departures = self.now().await.departures(line, places);
-        if departures.len() < places.len() || places.is_empty() {
+    async fn gone(&self, resource: &Resource, members: &[Token]) -> Result<(), Error> {
+        let removals = self.lock_state().await.subscribe_to_removals(resource, members);
+        if removals.len() < members.len() || members.is_empty() {
             return Ok(());
         }
-        let departures = departures.into_iter().map(|mut departure| {
+        let removals = removals.into_iter().map(|mut removal| {
             Box::pin(async move {
-                while departure.has_changed().is_ok() {
-                    self.wait(&mut departure).await;
+                while removal.has_changed().is_ok() {
+                    self.wait(&mut removal).await;
                 }
             })
         });
-        select_all(departures).await;
+        select_all(removals).await;
         Ok(())
     }
 
     async fn leave(&self, claim: &Claim) -> Result<bool, Error> {
-        Ok(self.now().await.leave(claim))
+        Ok(self.lock_state().await.leave(claim))
     }
 
     async fn say(&self, claim: &Claim, payload: &[u8]) -> Result<bool, Error> {
-        Ok(self.now().await.say(claim, payload))
+        Ok(self.lock_state().await.say(claim, payload))
     }
 
-    async fn places(&self, line: &Resource) -> Result<Vec<Member>, Error> {
-        Ok(self.now().await.places(line))
+    async fn places(&self, resource: &Resource) -> Result<Vec<Member>, Error> {
+        Ok(self.lock_state().await.places(resource))
     }
 
-    async fn changed(&self, line: &Resource, known: &[Member]) -> Result<(), Error> {
-        let mut changes = self.now().await.changes(line);
-        while Member::are_as_known(&self.now().await.places(line), known) {
+    async fn changed(&self, resource: &Resource, known: &[Member]) -> Result<(), Error> {
+        let mut changes = self.lock_state().await.subscribe_to_resource(resource);
+        while Member::are_as_known(&self.lock_state().await.places(resource), known) {
             self.wait(&mut changes).await;
         }
         Ok(())
     }
 
     async fn lines(&self) -> Result<Vec<Resource>, Error> {
-        Ok(self.now().await.lines())
+        Ok(self.lock_state().await.lines())
     }
 }
 
 #[async_trait]
 impl Entries for Memory {
     async fn read(&self, key: &str) -> Result<Option<Entry>, Error> {
-        Ok(self.now().await.read(key))
+        Ok(self.lock_state().await.read(key))
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<Entry>, Error> {
-        Ok(self.now().await.list(prefix))
+        Ok(self.lock_state().await.list(prefix))
     }
 
     async fn write(&self, write: &Write) -> Result<Written, Error> {
-        Ok(self.now().await.write(write))
+        Ok(self.lock_state().await.write(write))
     }
 
     async fn altered(&self, prefix: &str, known: &[Entry]) -> Result<(), Error> {
-        let mut changes = self.now().await.entry_changes();
-        while self.now().await.list(prefix) == known {
+        let mut changes = self.lock_state().await.subscribe_to_entries();
+        while self.lock_state().await.list(prefix) == known {
             self.wait(&mut changes).await;
         }
         Ok(())
@@ -188,18 +188,18 @@ mod tests {
     use crate::Althing;
 
     #[tokio::test]
-    async fn whoever_never_waits_leaves_time_for_others() {
+    async fn an_uncontended_loop_yields_to_other_tasks() {
         let althing = Althing::connect("mem:busy").await.expect("the memory engine opens");
         let lock = althing.lock("job");
         // The first acquire yields anyway, because it opens the session.
         let mut guard = lock.acquire().await.expect("the lock is free");
-        let had_time = Arc::new(AtomicBool::new(false));
-        let notes = had_time.clone();
-        tokio::spawn(async move { notes.store(true, Ordering::Relaxed) });
+        let has_run = Arc::new(AtomicBool::new(false));
+        let flag = has_run.clone();
+        tokio::spawn(async move { flag.store(true, Ordering::Relaxed) });
         for _ in 0..10_000 {
             guard.release().await.expect("the lock is held");
             guard = lock.acquire().await.expect("the lock is free");
         }
-        assert!(had_time.load(Ordering::Relaxed));
+        assert!(has_run.load(Ordering::Relaxed));
     }
 }

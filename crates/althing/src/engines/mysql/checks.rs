@@ -20,14 +20,14 @@ const SETTINGS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN (
 const SEMI_SYNC: &str = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_%'";
 
 /// Reads the server's settings and derives its guarantees. Fails on an unusable server.
-pub(super) async fn examine(pool: &Arc<Pool<MySql>>) -> Result<Guarantees, Error> {
+pub(super) async fn check_server(pool: &Arc<Pool<MySql>>) -> Result<Guarantees, Error> {
     let settings = variables(pool, SETTINGS).await?;
     let is = |name: &str, value: &str| settings.get(name).is_some_and(|found| found == value);
     let version = settings.get("version").map_or("", String::as_str);
     let is_mariadb = version.contains("MariaDB");
     let product = if is_mariadb { "MariaDB" } else { "MySQL" };
     let number = version.split('-').next().unwrap_or_default();
-    let name = format!("{product} {number} at {}", pool.driver().place());
+    let name = format!("{product} {number} at {}", pool.driver().address());
     let mut parts = number.split('.').map(|part| part.parse::<u32>().unwrap_or(0));
     let found = (parts.next().unwrap_or(0), parts.next().unwrap_or(0));
     if found < if is_mariadb { (10, 5) } else { (8, 0) } {
@@ -55,7 +55,7 @@ pub(super) async fn examine(pool: &Arc<Pool<MySql>>) -> Result<Guarantees, Error
         reach: Reach::Network,
         durability: Durability::Restart,
         is_fair: true,
-        wakes: Wakes::Asks(super::ASKS.1),
+        wakes: Wakes::Asks(super::POLL_INTERVAL.1),
         lease: LEASE_RANGE,
         has_expiring_entries: true,
         ends_with_connection: false,
@@ -146,7 +146,7 @@ pub(super) async fn install(pool: &Arc<Pool<MySql>>, prefix: &str) -> Result<(),
 async fn has_schema(pool: &Arc<Pool<MySql>>, prefix: &str, version: u32) -> Result<bool, Error> {
     match pool.run(format!("CALL {prefix}_schema_{version}()")).await {
         Err(error) if matches!(failure::code(&error), Some(1305 | 1146)) => Ok(false),
-        answer => answer.map(|_| true),
+        response => response.map(|_| true),
     }
 }
 

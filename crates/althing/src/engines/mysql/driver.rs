@@ -73,17 +73,17 @@ impl MySql {
     }
 
     /// Returns the hosts or the socket path, for messages.
-    pub(super) fn place(&self) -> &str {
+    pub(super) fn address(&self) -> &str {
         &self.name
     }
 
     /// Connects to one server. Returns `None` if it is read-only and the URL names several servers.
-    async fn enter(&self, server: &Opts) -> Result<Option<Conn>, mysql_async::Error> {
+    async fn connect_to(&self, server: &Opts) -> Result<Option<Conn>, mysql_async::Error> {
         let mut connection = self.tls.connect(server).await?;
         // On Galera, reads must see the writes of other nodes. Other servers reject the setting and
         // do not need it.
         let _ = connection.query_drop("SET SESSION wsrep_sync_wait = 7").await;
-        let is_useful = self.servers.len() == 1 || writes(&mut connection).await;
+        let is_useful = self.servers.len() == 1 || is_writable(&mut connection).await;
         Ok(is_useful.then_some(connection))
     }
 }
@@ -100,7 +100,7 @@ impl Driver for MySql {
     /// writable.
     async fn connect(&self) -> Result<Conn, Error> {
         let deadline = Instant::now() + REQUEST_TIMEOUT;
-        let (mut failed, mut is_silent) = (None, false);
+        let (mut failed, mut has_timed_out) = (None, false);
         for (left, server) in (1..=self.servers.len()).rev().zip(&self.servers) {
             // The remaining servers share the remaining time. The caller's timeout limits the last
             // one.
@@ -109,24 +109,24 @@ impl Driver for MySql {
                 Ok(1) => Duration::MAX,
                 left => rest / left.unwrap_or(u32::MAX),
             };
-            match timeout(share, self.enter(server)).await {
+            match timeout(share, self.connect_to(server)).await {
                 Ok(Ok(Some(connection))) => return Ok(connection),
                 Ok(Ok(None)) => {}
                 Ok(Err(error)) => failed = Some(error),
-                Err(_) => is_silent = true,
+                Err(_) => has_timed_out = true,
             }
         }
-        let useless = || {
-            let why = if is_silent { "does not respond" } else { "is read-only" };
+        let no_usable_server = || {
+            let why = if has_timed_out { "does not respond" } else { "is read-only" };
             Error::new(ErrorKind::Unreachable, format!("{} {why}", self.server()))
         };
-        Err(failed.map_or_else(useless, |error| failure::of_connecting(error, &self.name)))
+        Err(failed.map_or_else(no_usable_server, |error| failure::from_connect(error, &self.name)))
     }
 
-    async fn is_open(&self, connection: &mut Conn, silence: Duration) -> bool {
+    async fn is_open(&self, connection: &mut Conn, idle_time: Duration) -> bool {
         /// Maximum idle time after which a connection is reused without a ping.
-        const TRUSTED: Duration = Duration::from_secs(1);
-        silence < TRUSTED || connection.ping().await.is_ok()
+        const PING_AFTER_IDLE: Duration = Duration::from_secs(1);
+        idle_time < PING_AFTER_IDLE || connection.ping().await.is_ok()
     }
 
     async fn query(
@@ -142,7 +142,7 @@ impl Driver for MySql {
             let arguments = Params::Positional(arguments.iter().map(argument).collect());
             connection.exec(query, arguments).await
         };
-        Ok(rows.map_err(failure::of_asking)?.into_iter().map(row).collect())
+        Ok(rows.map_err(failure::from_query)?.into_iter().map(row).collect())
     }
 
     fn is_conflict(error: &Error) -> bool {
@@ -151,7 +151,7 @@ impl Driver for MySql {
 }
 
 /// Returns whether the server's `read_only` setting is off.
-async fn writes(connection: &mut Conn) -> bool {
+async fn is_writable(connection: &mut Conn) -> bool {
     let setting = connection.query_first::<String, _>("SELECT @@GLOBAL.read_only").await;
     matches!(setting, Ok(Some(setting)) if !is_read_only(&setting))
 }

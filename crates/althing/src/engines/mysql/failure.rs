@@ -9,20 +9,20 @@ use crate::{Error, ErrorKind};
 pub(super) const DEADLOCK: u16 = 1213;
 
 /// Maps a connection error. No statement has run.
-pub(super) fn of_connecting(error: mysql_async::Error, place: &str) -> Error {
-    let mysql_async::Error::Server(said) = &error else {
+pub(super) fn from_connect(error: mysql_async::Error, address: &str) -> Error {
+    let mysql_async::Error::Server(reported) = &error else {
         if error.to_string().contains("invalid peer certificate") {
-            let message = format!("the certificate of the database at {place} is not trusted");
+            let message = format!("the certificate of the database at {address} is not trusted");
             let hint = "check `ssl-ca`, and with `ssl-mode=VERIFY_IDENTITY` the host name; a \
                         self-signed certificate needs `CA:FALSE`";
             return Error::new(ErrorKind::Denied, message).with_hint(hint).with_source(error);
         }
-        let message = format!("the database at {place} cannot be reached");
+        let message = format!("the database at {address} cannot be reached");
         let hint = "is MySQL or MariaDB running there? Check the host, the port and `ssl-mode`";
         return Error::new(ErrorKind::Unreachable, message).with_hint(hint).with_source(error);
     };
-    let message = format!("the database at {place} refused the connection: {}", said.message);
-    let found = match said.code {
+    let message = format!("the database at {address} refused the connection: {}", reported.message);
+    let found = match reported.code {
         1045 | 1698 => Error::new(ErrorKind::Denied, message)
             .with_hint("check the user and password in the URL, or the password in MYSQL_PWD"),
         1044 => Error::new(ErrorKind::Denied, message)
@@ -37,13 +37,13 @@ pub(super) fn of_connecting(error: mysql_async::Error, place: &str) -> Error {
 }
 
 /// Maps the error of a query.
-pub(super) fn of_asking(error: mysql_async::Error) -> Error {
-    let mysql_async::Error::Server(said) = &error else {
+pub(super) fn from_query(error: mysql_async::Error) -> Error {
+    let mysql_async::Error::Server(reported) = &error else {
         let message = "lost the connection to the database before it responded";
         return Error::new(ErrorKind::Unknown, message).with_source(error);
     };
-    let message = format!("database error: {}", said.message);
-    let found = match said.code {
+    let message = format!("database error: {}", reported.message);
+    let found = match reported.code {
         // Nothing was done: a conflict, a lock wait timeout, a read-only server or a node that is
         // not ready.
         DEADLOCK | 1205 | 1290 | 1792 | 1836 | 1047 | 1317 | 1969 => {
@@ -67,7 +67,7 @@ pub(super) fn of_asking(error: mysql_async::Error) -> Error {
 /// Returns the server's error code.
 pub(super) fn code(error: &Error) -> Option<u16> {
     match error.source()?.downcast_ref::<mysql_async::Error>()? {
-        mysql_async::Error::Server(said) => Some(said.code),
+        mysql_async::Error::Server(reported) => Some(reported.code),
         _ => None,
     }
 }

@@ -32,7 +32,7 @@ use crate::url::EngineUrl;
 pub(crate) use driver::MySql;
 
 /// The initial and maximum polling interval of a waiter.
-const ASKS: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(200));
+const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(200));
 
 /// The stored procedures with one prefix in one database.
 #[derive(Debug)]
@@ -47,7 +47,7 @@ struct Procedures {
 pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     let prefix = prefix(url)?;
     let pool = Pool::new(MySql::new(url)?);
-    let guarantees = checks::examine(&pool).await?;
+    let guarantees = checks::check_server(&pool).await?;
     checks::install(&pool, &prefix).await?;
     let subscriptions = Arc::default();
     Ok(Arc::new(Database(Procedures { pool, prefix, guarantees, subscriptions })))
@@ -66,12 +66,12 @@ impl Server for Procedures {
     }
 
     async fn call(&self, routine: &'static str, arguments: &[Value]) -> Result<Vec<Row>, Error> {
-        let places = vec!["?"; arguments.len()].join(",");
-        let query = format!("CALL {}_{routine}({places})", self.prefix);
+        let placeholders = vec!["?"; arguments.len()].join(",");
+        let query = format!("CALL {}_{routine}({placeholders})", self.prefix);
         self.pool.query(query, arguments.to_vec(), routine == "renew").await
     }
 
     fn listen(&self, topic: Topic) -> Subscription {
-        self.subscriptions.subscribe(topic, Backoff::new(ASKS.0, ASKS.1))
+        self.subscriptions.subscribe(topic, Backoff::new(POLL_INTERVAL.0, POLL_INTERVAL.1))
     }
 }

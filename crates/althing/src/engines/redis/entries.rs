@@ -3,19 +3,19 @@
 use async_trait::async_trait;
 
 use super::Redis;
-use super::lines::microseconds;
+use super::queues::microseconds;
 use crate::Error;
 use crate::engine::{Condition, Entries, Entry, Write, Written};
 
 #[async_trait]
 impl Entries for Redis {
     async fn read(&self, key: &str) -> Result<Option<Entry>, Error> {
-        let found: Vec<Found> = self.server.run("read", key).await?;
+        let found: Vec<RawEntry> = self.server.run("read", key).await?;
         Ok(found.into_iter().next().map(entry))
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<Entry>, Error> {
-        let found: Vec<Found> = self.server.run("list", prefix).await?;
+        let found: Vec<RawEntry> = self.server.run("list", prefix).await?;
         Ok(found.into_iter().map(entry).collect())
     }
 
@@ -37,7 +37,7 @@ impl Entries for Redis {
         let listener = self.server.listen(["entries".to_owned()], prefix);
         loop {
             self.server.subscribe(&listener).await?;
-            let found: Vec<Found> = self.server.run("list", prefix).await?;
+            let found: Vec<RawEntry> = self.server.run("list", prefix).await?;
             let last_us = found.iter().filter_map(|found| u64::try_from(found.3).ok()).min();
             let is_as_known = found.into_iter().map(entry).eq(known.iter().cloned());
             if !is_as_known || self.wait(&listener, last_us).await {
@@ -49,8 +49,8 @@ impl Entries for Redis {
 
 /// An entry as the script returns it: key, value, revision, and remaining TTL in microseconds or
 /// -1.
-type Found = (String, Vec<u8>, u64, i64);
+type RawEntry = (String, Vec<u8>, u64, i64);
 
-fn entry((key, value, revision, _): Found) -> Entry {
+fn entry((key, value, revision, _): RawEntry) -> Entry {
     Entry { key, value, revision }
 }

@@ -5,22 +5,22 @@ use redis::{ErrorKind as Kind, RedisError};
 use super::server::Server;
 use crate::{Error, ErrorKind};
 
-const NOT_RUNNING: &str = "is Redis running there? Check the host and the port";
+const NOT_RUNNING_HINT: &str = "is Redis running there? Check the host and the port";
 
 /// Returns the error for a connection attempt that timed out.
-pub(super) fn no_way(server: &Server) -> Error {
+pub(super) fn connect_timeout(server: &Server) -> Error {
     let error =
         Error::new(ErrorKind::Unreachable, format!("{} cannot be reached", server.address()));
-    match server.is_secret() {
+    match server.uses_tls() {
         true => {
             error.with_hint("does that port use TLS? If not, use `redis:` instead of `rediss:`")
         }
-        false => error.with_hint(NOT_RUNNING),
+        false => error.with_hint(NOT_RUNNING_HINT),
     }
 }
 
 /// Returns the error for a request that timed out.
-pub(super) fn no_answer(server: &Server) -> Error {
+pub(super) fn response_timeout(server: &Server) -> Error {
     Error::new(
         ErrorKind::Unknown,
         format!("timed out waiting for a response from {}", server.address()),
@@ -28,15 +28,15 @@ pub(super) fn no_answer(server: &Server) -> Error {
 }
 
 /// Returns whether a new connection may avoid the error.
-pub(super) fn is_of_connection(error: &RedisError) -> bool {
+pub(super) fn is_connection_error(error: &RedisError) -> bool {
     // After a failover, the host name may resolve to the new primary.
     error.is_io_error() || code(error) == "READONLY"
 }
 
 /// Maps a Redis error. `was_sent` means that the server may have executed the request.
-pub(super) fn explain(server: &Server, error: RedisError, was_asked: bool) -> Error {
+pub(super) fn from_redis(server: &Server, error: RedisError, was_sent: bool) -> Error {
     let (kind, what, hint) = match error.kind() {
-        Kind::Io if was_asked => {
+        Kind::Io if was_sent => {
             (ErrorKind::Unknown, "closed the connection before it responded", "")
         }
         Kind::Io if error.to_string().contains("certificate") => (
@@ -44,15 +44,15 @@ pub(super) fn explain(server: &Server, error: RedisError, was_asked: bool) -> Er
             "presented an untrusted certificate",
             "pass the CA certificate in the URL: `?ca=FILE`",
         ),
-        Kind::Io => (ErrorKind::Unreachable, "cannot be reached", NOT_RUNNING),
+        Kind::Io => (ErrorKind::Unreachable, "cannot be reached", NOT_RUNNING_HINT),
         Kind::AuthenticationFailed => by_code("WRONGPASS"),
         Kind::RESP3NotSupported => {
             (ErrorKind::Unsupported, "is too old", "Althing needs Redis 6.0 or Valkey")
         }
         _ => by_code(code(&error)),
     };
-    let explained = Error::new(kind, format!("{} {what}", server.address())).with_source(error);
-    if hint.is_empty() { explained } else { explained.with_hint(hint) }
+    let mapped = Error::new(kind, format!("{} {what}", server.address())).with_source(error);
+    if hint.is_empty() { mapped } else { mapped.with_hint(hint) }
 }
 
 /// Returns the Redis error code, such as `NOAUTH`.

@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use redis::InfoDict;
 
-use super::lines::{LEASE_MAX, LEASE_MIN};
+use super::queues::{LEASE_MAX, LEASE_MIN};
 use super::server::Server;
 use crate::engine::{Durability, Guarantees, Reach, Wakes, Weakness};
 use crate::{Error, ErrorKind};
 
 /// The server's `INFO` output and persistence settings.
-struct Findings {
+struct ServerInfo {
     info: InfoDict,
     /// The value of `appendfsync`; `None` if the server hides it.
     sync: Option<String>,
@@ -25,37 +25,37 @@ struct Findings {
 pub(super) async fn inspect(server: &Server) -> Result<Guarantees, Error> {
     let info =
         |mut connection| async move { redis::cmd("INFO").query_async(&mut connection).await };
-    let info: InfoDict = server.ask(info).await?;
+    let info: InfoDict = server.send(info).await?;
     let sync = |mut connection| async move {
-        let mut question = redis::cmd("CONFIG");
-        question.arg("GET").arg("*appendfsync*").query_async(&mut connection).await
+        let mut request = redis::cmd("CONFIG");
+        request.arg("GET").arg("*appendfsync*").query_async(&mut connection).await
     };
-    let sync: Result<BTreeMap<String, String>, Error> = server.ask(sync).await;
+    let sync: Result<BTreeMap<String, String>, Error> = server.send(sync).await;
     let mut settings = match sync {
         Err(error) if error.is_transient() => return Err(error),
         // Hosted servers often hide their settings.
         settings => settings.unwrap_or_default(),
     };
     let pauses_sync = settings.get("no-appendfsync-on-rewrite").is_some_and(|it| it == "yes");
-    let findings = Findings { info, sync: settings.remove("appendfsync"), pauses_sync };
-    let engine = format!("{} at {}", findings.name(), server.address());
-    findings.refuse(&engine)?;
+    let server_info = ServerInfo { info, sync: settings.remove("appendfsync"), pauses_sync };
+    let engine = format!("{} at {}", server_info.name(), server.address());
+    server_info.check_role(&engine)?;
     Ok(Guarantees {
         engine,
         reach: Reach::Network,
-        durability: findings.durability(),
+        durability: server_info.durability(),
         is_fair: true,
         wakes: Wakes::Told,
         lease: (LEASE_MIN, LEASE_MAX),
         has_expiring_entries: true,
         ends_with_connection: false,
         refused: Vec::new(),
-        weaknesses: findings.weaknesses(),
+        weaknesses: server_info.weaknesses(),
     })
 }
 
-impl Findings {
-    fn word(&self, key: &str) -> String {
+impl ServerInfo {
+    fn text(&self, key: &str) -> String {
         self.info.get(key).unwrap_or_default()
     }
 
@@ -64,18 +64,18 @@ impl Findings {
     }
 
     fn name(&self) -> String {
-        match &*self.word("valkey_version") {
-            "" => format!("Redis {}", self.word("redis_version")),
+        match &*self.text("valkey_version") {
+            "" => format!("Redis {}", self.text("redis_version")),
             version => format!("Valkey {version}"),
         }
     }
 
     /// Rejects cluster nodes, sentinels and read-only replicas. The `accept` option cannot override
     /// this.
-    fn refuse(&self, engine: &str) -> Result<(), Error> {
+    fn check_role(&self, engine: &str) -> Result<(), Error> {
         // Valkey calls the field `server_mode`.
-        let mode = self.word("redis_mode") + &self.word("server_mode");
-        let (what, hint) = match (&*mode, &*self.word("role")) {
+        let mode = self.text("redis_mode") + &self.text("server_mode");
+        let (what, hint) = match (&*mode, &*self.text("role")) {
             ("cluster", _) => (
                 "is a Redis cluster node, which can lose the latest locks in a failover",
                 "use a standalone server for locks",
@@ -83,7 +83,7 @@ impl Findings {
             ("sentinel", _) => {
                 ("is a sentinel and stores no keys", "name the server that it monitors")
             }
-            (_, "slave") if self.word("slave_read_only") != "0" => {
+            (_, "slave") if self.text("slave_read_only") != "0" => {
                 ("is a replica and rejects writes", "name the primary")
             }
             _ => return Ok(()),
@@ -101,7 +101,7 @@ impl Findings {
         let mut weak = |word, is_grave, what: String, remedy: &str| {
             found.push(Weakness { word, found: what, remedy: remedy.to_owned(), is_grave });
         };
-        let policy = self.word("maxmemory_policy");
+        let policy = self.text("maxmemory_policy");
         if policy.starts_with("allkeys") {
             let has_limit = self.number("maxmemory") > 0;
             let when = if has_limit {
@@ -112,7 +112,7 @@ impl Findings {
             let what = format!("with `maxmemory-policy {policy}` it evicts held locks once {when}");
             weak("eviction", has_limit, what, "set `maxmemory-policy noeviction`");
         }
-        if self.word("role") == "slave" {
+        if self.text("role") == "slave" {
             let what = "it is a writable replica, and its primary can overwrite locks at any time";
             weak("replica", true, what.to_owned(), "name the primary in the URL");
         }

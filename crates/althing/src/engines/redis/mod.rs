@@ -23,11 +23,11 @@
 //! queue order, on the last permit of a semaphore or on a conditional write, and one that restarts
 //! empty breaks the majority. Use `etcd:` for replication.
 
-mod bells;
 mod entries;
 mod failure;
 mod inspection;
-mod lines;
+mod pubsub;
+mod queues;
 mod server;
 
 use std::sync::Arc;
@@ -38,7 +38,7 @@ use tokio::time::timeout;
 use crate::Error;
 use crate::engine::{Engine, Guarantees};
 use crate::url::EngineUrl;
-use bells::Listener;
+use pubsub::Listener;
 use server::Server;
 
 /// The engine on one Redis server.
@@ -73,14 +73,14 @@ impl Engine for Redis {
 }
 
 impl Redis {
-    /// Waits for a wakeup and returns `true`. Returns `false` after `lasts_us` microseconds, when a
-    /// lease or entry may have expired, or after 15 to 30 seconds.
-    async fn wait(&self, listener: &Listener, lasts_us: Option<u64>) -> bool {
+    /// Waits for a wakeup and returns `true`. Returns `false` after `remaining_us` microseconds,
+    /// when a lease or entry may have expired, or after 15 to 30 seconds.
+    async fn wait(&self, listener: &Listener, remaining_us: Option<u64>) -> bool {
         /// Maximum jitter in microseconds, so that waiters do not all poll at the same moment.
-        const SPREAD_US: u64 = 20_000;
-        let end =
-            lasts_us.map(|lasts| Duration::from_micros(lasts + rand::random_range(0..SPREAD_US)));
+        const JITTER_US: u64 = 20_000;
+        let end = remaining_us
+            .map(|lasts| Duration::from_micros(lasts + rand::random_range(0..JITTER_US)));
         let look = Duration::from_secs(rand::random_range(15..30));
-        timeout(end.map_or(look, |end| end.min(look)), listener.rung()).await.is_ok()
+        timeout(end.map_or(look, |end| end.min(look)), listener.notified()).await.is_ok()
     }
 }

@@ -18,8 +18,8 @@ use redis::{
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until, timeout_at};
 
-use super::bells::{Bells, Listener};
 use super::failure;
+use super::pubsub::{Listener, PubSub};
 use crate::engines::pem;
 use crate::engines::runtime_probe::RuntimeProbe;
 use crate::url::{EngineUrl, Host};
@@ -34,7 +34,7 @@ pub(super) struct Server {
     /// shard.
     root: String,
     script: Script,
-    bells: Arc<Bells>,
+    pubsub: Arc<PubSub>,
     commands: Mutex<Option<Connection>>,
     subscriptions: Mutex<Option<Connection>>,
     /// The number of times the command connection was replaced.
@@ -53,9 +53,9 @@ enum Purpose {
 #[derive(Clone)]
 struct Connection {
     connection: MultiplexedConnection,
-    is_over: Arc<AtomicBool>,
+    is_retired: Arc<AtomicBool>,
     /// The time of the last response.
-    heard: Arc<std::sync::Mutex<Instant>>,
+    last_response: Arc<std::sync::Mutex<Instant>>,
     runtime_probe: Arc<RuntimeProbe>,
     /// The server's reconnect count when this connection opened. Each reconnect can reach another
     /// server.
@@ -65,29 +65,29 @@ struct Connection {
 impl Connection {
     fn is_usable(&self, breaks: u64) -> bool {
         self.breaks == breaks
-            && !self.is_over.load(Ordering::Relaxed)
+            && !self.is_retired.load(Ordering::Relaxed)
             && !self.runtime_probe.is_gone()
     }
 
-    fn heard(&self) -> Instant {
-        *self.heard.lock().unwrap_or_else(PoisonError::into_inner)
+    fn last_response(&self) -> Instant {
+        *self.last_response.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn hears(&self) {
-        *self.heard.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
+    fn record_response(&self) {
+        *self.last_response.lock().unwrap_or_else(PoisonError::into_inner) = Instant::now();
     }
 
     /// Returns `true` once no response has arrived for `long`, counted from now. Returns `false` if
     /// `deadline` comes first.
-    async fn falls_silent(&self, long: Duration, deadline: Instant) -> bool {
+    async fn stalls(&self, long: Duration, deadline: Instant) -> bool {
         let mut since = Instant::now();
         while since + long < deadline {
             sleep_until(since + long).await;
-            let heard = self.heard();
-            if heard <= since {
+            let last_response = self.last_response();
+            if last_response <= since {
                 return true;
             }
-            since = heard;
+            since = last_response;
         }
         sleep_until(deadline).await;
         false
@@ -96,10 +96,10 @@ impl Connection {
 
 impl Server {
     /// Maximum duration of one request, including connecting.
-    const ANSWER_MAX: Duration = Duration::from_secs(5);
+    const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
     /// Maximum time without a response before new requests use a new connection. The old one may be
     /// dead without an error, and a lease renewal cannot wait for the request timeout.
-    const SILENCE_MAX: Duration = Duration::from_secs(1);
+    const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
     /// Parses the URL. Does not connect.
     pub(super) fn new(url: &mut EngineUrl) -> Result<Self, Error> {
@@ -115,7 +115,7 @@ impl Server {
             address,
             root: format!("{{{prefix}}}"),
             script: Script::new(include_str!("state.lua")),
-            bells: Arc::default(),
+            pubsub: Arc::default(),
             commands: Mutex::default(),
             subscriptions: Mutex::default(),
             breaks: AtomicU64::new(0),
@@ -132,7 +132,7 @@ impl Server {
         self.breaks.load(Ordering::Relaxed)
     }
 
-    pub(super) fn is_secret(&self) -> bool {
+    pub(super) fn uses_tls(&self) -> bool {
         let address = self.client.get_connection_info().addr();
         matches!(address, ConnectionAddr::TcpTls { .. })
     }
@@ -145,46 +145,46 @@ impl Server {
     ) -> Result<T, Error> {
         let mut invocation = self.script.key(&*self.root);
         invocation.arg(operation).arg(arguments);
-        self.ask(|mut connection| async move { invocation.invoke_async(&mut connection).await })
+        self.send(|mut connection| async move { invocation.invoke_async(&mut connection).await })
             .await
     }
 
     /// Sends one request. It completes or fails within [`Server::REQUEST_TIMEOUT`].
-    pub(super) async fn ask<T, Answer: Future<Output = RedisResult<T>>>(
+    pub(super) async fn send<T, Response: Future<Output = RedisResult<T>>>(
         &self,
-        question: impl FnOnce(MultiplexedConnection) -> Answer,
+        request: impl FnOnce(MultiplexedConnection) -> Response,
     ) -> Result<T, Error> {
-        self.ask_on(Purpose::Commands, question).await
+        self.send_on(Purpose::Commands, request).await
     }
 
-    async fn ask_on<T, Answer: Future<Output = RedisResult<T>>>(
+    async fn send_on<T, Response: Future<Output = RedisResult<T>>>(
         &self,
         purpose: Purpose,
-        question: impl FnOnce(MultiplexedConnection) -> Answer,
+        request: impl FnOnce(MultiplexedConnection) -> Response,
     ) -> Result<T, Error> {
-        let deadline = Instant::now() + Self::ANSWER_MAX;
+        let deadline = Instant::now() + Self::REQUEST_TIMEOUT;
         let connected = timeout_at(deadline, self.connect(purpose)).await;
         let connection = connected
-            .map_err(|_| failure::no_way(self))?
-            .map_err(|error| failure::explain(self, error, false))?;
-        let mut answer = pin!(question(connection.connection.clone()));
-        let answered = tokio::select! {
+            .map_err(|_| failure::connect_timeout(self))?
+            .map_err(|error| failure::from_redis(self, error, false))?;
+        let mut response = pin!(request(connection.connection.clone()));
+        let outcome = tokio::select! {
             biased;
-            answer = &mut answer => Ok(answer),
-            is_silent = connection.falls_silent(Self::SILENCE_MAX, deadline) => {
-                if is_silent {
-                    self.give_up(&connection.is_over);
+            response = &mut response => Ok(response),
+            has_stalled = connection.stalls(Self::STALL_TIMEOUT, deadline) => {
+                if has_stalled {
+                    self.retire(&connection.is_retired);
                 }
-                timeout_at(deadline, answer).await
+                timeout_at(deadline, response).await
             }
         };
-        let answer = answered.map_err(|_| failure::no_answer(self))?;
-        connection.hears();
-        answer.map_err(|error| {
-            if failure::is_of_connection(&error) {
-                self.give_up(&connection.is_over);
+        let response = outcome.map_err(|_| failure::response_timeout(self))?;
+        connection.record_response();
+        response.map_err(|error| {
+            if failure::is_connection_error(&error) {
+                self.retire(&connection.is_retired);
             }
-            failure::explain(self, error, true)
+            failure::from_redis(self, error, true)
         })
     }
 
@@ -196,7 +196,7 @@ impl Server {
         prefix: &str,
     ) -> Listener {
         let channels = channels.into_iter().map(|channel| format!("{}:{channel}", self.root));
-        self.bells.listen(channels.collect(), prefix)
+        self.pubsub.listen(channels.collect(), prefix)
     }
 
     /// Subscribes to the listener's channels and unsubscribes from unused ones. Afterwards the
@@ -205,18 +205,18 @@ impl Server {
         let subscribe = |mut connection: MultiplexedConnection| {
             let mut other = connection.clone();
             async move {
-                let farewell = self.bells.take_leave();
+                let unsubscribe = self.pubsub.take_unused();
                 let leave = async {
-                    if !farewell.channels().is_empty() {
-                        other.unsubscribe(farewell.channels()).await?;
+                    if !unsubscribe.channels().is_empty() {
+                        other.unsubscribe(unsubscribe.channels()).await?;
                     }
-                    farewell.said();
+                    unsubscribe.confirm();
                     Ok(())
                 };
                 try_join(leave, connection.subscribe(listener.channels())).await.map(|_| ())
             }
         };
-        self.ask_on(Purpose::Subscriptions, subscribe).await
+        self.send_on(Purpose::Subscriptions, subscribe).await
     }
 
     /// Returns the connection for `purpose`, opening one if there is no usable one.
@@ -228,37 +228,39 @@ impl Server {
         if let Some(open) = current.as_ref().filter(|open| open.is_usable(self.breaks())) {
             return Ok(open.clone());
         }
-        let is_over = Arc::new(AtomicBool::new(false));
-        let (bells, over) = (self.bells.clone(), is_over.clone());
-        let hear = move |push: PushInfo| {
+        let is_retired = Arc::new(AtomicBool::new(false));
+        let (pubsub, retired) = (self.pubsub.clone(), is_retired.clone());
+        let dispatch = move |push: PushInfo| {
             if push.kind == PushKind::Disconnection {
-                over.store(true, Ordering::Relaxed);
+                retired.store(true, Ordering::Relaxed);
             }
-            bells.hear(&push);
+            pubsub.dispatch(&push);
             Ok::<_, std::convert::Infallible>(())
         };
         let config = AsyncConnectionConfig::new()
             .set_connection_timeout(None)
             .set_response_timeout(None)
-            .set_push_sender(hear);
+            .set_push_sender(dispatch);
         let connection = self.client.get_multiplexed_async_connection_with_config(&config).await?;
         if current.is_some() {
             if purpose == Purpose::Commands {
                 self.breaks.fetch_add(1, Ordering::Relaxed);
             }
             // The listeners must subscribe again.
-            self.bells.ring_all();
+            self.pubsub.wake_all();
         }
         let breaks = self.breaks();
-        let (heard, runtime_probe) =
+        let (last_response, runtime_probe) =
             (Arc::new(Instant::now().into()), Arc::new(RuntimeProbe::here()));
-        Ok(current.insert(Connection { connection, is_over, heard, runtime_probe, breaks }).clone())
+        Ok(current
+            .insert(Connection { connection, is_retired, last_response, runtime_probe, breaks })
+            .clone())
     }
 
     /// Stops using a connection for new requests. Pending requests may still complete.
-    fn give_up(&self, is_over: &AtomicBool) {
-        if !is_over.swap(true, Ordering::Relaxed) {
-            self.bells.ring_all();
+    fn retire(&self, is_retired: &AtomicBool) {
+        if !is_retired.swap(true, Ordering::Relaxed) {
+            self.pubsub.wake_all();
         }
     }
 }
@@ -296,8 +298,8 @@ fn client(url: &mut EngineUrl) -> Result<(Client, String), Error> {
     if let Some(password) = url.password() {
         settings = settings.set_password(password);
     }
-    let is_secret = url.scheme() == "rediss";
-    let to = match (socket, is_secret) {
+    let uses_tls = url.scheme() == "rediss";
+    let to = match (socket, uses_tls) {
         (None, false) => ConnectionAddr::Tcp(host.name, port),
         (None, true) => {
             ConnectionAddr::TcpTls { host: host.name, port, insecure: false, tls_params: None }
@@ -316,13 +318,13 @@ fn client(url: &mut EngineUrl) -> Result<(Client, String), Error> {
         .set_redis_settings(settings)
         .set_tcp_settings(TcpSettings::default().set_nodelay(true).set_keepalive(keepalive));
     let root_cert = match url.take("ca") {
-        Some(_) if !is_secret => {
+        Some(_) if !uses_tls => {
             return Err(wrong("the option `ca` requires a `rediss:` URL".to_owned()));
         }
         Some(file) => Some(pem::read(&file, "ca", "CERTIFICATE")?.into_bytes()),
         None => None,
     };
-    let client = if is_secret {
+    let client = if uses_tls {
         // This keeps a crypto provider that the program has already installed.
         let _ = rustls::crypto::ring::default_provider().install_default();
         Client::build_with_tls(info, TlsCertificates { client_tls: None, root_cert })

@@ -12,7 +12,7 @@
 //! - Only the database's clock is used. A lease with a start time in the future predates a backward
 //!   clock step, and restarts from now.
 
-mod pause;
+mod backoff;
 mod pool;
 mod prefix;
 mod subscriptions;
@@ -31,7 +31,7 @@ use crate::engine::{
 };
 use crate::{Error, ErrorKind};
 
-pub(super) use pause::Backoff;
+pub(super) use backoff::Backoff;
 pub(super) use pool::REQUEST_TIMEOUT;
 pub(crate) use pool::{Driver, Pool};
 pub(super) use prefix::prefix;
@@ -75,10 +75,10 @@ pub(super) trait ChangeWaiter: Send {
     fn next(&mut self, at_most: Duration) -> impl Future<Output = ()> + Send;
 
     /// Passes on the number of members ahead of the waiter, if the server reports it.
-    fn has_before_it(&mut self, _count: u32) {}
+    fn set_members_ahead(&mut self, _count: u32) {}
 
     /// Records that the awaited change has happened.
-    fn ends(&mut self) {}
+    fn complete(&mut self) {}
 }
 
 /// Implements [`Engine`] with the routines of a [`Server`].
@@ -90,17 +90,17 @@ pub(super) const LEASE_RANGE: (Duration, Duration) =
     (Duration::from_millis(100), Duration::from_secs(366 * 24 * 3600));
 
 /// Clamps `ttl` to the supported lease range.
-pub(super) fn lease_length(ttl: Duration) -> Duration {
+pub(super) fn clamp_lease(ttl: Duration) -> Duration {
     ttl.clamp(LEASE_RANGE.0, LEASE_RANGE.1)
 }
 
 /// Returns a random lease ID, so that IDs do not repeat even if the database loses data.
-pub(super) fn new_lease() -> i64 {
+pub(super) fn new_lease_id() -> i64 {
     rand::random_range(1..=i64::MAX)
 }
 
 /// Parses a lease's ID.
-pub(super) fn lease_number(lease: &Lease) -> Result<i64, Error> {
+pub(super) fn parse_lease_id(lease: &Lease) -> Result<i64, Error> {
     let foreign = |_| Error::new(ErrorKind::Input, format!("invalid lease ID `{}`", lease.id));
     lease.id.parse().map_err(foreign)
 }
@@ -122,12 +122,12 @@ pub(super) fn microseconds(time: Duration) -> i64 {
 
 /// Returns an inclusive upper bound of all keys with this prefix. Keys have at most 512 bytes, and
 /// U+10FFFF has the greatest UTF-8 encoding.
-pub(super) fn last_key(prefix: &str) -> String {
+pub(super) fn prefix_upper_bound(prefix: &str) -> String {
     format!("{prefix}{}", "\u{10ffff}".repeat(Resource::NAME_BYTES_MAX / 4))
 }
 
 /// Encodes a write's condition for the routines: -1 for none, 0 for absent, else the revision.
-pub(super) fn expected(condition: Condition) -> i64 {
+pub(super) fn encode_condition(condition: Condition) -> i64 {
     match condition {
         Condition::Any => -1,
         Condition::Absent => 0,
@@ -139,21 +139,21 @@ pub(super) fn expected(condition: Condition) -> i64 {
 
 impl<S: Server> Database<S> {
     /// Calls a routine whose first arguments are a resource's kind and name.
-    async fn on_line(
+    async fn call_on_resource(
         &self,
         routine: &'static str,
-        line: &Resource,
+        resource: &Resource,
         more: impl IntoIterator<Item = Value>,
     ) -> Result<Vec<Row>, Error> {
-        let line = [line.kind().word().into(), line.name().into()];
-        self.0.call(routine, &line.into_iter().chain(more).collect::<Vec<_>>()).await
+        let resource = [resource.kind().word().into(), resource.name().into()];
+        self.0.call(routine, &resource.into_iter().chain(more).collect::<Vec<_>>()).await
     }
 
     /// Returns a resource's members, and the time until the first of their leases expires.
-    async fn line(&self, line: &Resource) -> Result<(Vec<Member>, Duration), Error> {
+    async fn read_members(&self, resource: &Resource) -> Result<(Vec<Member>, Duration), Error> {
         let mut rest = Duration::MAX;
-        let rows = self.on_line("line", line, []).await?;
-        let place = |row: Row| {
+        let rows = self.call_on_resource("line", resource, []).await?;
+        let member = |row: Row| {
             rest = rest.min(row.time(4)?);
             Ok(Member {
                 token: row.token(0)?,
@@ -162,8 +162,8 @@ impl<S: Server> Database<S> {
                 age: Some(row.time(3)?),
             })
         };
-        let places = rows.into_iter().map(place).collect::<Result<_, Error>>()?;
-        Ok((places, rest))
+        let members = rows.into_iter().map(member).collect::<Result<_, Error>>()?;
+        Ok((members, rest))
     }
 
     /// Returns the entries from `first` to `last` inclusive, and the time until the first expires.
@@ -189,7 +189,7 @@ impl<S: Server> Database<S> {
 }
 
 /// Parses a routine's result: the claim's token, then the tokens of its blockers.
-fn standing(rows: &[Row]) -> Result<Option<QueuePosition>, Error> {
+fn parse_position(rows: &[Row]) -> Result<Option<QueuePosition>, Error> {
     let Some((own, ahead)) = rows.split_first() else { return Ok(None) };
     let ahead = ahead.iter().map(|row| row.token(0)).collect::<Result<_, _>>()?;
     Ok(Some(QueuePosition { token: own.token(0)?, ahead }))
@@ -208,96 +208,101 @@ impl<S: Server> Engine for Database<S> {
 #[async_trait]
 impl<S: Server> WaitQueues for Database<S> {
     async fn grant(&self, ttl: Duration) -> Result<Lease, Error> {
-        let (id, ttl) = (new_lease(), lease_length(ttl));
+        let (id, ttl) = (new_lease_id(), clamp_lease(ttl));
         self.0.call("grant", &[id.into(), microseconds(ttl).into()]).await?;
         Ok(Lease { id: id.to_string().into(), ttl })
     }
 
     async fn renew(&self, lease: &Lease) -> Result<bool, Error> {
-        let arguments = [lease_number(lease)?.into(), microseconds(lease.ttl).into()];
+        let arguments = [parse_lease_id(lease)?.into(), microseconds(lease.ttl).into()];
         Ok(!self.0.call("renew", &arguments).await?.is_empty())
     }
 
     async fn revoke(&self, lease: &Lease) -> Result<(), Error> {
-        self.0.call("revoke", &[lease_number(lease)?.into()]).await.map(|_| ())
+        self.0.call("revoke", &[parse_lease_id(lease)?.into()]).await.map(|_| ())
     }
 
     async fn enter(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
         let more = [
             claim.id.to_string().into(),
-            lease_number(&claim.lease)?.into(),
+            parse_lease_id(&claim.lease)?.into(),
             Value::Flag(claim.access.is_shared()),
             permits(claim.access).into(),
             Value::Flag(claim.waits),
             claim.payload.to_vec().into(),
         ];
-        let rows = self.on_line("enter", &claim.line, more).await?;
+        let rows = self.call_on_resource("enter", &claim.line, more).await?;
         if matches!(&rows[..], [only] if only.number(0)? == 0) {
             return Err(lease_expired());
         }
-        let standing = standing(&rows)?;
+        let parse_position = parse_position(&rows)?;
         // A claim that cannot be refused and is missing from the result was removed with its lease.
         let may_be_refused = !claim.waits && permits(claim.access) > 0;
-        if standing.is_none() && !may_be_refused { Err(lease_expired()) } else { Ok(standing) }
+        if parse_position.is_none() && !may_be_refused {
+            Err(lease_expired())
+        } else {
+            Ok(parse_position)
+        }
     }
 
     async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
         let (id, access) = (claim.id.to_string(), claim.access);
         let more = [id.into(), Value::Flag(access.is_shared()), permits(access).into()];
-        standing(&self.on_line("look", &claim.line, more).await?)
+        parse_position(&self.call_on_resource("look", &claim.line, more).await?)
     }
 
-    async fn gone(&self, line: &Resource, places: &[Token]) -> Result<(), Error> {
-        if places.is_empty() {
+    async fn gone(&self, resource: &Resource, members: &[Token]) -> Result<(), Error> {
+        if members.is_empty() {
             return Ok(());
         }
-        let mut places = places.to_vec();
-        places.sort_by_key(|place| Reverse(*place));
-        let tokens: Vec<String> = places.iter().map(Token::to_string).collect();
+        let mut members = members.to_vec();
+        members.sort_by_key(|member| Reverse(*member));
+        let tokens: Vec<String> = members.iter().map(Token::to_string).collect();
         let tokens = Value::from(tokens.join(","));
-        let mut news = self.0.listen(Topic::Removal(line.clone(), places));
-        while let [rest] = &self.on_line("rest", line, [tokens.clone()]).await?[..] {
+        let mut waiter = self.0.listen(Topic::Removal(resource.clone(), members));
+        while let [rest] = &self.call_on_resource("rest", resource, [tokens.clone()]).await?[..] {
             // Only servers without notifications count the members ahead.
             if rest.0.len() > 1 {
-                news.has_before_it(rest.number(1)?.try_into().unwrap_or(u32::MAX));
+                waiter.set_members_ahead(rest.number(1)?.try_into().unwrap_or(u32::MAX));
             }
-            news.next(rest.time(0)?).await;
+            waiter.next(rest.time(0)?).await;
         }
-        news.ends();
+        waiter.complete();
         Ok(())
     }
 
     async fn leave(&self, claim: &Claim) -> Result<bool, Error> {
-        let rows = self.on_line("leave", &claim.line, [claim.id.to_string().into()]).await?;
+        let rows =
+            self.call_on_resource("leave", &claim.line, [claim.id.to_string().into()]).await?;
         Ok(!rows.is_empty())
     }
 
     async fn say(&self, claim: &Claim, payload: &[u8]) -> Result<bool, Error> {
         let more = [claim.id.to_string().into(), payload.to_vec().into()];
-        Ok(!self.on_line("say", &claim.line, more).await?.is_empty())
+        Ok(!self.call_on_resource("say", &claim.line, more).await?.is_empty())
     }
 
-    async fn places(&self, line: &Resource) -> Result<Vec<Member>, Error> {
-        Ok(self.line(line).await?.0)
+    async fn places(&self, resource: &Resource) -> Result<Vec<Member>, Error> {
+        Ok(self.read_members(resource).await?.0)
     }
 
-    async fn changed(&self, line: &Resource, known: &[Member]) -> Result<(), Error> {
-        let mut news = self.0.listen(Topic::Resource(line.clone()));
+    async fn changed(&self, resource: &Resource, known: &[Member]) -> Result<(), Error> {
+        let mut waiter = self.0.listen(Topic::Resource(resource.clone()));
         loop {
-            let (places, rest) = self.line(line).await?;
-            if !Member::are_as_known(&places, known) {
+            let (members, rest) = self.read_members(resource).await?;
+            if !Member::are_as_known(&members, known) {
                 return Ok(());
             }
-            news.next(rest).await;
+            waiter.next(rest).await;
         }
     }
 
     async fn lines(&self) -> Result<Vec<Resource>, Error> {
         let rows = self.0.call("lines", &[]).await?;
-        let line = |row: &Row| Resource::new(row.text(0)?.parse::<Kind>()?, &row.text(1)?);
-        let mut lines = rows.iter().map(line).collect::<Result<Vec<_>, _>>()?;
-        lines.sort();
-        Ok(lines)
+        let resource = |row: &Row| Resource::new(row.text(0)?.parse::<Kind>()?, &row.text(1)?);
+        let mut resources = rows.iter().map(resource).collect::<Result<Vec<_>, _>>()?;
+        resources.sort();
+        Ok(resources)
     }
 }
 
@@ -308,13 +313,14 @@ impl<S: Server> Entries for Database<S> {
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<Entry>, Error> {
-        Ok(self.entries(prefix, &last_key(prefix), true).await?.0)
+        Ok(self.entries(prefix, &prefix_upper_bound(prefix), true).await?.0)
     }
 
     async fn write(&self, write: &Write) -> Result<Written, Error> {
-        let ttl = write.ttl.map_or(Value::Null, |ttl| microseconds(lease_length(ttl)).into());
+        let ttl = write.ttl.map_or(Value::Null, |ttl| microseconds(clamp_lease(ttl)).into());
         let value = write.value.clone().map_or(Value::Null, Value::Bytes);
-        let arguments = [(&*write.key).into(), expected(write.condition).into(), value, ttl];
+        let arguments =
+            [(&*write.key).into(), encode_condition(write.condition).into(), value, ttl];
         match &self.0.call("write", &arguments).await?[..] {
             [] => Ok(Written::Refused),
             [revision, ..] => Ok(Written::Done(revision.token(0)?.number())),
@@ -322,9 +328,9 @@ impl<S: Server> Entries for Database<S> {
     }
 
     async fn altered(&self, prefix: &str, known: &[Entry]) -> Result<(), Error> {
-        let mut news = self.0.listen(Topic::Keys(prefix.to_owned()));
+        let mut waiter = self.0.listen(Topic::Keys(prefix.to_owned()));
         loop {
-            let (entries, rest) = self.entries(prefix, &last_key(prefix), false).await?;
+            let (entries, rest) = self.entries(prefix, &prefix_upper_bound(prefix), false).await?;
             // Every write of a key has a new revision, so values need no comparison.
             let is_same = |(now, then): (&Entry, &Entry)| {
                 now.key == then.key && now.revision == then.revision
@@ -332,7 +338,7 @@ impl<S: Server> Entries for Database<S> {
             if entries.len() != known.len() || !entries.iter().zip(known).all(is_same) {
                 return Ok(());
             }
-            news.next(rest).await;
+            waiter.next(rest).await;
         }
     }
 }
@@ -346,46 +352,46 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_key_under_a_prefix_lies_between_it_and_the_last() {
+    fn the_upper_bound_covers_exactly_the_keys_with_the_prefix() {
         for prefix in ["", "a", "a/", "ä", "\u{10ffff}"] {
-            let last = last_key(prefix);
+            let last = prefix_upper_bound(prefix);
             for rest in ["", "a", "~", "\u{10ffff}", "\u{7f}"] {
                 let key = format!("{prefix}{rest}");
                 assert!((prefix..=&*last).contains(&&*key), "{key:?}");
             }
         }
         for other in ["b", "A", "a0", "\u{10ffff}"] {
-            assert!(!("a/"..=&*last_key("a/")).contains(&other), "{other:?}");
+            assert!(!("a/"..=&*prefix_upper_bound("a/")).contains(&other), "{other:?}");
         }
     }
 
     #[test]
     fn no_expected_revision_is_taken_for_another_condition() {
         let conditions = [Condition::Any, Condition::Absent, Condition::Revision(1)];
-        assert_eq!(conditions.map(expected), [-1, 0, 1]);
-        assert_eq!(expected(Condition::Revision(0)), i64::MAX);
-        assert_eq!(expected(Condition::Revision(u64::MAX)), i64::MAX);
+        assert_eq!(conditions.map(encode_condition), [-1, 0, 1]);
+        assert_eq!(encode_condition(Condition::Revision(0)), i64::MAX);
+        assert_eq!(encode_condition(Condition::Revision(u64::MAX)), i64::MAX);
     }
 
     /// A fake server whose data changes right after the first read.
     #[derive(Debug, Default)]
-    struct Changing {
+    struct ChangingServer {
         has_changed: AtomicBool,
-        news: watch::Sender<()>,
+        waiter: watch::Sender<()>,
     }
 
     /// A waiter without a polling fallback, which hangs if it misses the notification.
-    struct Heard(watch::Receiver<()>);
+    struct NotifiedWaiter(watch::Receiver<()>);
 
-    impl ChangeWaiter for Heard {
+    impl ChangeWaiter for NotifiedWaiter {
         async fn next(&mut self, _: Duration) {
             self.0.changed().await.expect("the server is alive");
         }
     }
 
     #[async_trait]
-    impl Server for Changing {
-        type ChangeWaiter = Heard;
+    impl Server for ChangingServer {
+        type ChangeWaiter = NotifiedWaiter;
 
         fn guarantees(&self) -> &Guarantees {
             unreachable!("the test reads no guarantees")
@@ -395,7 +401,7 @@ mod tests {
             if self.has_changed.swap(true, Ordering::SeqCst) {
                 return Ok(Vec::new());
             }
-            self.news.send_replace(());
+            self.waiter.send_replace(());
             let number = Value::Number;
             Ok(vec![Row(match routine {
                 "rest" => vec![number(1)],
@@ -406,23 +412,23 @@ mod tests {
             })])
         }
 
-        fn listen(&self, _: Topic) -> Heard {
-            Heard(self.news.subscribe())
+        fn listen(&self, _: Topic) -> NotifiedWaiter {
+            NotifiedWaiter(self.waiter.subscribe())
         }
     }
 
     #[tokio::test]
-    async fn what_happens_between_the_look_and_the_wait_is_noticed() {
-        let line = Resource::new(Kind::Lock, "lock").expect("a name");
+    async fn a_change_between_the_read_and_the_wait_is_noticed() {
+        let resource = Resource::new(Kind::Lock, "lock").expect("a name");
         let token = Token::new(1).expect("not zero");
-        let place = Member { token, is_shared: false, payload: Vec::new(), age: None };
+        let member = Member { token, is_shared: false, payload: Vec::new(), age: None };
         let entry = Entry { key: "key".to_owned(), value: Vec::new(), revision: 1 };
-        let database = || Database(Changing::default());
+        let database = || Database(ChangingServer::default());
         let (one, two, three) = (database(), database(), database());
-        let (places, entries) = ([place], [entry]);
+        let (members, entries) = ([member], [entry]);
         let noticed = async {
-            one.gone(&line, &[token]).await.expect("a response");
-            two.changed(&line, &places).await.expect("a response");
+            one.gone(&resource, &[token]).await.expect("a response");
+            two.changed(&resource, &members).await.expect("a response");
             three.altered("k", &entries).await.expect("a response");
         };
         tokio::time::timeout(Duration::from_secs(10), noticed)

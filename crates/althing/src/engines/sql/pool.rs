@@ -26,7 +26,7 @@ pub(crate) trait Driver: Send + Sync + 'static {
     async fn connect(&self) -> Result<Self::Connection, Error>;
 
     /// Returns whether a connection is still usable after this idle time.
-    async fn is_open(&self, connection: &mut Self::Connection, silence: Duration) -> bool;
+    async fn is_open(&self, connection: &mut Self::Connection, idle_time: Duration) -> bool;
 
     /// Runs one query. A query that is already prepared takes one round trip.
     async fn query(
@@ -44,14 +44,14 @@ pub(crate) trait Driver: Send + Sync + 'static {
 pub(crate) struct Pool<D: Driver> {
     driver: D,
     /// Idle connections, each with the time of its last use.
-    idle: Mutex<Vec<(Open<D>, Instant)>>,
+    idle: Mutex<Vec<(PooledConnection<D>, Instant)>>,
     slots: Semaphore,
     /// The number of connections that have broken.
     breaks: AtomicU64,
 }
 
 /// A connection, with a probe for the runtime that drives it.
-struct Open<D: Driver> {
+struct PooledConnection<D: Driver> {
     connection: D::Connection,
     runtime_probe: RuntimeProbe,
 }
@@ -60,7 +60,7 @@ struct Open<D: Driver> {
 pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum wait for a response before all idle connections are dropped. A NAT may have dropped them
 /// all, and a lease renewal has no time to try each one.
-const SILENCE_MAX: Duration = Duration::from_secs(1);
+const STALL_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl<D: Driver> Pool<D> {
     /// Maximum number of concurrent queries, not counting urgent ones.
@@ -68,7 +68,7 @@ impl<D: Driver> Pool<D> {
     /// Maximum idle time after which a connection is reused.
     const IDLE_MAX: Duration = Duration::from_secs(60);
     /// Maximum number of attempts for a transaction that conflicts with others.
-    const TRIES: u32 = 10;
+    const ATTEMPTS_MAX: u32 = 10;
 
     pub(crate) fn new(driver: D) -> Arc<Self> {
         let (idle, slots) = (Mutex::default(), Semaphore::new(Self::SIZE));
@@ -90,7 +90,7 @@ impl<D: Driver> Pool<D> {
         is_urgent: bool,
     ) -> Result<Vec<Row>, Error> {
         let pool = self.clone();
-        let answer = tokio::spawn(async move {
+        let response = tokio::spawn(async move {
             // The tasks of a runtime that is shutting down can hold all slots.
             let _slot = if is_urgent || IS_COMPLETING.get() {
                 None
@@ -98,9 +98,9 @@ impl<D: Driver> Pool<D> {
                 let slot = timeout(REQUEST_TIMEOUT, pool.slots.acquire()).await;
                 Some(slot.map_err(|_| pool.unreachable())?)
             };
-            pool.answer(&query, &arguments).await
+            pool.query_on_connection(&query, &arguments).await
         });
-        answer.await.unwrap_or_else(|error| {
+        response.await.unwrap_or_else(|error| {
             Err(Error::new(ErrorKind::Unknown, "the async runtime is shutting down")
                 .with_source(error))
         })
@@ -114,37 +114,41 @@ impl<D: Driver> Pool<D> {
         self.query(statement.into(), Vec::new(), false).await
     }
 
-    async fn answer(&self, query: &str, arguments: &[Value]) -> Result<Vec<Row>, Error> {
+    async fn query_on_connection(
+        &self,
+        query: &str,
+        arguments: &[Value],
+    ) -> Result<Vec<Row>, Error> {
         let lent = timeout(REQUEST_TIMEOUT, self.connection()).await;
         let mut open = lent.map_err(|_| self.unreachable())??;
         // A connection that times out is dropped, which closes it.
-        let answer = self.in_time(&mut open.connection, query, arguments).await;
+        let response = self.query_with_timeout(&mut open.connection, query, arguments).await;
         // So is a connection whose server has become a standby or is shutting down.
-        match &answer {
-            Err(error) if error.is_transient() => self.note_break(),
+        match &response {
+            Err(error) if error.is_transient() => self.count_break(),
             _ => self.idle().push((open, Instant::now())),
         }
-        answer
+        response
     }
 
     /// Runs a query with a timeout. Drops all idle connections if the response is slow.
-    async fn in_time(
+    async fn query_with_timeout(
         &self,
         connection: &mut D::Connection,
         query: &str,
         arguments: &[Value],
     ) -> Result<Vec<Row>, Error> {
-        let mut asked = pin!(self.insist(connection, query, arguments));
-        if let Ok(answer) = timeout(SILENCE_MAX, &mut asked).await {
-            return answer;
+        let mut pending = pin!(self.retry_conflicts(connection, query, arguments));
+        if let Ok(response) = timeout(STALL_TIMEOUT, &mut pending).await {
+            return response;
         }
         self.idle().clear();
-        let answer = timeout(REQUEST_TIMEOUT - SILENCE_MAX, asked).await;
-        answer.unwrap_or_else(|_| Err(self.timeout_error()))
+        let response = timeout(REQUEST_TIMEOUT - STALL_TIMEOUT, pending).await;
+        response.unwrap_or_else(|_| Err(self.timeout_error()))
     }
 
     /// Runs a query, retrying transaction conflicts with random backoff.
-    async fn insist(
+    async fn retry_conflicts(
         &self,
         connection: &mut D::Connection,
         query: &str,
@@ -152,9 +156,9 @@ impl<D: Driver> Pool<D> {
     ) -> Result<Vec<Row>, Error> {
         let mut tried = 1;
         loop {
-            let answer = self.driver.query(connection, query, arguments).await;
-            if tried == Self::TRIES || !answer.as_ref().is_err_and(D::is_conflict) {
-                return answer;
+            let response = self.driver.query(connection, query, arguments).await;
+            if tried == Self::ATTEMPTS_MAX || !response.as_ref().is_err_and(D::is_conflict) {
+                return response;
             }
             let pause = Duration::from_millis(rand::random_range(0..1 << tried.min(6)));
             tokio::time::sleep(pause).await;
@@ -163,7 +167,7 @@ impl<D: Driver> Pool<D> {
     }
 
     /// Returns the most recently used connection, so that surplus ones age out, or opens a new one.
-    async fn connection(&self) -> Result<Open<D>, Error> {
+    async fn connection(&self) -> Result<PooledConnection<D>, Error> {
         loop {
             let idle = {
                 let mut idle = self.idle();
@@ -174,19 +178,19 @@ impl<D: Driver> Pool<D> {
             };
             let Some((mut open, since)) = idle else {
                 let connection = self.driver.connect().await?;
-                return Ok(Open { connection, runtime_probe: RuntimeProbe::here() });
+                return Ok(PooledConnection { connection, runtime_probe: RuntimeProbe::here() });
             };
             let is_open = self.driver.is_open(&mut open.connection, since.elapsed());
-            match timeout(SILENCE_MAX, is_open).await {
+            match timeout(STALL_TIMEOUT, is_open).await {
                 Ok(true) => return Ok(open),
                 Ok(false) => {}
                 Err(_) => self.idle().clear(),
             }
-            self.note_break();
+            self.count_break();
         }
     }
 
-    fn note_break(&self) {
+    fn count_break(&self) {
         self.breaks.fetch_add(1, Ordering::Relaxed);
     }
 
@@ -195,7 +199,7 @@ impl<D: Driver> Pool<D> {
         self.breaks.load(Ordering::Relaxed)
     }
 
-    fn idle(&self) -> MutexGuard<'_, Vec<(Open<D>, Instant)>> {
+    fn idle(&self) -> MutexGuard<'_, Vec<(PooledConnection<D>, Instant)>> {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 

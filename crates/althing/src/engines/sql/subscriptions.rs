@@ -20,42 +20,44 @@ struct State {
     last: u64,
     waiting: BTreeMap<u64, (Topic, Arc<Notify>)>,
     /// Whether change notifications currently arrive, so that waiters need not poll.
-    is_told: bool,
+    is_notified: bool,
 }
 
 impl State {
     /// Returns the ID of the waiter that polls on behalf of a waiter blocked by these members.
-    fn first_with(&self, line: &Resource, places: &[Token]) -> Option<u64> {
-        let asks_for_all = |others: &[Token]| {
+    fn poller_for(&self, resource: &Resource, members: &[Token]) -> Option<u64> {
+        let can_poll_for_it = |others: &[Token]| {
             // If waiters are admitted in order, whatever blocks the first blocks all. Otherwise
             // only waiters with the same nearest blocker share a poller: a reader may be admitted
             // before an earlier writer, and a holder may be watching its own claim.
-            let has_turns = matches!(line.kind(), Kind::Lock | Kind::Election) || places.len() > 1;
-            others.len() == places.len() && (has_turns || others.first() == places.first())
+            let is_admitted_in_order =
+                matches!(resource.kind(), Kind::Lock | Kind::Election) || members.len() > 1;
+            others.len() == members.len()
+                && (is_admitted_in_order || others.first() == members.first())
         };
-        let place = |(number, (topic, _)): (&u64, &(Topic, _))| match topic {
-            Topic::Removal(it, others) if it == line && asks_for_all(others) => {
+        let member = |(number, (topic, _)): (&u64, &(Topic, _))| match topic {
+            Topic::Removal(it, others) if it == resource && can_poll_for_it(others) => {
                 Some((*others.first()?, *number))
             }
             _ => None,
         };
-        self.waiting.iter().filter_map(place).min().map(|(_, number)| number)
+        self.waiting.iter().filter_map(member).min().map(|(_, number)| number)
     }
 
     fn wake(&self, is_concerned: impl Fn(&Topic) -> bool) {
         let concerned = self.waiting.values().filter(|(topic, _)| is_concerned(topic));
-        concerned.for_each(|(_, news)| news.notify_one());
+        concerned.for_each(|(_, waiter)| waiter.notify_one());
     }
 
     /// Returns whether this waiter is woken without polling, by notifications or by another waiter.
-    fn is_told(&self, number: u64) -> bool {
+    fn is_notified(&self, number: u64) -> bool {
         let relies_on_another = || match self.waiting.get(&number) {
-            Some((Topic::Removal(line, places), _)) => {
-                self.first_with(line, places).is_some_and(|first| first != number)
+            Some((Topic::Removal(resource, members), _)) => {
+                self.poller_for(resource, members).is_some_and(|first| first != number)
             }
             _ => false,
         };
-        self.is_told || relies_on_another()
+        self.is_notified || relies_on_another()
     }
 }
 
@@ -64,22 +66,22 @@ impl State {
 pub(crate) struct Subscription {
     subscriptions: Arc<Subscriptions>,
     number: u64,
-    news: Arc<Notify>,
+    waiter: Arc<Notify>,
     /// The polling interval, used while no notifications arrive.
-    pause: Backoff,
+    backoff: Backoff,
     /// Whether the awaited change has happened.
-    has_ended: bool,
+    is_complete: bool,
 }
 
 impl Subscriptions {
     /// Registers a waiter for `topic`.
-    pub(crate) fn subscribe(self: &Arc<Self>, topic: Topic, pause: Backoff) -> Subscription {
-        let news = Arc::new(Notify::new());
+    pub(crate) fn subscribe(self: &Arc<Self>, topic: Topic, backoff: Backoff) -> Subscription {
+        let waiter = Arc::new(Notify::new());
         let mut state = self.state();
         state.last += 1;
         let number = state.last;
-        state.waiting.insert(number, (topic, news.clone()));
-        Subscription { subscriptions: self.clone(), number, news, pause, has_ended: false }
+        state.waiting.insert(number, (topic, waiter.clone()));
+        Subscription { subscriptions: self.clone(), number, waiter, backoff, is_complete: false }
     }
 
     /// Wakes the waiters whose topic matches.
@@ -89,8 +91,8 @@ impl Subscriptions {
 
     /// Records whether notifications arrive. Wakes all waiters, because they may have missed a
     /// change.
-    pub(crate) fn set_push_enabled(&self, is_told: bool) {
-        self.state().is_told = is_told;
+    pub(crate) fn set_push_enabled(&self, is_notified: bool) {
+        self.state().is_notified = is_notified;
         self.wake(|_| true);
     }
 
@@ -106,39 +108,42 @@ impl Subscriptions {
 impl ChangeWaiter for Subscription {
     async fn next(&mut self, at_most: Duration) {
         /// Maximum wait for a notification before polling anyway.
-        const NET: Duration = Duration::from_secs(5);
-        let is_told = self.subscriptions.state().is_told(self.number);
-        let pause =
-            if is_told { NET.mul_f64(rand::random_range(0.5..1.0)) } else { self.pause.length() };
+        const FALLBACK_POLL_INTERVAL: Duration = Duration::from_secs(5);
+        let is_notified = self.subscriptions.state().is_notified(self.number);
+        let interval = if is_notified {
+            FALLBACK_POLL_INTERVAL.mul_f64(rand::random_range(0.5..1.0))
+        } else {
+            self.backoff.next_interval()
+        };
         // A timeout also leads to a new query.
-        let _ = tokio::time::timeout(pause.min(at_most), self.news.notified()).await;
+        let _ = tokio::time::timeout(interval.min(at_most), self.waiter.notified()).await;
     }
 
-    fn has_before_it(&mut self, count: u32) {
-        self.pause.has_before_it(count);
+    fn set_members_ahead(&mut self, count: u32) {
+        self.backoff.set_members_ahead(count);
     }
 
-    fn ends(&mut self) {
-        self.has_ended = true;
+    fn complete(&mut self) {
+        self.is_complete = true;
     }
 }
 
 impl Drop for Subscription {
     fn drop(&mut self) {
         let mut state = self.subscriptions.state();
-        let was_relied_on = !state.is_told(self.number);
+        let was_relied_on = !state.is_notified(self.number);
         let gone = state.waiting.remove(&self.number);
-        let Some((Topic::Removal(line, places), _)) = gone.filter(|_| was_relied_on) else {
+        let Some((Topic::Removal(resource, members), _)) = gone.filter(|_| was_relied_on) else {
             return;
         };
-        if self.has_ended {
+        if self.is_complete {
             // Wake all waiters with the same blocker, such as the readers behind one writer.
             state.wake(|topic| match topic {
-                Topic::Removal(it, others) => *it == line && others.first() == places.first(),
+                Topic::Removal(it, others) => *it == resource && others.first() == members.first(),
                 _ => false,
             });
         }
-        if let Some(next) = state.first_with(&line, &places) {
+        if let Some(next) = state.poller_for(&resource, &members) {
             state.waiting[&next].1.notify_one();
         }
     }
@@ -150,17 +155,17 @@ mod tests {
 
     use super::*;
 
-    fn subscribe(subscriptions: &Arc<Subscriptions>, kind: Kind, places: &[u64]) -> Subscription {
-        let line = Resource::new(kind, "line").expect("a name");
-        let places = places.iter().map(|place| Token::new(*place).expect("a token"));
-        let pause = Backoff::new(Duration::from_millis(1), Duration::from_millis(1));
-        subscriptions.subscribe(Topic::Removal(line, places.collect()), pause)
+    fn subscribe(subscriptions: &Arc<Subscriptions>, kind: Kind, members: &[u64]) -> Subscription {
+        let resource = Resource::new(kind, "line").expect("a name");
+        let members = members.iter().map(|member| Token::new(*member).expect("a token"));
+        let backoff = Backoff::new(Duration::from_millis(1), Duration::from_millis(1));
+        subscriptions.subscribe(Topic::Removal(resource, members.collect()), backoff)
     }
 
     #[tokio::test]
-    async fn who_waits_behind_another_is_told_when_that_one_has_its_turn() {
+    async fn a_later_waiter_takes_over_polling_from_the_first() {
         let subscriptions = Arc::default();
-        for (kind, before, behind, takes_turns) in [
+        for (kind, ahead, behind, takes_turns) in [
             (Kind::Lock, &[1][..], &[2][..], true),
             (Kind::Semaphore, &[2, 1], &[3, 2], true),
             // A waiter that assumes more permits may be admitted first.
@@ -170,37 +175,37 @@ mod tests {
         ] {
             // The order of subscribing does not matter.
             let mut second = subscribe(&subscriptions, kind, behind);
-            let mut first = subscribe(&subscriptions, kind, before);
+            let mut first = subscribe(&subscriptions, kind, ahead);
             let mut waiting = Box::pin(second.next(Duration::MAX));
-            let asking = async {
+            let polling = async {
                 for _ in 0..20 {
                     first.next(Duration::MAX).await;
                 }
             };
             let was_first = tokio::select! {
                 () = &mut waiting => false,
-                () = asking => true,
+                () = polling => true,
             };
             assert_eq!(was_first, takes_turns, "{kind}: {behind:?}");
             drop(first);
             if was_first {
-                let told = tokio::time::timeout(Duration::from_secs(2), waiting).await;
-                told.expect("the second waiter takes over the polling");
+                let woken = tokio::time::timeout(Duration::from_secs(2), waiting).await;
+                woken.expect("the second waiter takes over the polling");
             }
         }
     }
 
     #[tokio::test]
-    async fn readers_behind_one_writer_are_told_together_when_it_is_gone() {
+    async fn readers_behind_one_writer_wake_together() {
         let subscriptions = Arc::default();
         let reader = || subscribe(&subscriptions, Kind::ReadWriteLock, &[1]);
         let (gives_up, mut is_in, second, third) = (reader(), reader(), reader(), reader());
-        let told = || [&second, &third].map(|reader| reader.news.notified().now_or_never());
+        let woken = || [&second, &third].map(|reader| reader.waiter.notified().now_or_never());
         drop(gives_up);
-        assert_eq!(told(), [None, None], "only the next waiter is woken, to poll");
-        assert_eq!(is_in.news.notified().now_or_never(), Some(()));
-        is_in.ends();
+        assert_eq!(woken(), [None, None], "only the next waiter is woken, to poll");
+        assert_eq!(is_in.waiter.notified().now_or_never(), Some(()));
+        is_in.complete();
         drop(is_in);
-        assert_eq!(told(), [Some(()), Some(())]);
+        assert_eq!(woken(), [Some(()), Some(())]);
     }
 }

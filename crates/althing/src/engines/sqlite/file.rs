@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 use rusqlite::{Connection, ErrorCode, Transaction, TransactionBehavior};
 use tokio::sync::{mpsc, oneshot};
 
-use super::identity::Identity;
+use super::identity::FileIdentity;
 use super::routines;
 use crate::engines::sql::{Row, Value};
 use crate::{Error, ErrorKind};
@@ -17,13 +17,13 @@ use crate::{Error, ErrorKind};
 const SCHEMA: &str = include_str!("schema.sql");
 
 /// Maximum wait for another process's write lock.
-const PATIENCE: Duration = Duration::from_secs(5);
+const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An SQLite file with separate read and write connections, so that reads do not wait for writes.
 #[derive(Debug)]
 pub(super) struct File {
     prefix: String,
-    identity: Identity,
+    identity: FileIdentity,
     reader: Mutex<Connection>,
     writer: mpsc::Sender<Call>,
 }
@@ -33,10 +33,10 @@ pub(super) struct File {
 struct Call {
     routine: &'static str,
     arguments: Vec<Value>,
-    answer: oneshot::Sender<Answer>,
+    response: oneshot::Sender<Response>,
 }
 
-type Answer = Result<Vec<Row>, Error>;
+type Response = Result<Vec<Row>, Error>;
 
 impl File {
     /// Maximum number of queued calls, and of calls in one write transaction.
@@ -50,21 +50,21 @@ impl File {
         };
         let open = || connect(path).map_err(failed);
         let (reader, mut connection) = (Mutex::new(open()?), open()?);
-        make(&mut connection, prefix).map_err(failed)?;
-        let log = log(&connection).map_err(|error| {
+        create_schema(&mut connection, prefix).map_err(failed)?;
+        let log = open_wal(&connection).map_err(|error| {
             let message = format!("cannot open the write-ahead log of {}", path.display());
             Error::new(ErrorKind::Denied, message).with_source(error)
         })?;
-        let identity = Identity::of(path, connection.path().expect("the database is a file"));
+        let identity = FileIdentity::of(path, connection.path().expect("the database is a file"));
         let identity = identity.map_err(|error| {
             let message = format!("the file {} disappeared while it was opened", path.display());
             Error::new(ErrorKind::Server, message).with_source(error)
         })?;
         let (writer, calls) = mpsc::channel(Self::CALLS_MAX);
-        let (keeper, kept) = std::sync::mpsc::sync_channel(Self::CALLS_MAX);
+        let (sync_queue, awaiting_sync) = std::sync::mpsc::sync_channel(Self::CALLS_MAX);
         let owned = prefix.to_owned();
-        spawn(move || write(connection, &owned, calls, &keeper))?;
-        spawn(move || keep(&log, &kept))?;
+        spawn(move || write_loop(connection, &owned, calls, &sync_queue))?;
+        spawn(move || sync_loop(&log, &awaiting_sync))?;
         Ok(Self { prefix: prefix.to_owned(), identity, reader, writer })
     }
 
@@ -80,17 +80,17 @@ impl File {
             return if is_about_lease { Ok(Vec::new()) } else { Err(error) };
         }
         let arguments = arguments.to_vec();
-        if routines::only_reads(routine) {
+        if routines::is_read_only(routine) {
             let (file, arguments) = (self.clone(), arguments.clone());
             let read = tokio::task::spawn_blocking(move || file.read(routine, &arguments));
-            if let Some(answer) = read.await.map_err(|_| ending())?? {
-                return Ok(answer);
+            if let Some(response) = read.await.map_err(|_| shutting_down())?? {
+                return Ok(response);
             }
         }
-        let (answer, answered) = oneshot::channel();
-        let call = Call { routine, arguments, answer };
-        self.writer.send(call).await.map_err(|_| ending())?;
-        answered.await.map_err(|_| ending())?
+        let (response, receiver) = oneshot::channel();
+        let call = Call { routine, arguments, response };
+        self.writer.send(call).await.map_err(|_| shutting_down())?;
+        receiver.await.map_err(|_| shutting_down())?
     }
 
     /// Runs a read-only routine. Returns `None` if expired rows must be deleted first.
@@ -101,11 +101,11 @@ impl File {
     ) -> Result<Option<Vec<Row>>, Error> {
         let mut reader = self.reader();
         let transaction = reader.transaction().map_err(failure)?;
-        if routines::is_anything_over(&transaction, &self.prefix).map_err(failure)? {
+        if routines::has_expired_rows(&transaction, &self.prefix).map_err(failure)? {
             return Ok(None);
         }
-        let answer = routines::run(&transaction, &self.prefix, routine, arguments);
-        answer.map(Some).map_err(failure)
+        let response = routines::run(&transaction, &self.prefix, routine, arguments);
+        response.map(Some).map_err(failure)
     }
 
     /// Returns SQLite's `data_version`, which changes when another connection commits.
@@ -131,40 +131,41 @@ fn spawn(run: impl FnOnce() + Send + 'static) -> Result<(), Error> {
 /// SQLite does not sync here, because it would hold the write lock meanwhile, and a process paused
 /// at that point would block all others. [`sync_loop`] syncs afterwards, and only for results that
 /// must survive a machine crash. Leases need not survive one.
-fn write(
+fn write_loop(
     mut connection: Connection,
     prefix: &str,
     mut calls: mpsc::Receiver<Call>,
-    keeper: &SyncSender<Kept>,
+    sync_queue: &SyncSender<AwaitingSync>,
 ) {
     while let Some(first) = calls.blocking_recv() {
         let others = std::iter::from_fn(|| calls.try_recv().ok()).take(File::CALLS_MAX - 1);
-        let together: Vec<Call> = std::iter::once(first).chain(others).collect();
-        let answers = write_together(&mut connection, prefix, &together);
-        for (position, call) in together.into_iter().enumerate() {
-            let answer = match &answers {
-                Ok(answers) => answers[position].clone(),
+        let batch: Vec<Call> = std::iter::once(first).chain(others).collect();
+        let responses = write_batch(&mut connection, prefix, &batch);
+        for (position, call) in batch.into_iter().enumerate() {
+            let response = match &responses {
+                Ok(responses) => responses[position].clone(),
                 Err(error) => Err(error.clone()),
             };
-            let has_given = answer.as_ref().is_ok_and(|rows| !rows.is_empty());
+            let has_rows = response.as_ref().is_ok_and(|rows| !rows.is_empty());
             // The caller may have been cancelled.
-            if has_given && routines::is_kept(call.routine) {
-                let _ = keeper.send((call.answer, answer));
+            if has_rows && routines::needs_sync(call.routine) {
+                let _ = sync_queue.send((call.response, response));
             } else {
-                let _ = call.answer.send(answer);
+                let _ = call.response.send(response);
             }
         }
     }
 }
 
 /// A response that is sent once the write-ahead log is synced, with its channel.
-type Kept = (oneshot::Sender<Answer>, Answer);
+type AwaitingSync = (oneshot::Sender<Response>, Response);
 
 /// Syncs the write-ahead log once per batch of pending responses, then sends them.
-fn keep(log: &fs::File, kept: &Receiver<Kept>) {
+fn sync_loop(log: &fs::File, awaiting_sync: &Receiver<AwaitingSync>) {
     let mut failed = None;
-    while let Ok(first) = kept.recv() {
-        let together: Vec<Kept> = std::iter::once(first).chain(kept.try_iter()).collect();
+    while let Ok(first) = awaiting_sync.recv() {
+        let batch: Vec<AwaitingSync> =
+            std::iter::once(first).chain(awaiting_sync.try_iter()).collect();
         // A sync failure is permanent: a later sync can report success for the lost data.
         failed = failed.or_else(|| {
             let error = log.sync_data().err()?;
@@ -172,33 +173,33 @@ fn keep(log: &fs::File, kept: &Receiver<Kept>) {
             let hint = "check the disk, then connect again";
             Some(Error::new(ErrorKind::Server, message).with_hint(hint).with_source(error))
         });
-        for (whoever, answer) in together {
-            let _ = whoever.send(failed.clone().map_or(answer, Err));
+        for (sender, response) in batch {
+            let _ = sender.send(failed.clone().map_or(response, Err));
         }
     }
 }
 
 /// Runs calls in one transaction and returns the result of each. A failing call is rolled back
 /// alone.
-fn write_together(
+fn write_batch(
     connection: &mut Connection,
     prefix: &str,
     calls: &[Call],
-) -> Result<Vec<Answer>, Error> {
+) -> Result<Vec<Response>, Error> {
     let behavior = TransactionBehavior::Immediate;
     let mut transaction = connection.transaction_with_behavior(behavior).map_err(failure)?;
-    routines::end_what_is_over(&transaction, prefix).map_err(failure)?;
-    let mut answers = Vec::new();
+    routines::delete_expired_rows(&transaction, prefix).map_err(failure)?;
+    let mut responses = Vec::new();
     for call in calls {
-        let answer = write_one(&mut transaction, prefix, call).map_err(failure);
+        let response = write_one(&mut transaction, prefix, call).map_err(failure);
         // On a full disk SQLite rolls back the whole transaction, and the next call would run
         // outside it.
         if transaction.is_autocommit()
-            && let Err(error) = answer
+            && let Err(error) = response
         {
             return Err(error);
         }
-        answers.push(answer);
+        responses.push(response);
     }
     transaction.commit().map_err(|error| {
         if error.sqlite_error_code() == Some(ErrorCode::DiskFull) {
@@ -207,7 +208,7 @@ fn write_together(
         let message = format!("the outcome of the SQLite commit is unknown: {error}");
         Error::new(ErrorKind::Unknown, message).with_source(error)
     })?;
-    Ok(answers)
+    Ok(responses)
 }
 
 fn write_one(
@@ -216,13 +217,13 @@ fn write_one(
     call: &Call,
 ) -> rusqlite::Result<Vec<Row>> {
     let savepoint = transaction.savepoint()?;
-    let answer = routines::run(&savepoint, prefix, call.routine, &call.arguments)?;
-    savepoint.commit().map(|()| answer)
+    let response = routines::run(&savepoint, prefix, call.routine, &call.arguments)?;
+    savepoint.commit().map(|()| response)
 }
 
 fn connect(path: &Path) -> rusqlite::Result<Connection> {
     let mut connection = Connection::open(path)?;
-    connection.busy_handler(Some(wait_for_others))?;
+    connection.busy_handler(Some(busy_handler))?;
     connection.set_prepared_statement_cache_capacity(64);
     // Changing the journal mode needs an exclusive lock and bypasses the busy handler.
     let start = Instant::now();
@@ -230,7 +231,7 @@ fn connect(path: &Path) -> rusqlite::Result<Connection> {
         let mode = connection
             .pragma_update_and_check(None, "journal_mode", "wal", |row| row.get::<_, String>(0));
         match mode {
-            Err(error) if is_busy(&error) && start.elapsed() < PATIENCE => {
+            Err(error) if is_busy(&error) && start.elapsed() < BUSY_TIMEOUT => {
                 std::thread::sleep(Duration::from_millis(5));
             }
             other => break other.map(|_| ())?,
@@ -243,7 +244,7 @@ fn connect(path: &Path) -> rusqlite::Result<Connection> {
 
 /// Opens the write-ahead log for syncing. It exists while any connection is open. SQLite holds no
 /// POSIX lock on it, so closing this descriptor releases none.
-fn log(connection: &Connection) -> std::io::Result<fs::File> {
+fn open_wal(connection: &Connection) -> std::io::Result<fs::File> {
     let path = connection.path().expect("the database is a file");
     let log = fs::File::options().read(true).write(true).open(format!("{path}-wal"))?;
     // Sync the folder, so that a newly created log survives a crash.
@@ -254,15 +255,15 @@ fn log(connection: &Connection) -> std::io::Result<fs::File> {
 }
 
 /// SQLite's busy handler. Backs off gradually, because most writes finish within milliseconds.
-fn wait_for_others(times: i32) -> bool {
-    const PAUSE_MAX: u64 = 5_000;
+fn busy_handler(times: i32) -> bool {
+    const SLEEP_MAX_US: u64 = 5_000;
     let pause = Duration::from_micros(200 * (1 + times.unsigned_abs() as u64)).as_micros();
-    let pause = u64::try_from(pause).unwrap_or(PAUSE_MAX).min(PAUSE_MAX);
+    let pause = u64::try_from(pause).unwrap_or(SLEEP_MAX_US).min(SLEEP_MAX_US);
     std::thread::sleep(Duration::from_micros(rand::random_range(pause / 2..pause)));
-    times.unsigned_abs() < (PATIENCE.as_micros() as u64 / PAUSE_MAX) as u32
+    times.unsigned_abs() < (BUSY_TIMEOUT.as_micros() as u64 / SLEEP_MAX_US) as u32
 }
 
-fn make(connection: &mut Connection, prefix: &str) -> rusqlite::Result<()> {
+fn create_schema(connection: &mut Connection, prefix: &str) -> rusqlite::Result<()> {
     let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
     transaction.execute_batch(&SCHEMA.replace("{prefix}", prefix))?;
     transaction.commit()
@@ -294,7 +295,7 @@ fn failure(error: rusqlite::Error) -> Error {
 }
 
 /// Returns the error for a call whose worker thread or runtime has stopped.
-pub(super) fn ending() -> Error {
+pub(super) fn shutting_down() -> Error {
     Error::new(ErrorKind::Unknown, "the process is shutting down")
 }
 
@@ -302,7 +303,7 @@ pub(super) fn ending() -> Error {
 pub(super) fn is_on_network(path: &Path) -> bool {
     /// Linux magic numbers of NFS, three SMB variants, 9P, AFS, Ceph, Lustre, GFS2, OCFS2, Coda and
     /// NCP. FUSE is missing because it also serves local file systems.
-    const NETWORK: [u32; 12] = [
+    const NETWORK_FILE_SYSTEMS: [u32; 12] = [
         0x6969,
         0x517b,
         0xff53_4d42,
@@ -317,11 +318,11 @@ pub(super) fn is_on_network(path: &Path) -> bool {
         0x564c,
     ];
     #[cfg(target_os = "linux")]
-    let is_on_network =
-        rustix::fs::statfs(path).is_ok_and(|found| NETWORK.contains(&(found.f_type as u32)));
+    let is_on_network = rustix::fs::statfs(path)
+        .is_ok_and(|found| NETWORK_FILE_SYSTEMS.contains(&(found.f_type as u32)));
     #[cfg(not(target_os = "linux"))]
     let is_on_network = {
-        let _ = (path, NETWORK);
+        let _ = (path, NETWORK_FILE_SYSTEMS);
         false
     };
     is_on_network

@@ -12,9 +12,9 @@ use crate::{Error, ErrorKind};
 /// The device and inode of each file of a database. The system does not reuse the inode of a file
 /// that is open.
 #[derive(Debug)]
-pub(super) struct Identity(Vec<(PathBuf, (u64, u64))>);
+pub(super) struct FileIdentity(Vec<(PathBuf, (u64, u64))>);
 
-impl Identity {
+impl FileIdentity {
     /// Records the files of an open database: `named` by the URL, and `resolved` by SQLite, which
     /// follows symbolic links.
     pub(super) fn of(named: &Path, resolved: &str) -> std::io::Result<Self> {

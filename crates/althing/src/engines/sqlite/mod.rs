@@ -68,7 +68,7 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
         let guarantees = guarantees(&path, file::is_on_network(Path::new(&path)));
         Ok((Arc::new(file), guarantees))
     });
-    let (file, guarantees) = opened.await.map_err(|_| file::ending())??;
+    let (file, guarantees) = opened.await.map_err(|_| file::shutting_down())??;
     let watcher = Watcher::new(file.clone());
     Ok(Arc::new(Database(Tables { file, watcher, guarantees })))
 }
@@ -87,7 +87,7 @@ fn guarantees(path: &str, is_on_network: bool) -> Guarantees {
         reach: Reach::Machine,
         durability: Durability::Restart,
         is_fair: true,
-        wakes: Wakes::Asks(watcher::LOOKS.1),
+        wakes: Wakes::Asks(watcher::POLL_INTERVAL.1),
         lease: (Duration::from_millis(100), LEASE_RANGE.1),
         has_expiring_entries: true,
         ends_with_connection: false,
@@ -105,9 +105,9 @@ impl Server for Tables {
     }
 
     async fn call(&self, routine: &'static str, arguments: &[Value]) -> Result<Vec<Row>, Error> {
-        let answer = self.file.call(routine, arguments).await;
-        self.watcher.look();
-        answer
+        let response = self.file.call(routine, arguments).await;
+        self.watcher.poll_now();
+        response
     }
 
     fn listen(&self, topic: Topic) -> Subscription {

@@ -10,7 +10,7 @@ use crate::engine::Token;
 use crate::engines::sql::{Backoff, Subscription, Subscriptions, Topic};
 
 /// The initial and maximum polling interval. One poll costs a few microseconds.
-pub(super) const LOOKS: (Duration, Duration) =
+pub(super) const POLL_INTERVAL: (Duration, Duration) =
     (Duration::from_micros(500), Duration::from_millis(4));
 
 /// Runs the polling thread while there are waiters.
@@ -27,7 +27,8 @@ impl Watcher {
     }
 
     pub(super) fn subscribe(&self, topic: Topic) -> Subscription {
-        let subscription = self.subscriptions.subscribe(topic, Backoff::new(LOOKS.1, LOOKS.1));
+        let subscription =
+            self.subscriptions.subscribe(topic, Backoff::new(POLL_INTERVAL.1, POLL_INTERVAL.1));
         let mut thread = self.thread.lock().unwrap_or_else(PoisonError::into_inner);
         if thread.as_ref().is_none_or(JoinHandle::is_finished) {
             let (file, subscriptions) = (self.file.clone(), self.subscriptions.clone());
@@ -39,7 +40,7 @@ impl Watcher {
     }
 
     /// Triggers a poll now, after a call of this process that may have written.
-    pub(super) fn look(&self) {
+    pub(super) fn poll_now(&self) {
         if let Some(thread) = &*self.thread.lock().unwrap_or_else(PoisonError::into_inner) {
             thread.thread().unpark();
         }
@@ -48,18 +49,18 @@ impl Watcher {
 
 /// Polls the file until there has been no waiter for a while.
 fn watch(file: &File, subscriptions: &Subscriptions) {
-    const IDLE_MAX: u32 = 250;
+    const IDLE_POLLS_MAX: u32 = 250;
     let (mut version, mut idle) = (None, 0);
-    let mut pause = Backoff::new(LOOKS.0, LOOKS.1);
+    let mut backoff = Backoff::new(POLL_INTERVAL.0, POLL_INTERVAL.1);
     subscriptions.set_push_enabled(true);
-    while idle < IDLE_MAX {
+    while idle < IDLE_POLLS_MAX {
         idle = if subscriptions.is_empty() { idle + 1 } else { 0 };
         match file.version() {
-            Ok(found) if version == Some(found) => park_timeout(pause.length()),
+            Ok(found) if version == Some(found) => park_timeout(backoff.next_interval()),
             found => {
                 version = found.ok();
-                pause = Backoff::new(LOOKS.0, LOOKS.1);
-                tell(file, subscriptions);
+                backoff = Backoff::new(POLL_INTERVAL.0, POLL_INTERVAL.1);
+                wake_waiters(file, subscriptions);
             }
         }
     }
@@ -67,15 +68,15 @@ fn watch(file: &File, subscriptions: &Subscriptions) {
 }
 
 /// Wakes the waiters whose blocker was removed, and all watchers of resources and keys.
-fn tell(file: &File, subscriptions: &Subscriptions) {
+fn wake_waiters(file: &File, subscriptions: &Subscriptions) {
     let Ok(Some(rows)) = file.read("tokens", &[]) else {
         // A row has expired or the read failed. Each waiter finds out with its next query.
         subscriptions.wake(|_| true);
-        return park_timeout(LOOKS.1);
+        return park_timeout(POLL_INTERVAL.1);
     };
-    let places: BTreeSet<Token> = rows.iter().filter_map(|row| row.token(0).ok()).collect();
+    let members: BTreeSet<Token> = rows.iter().filter_map(|row| row.token(0).ok()).collect();
     subscriptions.wake(|topic| match topic {
-        Topic::Removal(_, awaited) => awaited.iter().any(|place| !places.contains(place)),
+        Topic::Removal(_, awaited) => awaited.iter().any(|member| !members.contains(member)),
         Topic::Resource(_) | Topic::Keys(_) => true,
     });
 }

@@ -8,7 +8,7 @@ use futures_util::stream::{self, StreamExt as _};
 use tokio::runtime::{self, Handle};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout, timeout_at};
-use zookeeper_client::{Acls, Client, CreateMode, CreateOptions, Error as Refusal};
+use zookeeper_client::{Acls, Client, CreateMode, CreateOptions, Error as ZkError};
 
 use crate::engines::runtime_probe::RuntimeProbe;
 use crate::url::EngineUrl;
@@ -17,11 +17,11 @@ use crate::{Error, ErrorKind};
 /// Maximum duration of one call.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
 /// Delay before retrying a failed request.
-const PAUSE: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// Maximum time without a response before a session switches to another server.
-const SILENCE_MAX: Duration = Duration::from_secs(4);
+const CONNECTION_TIMEOUT_MAX: Duration = Duration::from_secs(4);
 /// A session timeout above any server's limit, so that the server grants its maximum.
-const FOREVER: Duration = Duration::from_secs(24 * 60 * 60);
+const LONGEST_SESSION: Duration = Duration::from_secs(24 * 60 * 60);
 /// The default client port.
 const PORT: u16 = 2181;
 /// An error code that the client library does not define.
@@ -70,18 +70,19 @@ impl Ensemble {
     ///
     /// The session leaves a silent server early enough to try two more before it expires. A short
     /// session keeps the client's default, because connecting alone can take that long.
-    pub(super) async fn begin(&self, length: Duration) -> Result<Client, Refusal> {
-        const SILENCE_MIN: Duration = Duration::from_millis(500);
-        let silence_max = Some((length / 8).min(SILENCE_MAX)).filter(|it| *it >= SILENCE_MIN);
+    pub(super) async fn open_session(&self, length: Duration) -> Result<Client, ZkError> {
+        const CONNECTION_TIMEOUT_MIN: Duration = Duration::from_millis(500);
+        let connection_timeout = Some((length / 8).min(CONNECTION_TIMEOUT_MAX))
+            .filter(|it| *it >= CONNECTION_TIMEOUT_MIN);
         // The old session stays open until the new one exists, unless the servers refuse a second
         // connection: clients that hold one and wait for another would starve each other.
         if self.unleased.try_lock().is_ok_and(|session| session.is_some()) {
-            match timeout(TIMEOUT / 5, self.connect(length, silence_max, true)).await {
+            match timeout(TIMEOUT / 5, self.connect(length, connection_timeout, true)).await {
                 Ok(Ok(client)) => return Ok(client),
                 _ => self.close_unleased(),
             }
         }
-        self.connect(length, silence_max, false).await
+        self.connect(length, connection_timeout, false).await
     }
 
     /// Sends this runtime's requests through the session of a lease, until that is dropped.
@@ -115,15 +116,15 @@ impl Ensemble {
     async fn connect(
         &self,
         length: Duration,
-        silence_max: Option<Duration>,
+        connection_timeout: Option<Duration>,
         is_eager: bool,
-    ) -> Result<Client, Refusal> {
+    ) -> Result<Client, ZkError> {
         let deadline = Instant::now() + TIMEOUT;
         let addresses = self.addresses.join(",");
         loop {
             let mut connector = Client::connector().with_session_timeout(length);
-            if let Some(silence_max) = silence_max {
-                connector = connector.with_connection_timeout(silence_max);
+            if let Some(connection_timeout) = connection_timeout {
+                connector = connector.with_connection_timeout(connection_timeout);
             }
             if let Some(user) = &self.user {
                 connector = connector.with_auth("digest", user.as_bytes());
@@ -133,21 +134,21 @@ impl Ensemble {
             }
             let connected = timeout_at(deadline, connector.connect(&addresses));
             match connected.await {
-                Ok(Err(refusal)) if is_passing(&refusal) && !is_eager => {}
+                Ok(Err(zk_error)) if is_transient(&zk_error) && !is_eager => {}
                 Ok(connected) => return connected,
-                Err(_) => return Err(Refusal::NoHosts),
+                Err(_) => return Err(ZkError::NoHosts),
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 
     /// Returns the session for requests that need no lease, opening one if necessary.
-    pub(super) async fn shared(&self, deadline: Instant) -> Result<Client, Refusal> {
+    pub(super) async fn shared(&self, deadline: Instant) -> Result<Client, ZkError> {
         // Without a deadline, callers would queue for the mutex and each wait a full timeout.
-        timeout_at(deadline, self.share()).await.unwrap_or(Err(Refusal::NoHosts))
+        timeout_at(deadline, self.share()).await.unwrap_or(Err(ZkError::NoHosts))
     }
 
-    async fn share(&self) -> Result<Client, Refusal> {
+    async fn share(&self) -> Result<Client, ZkError> {
         if let Some(client) = self.adopted() {
             return Ok(client);
         }
@@ -158,26 +159,26 @@ impl Ensemble {
         {
             return Ok(client.clone());
         }
-        let client = self.connect(FOREVER, Some(SILENCE_MAX), true).await?;
+        let client = self.connect(LONGEST_SESSION, Some(CONNECTION_TIMEOUT_MAX), true).await?;
         // A lease may have been granted in the meantime.
         *shared = self.adopted().is_none().then(|| (client.clone(), RuntimeProbe::here()));
         Ok(client)
     }
 
     /// Runs a read-only request, retrying transient errors until the timeout.
-    pub(super) async fn read<T, F>(&self, ask: impl Fn(Client) -> F) -> Result<T, Refusal>
+    pub(super) async fn read<T, F>(&self, request: impl Fn(Client) -> F) -> Result<T, ZkError>
     where
-        F: Future<Output = Result<T, Refusal>>,
+        F: Future<Output = Result<T, ZkError>>,
     {
         let deadline = Instant::now() + TIMEOUT;
         loop {
             let client = self.shared(deadline).await?;
-            match timeout_at(deadline, ask(client)).await {
-                Ok(Err(refusal)) if is_passing(&refusal) && Instant::now() < deadline => {}
-                Ok(answer) => return answer,
-                Err(_) => return Err(Refusal::Timeout),
+            match timeout_at(deadline, request(client)).await {
+                Ok(Err(zk_error)) if is_transient(&zk_error) && Instant::now() < deadline => {}
+                Ok(response) => return response,
+                Err(_) => return Err(ZkError::Timeout),
             }
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 }
@@ -190,10 +191,10 @@ impl fmt::Debug for Ensemble {
 }
 
 /// Awaits a response for at most [`TIMEOUT`].
-pub(super) async fn in_time<T>(
-    answer: impl Future<Output = Result<T, Refusal>>,
-) -> Result<T, Refusal> {
-    timeout(TIMEOUT, answer).await.unwrap_or(Err(Refusal::Timeout))
+pub(super) async fn with_timeout<T>(
+    response: impl Future<Output = Result<T, ZkError>>,
+) -> Result<T, ZkError> {
+    timeout(TIMEOUT, response).await.unwrap_or(Err(ZkError::Timeout))
 }
 
 /// Limits the reads in flight. A session responds in order, so a renewal waits behind all of them.
@@ -205,54 +206,54 @@ pub(super) fn in_batches<F: Future>(
 }
 
 /// Returns whether a retry on a new connection or session may succeed.
-fn is_passing(refusal: &Refusal) -> bool {
+fn is_transient(zk_error: &ZkError) -> bool {
     matches!(
-        refusal,
-        Refusal::ConnectionLoss
-            | Refusal::Timeout
-            | Refusal::NoHosts
-            | Refusal::SessionExpired
-            | Refusal::SessionMoved
-            | Refusal::ClientClosed
-            | Refusal::Throttled
+        zk_error,
+        ZkError::ConnectionLoss
+            | ZkError::Timeout
+            | ZkError::NoHosts
+            | ZkError::SessionExpired
+            | ZkError::SessionMoved
+            | ZkError::ClientClosed
+            | ZkError::Throttled
     )
 }
 
 /// Maps a ZooKeeper error to an [`Error`].
-pub(super) fn judge(refusal: Refusal) -> Error {
-    let (kind, message, hint) = match &refusal {
-        Refusal::NoHosts | Refusal::Throttled => {
+pub(super) fn to_error(zk_error: ZkError) -> Error {
+    let (kind, message, hint) = match &zk_error {
+        ZkError::NoHosts | ZkError::Throttled => {
             let hint = "a majority of the servers must be running and connected, and \
                         `maxClientCnxns` must allow another connection from this machine";
             (ErrorKind::Unreachable, "no ZooKeeper server accepts the request", Some(hint))
         }
-        Refusal::SessionExpired | Refusal::ClientClosed | Refusal::SessionMoved => {
+        ZkError::SessionExpired | ZkError::ClientClosed | ZkError::SessionMoved => {
             (ErrorKind::Lost, "the ZooKeeper session has expired or was closed", None)
         }
-        Refusal::NoAuth | Refusal::AuthFailed | Refusal::InvalidAcl => {
+        ZkError::NoAuth | ZkError::AuthFailed | ZkError::InvalidAcl => {
             let hint = "connect as the user that created the nodes: zookeeper://USER:PASSWORD@HOST";
             (ErrorKind::Denied, "ZooKeeper denied permission", Some(hint))
         }
-        Refusal::QuotaExceeded => {
+        ZkError::QuotaExceeded => {
             (ErrorKind::Server, "a ZooKeeper quota is exceeded", Some("raise it, or delete nodes"))
         }
-        Refusal::Unimplemented => {
+        ZkError::Unimplemented => {
             let hint = "upgrade to ZooKeeper 3.5.3 or newer";
             (ErrorKind::Unsupported, "this ZooKeeper is too old", Some(hint))
         }
-        Refusal::UnexpectedErrorCode(EPHEMERAL_ON_LOCAL_SESSION) => {
+        ZkError::UnexpectedErrorCode(EPHEMERAL_ON_LOCAL_SESSION) => {
             let message = "ZooKeeper grants only local sessions, which cannot hold a lock";
             let hint = "set `localSessionsUpgradingEnabled=true` on the servers";
             (ErrorKind::Unsupported, message, Some(hint))
         }
-        Refusal::BadArguments(_) => (ErrorKind::Input, "invalid ZooKeeper node path", None),
-        Refusal::NoNode
-        | Refusal::NodeExists
-        | Refusal::NotEmpty
-        | Refusal::BadVersion
-        | Refusal::NoChildrenForEphemerals
-        | Refusal::NotReadOnly
-        | Refusal::MarshallingError => (ErrorKind::Server, "ZooKeeper rejected the request", None),
+        ZkError::BadArguments(_) => (ErrorKind::Input, "invalid ZooKeeper node path", None),
+        ZkError::NoNode
+        | ZkError::NodeExists
+        | ZkError::NotEmpty
+        | ZkError::BadVersion
+        | ZkError::NoChildrenForEphemerals
+        | ZkError::NotReadOnly
+        | ZkError::MarshallingError => (ErrorKind::Server, "ZooKeeper rejected the request", None),
         _ => (ErrorKind::Unknown, "ZooKeeper did not respond", None),
     };
     let error = Error::new(kind, message);
@@ -260,7 +261,7 @@ pub(super) fn judge(refusal: Refusal) -> Error {
         Some(hint) => error.with_hint(hint),
         None => error,
     }
-    .with_source(refusal)
+    .with_source(zk_error)
 }
 
 #[cfg(test)]
@@ -273,14 +274,14 @@ mod tests {
 
     /// The timeouts of concurrent requests must not add up.
     #[tokio::test]
-    async fn all_who_ask_in_vain_learn_of_it_together() {
+    async fn concurrent_requests_time_out_together() {
         let silent = TcpListener::bind("127.0.0.1:0").expect("a free port");
         let address = silent.local_addr().expect("a bound address");
         let url = format!("zookeeper://{address}").parse().expect("a URL");
         let ensemble = Ensemble::of(&url);
         let start = Instant::now();
-        let asked = (0..8).map(|_| ensemble.read(async |client| client.get_data("/").await));
-        let refused = join_all(asked).await.into_iter().all(|answer| answer.is_err());
+        let requests = (0..8).map(|_| ensemble.read(async |client| client.get_data("/").await));
+        let refused = join_all(requests).await.into_iter().all(|response| response.is_err());
         assert!(refused && start.elapsed() < 5 * TIMEOUT, "{:?}", start.elapsed());
     }
 }

@@ -9,12 +9,12 @@
 use async_trait::async_trait;
 use futures_util::future::{join, join3};
 use tokio::time::Instant;
-use zookeeper_client::{Client, CreateMode, Error as Refusal, MultiWriteResult, Stat};
+use zookeeper_client::{Client, CreateMode, Error as ZkError, MultiWriteResult, Stat};
 
 use super::ZooKeeper;
-use super::ensemble::{TIMEOUT, in_batches, in_time, judge};
-use super::lines::any;
+use super::ensemble::{TIMEOUT, in_batches, to_error, with_timeout};
 use super::nodes::decode;
+use super::queues::wait_for_any;
 use crate::Error;
 use crate::engine::{Condition, Entries, Entry, Write, Written};
 
@@ -32,8 +32,8 @@ impl Entries for ZooKeeper {
         };
         match self.ensemble.read(read).await {
             Ok((value, stat)) => Ok(Some(entry(key.to_owned(), value, &stat))),
-            Err(Refusal::NoNode) => Ok(None),
-            Err(refusal) => Err(judge(refusal)),
+            Err(ZkError::NoNode) => Ok(None),
+            Err(zk_error) => Err(to_error(zk_error)),
         }
     }
 
@@ -45,7 +45,7 @@ impl Entries for ZooKeeper {
                 let (synced, names) = join(client.sync("/"), client.list_children(&dir)).await;
                 synced?;
                 let names = match names {
-                    Err(Refusal::NoNode) => Vec::new(),
+                    Err(ZkError::NoNode) => Vec::new(),
                     names => names?,
                 };
                 let keys = names.iter().filter_map(|name| Some((decode(name)?, name)));
@@ -58,24 +58,24 @@ impl Entries for ZooKeeper {
                 for (key, read) in in_batches(read).await {
                     match read {
                         Ok((value, stat)) => entries.push(entry(key, value, &stat)),
-                        Err(Refusal::NoNode) => {}
-                        Err(refusal) => return Err(refusal),
+                        Err(ZkError::NoNode) => {}
+                        Err(zk_error) => return Err(zk_error),
                     }
                 }
                 entries.sort_by(|a, b| a.key.cmp(&b.key));
                 Ok(entries)
             }
         };
-        self.ensemble.read(read).await.map_err(judge)
+        self.ensemble.read(read).await.map_err(to_error)
     }
 
     async fn write(&self, write: &Write) -> Result<Written, Error> {
-        let client = self.ensemble.shared(Instant::now() + TIMEOUT).await.map_err(judge)?;
-        let written = in_time(self.write_by(&client, write)).await;
-        written.map_err(|refusal| match refusal {
+        let client = self.ensemble.shared(Instant::now() + TIMEOUT).await.map_err(to_error)?;
+        let written = with_timeout(self.write_with_retry(&client, write)).await;
+        written.map_err(|zk_error| match zk_error {
             // The session ended, and it is unknown whether the write was applied first.
-            Refusal::SessionExpired | Refusal::ClientClosed => judge(Refusal::ConnectionLoss),
-            refusal => judge(refusal),
+            ZkError::SessionExpired | ZkError::ClientClosed => to_error(ZkError::ConnectionLoss),
+            zk_error => to_error(zk_error),
         })
     }
 
@@ -85,9 +85,9 @@ impl Entries for ZooKeeper {
             let changes = changes.clone();
             async move { Ok(client.check_and_watch_stat(&changes).await?.1) }
         };
-        let watcher = self.ensemble.read(watch).await.map_err(judge)?;
+        let watcher = self.ensemble.read(watch).await.map_err(to_error)?;
         if self.list(prefix).await? == known {
-            any(vec![watcher]).await;
+            wait_for_any(vec![watcher]).await;
         }
         Ok(())
     }
@@ -95,17 +95,17 @@ impl Entries for ZooKeeper {
 
 impl ZooKeeper {
     /// Reads the entry and writes it if it is unchanged. Repeats after a concurrent change.
-    async fn write_by(&self, client: &Client, write: &Write) -> Result<Written, Refusal> {
+    async fn write_with_retry(&self, client: &Client, write: &Write) -> Result<Written, ZkError> {
         let (path, deletions) = (self.paths.entry(&write.key), self.paths.deletions());
         loop {
             // The requests are pipelined in this order. The sync makes all acknowledged writes
             // visible, and reading the deletion counter first detects a recreated key.
             let synced = client.sync("/");
-            let counted = client.check_stat(&deletions);
+            let deletion_counter = client.check_stat(&deletions);
             let found = client.check_stat(&path);
-            let (synced, counted, found) = join3(synced, counted, found).await;
+            let (synced, deletion_counter, found) = join3(synced, deletion_counter, found).await;
             synced?;
-            let (found, Some(counted)) = (found?, counted?) else {
+            let (found, Some(deletion_counter)) = (found?, deletion_counter?) else {
                 self.prepare(client).await?;
                 continue;
             };
@@ -121,9 +121,9 @@ impl ZooKeeper {
             if found.is_none() && write.value.is_none() {
                 return Ok(Written::Done(0));
             }
-            match self.commit(client, write, found.as_ref(), &counted).await {
+            match self.commit(client, write, found.as_ref(), &deletion_counter).await {
                 // A concurrent write came first.
-                Err(Refusal::NoNode | Refusal::NodeExists | Refusal::BadVersion) => {}
+                Err(ZkError::NoNode | ZkError::NodeExists | ZkError::BadVersion) => {}
                 written => return written.map(Written::Done),
             }
         }
@@ -136,14 +136,14 @@ impl ZooKeeper {
         client: &Client,
         write: &Write,
         found: Option<&Stat>,
-        counted: &Stat,
-    ) -> Result<u64, Refusal> {
+        deletion_counter: &Stat,
+    ) -> Result<u64, ZkError> {
         let (path, deletions) = (self.paths.entry(&write.key), self.paths.deletions());
         let mut writer = client.new_multi_writer();
         let is_same = matches!(write.condition, Condition::Revision(_));
         let version = found.map(|stat| stat.version).filter(|_| is_same);
         if is_same {
-            writer.add_check_version(&deletions, counted.version)?;
+            writer.add_check_version(&deletions, deletion_counter.version)?;
         }
         match (&write.value, found) {
             (Some(value), Some(_)) => writer.add_set_data(&path, value, version)?,
@@ -158,12 +158,12 @@ impl ZooKeeper {
         writer.add_set_data(&self.paths.changes(), b"", None)?;
         match writer.commit().await?.pop() {
             Some(MultiWriteResult::SetData { stat }) => Ok(revision(&stat)),
-            _ => Err(Refusal::UnexpectedError("incomplete response to a multi request".to_owned())),
+            _ => Err(ZkError::UnexpectedError("incomplete response to a multi request".to_owned())),
         }
     }
 
     /// Creates the parent node of the entries and the two counter nodes.
-    async fn prepare(&self, client: &Client) -> Result<(), Refusal> {
+    async fn prepare(&self, client: &Client) -> Result<(), ZkError> {
         for path in [self.paths.entries(), self.paths.changes(), self.paths.deletions()] {
             client.mkdir(&path, &self.ensemble.mode(CreateMode::Persistent)).await?;
         }

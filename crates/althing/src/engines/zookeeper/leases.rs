@@ -13,10 +13,10 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use zookeeper_client::{Client, Error as Refusal, StateWatcher};
+use zookeeper_client::{Client, Error as ZkError, StateWatcher};
 
-use super::ensemble::{Ensemble, TIMEOUT, in_time, judge};
-use super::nodes::Seat;
+use super::ensemble::{Ensemble, TIMEOUT, to_error, with_timeout};
+use super::nodes::MemberNode;
 use crate::clock;
 use crate::engine::{Claim, ClaimId, Lease, Token};
 use crate::engines::runtime_probe::RuntimeProbe;
@@ -25,42 +25,42 @@ use crate::{Error, ErrorKind};
 /// The leases of this client that are not known to have ended.
 #[derive(Debug)]
 pub(super) struct Leases {
-    tenures: Arc<Mutex<Tenures>>,
+    handles: Arc<Mutex<SessionHandles>>,
     /// State watchers of the sessions that are closing.
-    ending: Mutex<BTreeMap<Arc<str>, StateWatcher>>,
+    closing: Mutex<BTreeMap<Arc<str>, StateWatcher>>,
     /// The minimum session timeout that the servers grant.
     shortest: Duration,
 }
 
-type Tenures = BTreeMap<Arc<str>, Arc<Tenure>>;
+type SessionHandles = BTreeMap<Arc<str>, Arc<SessionHandle>>;
 
 /// The ZooKeeper session of one lease, with its claims.
 #[derive(Debug)]
-pub(super) struct Tenure {
+pub(super) struct SessionHandle {
     pub(super) client: Arc<Client>,
     pub(super) runtime_probe: RuntimeProbe,
     /// The local time at which the session is closed unless it is renewed.
     ends_at: Mutex<Duration>,
     /// Every claim that may have a node, with the node if it is known. Only this client creates or
     /// looks up these claims.
-    claims: Mutex<BTreeMap<ClaimId, Held>>,
+    claims: Mutex<BTreeMap<ClaimId, ClaimState>>,
 }
 
 /// The client's knowledge of one claim's node.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Held {
-    pub(super) node: Option<(Seat, Token)>,
+pub(super) struct ClaimState {
+    pub(super) node: Option<(MemberNode, Token)>,
     /// Whether a delete request was sent and its outcome is unknown.
-    pub(super) is_leaving: bool,
+    pub(super) delete_may_have_run: bool,
 }
 
 impl Leases {
     pub(super) fn new(shortest: Duration) -> Self {
-        Self { tenures: Arc::default(), ending: Mutex::default(), shortest }
+        Self { handles: Arc::default(), closing: Mutex::default(), shortest }
     }
 
     /// Returns the longest lease that a session with this timeout guarantees.
-    pub(super) fn within(&self, session: Duration) -> Duration {
+    pub(super) fn lease_for_session(&self, session: Duration) -> Duration {
         (session * 4 / 5).saturating_sub(self.shortest / 4)
     }
 
@@ -69,34 +69,38 @@ impl Leases {
         // The cap prevents overflow. The servers limit the timeout further.
         let ttl = ttl.min(Duration::from_secs(1_000_000));
         let sent = clock::now();
-        let client = ensemble.begin((ttl + self.shortest / 4) * 5 / 4).await.map_err(judge)?;
+        let client =
+            ensemble.open_session((ttl + self.shortest / 4) * 5 / 4).await.map_err(to_error)?;
         let client = Arc::new(client);
         ensemble.adopt(&client);
         let session = client.session_timeout();
-        let lease = Lease { id: client.session_id().to_string().into(), ttl: self.within(session) };
-        let tenure = Arc::new(Tenure {
+        let lease = Lease {
+            id: client.session_id().to_string().into(),
+            ttl: self.lease_for_session(session),
+        };
+        let handle = Arc::new(SessionHandle {
             client,
             runtime_probe: RuntimeProbe::here(),
             ends_at: Mutex::new(sent + session),
             claims: Mutex::default(),
         });
-        let tenures = Arc::downgrade(&self.tenures);
-        tokio::spawn(end_in_time(tenures, lease.id.clone(), Arc::downgrade(&tenure)));
-        self.tenures().insert(lease.id.clone(), tenure);
+        let handles = Arc::downgrade(&self.handles);
+        tokio::spawn(close_on_expiry(handles, lease.id.clone(), Arc::downgrade(&handle)));
+        self.handles().insert(lease.id.clone(), handle);
         Ok(lease)
     }
 
     /// Confirms with the leader that the session is alive, and extends the lease.
     pub(super) async fn renew(&self, lease: &Lease) -> Result<bool, Error> {
-        let Ok(tenure) = self.of(lease) else { return Ok(false) };
+        let Ok(handle) = self.of(lease) else { return Ok(false) };
         let sent = clock::now();
-        match in_time(tenure.client.sync("/")).await {
+        match with_timeout(handle.client.sync("/")).await {
             Ok(()) => {
-                let mut ends_at = lock(&tenure.ends_at);
-                *ends_at = (*ends_at).max(sent + tenure.client.session_timeout());
+                let mut ends_at = lock(&handle.ends_at);
+                *ends_at = (*ends_at).max(sent + handle.client.session_timeout());
                 Ok(true)
             }
-            Err(refusal) => match judge(refusal) {
+            Err(zk_error) => match to_error(zk_error) {
                 error if error.is_lost() => Ok(false),
                 error => Err(error),
             },
@@ -105,43 +109,43 @@ impl Leases {
 
     /// Closes the session and waits for confirmation. A repeated call continues to wait.
     pub(super) async fn revoke(&self, lease: &Lease) -> Result<(), Error> {
-        let tenure = self.tenures().remove(&lease.id);
+        let handle = self.handles().remove(&lease.id);
         let mut state = {
-            let mut ending = lock(&self.ending);
-            ending.retain(|_, state| !state.peek_state().is_terminated());
-            if let Some(tenure) = &tenure {
-                ending.insert(lease.id.clone(), tenure.client.state_watcher());
+            let mut closing = lock(&self.closing);
+            closing.retain(|_, state| !state.peek_state().is_terminated());
+            if let Some(handle) = &handle {
+                closing.insert(lease.id.clone(), handle.client.state_watcher());
             }
-            let Some(state) = ending.get(&lease.id) else { return Ok(()) };
+            let Some(state) = closing.get(&lease.id) else { return Ok(()) };
             state.clone()
         };
         // The client closes the session when its last handle is dropped.
-        drop(tenure);
+        drop(handle);
         let ended = async {
             while !state.peek_state().is_terminated() && !state.changed().await.is_terminated() {}
         };
-        tokio::time::timeout(TIMEOUT, ended).await.map_err(|_| judge(Refusal::Timeout))
+        tokio::time::timeout(TIMEOUT, ended).await.map_err(|_| to_error(ZkError::Timeout))
     }
 
     /// Returns the session of a lease, or [`ErrorKind::Lost`].
-    pub(super) fn of(&self, lease: &Lease) -> Result<Arc<Tenure>, Error> {
+    pub(super) fn of(&self, lease: &Lease) -> Result<Arc<SessionHandle>, Error> {
         let ended = || Error::new(ErrorKind::Lost, "the lease has expired");
-        self.tenures().get(&lease.id).cloned().ok_or_else(ended)
+        self.handles().get(&lease.id).cloned().ok_or_else(ended)
     }
 
-    fn tenures(&self) -> MutexGuard<'_, Tenures> {
-        lock(&self.tenures)
+    fn handles(&self) -> MutexGuard<'_, SessionHandles> {
+        lock(&self.handles)
     }
 }
 
-impl Tenure {
+impl SessionHandle {
     /// Returns the state of a claim, or `None` if it was never entered or has left.
-    pub(super) fn held(&self, claim: &Claim) -> Option<Held> {
+    pub(super) fn claim_state(&self, claim: &Claim) -> Option<ClaimState> {
         lock(&self.claims).get(&claim.id).cloned()
     }
 
-    pub(super) fn note(&self, claim: &Claim, held: Held) {
-        lock(&self.claims).insert(claim.id, held);
+    pub(super) fn note(&self, claim: &Claim, claim_state: ClaimState) {
+        lock(&self.claims).insert(claim.id, claim_state);
     }
 
     pub(super) fn forget(&self, claim: &Claim) {
@@ -150,14 +154,18 @@ impl Tenure {
 }
 
 /// Closes a session once its lease is no longer renewed. The client would otherwise keep it alive.
-async fn end_in_time(tenures: Weak<Mutex<Tenures>>, id: Arc<str>, tenure: Weak<Tenure>) {
-    while let Some(ends_at) = tenure.upgrade().map(|tenure| *lock(&tenure.ends_at)) {
+async fn close_on_expiry(
+    handles: Weak<Mutex<SessionHandles>>,
+    id: Arc<str>,
+    handle: Weak<SessionHandle>,
+) {
+    while let Some(ends_at) = handle.upgrade().map(|handle| *lock(&handle.ends_at)) {
         if clock::now() < ends_at {
             clock::wait_until(ends_at).await;
             continue;
         }
-        if let Some(tenures) = tenures.upgrade() {
-            lock(&tenures).remove(&id);
+        if let Some(handles) = handles.upgrade() {
+            lock(&handles).remove(&id);
         }
         return;
     }

@@ -15,8 +15,8 @@
 mod ensemble;
 mod entries;
 mod leases;
-mod lines;
 mod nodes;
+mod queues;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,16 +29,16 @@ use super::names::MemberNames;
 use crate::engine::{Durability, Engine, Guarantees, Reach, Wakes};
 use crate::url::EngineUrl;
 use crate::{Error, ErrorKind};
-use ensemble::{Ensemble, TIMEOUT, in_time, judge};
+use ensemble::{Ensemble, TIMEOUT, to_error, with_timeout};
 use leases::Leases;
 use nodes::{Paths, encode};
 
 /// The oldest version with reliable container nodes.
 const VERSION_MIN: [u32; 3] = [3, 5, 3];
 /// The session timeout requested to discover the servers' minimum.
-const SHORT: Duration = Duration::from_secs(1);
+const PROBE_SESSION_TIMEOUT: Duration = Duration::from_secs(1);
 /// The minimum session timeout of the default server configuration.
-const SHORTEST_USUAL: Duration = Duration::from_secs(4);
+const DEFAULT_MIN_SESSION_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The engine on one ZooKeeper ensemble.
 #[derive(Debug)]
@@ -73,12 +73,12 @@ pub(crate) async fn open(url: &EngineUrl) -> Result<Arc<dyn Engine>, Error> {
             Error::new(ErrorKind::Unsupported, message).with_hint("upgrade to 3.5.3 or newer")
         );
     }
-    let shared = ensemble.shared(Instant::now() + TIMEOUT).await.map_err(judge)?;
-    let (longest, config) = (shared.session_timeout(), in_time(shared.get_config()).await);
+    let shared = ensemble.shared(Instant::now() + TIMEOUT).await.map_err(to_error)?;
+    let (longest, config) = (shared.session_timeout(), with_timeout(shared.get_config()).await);
     // At the connection limit, the next session has to replace this one.
     drop(shared);
-    let short = ensemble.begin(SHORT).await;
-    let shortest = short.map_or(SHORTEST_USUAL, |client| client.session_timeout());
+    let short = ensemble.open_session(PROBE_SESSION_TIMEOUT).await;
+    let shortest = short.map_or(DEFAULT_MIN_SESSION_TIMEOUT, |client| client.session_timeout());
     let leases = Leases::new(shortest);
     // A standalone server has no member list. An unreadable list counts as empty.
     let config = config.map(|(config, _)| config).unwrap_or_default();
@@ -89,7 +89,7 @@ pub(crate) async fn open(url: &EngineUrl) -> Result<Arc<dyn Engine>, Error> {
         durability: if voters >= 3 { Durability::Minority } else { Durability::Restart },
         is_fair: true,
         wakes: Wakes::Told,
-        lease: (leases.within(shortest), leases.within(longest)),
+        lease: (leases.lease_for_session(shortest), leases.lease_for_session(longest)),
         has_expiring_entries: false,
         ends_with_connection: false,
         refused: Vec::new(),
@@ -103,22 +103,22 @@ pub(crate) async fn open(url: &EngineUrl) -> Result<Arc<dyn Engine>, Error> {
 /// disable the command are assumed to be recent.
 async fn version(addresses: &[String]) -> Option<(String, [u32; 3])> {
     for address in addresses {
-        let asked = async {
+        let requests = async {
             let mut stream = TcpStream::connect(address).await.ok()?;
             stream.write_all(b"srvr").await.ok()?;
-            let mut answer = String::new();
-            stream.take(4096).read_to_string(&mut answer).await.ok()?;
-            read_version(&answer)
+            let mut response = String::new();
+            stream.take(4096).read_to_string(&mut response).await.ok()?;
+            read_version(&response)
         };
-        if let Ok(Some(version)) = timeout(TIMEOUT / 5, asked).await {
+        if let Ok(Some(version)) = timeout(TIMEOUT / 5, requests).await {
             return Some(version);
         }
     }
     None
 }
 
-fn read_version(answer: &str) -> Option<(String, [u32; 3])> {
-    let shown = answer.strip_prefix("Zookeeper version: ")?.split(['-', ',']).next()?;
+fn read_version(response: &str) -> Option<(String, [u32; 3])> {
+    let shown = response.strip_prefix("Zookeeper version: ")?.split(['-', ',']).next()?;
     let mut numbers = shown.split('.').map(str::parse);
     let mut next = || numbers.next()?.ok();
     Some((shown.to_owned(), [next()?, next()?, next()?]))
@@ -129,9 +129,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_server_tells_its_version() {
-        let answer = "Zookeeper version: 3.8.0-${mvngit.commit.id}, built on 2024-06-16\nLatency";
-        assert_eq!(read_version(answer), Some(("3.8.0".to_owned(), [3, 8, 0])));
+    fn the_version_is_parsed_from_srvr() {
+        let response = "Zookeeper version: 3.8.0-${mvngit.commit.id}, built on 2024-06-16\nLatency";
+        assert_eq!(read_version(response), Some(("3.8.0".to_owned(), [3, 8, 0])));
         assert_eq!(read_version("srvr is not executed because it is not in the whitelist."), None);
     }
 }

@@ -27,8 +27,8 @@ impl Paths {
         Self { root: format!("/{root}") }
     }
 
-    pub(super) fn line(&self, line: &Resource) -> String {
-        format!("{}/{}", self.kind(line.kind()), encode(line.name()))
+    pub(super) fn resource(&self, resource: &Resource) -> String {
+        format!("{}/{}", self.kind(resource.kind()), encode(resource.name()))
     }
 
     /// Returns the parent node of all queues of one kind.
@@ -63,16 +63,16 @@ pub(super) fn decode(name: &str) -> Option<String> {
 
 /// A member's node, as parsed from its name.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Seat {
+pub(super) struct MemberNode {
     pub(super) name: String,
     claim: ClaimId,
     pub(super) is_shared: bool,
     sequence: i32,
 }
 
-impl Seat {
+impl MemberNode {
     /// Returns the node name up to the sequence number, which the server appends.
-    pub(super) fn stem(claim: &Claim) -> String {
+    pub(super) fn name_prefix(claim: &Claim) -> String {
         format!("{}-{}-", claim.id, if claim.access.is_shared() { 's' } else { 'x' })
     }
 
@@ -90,7 +90,7 @@ impl Seat {
         Some(Self { name, claim, is_shared, sequence })
     }
 
-    pub(super) fn is_of(&self, claim: &Claim) -> bool {
+    pub(super) fn belongs_to(&self, claim: &Claim) -> bool {
         self.claim == claim.id
     }
 
@@ -105,12 +105,12 @@ impl Seat {
 mod tests {
     use super::*;
 
-    fn seat(sequence: &str) -> Seat {
-        Seat::read(format!("{}-x-{sequence}", ClaimId::new(7))).expect("a member's node name")
+    fn node(sequence: &str) -> MemberNode {
+        MemberNode::read(format!("{}-x-{sequence}", ClaimId::new(7))).expect("a member's node name")
     }
 
     #[test]
-    fn every_name_is_a_node_and_comes_back() {
+    fn every_name_survives_encoding() {
         for name in ["a", ".", "..", "a/b", "a%2Fb", "报告", "🦀", " a ", "/"] {
             let encoded = encode(name);
             assert!(encoded.is_ascii() && !encoded.contains(['/', '.']), "{encoded}");
@@ -119,17 +119,17 @@ mod tests {
     }
 
     #[test]
-    fn the_order_survives_the_end_of_the_sequence() {
-        let [last, next] = ["2147483647", "-2147483648"].map(seat);
+    fn the_order_survives_sequence_wraparound() {
+        let [last, next] = ["2147483647", "-2147483648"].map(node);
         assert_eq!(next.behind(&last), 1);
         assert!(last.behind(&next) < 0);
-        assert!(seat("0000000009").behind(&seat("0000000010")) < 0);
+        assert!(node("0000000009").behind(&node("0000000010")) < 0);
     }
 
     #[test]
-    fn other_nodes_are_no_places() {
+    fn foreign_nodes_are_not_members() {
         for name in ["lock-0000000001", "7-x", "7-y-0000000001", "7-x-one"] {
-            assert_eq!(Seat::read(name.to_owned()), None, "{name}");
+            assert_eq!(MemberNode::read(name.to_owned()), None, "{name}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The life cycle of a claim: joining the wait queue, waiting for admission, and leaving even if
+//! The lifecycle of a claim: joining the wait queue, waiting for admission, and leaving even if
 //! the task is cancelled.
 //!
 //! # Order of the flags
@@ -8,7 +8,8 @@
 //! 2. **Admitted.** `was_admitted` is set once no member blocks the claim and the session is not
 //!    lost. From then on `is_removed` can be set, and is never cleared.
 //! 3. **Updating.** `update_in_flight` is set before a payload update is sent. It is cleared only
-//!    after the update has succeeded and [`PendingUpdates`](crate::words::PendingUpdates) has it.
+//!    after the update has succeeded and [`PendingUpdates`](crate::payload_updates::PendingUpdates)
+//!    has it.
 //! 4. **Leaving.** `leave_was_sent` is set before the `leave` request, and `has_left` after its
 //!    response. A cancelled release therefore makes `drop` send the request again.
 //!
@@ -39,42 +40,42 @@ pub(crate) struct ActiveClaim {
     claim: Arc<Claim>,
     /// The `enter` request that awaits its response. The mutex is never locked: it only makes the
     /// guard `Sync`, which this future is not.
-    entering: Mutex<Option<Entering>>,
+    pending_enter: Mutex<Option<EnterRequest>>,
     /// Whether an `enter` request had an unknown outcome. It may still arrive after the release.
-    is_uncertain: bool,
+    enter_may_arrive: bool,
     /// Whether a `leave` request was sent. Its response may be missing.
-    is_leaving: bool,
+    leave_was_sent: bool,
     has_left: bool,
     /// Whether the claim became a holder.
     was_admitted: bool,
     /// Whether the claim was found missing from its queue while the lease was valid.
     is_removed: Arc<AtomicBool>,
     /// Whether a payload update was started and has not succeeded.
-    is_unheard: AtomicBool,
-    trouble: LastError,
+    update_in_flight: AtomicBool,
+    last_error: LastError,
 }
 
-type Entering = BoxFuture<'static, Result<Option<QueuePosition>, Error>>;
+type EnterRequest = BoxFuture<'static, Result<Option<QueuePosition>, Error>>;
 
 impl ActiveClaim {
     pub(crate) fn new(
         client: &Arc<Client>,
         session: Arc<Session>,
         claim: Claim,
-        trouble: &LastError,
+        last_error: &LastError,
     ) -> Self {
         Self {
             client: client.clone(),
             session,
             claim: Arc::new(claim),
-            entering: Mutex::default(),
-            is_uncertain: false,
-            is_leaving: false,
+            pending_enter: Mutex::default(),
+            enter_may_arrive: false,
+            leave_was_sent: false,
             has_left: false,
             was_admitted: false,
             is_removed: Arc::default(),
-            is_unheard: AtomicBool::new(false),
-            trouble: trouble.clone(),
+            update_in_flight: AtomicBool::new(false),
+            last_error: last_error.clone(),
         }
     }
 
@@ -105,69 +106,69 @@ impl ActiveClaim {
     /// # Errors
     /// The claim is blocked and does not wait, it was lost while waiting, or the engine fails a
     /// request.
-    pub(crate) async fn admitted(&mut self) -> Result<Token, Error> {
-        let Some(mut standing) = self.enter().await? else {
-            if !self.is_uncertain {
-                self.session.take_name_of(&self.claim);
+    pub(crate) async fn acquire(&mut self) -> Result<Token, Error> {
+        let Some(mut position) = self.enter().await? else {
+            if !self.enter_may_arrive {
+                self.session.recycle_claim_id(&self.claim);
             }
-            self.depart();
+            self.mark_left();
             return Err(self.claim.line.busy());
         };
-        self.trouble.note_busy();
-        if !standing.is_admitted(self.claim.access) {
+        self.last_error.record_busy();
+        if !position.is_admitted(self.claim.access) {
             // Boxing keeps the future of the uncontended path small.
-            standing = self.wait(standing).boxed().await?;
+            position = self.wait(position).boxed().await?;
         }
         match self.session.loss() {
             Some(loss) => Err(self.lost(loss)),
             None => {
                 self.was_admitted = true;
-                self.session.note_holder(&self.claim, &self.is_removed);
-                Ok(standing.token)
+                self.session.track_holder(&self.claim, &self.is_removed);
+                Ok(position.token)
             }
         }
     }
 
     /// Waits until the blocking members have left.
-    async fn wait(&self, mut standing: QueuePosition) -> Result<QueuePosition, Error> {
-        while !standing.is_admitted(self.claim.access) {
+    async fn wait(&self, mut position: QueuePosition) -> Result<QueuePosition, Error> {
+        while !position.is_admitted(self.claim.access) {
             let waited = tokio::select! {
                 loss = self.session.lost() => return Err(self.lost(loss)),
-                waited = self.session.engine().gone(&self.claim.line, &standing.ahead) => waited,
+                waited = self.session.engine().gone(&self.claim.line, &position.ahead) => waited,
             };
             if let Err(error) = waited {
-                self.pause_after(error).await?;
+                self.sleep_before_retry(error).await?;
             }
             // Read the position again: the claim itself may have been removed.
-            standing = self.look().await?.ok_or_else(|| self.lost(Loss::Removed))?;
+            position = self.look().await?.ok_or_else(|| self.lost(Loss::Removed))?;
             // The engine responds again, so earlier errors no longer explain a timeout.
-            self.trouble.note_busy();
+            self.last_error.record_busy();
         }
-        Ok(standing)
+        Ok(position)
     }
 
     /// Joins the wait queue, retrying transient errors.
     async fn enter(&mut self) -> Result<Option<QueuePosition>, Error> {
         let mut failures = 0_u64;
         loop {
-            let unanswered = self.entering.get_mut().unwrap_or_else(PoisonError::into_inner);
-            let entering = unanswered.get_or_insert_with(|| {
+            let slot = self.pending_enter.get_mut().unwrap_or_else(PoisonError::into_inner);
+            let pending_enter = slot.get_or_insert_with(|| {
                 let (engine, claim) = (self.session.engine().clone(), self.claim.clone());
                 async move { engine.enter(&claim).await }.boxed()
             });
-            let answer = entering.await;
-            *unanswered = None;
-            match answer {
+            let response = pending_enter.await;
+            *slot = None;
+            match response {
                 Ok(entered) => return Ok(entered),
                 Err(error) => {
-                    self.is_uncertain |= error.kind() == ErrorKind::Unknown;
+                    self.enter_may_arrive |= error.kind() == ErrorKind::Unknown;
                     // Even without waiting, retry once: the connection may have broken while idle.
                     failures += 1;
                     if failures > 1 && !self.claim.waits {
                         return Err(error);
                     }
                     warn_if_persistent(failures, &self.claim.line, &error);
-                    self.pause_after(error).boxed().await?;
+                    self.sleep_before_retry(error).boxed().await?;
                 }
             }
         }
@@ -176,14 +177,14 @@ impl ActiveClaim {
     async fn look(&self) -> Result<Option<QueuePosition>, Error> {
         loop {
             match self.session.engine().look(&self.claim).await {
-                Ok(standing) => return Ok(standing),
-                Err(error) => self.pause_after(error).await?,
+                Ok(position) => return Ok(position),
+                Err(error) => self.sleep_before_retry(error).await?,
             }
         }
     }
 
     /// Waits until the claim is removed from its queue.
-    pub(crate) async fn removed(&self, token: Token) -> Loss {
+    pub(crate) async fn wait_for_removal(&self, token: Token) -> Loss {
         let engine = self.session.engine();
         loop {
             let watched = engine.gone(&self.claim.line, &[token]).await;
@@ -194,19 +195,19 @@ impl ActiveClaim {
         }
     }
 
-    pub(crate) fn note_removal(&self) {
+    pub(crate) fn mark_removed(&self) {
         self.is_removed.store(true, Ordering::Relaxed);
     }
 
     /// Returns why the claim is lost, if it is, without a request to the server.
     pub(crate) fn loss(&self) -> Option<Loss> {
         let is_gone = self.session.engine().is_gone(&self.claim);
-        if is_gone { Some(Loss::Removed) } else { self.noted_loss() }
+        if is_gone { Some(Loss::Removed) } else { self.recorded_loss() }
     }
 
     /// Like [`Self::loss`], but ignores
     /// [`WaitQueues::is_gone`](crate::engine::WaitQueues::is_gone).
-    pub(crate) fn noted_loss(&self) -> Option<Loss> {
+    pub(crate) fn recorded_loss(&self) -> Option<Loss> {
         let is_removed = self.is_removed.load(Ordering::Relaxed);
         if is_removed { Some(Loss::Removed) } else { self.session.loss() }
     }
@@ -217,34 +218,34 @@ impl ActiveClaim {
 
     /// Marks the claim as out of the queue. Hands it to the reconciler if a delayed `enter` request
     /// can recreate it.
-    fn depart(&mut self) {
+    fn mark_left(&mut self) {
         self.has_left = true;
-        if self.is_uncertain {
+        if self.enter_may_arrive {
             self.client.sessions().abandon(&self.session, &self.claim, true);
         }
     }
 
     /// Replaces the claim's payload, retrying transient errors.
-    pub(crate) async fn say(&self, payload: &[u8]) -> Result<(), Error> {
-        let mut may_arrive = self.is_unheard.swap(true, Ordering::Relaxed);
+    pub(crate) async fn set_payload(&self, payload: &[u8]) -> Result<(), Error> {
+        let mut may_arrive = self.update_in_flight.swap(true, Ordering::Relaxed);
         loop {
             match self.session.engine().say(&self.claim, payload).await {
                 Ok(true) => break,
                 Ok(false) => return Err(self.lost(Loss::Removed)),
                 Err(error) => {
                     may_arrive |= error.kind() == ErrorKind::Unknown;
-                    self.pause_after(error).await?;
+                    self.sleep_before_retry(error).await?;
                 }
             }
         }
-        self.session.words().note(&self.claim, payload, may_arrive);
-        self.is_unheard.store(false, Ordering::Relaxed);
+        self.session.pending_updates().record(&self.claim, payload, may_arrive);
+        self.update_in_flight.store(false, Ordering::Relaxed);
         Ok(())
     }
 
     /// Stops resending the payload. Returns whether an update may still arrive.
-    fn falls_silent(&mut self) -> bool {
-        self.session.words().forget(&self.claim) || *self.is_unheard.get_mut()
+    fn stop_updates(&mut self) -> bool {
+        self.session.pending_updates().forget(&self.claim) || *self.update_in_flight.get_mut()
     }
 
     /// Leaves the queue and waits for confirmation or for the lease to expire.
@@ -252,13 +253,14 @@ impl ActiveClaim {
     /// # Errors
     /// The claim was already removed, or the engine rejects the request.
     pub(crate) async fn leave(&mut self) -> Result<(), Error> {
-        let has_words = self.falls_silent();
-        let may_arrive =
-            std::mem::replace(&mut self.is_leaving, true) || self.is_uncertain || has_words;
+        let update_may_arrive = self.stop_updates();
+        let may_arrive = std::mem::replace(&mut self.leave_was_sent, true)
+            || self.enter_may_arrive
+            || update_may_arrive;
         let left = leave(&self.session, &self.claim, may_arrive).await;
         // After an error, `drop` tries again.
         if left.is_ok() {
-            self.depart();
+            self.mark_left();
         }
         match left {
             Ok(true) => Ok(()),
@@ -269,12 +271,12 @@ impl ActiveClaim {
 
     /// Sleeps before the retry of a transient error. Fails on any other error, or if the lease is
     /// lost.
-    async fn pause_after(&self, error: Error) -> Result<(), Error> {
+    async fn sleep_before_retry(&self, error: Error) -> Result<(), Error> {
         if !error.is_transient() {
             return Err(error);
         }
-        tracing::debug!(%error, line = %self.claim.line, "request failed, retrying");
-        self.trouble.note(&error);
+        tracing::debug!(%error, resource = %self.claim.line, "request failed, retrying");
+        self.last_error.record(&error);
         tokio::select! {
             loss = self.session.lost() => Err(self.lost(loss).with_source(error)),
             () = tokio::time::sleep(self.session.term().pause()) => Ok(()),
@@ -289,27 +291,27 @@ impl ActiveClaim {
 
 impl Drop for ActiveClaim {
     fn drop(&mut self) {
-        if self.has_left || self.was_admitted && self.session.runs_out() {
+        if self.has_left || self.was_admitted && self.session.must_expire() {
             return;
         }
         let (client, session, claim) =
             (self.client.clone(), self.session.clone(), self.claim.clone());
-        let unanswered = self.entering.get_mut().unwrap_or_else(PoisonError::into_inner);
-        let (entering, mut is_uncertain) = (unanswered.take(), self.is_uncertain);
-        let has_words = self.falls_silent();
-        let may_arrive = self.is_leaving || has_words;
+        let slot = self.pending_enter.get_mut().unwrap_or_else(PoisonError::into_inner);
+        let (pending_enter, mut enter_may_arrive) = (slot.take(), self.enter_may_arrive);
+        let update_may_arrive = self.stop_updates();
+        let may_arrive = self.leave_was_sent || update_may_arrive;
         let home = client.runtime().clone();
         session.begin_release(&claim);
         background::spawn(&home, async move {
-            if let Some(entering) = entering {
+            if let Some(pending_enter) = pending_enter {
                 // The request may use timers of its original runtime, so skip it if that has
                 // stopped.
-                is_uncertain |= session.is_left_alone() || entering.await.is_err();
+                enter_may_arrive |= session.has_stopped_renewing() || pending_enter.await.is_err();
             }
-            let left = leave(&session, &claim, may_arrive || is_uncertain).await;
+            let left = leave(&session, &claim, may_arrive || enter_may_arrive).await;
             session.finish_release(&claim);
-            if is_uncertain || left.is_err() {
-                client.sessions().abandon(&session, &claim, is_uncertain);
+            if enter_may_arrive || left.is_err() {
+                client.sessions().abandon(&session, &claim, enter_may_arrive);
             }
         });
     }
@@ -326,12 +328,12 @@ async fn leave(session: &Session, claim: &Arc<Claim>, may_arrive: bool) -> Resul
             }
             // Assume that an earlier attempt succeeded and only its response was lost.
             Ok(false) if may_have_left => return Ok(true),
-            answer => {
-                if answer.is_ok() && !may_have_left && !may_arrive {
-                    session.take_name_of(claim);
-                    session.note_departure(claim);
+            response => {
+                if response.is_ok() && !may_have_left && !may_arrive {
+                    session.recycle_claim_id(claim);
+                    session.record_release(claim);
                 }
-                return answer;
+                return response;
             }
         }
         let term = session.term();
@@ -339,12 +341,12 @@ async fn leave(session: &Session, claim: &Arc<Claim>, may_arrive: bool) -> Resul
             // The claim was held until the release began, and has now expired with its lease.
             return Ok(true);
         }
-        tokio::time::sleep(term.pause().max(PAUSE_MIN)).await;
+        tokio::time::sleep(term.pause().max(RETRY_DELAY_MIN)).await;
     }
 }
 
 /// Minimum delay before retrying a failed `leave` request.
-const PAUSE_MIN: Duration = Duration::from_millis(1);
+const RETRY_DELAY_MIN: Duration = Duration::from_millis(1);
 
 impl fmt::Debug for ActiveClaim {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -360,17 +362,17 @@ mod tests {
     use crate::Althing;
 
     #[tokio::test]
-    async fn a_word_that_arrives_late_does_not_stay() {
+    async fn a_delayed_payload_update_is_overwritten() {
         let althing = Althing::connect("mem:words").await.expect("memory");
         let election = althing.election("leader");
         let lease = Duration::from_secs(1);
         let guard =
             election.campaign("first").lease(lease).await.expect("there is no other leader");
-        let presence = guard.presence();
+        let active_claim = guard.active_claim();
         // Simulate an update whose task was cancelled before the response.
-        presence.is_unheard.store(true, Ordering::Relaxed);
+        active_claim.update_in_flight.store(true, Ordering::Relaxed);
         guard.set_payload("new").await.expect("the leadership is held");
-        let arrived = althing.engine().say(presence.claim(), b"old").await;
+        let arrived = althing.engine().say(active_claim.claim(), b"old").await;
         assert!(arrived.expect("the memory engine responds"));
         loop {
             let leader = election

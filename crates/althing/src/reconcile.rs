@@ -7,71 +7,71 @@ use std::time::Duration;
 
 use crate::clock;
 use crate::engine::{Claim, Engine};
-use crate::words::Words;
+use crate::payload_updates::PendingUpdates;
 
 /// Tracks the claims of one lease whose state on the server is uncertain.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LooseEnds {
+pub(crate) struct Reconciler {
     /// Claims without an owner that may still be in a queue.
-    abandoned: Arc<Abandoned>,
-    departed: Arc<Mutex<Departed>>,
-    held: Arc<Held>,
-    words: Arc<Words>,
+    abandoned: Arc<AbandonedClaims>,
+    released: Arc<Mutex<ReleasedClaims>>,
+    admitted: Arc<AdmittedClaims>,
+    pending_updates: Arc<PendingUpdates>,
 }
 
-impl LooseEnds {
+impl Reconciler {
     /// Removes this claim after each renewal until the engine confirms. If an `enter` request
     /// `may_arrive` late, the removals continue for [`REQUEST_DELAY_MAX`].
     pub(crate) fn abandon(&self, claim: &Arc<Claim>, may_arrive: bool) {
-        let until = if may_arrive { clock::now() + ARRIVAL_MAX } else { Duration::ZERO };
+        let until = if may_arrive { clock::now() + REQUEST_DELAY_MAX } else { Duration::ZERO };
         self.abandoned.lock().push((claim.clone(), until));
     }
 
     /// Registers an admitted claim. Sets `is_removed` if a check after an outage finds it missing.
-    pub(crate) fn note_holder(&self, claim: &Arc<Claim>, is_removed: &Arc<AtomicBool>) {
-        self.held.note(claim, is_removed);
+    pub(crate) fn track_holder(&self, claim: &Arc<Claim>, is_removed: &Arc<AtomicBool>) {
+        self.admitted.track(claim, is_removed);
     }
 
-    pub(crate) fn words(&self) -> &Words {
-        &self.words
+    pub(crate) fn pending_updates(&self) -> &PendingUpdates {
+        &self.pending_updates
     }
 
     /// Maximum number of released claims remembered per renewal interval.
-    const DEPARTED_MAX: usize = 1024;
+    const RELEASED_MAX: usize = 1024;
 
     /// Remembers a released claim, to remove it again after a failover.
-    pub(crate) fn note_departure(&self, claim: &Arc<Claim>) {
-        let recent = &mut self.departed().recent;
-        if recent.len() == Self::DEPARTED_MAX {
+    pub(crate) fn record_release(&self, claim: &Arc<Claim>) {
+        let recent = &mut self.released().recent;
+        if recent.len() == Self::RELEASED_MAX {
             recent.pop_front();
         }
         recent.push_back(claim.clone());
     }
 
-    fn departed(&self) -> MutexGuard<'_, Departed> {
-        self.departed.lock().unwrap_or_else(PoisonError::into_inner)
+    fn released(&self) -> MutexGuard<'_, ReleasedClaims> {
+        self.released.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Starts the pending repairs. `had_outage` means that the server may have changed since the
     /// previous renewal.
-    pub(crate) fn tie(&self, engine: &Arc<dyn Engine>, was_away: bool) {
-        let mut departed = self.departed();
-        let former = std::mem::take(&mut departed.recent);
-        let former = std::mem::replace(&mut departed.former, former);
-        if was_away {
-            let last = std::mem::take(&mut departed.former);
-            let again = former.into_iter().chain(last).map(|claim| (claim, Duration::ZERO));
+    pub(crate) fn on_renewal(&self, engine: &Arc<dyn Engine>, had_outage: bool) {
+        let mut released = self.released();
+        let previous = std::mem::take(&mut released.recent);
+        let previous = std::mem::replace(&mut released.previous, previous);
+        if had_outage {
+            let last = std::mem::take(&mut released.previous);
+            let again = previous.into_iter().chain(last).map(|claim| (claim, Duration::ZERO));
             self.abandoned.lock().extend(again);
         }
-        drop(departed);
-        if was_away {
-            tokio::spawn(self.held.clone().look_after(engine.clone()));
+        drop(released);
+        if had_outage {
+            tokio::spawn(self.admitted.clone().verify(engine.clone()));
         }
         if !self.abandoned.lock().is_empty() {
-            tokio::spawn(self.abandoned.clone().give_up(engine.clone()));
+            tokio::spawn(self.abandoned.clone().remove_all(engine.clone()));
         }
-        if !self.words.is_empty() {
-            tokio::spawn(self.words.clone().repeat(engine.clone()));
+        if !self.pending_updates.is_empty() {
+            tokio::spawn(self.pending_updates.clone().resend_all(engine.clone()));
         }
     }
 }
@@ -79,28 +79,28 @@ impl LooseEnds {
 /// Admitted claims, each with its `is_removed` flag. A lagging failover server may know the lease
 /// but not the claim.
 #[derive(Debug, Default)]
-struct Held {
+struct AdmittedClaims {
     all: Mutex<Vec<(Arc<Claim>, Weak<AtomicBool>)>>,
-    looking: tokio::sync::Mutex<()>,
+    verifying: tokio::sync::Mutex<()>,
 }
 
-impl Held {
+impl AdmittedClaims {
     fn lock(&self) -> MutexGuard<'_, Vec<(Arc<Claim>, Weak<AtomicBool>)>> {
         self.all.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn note(&self, claim: &Arc<Claim>, is_removed: &Arc<AtomicBool>) {
-        let mut held = self.lock();
-        if held.len() == held.capacity() {
-            held.retain(|(_, is_removed)| is_removed.strong_count() > 0);
+    fn track(&self, claim: &Arc<Claim>, is_removed: &Arc<AtomicBool>) {
+        let mut admitted = self.lock();
+        if admitted.len() == admitted.capacity() {
+            admitted.retain(|(_, is_removed)| is_removed.strong_count() > 0);
         }
-        held.push((claim.clone(), Arc::downgrade(is_removed)));
+        admitted.push((claim.clone(), Arc::downgrade(is_removed)));
     }
 
     /// Looks up every claim and flags the missing ones as removed.
-    async fn look_after(self: Arc<Self>, engine: Arc<dyn Engine>) {
+    async fn verify(self: Arc<Self>, engine: Arc<dyn Engine>) {
         // Run one check at a time, so that checks do not pile up on a slow server.
-        let Ok(_looking) = self.looking.try_lock() else { return };
+        let Ok(_verifying) = self.verifying.try_lock() else { return };
         let all = self.lock().clone();
         for (claim, is_removed) in all {
             if let Some(is_removed) = is_removed.upgrade()
@@ -115,33 +115,33 @@ impl Held {
 /// Recently released claims. A lagging failover server may still have them, and they would block
 /// waiters for as long as the lease is renewed.
 #[derive(Debug, Default)]
-struct Departed {
+struct ReleasedClaims {
     /// Released since the last renewal.
     recent: VecDeque<Arc<Claim>>,
     /// Released in the renewal interval before that.
-    former: VecDeque<Arc<Claim>>,
+    previous: VecDeque<Arc<Claim>>,
 }
 
 /// Claims to remove after each renewal, each with the time until which a delayed `enter` request
 /// can recreate it. After that time, one confirmed removal is enough.
 #[derive(Debug, Default)]
-struct Abandoned {
+struct AbandonedClaims {
     claims: Mutex<Vec<(Arc<Claim>, Duration)>>,
-    leaving: tokio::sync::Mutex<()>,
+    removing: tokio::sync::Mutex<()>,
 }
 
 /// The assumed maximum time that a network or server delays a request.
-pub(crate) const ARRIVAL_MAX: Duration = Duration::from_secs(900);
+pub(crate) const REQUEST_DELAY_MAX: Duration = Duration::from_secs(900);
 
-impl Abandoned {
+impl AbandonedClaims {
     fn lock(&self) -> MutexGuard<'_, Vec<(Arc<Claim>, Duration)>> {
         self.claims.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Removes all abandoned claims from the engine, and forgets those that cannot reappear.
-    async fn give_up(self: Arc<Self>, engine: Arc<dyn Engine>) {
+    async fn remove_all(self: Arc<Self>, engine: Arc<dyn Engine>) {
         // Run one pass at a time, so that passes do not pile up on a slow server.
-        let Ok(_leaving) = self.leaving.try_lock() else { return };
+        let Ok(_removing) = self.removing.try_lock() else { return };
         let claims = self.lock().clone();
         for (claim, _) in claims {
             match engine.leave(&claim).await {

@@ -32,29 +32,30 @@ impl WaitQueues for Redis {
     }
 
     async fn enter(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
-        let who = (claim.id.to_string(), word(&claim.line), role(claim), permits(claim));
+        let who = (claim.id.to_string(), resource_key(&claim.line), role(claim), permits(claim));
         let how = (&*claim.lease.id, u8::from(claim.waits), &*claim.payload);
         match &self.server.run::<Vec<u64>>("enter", (who, how)).await?[..] {
             [0] => Err(Error::new(ErrorKind::Lost, "the lease has expired")),
-            numbers => standing(numbers),
+            numbers => parse_position(numbers),
         }
     }
 
     async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
-        let who = (claim.id.to_string(), word(&claim.line), role(claim), permits(claim));
-        standing(&self.server.run::<Vec<u64>>("look", who).await?)
+        let who = (claim.id.to_string(), resource_key(&claim.line), role(claim), permits(claim));
+        parse_position(&self.server.run::<Vec<u64>>("look", who).await?)
     }
 
-    async fn gone(&self, line: &Resource, places: &[Token]) -> Result<(), Error> {
-        if places.is_empty() {
+    async fn gone(&self, resource: &Resource, members: &[Token]) -> Result<(), Error> {
+        if members.is_empty() {
             return Ok(());
         }
-        let listener = self.server.listen(places.iter().map(|token| format!("gone:{token}")), "");
-        let tokens: Vec<u64> = places.iter().map(|token| token.number()).collect();
+        let listener = self.server.listen(members.iter().map(|token| format!("gone:{token}")), "");
+        let tokens: Vec<u64> = members.iter().map(|token| token.number()).collect();
         loop {
             self.server.subscribe(&listener).await?;
-            let stay_us: u64 = self.server.run("stay", (word(line), &tokens)).await?;
-            if stay_us == 0 || self.wait(&listener, Some(stay_us)).await {
+            let remaining_us: u64 =
+                self.server.run("stay", (resource_key(resource), &tokens)).await?;
+            if remaining_us == 0 || self.wait(&listener, Some(remaining_us)).await {
                 return Ok(());
             }
         }
@@ -68,45 +69,46 @@ impl WaitQueues for Redis {
         self.server.run("say", (claim.id.to_string(), payload)).await
     }
 
-    async fn places(&self, line: &Resource) -> Result<Vec<Member>, Error> {
-        Ok(self.look_at(line).await?.0)
+    async fn places(&self, resource: &Resource) -> Result<Vec<Member>, Error> {
+        Ok(self.read_members(resource).await?.0)
     }
 
-    async fn changed(&self, line: &Resource, known: &[Member]) -> Result<(), Error> {
-        let listener = self.server.listen([format!("line:{}", word(line))], "");
+    async fn changed(&self, resource: &Resource, known: &[Member]) -> Result<(), Error> {
+        let listener = self.server.listen([format!("line:{}", resource_key(resource))], "");
         loop {
             self.server.subscribe(&listener).await?;
-            let (places, stay_us) = self.look_at(line).await?;
-            if !Member::are_as_known(&places, known) || self.wait(&listener, stay_us).await {
+            let (members, remaining_us) = self.read_members(resource).await?;
+            if !Member::are_as_known(&members, known) || self.wait(&listener, remaining_us).await {
                 return Ok(());
             }
         }
     }
 
     async fn lines(&self) -> Result<Vec<Resource>, Error> {
-        let words: Vec<String> = self.server.run("lines", None::<&str>).await?;
+        let keys: Vec<String> = self.server.run("lines", None::<&str>).await?;
         // Skip resource kinds that only a later version knows.
-        let mut lines: Vec<Resource> = words.iter().filter_map(|word| read(word).ok()).collect();
-        lines.sort();
-        Ok(lines)
+        let mut resources: Vec<Resource> =
+            keys.iter().filter_map(|resource_key| parse_resource_key(resource_key).ok()).collect();
+        resources.sort();
+        Ok(resources)
     }
 }
 
 impl Redis {
     /// Returns a resource's members, and the microseconds until the first of their leases expires.
-    async fn look_at(&self, line: &Resource) -> Result<(Vec<Member>, Option<u64>), Error> {
+    async fn read_members(&self, resource: &Resource) -> Result<(Vec<Member>, Option<u64>), Error> {
         let found: Vec<(u64, String, Vec<u8>, i64, i64)> =
-            self.server.run("places", word(line)).await?;
-        let stay_us = found.iter().filter_map(|place| u64::try_from(place.4).ok()).min();
-        let place = |(token, role, payload, age_us, _): (u64, String, Vec<u8>, i64, i64)| {
+            self.server.run("places", resource_key(resource)).await?;
+        let remaining_us = found.iter().filter_map(|member| u64::try_from(member.4).ok()).min();
+        let member = |(token, role, payload, age_us, _): (u64, String, Vec<u8>, i64, i64)| {
             Ok(Member {
-                token: token_of(token)?,
+                token: parse_token(token)?,
                 is_shared: role == READER,
                 payload,
                 age: Some(Duration::from_micros(age_us.try_into().unwrap_or_default())),
             })
         };
-        Ok((found.into_iter().map(place).collect::<Result<_, Error>>()?, stay_us))
+        Ok((found.into_iter().map(member).collect::<Result<_, Error>>()?, remaining_us))
     }
 }
 
@@ -116,12 +118,12 @@ pub(super) fn microseconds(length: Duration) -> u64 {
 }
 
 /// Returns `KIND:NAME`, the form of a resource in keys and channels.
-fn word(line: &Resource) -> String {
-    format!("{}:{}", line.kind(), line.name())
+fn resource_key(resource: &Resource) -> String {
+    format!("{}:{}", resource.kind(), resource.name())
 }
 
-fn read(word: &str) -> Result<Resource, Error> {
-    let (kind, name) = word.split_once(':').unwrap_or_default();
+fn parse_resource_key(resource_key: &str) -> Result<Resource, Error> {
+    let (kind, name) = resource_key.split_once(':').unwrap_or_default();
     Resource::new(kind.parse()?, name)
 }
 
@@ -142,13 +144,13 @@ fn permits(claim: &Claim) -> u32 {
 }
 
 /// Parses the script's result: the claim's token, then the tokens of its blockers.
-fn standing(numbers: &[u64]) -> Result<Option<QueuePosition>, Error> {
+fn parse_position(numbers: &[u64]) -> Result<Option<QueuePosition>, Error> {
     let [token, ahead @ ..] = numbers else { return Ok(None) };
-    let ahead = ahead.iter().map(|token| token_of(*token)).collect::<Result<_, Error>>()?;
-    Ok(Some(QueuePosition { token: token_of(*token)?, ahead }))
+    let ahead = ahead.iter().map(|token| parse_token(*token)).collect::<Result<_, Error>>()?;
+    Ok(Some(QueuePosition { token: parse_token(*token)?, ahead }))
 }
 
-fn token_of(number: u64) -> Result<Token, Error> {
+fn parse_token(number: u64) -> Result<Token, Error> {
     let wrong =
         || Error::new(ErrorKind::Server, format!("the server returned the invalid token {number}"));
     Token::new(number).ok_or_else(wrong)

@@ -13,17 +13,17 @@ pub(crate) struct Backoff {
     first: Duration,
     next: Duration,
     longest: Duration,
-    before: Option<u32>,
+    ahead: Option<u32>,
 }
 
 impl Backoff {
     /// Creates a backoff with an initial and a maximum interval.
     pub(crate) const fn new(first: Duration, longest: Duration) -> Self {
-        Self { first, next: first, longest, before: None }
+        Self { first, next: first, longest, ahead: None }
     }
 
     /// Returns the next interval and increases the following one.
-    pub(crate) fn length(&mut self) -> Duration {
+    pub(crate) fn next_interval(&mut self) -> Duration {
         let length = self.next.mul_f64(rand::random_range(0.5..1.0));
         self.next = self.next.mul_f64(1.3).min(self.longest);
         length
@@ -32,11 +32,11 @@ impl Backoff {
 
 impl ChangeWaiter for Backoff {
     async fn next(&mut self, at_most: Duration) {
-        tokio::time::sleep(self.length().min(at_most)).await;
+        tokio::time::sleep(self.next_interval().min(at_most)).await;
     }
 
-    fn has_before_it(&mut self, count: u32) {
-        if self.before.replace(count) != Some(count) {
+    fn set_members_ahead(&mut self, count: u32) {
+        if self.ahead.replace(count) != Some(count) {
             self.next = self.first.saturating_mul(count).min(self.longest);
         }
     }
@@ -47,22 +47,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_grows_up_to_the_longest() {
+    fn the_interval_grows_up_to_the_maximum() {
         let (first, longest) = (Duration::from_millis(1), Duration::from_millis(50));
-        let mut pause = Backoff::new(first, longest);
-        let lengths: Vec<Duration> = (0..40).map(|_| pause.length()).collect();
+        let mut backoff = Backoff::new(first, longest);
+        let lengths: Vec<Duration> = (0..40).map(|_| backoff.next_interval()).collect();
         assert!(lengths[0] <= first, "{lengths:?}");
         assert!(lengths.iter().all(|length| *length <= longest), "{lengths:?}");
         assert!(lengths[20..].iter().all(|length| *length >= longest / 2), "{lengths:?}");
     }
 
     #[test]
-    fn it_is_short_for_whoever_is_next_in_a_line_that_moves() {
+    fn the_interval_shrinks_as_the_queue_advances() {
         let (first, longest) = (Duration::from_millis(1), Duration::from_millis(50));
-        let mut pause = Backoff::new(first, longest);
+        let mut backoff = Backoff::new(first, longest);
         let mut after = |count| {
-            pause.has_before_it(count);
-            pause.length()
+            backoff.set_members_ahead(count);
+            backoff.next_interval()
         };
         assert!(after(1000) >= longest / 2);
         assert!(after(10) <= 10 * first);

@@ -145,18 +145,18 @@ impl fmt::Display for Resource {
 
 /// Validates the name of a resource or key. `what` names it in the error.
 pub(crate) fn check_name(what: &str, name: &str) -> Result<(), Error> {
-    let wrong = |why: String| {
+    let input_error = |why: String| {
         let hint = "use 1 to 512 bytes of UTF-8 without control characters";
         Err(Error::new(ErrorKind::Input, format!("the {what} name {why}")).with_hint(hint))
     };
     if name.is_empty() {
-        return wrong("is empty".to_owned());
+        return input_error("is empty".to_owned());
     }
     if name.len() > Resource::NAME_BYTES_MAX {
-        return wrong(format!("is too long: {} bytes", name.len()));
+        return input_error(format!("is too long: {} bytes", name.len()));
     }
     if let Some(found) = name.chars().find(|character| character.is_control()) {
-        return wrong(format!("contains the control character {found:?}"));
+        return input_error(format!("contains the control character {found:?}"));
     }
     Ok(())
 }
@@ -188,7 +188,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_is_refused_only_for_what_an_engine_cannot_keep() {
+    fn only_names_that_an_engine_cannot_store_are_rejected() {
         let longest = "n".repeat(Resource::NAME_BYTES_MAX);
         for good in ["a", " ", "a/b c", "Ünï-çødé 报告 🦀", "%2F..", &longest] {
             assert!(Resource::new(Kind::Lock, good).is_ok(), "{good:?}");
@@ -207,7 +207,7 @@ mod tests {
     }
 
     #[test]
-    fn every_kind_is_read_back_from_its_word() {
+    fn every_kind_parses_from_its_name() {
         for kind in Kind::ALL {
             assert_eq!(kind.word().parse::<Kind>().expect("a valid kind"), kind);
         }

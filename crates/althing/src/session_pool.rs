@@ -8,7 +8,7 @@ use tokio::runtime::{self, Handle};
 use tokio::task::yield_now;
 
 use crate::engine::{Claim, Engine};
-use crate::session::{Length, Session};
+use crate::session::{LeaseSettings, Session};
 use crate::{Error, ErrorKind};
 
 /// The sessions of one client: one per lease configuration and runtime, plus retired ones.
@@ -16,35 +16,35 @@ use crate::{Error, ErrorKind};
 /// Runtimes do not share sessions, so a stalled or stopped runtime cannot make another one lose its
 /// locks.
 #[derive(Debug)]
-pub(crate) struct Sessions {
+pub(crate) struct SessionPool {
     engine: Arc<dyn Engine>,
-    open: Mutex<Open>,
+    state: Mutex<PoolState>,
 }
 
 #[derive(Debug, Default)]
-struct Open {
-    current: Vec<(Home, Opening)>,
+struct PoolState {
+    current: Vec<(SessionKey, SessionFuture)>,
     /// Sessions that take no new claims. Each ends with its last claim.
-    former: Vec<Weak<Session>>,
+    retired: Vec<Weak<Session>>,
     /// Whether the client is closed, so that no new session may open.
     is_closed: bool,
 }
 
 /// The lease configuration and the runtime that identify a session.
-type Home = (Length, runtime::Id);
+type SessionKey = (LeaseSettings, runtime::Id);
 
 /// The shared result of opening a session, which all requests for that session await.
-type Opening = Shared<BoxFuture<'static, Result<Arc<Session>, Error>>>;
+type SessionFuture = Shared<BoxFuture<'static, Result<Arc<Session>, Error>>>;
 
 /// Maximum wait for the engine to confirm the revocations when the client closes.
-const CLOSING_MAX: Duration = Duration::from_secs(5);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(5);
 
-impl Sessions {
+impl SessionPool {
     /// Maximum number of sessions kept open per runtime. Opening one more retires all of them.
-    const IDLE_MAX: usize = 16;
+    const SESSIONS_PER_RUNTIME_MAX: usize = 16;
 
     pub(crate) fn new(engine: Arc<dyn Engine>) -> Self {
-        Self { engine, open: Mutex::default() }
+        Self { engine, state: Mutex::default() }
     }
 
     pub(crate) fn engine(&self) -> &Arc<dyn Engine> {
@@ -52,47 +52,48 @@ impl Sessions {
     }
 
     /// Returns the current runtime's session for these lease settings, opening it if necessary.
-    pub(crate) async fn of(&self, length: Length) -> Result<Arc<Session>, Error> {
-        let home = (length, Handle::current().id());
-        let opened = self.with(|open| {
-            let opened = open.at(&home)?.peek()?.as_ref().ok()?;
+    pub(crate) async fn get_or_open(&self, settings: LeaseSettings) -> Result<Arc<Session>, Error> {
+        let key = (settings, Handle::current().id());
+        let opened = self.with_state(|state| {
+            let opened = state.get(&key)?.peek()?.as_ref().ok()?;
             is_usable(opened).then(|| opened.clone())
         });
         match opened {
             Some(session) => {
                 // A caller that never yields between locks would starve the renewal task.
-                if session.is_due() {
+                if session.is_renewal_due() {
                     yield_now().await;
                 }
                 Ok(session)
             }
             // Boxing keeps the future of the common path small.
-            None => self.open(home).boxed().await,
+            None => self.open(key).boxed().await,
         }
     }
 
-    async fn open(&self, home: Home) -> Result<Arc<Session>, Error> {
-        let (length, here) = home;
-        let opening = self.with(|open| {
-            if open.is_closed {
+    async fn open(&self, key: SessionKey) -> Result<Arc<Session>, Error> {
+        let (settings, here) = key;
+        let opening = self.with_state(|state| {
+            if state.is_closed {
                 let message = "the connection to the engine was closed";
                 return Err(Error::new(ErrorKind::Aborted, message));
             }
-            let may_be_used = |opening: &&Opening| match outcome(opening) {
+            let may_be_used = |opening: &&SessionFuture| match outcome(opening) {
                 None => true,
                 Some(Ok(session)) => is_usable(&session),
                 Some(Err(_)) => false,
             };
-            if let Some(opening) = open.at(&home).filter(may_be_used) {
+            if let Some(opening) = state.get(&key).filter(may_be_used) {
                 return Ok(opening.clone());
             }
-            let is_crowded = open.current.iter().filter(|((_, there), _)| *there == here).count()
-                >= Self::IDLE_MAX;
-            open.set_aside(|(other, there), session| {
-                session.is_left_alone() || *there == here && (is_crowded || *other == length)
+            let is_full = state.current.iter().filter(|((_, runtime), _)| *runtime == here).count()
+                >= Self::SESSIONS_PER_RUNTIME_MAX;
+            state.retire_if(|(other, runtime), session| {
+                session.has_stopped_renewing()
+                    || *runtime == here && (is_full || *other == settings)
             });
-            let opening = begin(self.engine.clone(), length);
-            open.current.push((home, opening.clone()));
+            let opening = spawn_open(self.engine.clone(), settings);
+            state.current.push((key, opening.clone()));
             Ok(opening)
         });
         opening?.await
@@ -100,7 +101,7 @@ impl Sessions {
 
     /// Stops giving `session` to new claims, so that it ends with its current ones.
     pub(crate) fn retire(&self, session: &Arc<Session>) {
-        self.with(|open| open.set_aside(|_, other| Arc::ptr_eq(other, session)));
+        self.with_state(|state| state.retire_if(|_, other| Arc::ptr_eq(other, session)));
     }
 
     /// Abandons a claim that may still be in a queue. It is removed after each renewal, and at the
@@ -112,61 +113,62 @@ impl Sessions {
 
     /// Ends all sessions, even if guards still use them.
     pub(crate) async fn end(&self) {
-        let closed = || Open { is_closed: true, ..Open::default() };
-        let Open { current, former, .. } = self.with(|open| std::mem::replace(open, closed()));
+        let closed = || PoolState { is_closed: true, ..PoolState::default() };
+        let PoolState { current, retired, .. } =
+            self.with_state(|state| std::mem::replace(state, closed()));
         let current = join_all(current.into_iter().map(|(_, opening)| opening))
             .await
             .into_iter()
             .filter_map(Result::ok);
         let all: Vec<Arc<Session>> =
-            current.chain(former.iter().filter_map(Weak::upgrade)).collect();
+            current.chain(retired.iter().filter_map(Weak::upgrade)).collect();
         let ended = join_all(all.iter().map(|session| session.end()));
         // Leases that are not revoked in time expire.
-        let _ = tokio::time::timeout(CLOSING_MAX, ended).await;
+        let _ = tokio::time::timeout(CLOSE_TIMEOUT, ended).await;
     }
 
-    fn with<T>(&self, change: impl FnOnce(&mut Open) -> T) -> T {
-        change(&mut self.open.lock().unwrap_or_else(PoisonError::into_inner))
+    fn with_state<T>(&self, change: impl FnOnce(&mut PoolState) -> T) -> T {
+        change(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
 }
 
-impl Open {
-    fn at(&self, home: &Home) -> Option<&Opening> {
-        self.current.iter().find(|(it, _)| it == home).map(|(_, opening)| opening)
+impl PoolState {
+    fn get(&self, key: &SessionKey) -> Option<&SessionFuture> {
+        self.current.iter().find(|(it, _)| it == key).map(|(_, opening)| opening)
     }
 
     /// Retires the open sessions that match the predicate and drops those that failed to open.
     /// Sessions that are still opening stay.
-    fn set_aside(&mut self, goes: impl Fn(&Home, &Arc<Session>) -> bool) {
-        let Self { current, former, .. } = self;
-        former.retain(|session| session.strong_count() > 0);
-        current.retain(|(home, opening)| match outcome(opening) {
+    fn retire_if(&mut self, should_retire: impl Fn(&SessionKey, &Arc<Session>) -> bool) {
+        let Self { current, retired, .. } = self;
+        retired.retain(|session| session.strong_count() > 0);
+        current.retain(|(key, opening)| match outcome(opening) {
             None => true,
             Some(Err(_)) => false,
             Some(Ok(session)) => {
-                let goes = goes(home, &session);
-                if goes {
-                    former.push(Arc::downgrade(&session));
+                let should_retire = should_retire(key, &session);
+                if should_retire {
+                    retired.push(Arc::downgrade(&session));
                 }
-                !goes
+                !should_retire
             }
         });
     }
 }
 
 fn is_usable(session: &Session) -> bool {
-    session.loss().is_none() && !session.is_left_alone()
+    session.loss().is_none() && !session.has_stopped_renewing()
 }
 
 /// Returns the result of opening, if it is ready. Polls the future, because its original caller may
 /// have been cancelled.
-fn outcome(opening: &Opening) -> Option<Result<Arc<Session>, Error>> {
+fn outcome(opening: &SessionFuture) -> Option<Result<Arc<Session>, Error>> {
     opening.clone().now_or_never()
 }
 
 /// Opens a session in a separate task, so that it proceeds even if all callers are cancelled.
-fn begin(engine: Arc<dyn Engine>, length: Length) -> Opening {
-    let task = tokio::spawn(Session::open(engine, length));
+fn spawn_open(engine: Arc<dyn Engine>, settings: LeaseSettings) -> SessionFuture {
+    let task = tokio::spawn(Session::open(engine, settings));
     let stopped = |_| Err(Error::new(ErrorKind::Unreachable, "the async runtime is shutting down"));
     async move { task.await.unwrap_or_else(stopped) }.boxed().shared()
 }
@@ -180,18 +182,18 @@ mod tests {
 
     /// The memory engine never blocks, so only the explicit yield lets other tasks run.
     #[tokio::test]
-    async fn whoever_works_without_waiting_lets_the_lease_be_renewed() {
+    async fn getting_a_session_yields_to_a_due_renewal() {
         let althing = Althing::connect("mem:works").await.expect("the memory engine opens");
-        let sessions = Sessions::new(althing.engine().clone());
-        let length = Length { lease: Duration::from_secs(1), delay: Duration::ZERO };
-        let session = sessions.of(length).await.expect("a lease");
-        while !session.is_due() {
-            std::thread::sleep(length.lease / 100);
+        let sessions = SessionPool::new(althing.engine().clone());
+        let settings = LeaseSettings { lease: Duration::from_secs(1), delay: Duration::ZERO };
+        let session = sessions.get_or_open(settings).await.expect("a lease");
+        while !session.is_renewal_due() {
+            std::thread::sleep(settings.lease / 100);
         }
-        let had_time = Arc::new(AtomicBool::new(false));
-        let notes = had_time.clone();
-        tokio::spawn(async move { notes.store(true, Ordering::Relaxed) });
-        sessions.of(length).await.expect("a session");
-        assert!(had_time.load(Ordering::Relaxed));
+        let has_run = Arc::new(AtomicBool::new(false));
+        let flag = has_run.clone();
+        tokio::spawn(async move { flag.store(true, Ordering::Relaxed) });
+        sessions.get_or_open(settings).await.expect("a session");
+        assert!(has_run.load(Ordering::Relaxed));
     }
 }
