@@ -3,7 +3,7 @@
 use crate::changes::Change;
 use crate::history::Superseded;
 use crate::keyspace::{CHANGE_SIZE, Keyspace, key_size, version_size};
-use crate::planted::{Bug, has};
+use crate::planted::{Bug, planted};
 use crate::{Rejection, Reply};
 
 /// Number of changes that a compaction sweeps immediately. A small compaction finishes before its
@@ -65,7 +65,9 @@ impl Keyspace {
         let at = (change.revision, change.sub);
         self.sweep_versions(change, Superseded::ByOrDelete(at));
         let Some(history) = self.state.keys.get(&change.key) else { return };
-        if history.is_dead(at) || has(Bug::SweepsTheLiving) {
+        let is_dead = history.is_dead(at);
+        let is_dead = is_dead || planted(Bug::SweepsTheLiving);
+        if is_dead {
             self.size -= key_size(&change.key) + version_size(history.latest());
             self.state.keys.remove(&change.key);
         }

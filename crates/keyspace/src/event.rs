@@ -3,7 +3,7 @@
 use crate::changes::Change;
 use crate::history::{History, Version};
 use crate::keyspace::Keyspace;
-use crate::planted::{Bug, has};
+use crate::planted::{Bug, planted};
 use crate::range::{bounds, key_value};
 use crate::{Key, KeyValue, Rejection, Value};
 
@@ -75,10 +75,13 @@ impl Keyspace {
         &self,
         revision: i64,
     ) -> Result<impl Iterator<Item = EventRef<'_>>, Rejection> {
-        if revision < self.state.compacted && !has(Bug::WatchesMissCompaction) {
+        let is_compacted = revision < self.state.compacted;
+        let is_compacted = is_compacted && !planted(Bug::WatchesMissCompaction);
+        if is_compacted {
             return Err(Rejection::Compacted);
         }
-        let changes = self.changes.since(revision + i64::from(has(Bug::WatchesSkip)));
+        let revision = if planted(Bug::WatchesSkip) { revision + 1 } else { revision };
+        let changes = self.changes.since(revision);
         Ok(changes.map(|change| EventRef { keyspace: self, change }))
     }
 }

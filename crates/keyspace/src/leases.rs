@@ -4,7 +4,7 @@ use imbl::OrdSet;
 
 use crate::keyspace::Keyspace;
 use crate::lease::{LEASE_SIZE, Lease, TIED_SIZE};
-use crate::planted::{Bug, has};
+use crate::planted::{Bug, planted};
 use crate::txn::Transaction;
 use crate::{Key, Rejection, Reply};
 
@@ -72,9 +72,10 @@ impl Keyspace {
         });
         let keys = lease.into_keys();
         self.size -= TIED_SIZE * keys.len() as u64;
-        if !has(Bug::KeepsLeasedKeys) {
-            Transaction::delete_all(self, keys);
+        if planted(Bug::KeepsLeasedKeys) {
+            return true;
         }
+        Transaction::delete_all(self, keys);
         true
     }
 

@@ -9,7 +9,7 @@ use althing_core::Time;
 
 use self::idle::IdleTimes;
 use crate::lease::LEASES_MAX;
-use crate::planted::{Bug, has};
+use crate::planted::{Bug, planted};
 use crate::{Command, Lease, Reply};
 
 /// Tracks lease deadlines on the leader.
@@ -157,8 +157,9 @@ impl LeaseTimers {
         let clock = self.leases.get_mut(&id).filter(|clock| !clock.is_ending)?;
         self.due.remove(&(clock.next(), id));
         clock.deadline = now + seconds(clock.ttl);
-        let knows_less = clock.noting > 0 || clock.noted < clock.ttl || clock.inherited.is_some();
-        let needs_checkpoint = knows_less && !has(Bug::SkipsNotes);
+        let needs_checkpoint =
+            clock.noting > 0 || clock.noted < clock.ttl || clock.inherited.is_some();
+        let needs_checkpoint = needs_checkpoint && !planted(Bug::SkipsNotes);
         self.due.insert((clock.next(), id));
         Some(LeaseTtl { ttl: clock.ttl, remaining: clock.ttl, needs_checkpoint })
     }
@@ -218,8 +219,9 @@ impl LeaseTimers {
 
     fn start(&mut self, now: Time, id: i64, ttl: i64, inherited: Option<i64>) {
         let remaining = inherited.unwrap_or(ttl);
-        let share = if has(Bug::ExpiresEarly) { 2 } else { 1 };
-        let deadline = now + seconds(remaining) / share;
+        let duration = seconds(remaining);
+        let duration = if planted(Bug::ExpiresEarly) { duration / 2 } else { duration };
+        let deadline = now + duration;
         let (noted, noting, is_ending) = (remaining, 0, false);
         let clock = Clock { ttl, deadline, noted, noting, is_ending, inherited };
         self.leases.insert(id, clock);

@@ -46,12 +46,12 @@ pub fn plant(bug: Option<Bug>) {
 
 /// Returns whether this bug is planted on the current thread.
 #[cfg(feature = "planted-bugs")]
-pub(crate) fn has(bug: Bug) -> bool {
+pub(crate) fn planted(bug: Bug) -> bool {
     PLANTED.get() == Some(bug)
 }
 
 /// Returns `false`, because this build cannot plant bugs.
 #[cfg(not(feature = "planted-bugs"))]
-pub(crate) const fn has(_bug: Bug) -> bool {
+pub(crate) const fn planted(_bug: Bug) -> bool {
     false
 }

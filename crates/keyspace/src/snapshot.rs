@@ -13,7 +13,7 @@ use crate::digest::Digest;
 use crate::history::{History, Version};
 use crate::keyspace::{Members, member_digest, version_digest};
 use crate::lease::Leases;
-use crate::planted::{Bug, has};
+use crate::planted::{Bug, planted};
 use crate::{Alarm, AuthState, Key, Rejection};
 
 /// Maximum size in bytes of a block that [`Snapshot::write`] passes to its sink.
@@ -215,8 +215,11 @@ impl Snapshot {
 fn encode_version(version: &Version, writer: &mut Writer<'_>) {
     writer.i64(version.mod_revision);
     writer.u32(version.sub);
-    let forgets = has(Bug::SnapshotsForgetCreation) && !version.is_tombstone();
-    writer.i64(if forgets { version.mod_revision } else { version.create_revision });
+    let mut create_revision = version.create_revision;
+    if planted(Bug::SnapshotsForgetCreation) && !version.is_tombstone() {
+        create_revision = version.mod_revision;
+    }
+    writer.i64(create_revision);
     writer.i64(version.version);
     writer.i64(version.lease);
     writer.bool(version.value.is_some());

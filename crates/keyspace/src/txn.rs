@@ -4,7 +4,7 @@ use std::cmp::Ordering;
 
 use crate::history::Version;
 use crate::keyspace::Keyspace;
-use crate::planted::{Bug, has};
+use crate::planted::{Bug, planted};
 use crate::range::{bounds, key_value};
 use crate::{
     Compare, CompareResult, CompareTarget, DeleteRange, DeleteRangeReply, Key, KeyValue, Operation,
@@ -107,15 +107,15 @@ impl Snapshot {
     }
 
     fn branch<'a>(&self, txn: &'a Txn) -> (bool, &'a [Operation]) {
-        let holds = |compare| self.holds(compare) || has(Bug::ComparesNothing);
-        let succeeded = txn.compare.iter().all(holds);
+        let succeeded = txn.compare.iter().all(|compare| self.holds(compare));
+        let succeeded = succeeded || planted(Bug::ComparesNothing);
         (succeeded, if succeeded { &txn.success } else { &txn.failure })
     }
 
     fn holds(&self, compare: &Compare) -> bool {
         if compare.range_end.is_empty() {
             let found = self.latest(&compare.key);
-            if found.is_none() && has(Bug::MissesAbsence) {
+            if planted(Bug::MissesAbsence) && found.is_none() {
                 return false;
             }
             return compare.holds(found.map(|(_, version)| version));
@@ -316,9 +316,10 @@ impl<'a> Transaction<'a> {
         for (key, previous) in self.existing(delete) {
             reply.deleted += 1;
             reply.previous.extend(previous);
-            if !has(Bug::DeletesNothing) {
-                self.write(key, None, 0);
+            if planted(Bug::DeletesNothing) {
+                continue;
             }
+            self.write(key, None, 0);
         }
         reply.revision = self.current();
         reply
@@ -358,7 +359,7 @@ impl<'a> Transaction<'a> {
     }
 
     fn commit(self) {
-        if has(Bug::FreezesRevision) {
+        if planted(Bug::FreezesRevision) {
             return;
         }
         self.keyspace.state.revision = self.current();

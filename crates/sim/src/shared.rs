@@ -196,7 +196,7 @@ impl Shared {
     }
 
     /// Returns whether this bug is planted.
-    pub(crate) fn has(&self, bug: ServerBug) -> bool {
+    pub(crate) fn planted(&self, bug: ServerBug) -> bool {
         cfg!(feature = "planted-bugs") && self.bug == Some(Bug::Server(bug))
     }
 

@@ -113,7 +113,10 @@ fn lease_promise(
     if !keeps_leases && earlier > Duration::ZERO {
         shared.mark(Mark::LoyaltyOutgrown);
     }
-    Ok(if shared.has(ServerBug::ForgetsLoyalty) { Duration::ZERO } else { earlier })
+    if shared.planted(ServerBug::ForgetsLoyalty) {
+        return Ok(Duration::ZERO);
+    }
+    Ok(earlier)
 }
 
 fn mark_start(shared: &mut Shared, opened: &Opened<SimDisk>) {

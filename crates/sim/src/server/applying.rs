@@ -123,8 +123,8 @@ impl<R: Replica> Server<R> {
     }
 
     pub(super) fn answer_reads(&mut self, shared: &mut Shared) {
-        let early = shared.has(ServerBug::ReadsEarly);
-        let applied = if early { Index(u64::MAX) } else { self.applied.index };
+        let applied = self.applied.index;
+        let applied = if shared.planted(ServerBug::ReadsEarly) { Index(u64::MAX) } else { applied };
         if !self.ready.is_empty() && self.is_witness() {
             let refused = self.ready.drain(..).map(|(_, request, _)| (request, Reply::Refused));
             shared.replies.extend(refused);
@@ -148,7 +148,7 @@ impl<R: Replica> Server<R> {
     pub(super) fn install(&mut self, shared: &mut Shared, id: LogId) -> Result<(), Death> {
         self.lessor = LeaseTimers::default();
         match restore(&self.snapshots, id) {
-            Ok(_) if shared.has(ServerBug::InstallsNothing) => {}
+            Ok(_) if shared.planted(ServerBug::InstallsNothing) => {}
             Ok((keyspace, _)) => self.keyspace = keyspace,
             Err(_) if shared.is_damaged[self.node] => return Err(Death::Damaged),
             Err(why) => {
@@ -172,8 +172,8 @@ impl<R: Replica> Server<R> {
     /// may contain them.
     fn cannot_tell(&mut self, shared: &mut Shared) {
         let unknown = std::mem::take(&mut self.proposals);
-        let refuses = shared.has(ServerBug::RefusesUnknown);
-        let reply = if refuses { Reply::Refused } else { Reply::Gone };
+        let reply = Reply::Gone;
+        let reply = if shared.planted(ServerBug::RefusesUnknown) { Reply::Refused } else { reply };
         shared.replies.extend(unknown.into_values().map(|(request, _)| (request, reply)));
     }
 }

@@ -70,7 +70,7 @@ impl<R: Replica> Server<R> {
                 let remaining = vec![(lease, ttl)];
                 self.propose(shared, request, number, &Command::LeaseCheckpoint { remaining });
             }
-            Some(LeaseTtl { .. }) if shared.has(ServerBug::RenewsUnconfirmed) => {
+            Some(LeaseTtl { .. }) if shared.planted(ServerBug::RenewsUnconfirmed) => {
                 shared.replies.push((request, Reply::DoneUnobserved));
             }
             Some(LeaseTtl { .. }) => {

@@ -24,7 +24,7 @@ impl<R: Replica> Server<R> {
         if shared.checker.issued(self.id, op, &records) {
             shared.mark(Mark::ConflictTruncated);
         }
-        if shared.has(ServerBug::SendsEarly) {
+        if shared.planted(ServerBug::SendsEarly) {
             self.outbox.persisted(op);
         }
         self.log_queue.push((op, records));
@@ -50,7 +50,7 @@ impl<R: Replica> Server<R> {
             self.wal.purge_before(begin).map_err(death_by_log)?;
         }
         self.writing = Some(Writing { last, begins, promises });
-        if shared.has(ServerBug::PersistsEarly) {
+        if shared.planted(ServerBug::PersistsEarly) {
             self.replica.persisted(self.clock.show(shared.now), last);
         }
         let (node, life) = (self.node, self.life);

@@ -277,8 +277,10 @@ impl<R: Replica> Server<R> {
     /// Returns a new proposal or read ID. IDs increase and are unique across restarts.
     fn number(&mut self, shared: &Shared) -> u64 {
         self.numbers += 1;
-        let life = if shared.has(ServerBug::ReusesNumbers) { 0 } else { self.life };
-        life << 32 | self.numbers
+        if shared.planted(ServerBug::ReusesNumbers) {
+            return self.numbers;
+        }
+        self.life << 32 | self.numbers
     }
 
     fn propose(&mut self, shared: &mut Shared, request: usize, number: u64, command: &Command) {
@@ -455,7 +457,7 @@ impl<R: Replica> Server<R> {
     fn leader_known(&mut self, shared: &mut Shared, epoch: Ballot, leader: Option<NodeId>) {
         // The lease timers start again only after the new leader applies its first entry.
         self.lessor.end();
-        if shared.has(ServerBug::TimesEarly) && leader == Some(self.id) {
+        if shared.planted(ServerBug::TimesEarly) && leader == Some(self.id) {
             self.lease_clock_begins(shared);
         }
         let led = std::mem::replace(&mut self.leader, leader) == Some(self.id);

@@ -59,11 +59,13 @@ impl<P: Protocol> World<P> {
 
     /// Sends each running node's durable, committed log position to all peers that it can reach.
     fn tell_holdings(&mut self) {
-        let tells_all = self.shared.has(ServerBug::TellsUndurable);
         let held: Vec<Option<Index>> = (self.nodes.iter())
             .map(|node| {
                 let status = node.server().filter(|_| node.backlog.is_none())?.replica().status();
-                Some(if tells_all { status.last.index } else { status.durable.min(status.commit) })
+                if self.shared.planted(ServerBug::TellsUndurable) {
+                    return Some(status.last.index);
+                }
+                Some(status.durable.min(status.commit))
             })
             .collect();
         for (to, listener) in self.nodes.iter().enumerate() {
@@ -117,7 +119,7 @@ impl<P: Protocol> World<P> {
     /// Returns whether the peers accept a starting node whose log ends at `last`. A rejected node
     /// stays down.
     pub(super) fn is_let_in(&mut self, node: usize, last: Index) -> bool {
-        if self.shared.has(ServerBug::IgnoresHoldings) {
+        if self.shared.planted(ServerBug::IgnoresHoldings) {
             return true;
         }
         let id = self.shared.ids[node];
