@@ -125,6 +125,21 @@ fn one_of<T: Copy>(random: &mut Random, choices: &[T]) -> T {
     choices[random.below(choices.len() as u64) as usize]
 }
 
+/// Picks a choice with a probability proportional to its weight. Returns `None`, without drawing,
+/// if all weights are zero.
+pub(crate) fn pick_weighted<T: Copy>(random: &mut Random, choices: &[(T, u32)]) -> Option<T> {
+    let total: u64 = choices.iter().map(|(_, weight)| u64::from(*weight)).sum();
+    if total == 0 {
+        return None;
+    }
+    let draw = random.below(total);
+    let mut cumulative = 0;
+    choices.iter().find_map(|(choice, weight)| {
+        cumulative += u64::from(*weight);
+        (draw < cumulative).then_some(*choice)
+    })
+}
+
 /// Under a steady load, the time between faults is multiplied by this factor.
 const EVEN_PAUSES: u32 = 5;
 

@@ -3,14 +3,13 @@
 
 use std::time::Duration;
 
-use althing_core::{NodeId, Time};
+use althing_core::Time;
 
 use super::{Stage, World};
 use crate::coverage::Mark;
 use crate::disk::{Ending, Trouble};
 use crate::network::{Cut, Weather};
-use crate::profile::Kind;
-use crate::server::Server;
+use crate::profile::{Kind, pick_weighted};
 use crate::shared::Event;
 use crate::{Fault, Protocol};
 
@@ -22,23 +21,11 @@ impl<P: Protocol> World<P> {
         }
         let faults = &self.shared.profile.faults;
         let next = faults.pause_between;
-        let total: u32 = faults.weights.iter().map(|(_, weight)| weight).sum();
-        if total > 0 {
-            let mut draw = self.fate.below(u64::from(total));
-            let kind = faults.weights.iter().find_map(|(kind, weight)| {
-                let weight = u64::from(*weight);
-                if draw < weight {
-                    return Some(*kind);
-                }
-                draw -= weight;
-                None
-            });
-            if let Some(kind) = kind {
-                let victim = self.victim();
-                let what = || format!("{kind:?} at n{}", victim + 1);
-                if self.shared.befalls(kind.fault(), what) {
-                    self.bring(kind, victim);
-                }
+        if let Some(kind) = pick_weighted(&mut self.fate, &faults.weights) {
+            let victim = self.victim();
+            let what = || format!("{kind:?} at n{}", victim + 1);
+            if self.shared.befalls(kind.fault(), what) {
+                self.bring(kind, victim);
             }
         }
         let at = self.shared.now + self.fate.duration(Duration::ZERO, next * 2);
@@ -47,7 +34,7 @@ impl<P: Protocol> World<P> {
 
     fn victim(&mut self) -> usize {
         let at_leader = self.shared.profile.faults.at_leader;
-        let leader = self.nodes.iter().position(|node| node.server().is_some_and(Server::leads));
+        let leader = self.leader();
         match leader {
             Some(leader) if self.fate.chance(at_leader) => leader,
             _ => {
@@ -110,7 +97,7 @@ impl<P: Protocol> World<P> {
     /// Draws the links to cut. Runs that stress lease promises cut only the links between the
     /// victim and the leader.
     fn tangle(&mut self, victim: usize) -> Cut {
-        let leader = self.nodes.iter().position(|node| node.server().is_some_and(Server::leads));
+        let leader = self.leader();
         match leader.filter(|leader| *leader != victim && self.shared.profile.lapses > 0.0) {
             Some(leader) => Cut(vec![(leader, victim), (victim, leader)]),
             None => Cut::any(self.nodes.len(), &mut self.fate),
@@ -172,12 +159,7 @@ impl<P: Protocol> World<P> {
         let minority = (self.nodes.len() as u64 - 1) / 2;
         for _ in 0..=self.fate.below(minority) {
             let node = self.fate.below(self.nodes.len() as u64) as usize;
-            let is_up = |id: NodeId| {
-                let other = self.shared.ids.iter().position(|other| *other == id);
-                other.is_some_and(|other| other != node && !self.is_harmed(other))
-            };
-            let checker = &self.shared.checker;
-            if checker.suffice(is_up) && !checker.waits_for_a_disk(is_up) {
+            if self.can_miss(node) {
                 self.nodes[node].is_left_down = true;
                 self.kill(node, Ending::Power);
             }

@@ -8,7 +8,7 @@ use super::{Stage, State, World};
 use crate::Protocol;
 use crate::coverage::Mark;
 use crate::disk::{Damage, Ending};
-use crate::profile::{Harm, Harms};
+use crate::profile::{Harm, Harms, pick_weighted};
 use crate::shared::Event;
 
 impl<P: Protocol> World<P> {
@@ -19,21 +19,8 @@ impl<P: Protocol> World<P> {
         }
         let pause = self.harmer.duration(Duration::ZERO, harms.pause_between * 2);
         self.shared.queue.push(self.shared.now + pause, Event::Harm);
-        let total: u32 = harms.weights.iter().map(|(_, weight)| weight).sum();
-        if total == 0 {
-            return;
-        }
-        let mut draw = self.harmer.below(u64::from(total));
-        let harm = harms.weights.iter().find_map(|(harm, weight)| {
-            let weight = u64::from(*weight);
-            if draw < weight {
-                return Some(*harm);
-            }
-            draw -= weight;
-            None
-        });
+        let Some(harm) = pick_weighted(&mut self.harmer, &harms.weights) else { return };
         let node = self.harmer.below(self.nodes.len() as u64) as usize;
-        let Some(harm) = harm else { return };
         if harm.is_of_disk() && !harms.is_ruthless && !self.can_miss(node) {
             return;
         }

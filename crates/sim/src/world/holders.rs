@@ -13,7 +13,6 @@ use crate::client::Ask;
 use crate::coverage::Mark;
 use crate::invariants::Invariant;
 use crate::linearizability::{Action, Operation};
-use crate::server::Server;
 use crate::shared::{Event, Reply};
 
 /// Simulated lease holders. They grant leases, attach a key to each, renew them for a while and
@@ -84,7 +83,7 @@ impl<P: Protocol> World<P> {
         if matches!(self.stage, Stage::Settling | Stage::Over) {
             return;
         }
-        let leader = self.nodes.iter().position(|node| node.server().is_some_and(Server::leads));
+        let leader = self.leader();
         let count = self.nodes.len() as u64;
         let Some(holders) = &mut self.holders else { return };
         let pause = holders.random.duration(Duration::ZERO, PAUSE_MAX);

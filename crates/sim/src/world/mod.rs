@@ -253,6 +253,11 @@ impl<P: Protocol> World<P> {
         &mut self.shared
     }
 
+    /// Returns the first running node that believes it is the leader.
+    fn leader(&self) -> Option<usize> {
+        self.nodes.iter().position(|node| node.server().is_some_and(Server::leads))
+    }
+
     fn happen(&mut self, event: Event) {
         if let Some(node) = event.needs()
             && let Some(backlog) = &mut self.nodes[node].backlog

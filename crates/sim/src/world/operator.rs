@@ -6,8 +6,7 @@ use std::time::Duration;
 use althing_core::{Change, Configuration, NodeId, Quorum};
 
 use super::{Stage, World};
-use crate::profile::Errand;
-use crate::server::Server;
+use crate::profile::{Errand, pick_weighted};
 use crate::shared::Event;
 use crate::{Fault, Protocol};
 
@@ -30,28 +29,14 @@ impl<P: Protocol> World<P> {
         }
         let pause = self.operator.duration(Duration::ZERO, changes.pause_between * 2);
         self.shared.queue.push(self.shared.now + pause, Event::Operate);
-        let total: u32 = changes.weights.iter().map(|(_, weight)| weight).sum();
-        if total == 0 {
-            return;
-        }
-        let mut draw = self.operator.below(u64::from(total));
-        let errand = changes.weights.iter().find_map(|(errand, weight)| {
-            let weight = u64::from(*weight);
-            if draw < weight {
-                return Some(*errand);
-            }
-            draw -= weight;
-            None
-        });
-        let leader = self.nodes.iter().position(|node| node.server().is_some_and(Server::leads));
+        let Some(errand) = pick_weighted(&mut self.operator, &changes.weights) else { return };
+        let leader = self.leader();
         let node = match leader {
             Some(leader) if self.operator.chance(changes.at_leader) => leader,
             _ => self.operator.below(self.nodes.len() as u64) as usize,
         };
         let place = &self.nodes[node];
-        let (Some(errand), Some(server), None) = (errand, place.server(), &place.backlog) else {
-            return;
-        };
+        let (Some(server), None) = (place.server(), &place.backlog) else { return };
         let believed = server.configuration();
         let (life, me) = (place.life, self.shared.ids[node]);
         let Some(order) = self.order(errand, &believed, me) else { return };
