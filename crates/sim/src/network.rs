@@ -87,7 +87,8 @@ impl Network {
     pub(crate) fn route(
         &mut self,
         now: Time,
-        (from, to): (usize, usize),
+        from: usize,
+        to: usize,
         mut befalls: impl FnMut(Fault) -> bool,
     ) -> Fate {
         let Self { weather, cuts, latest, random } = self;

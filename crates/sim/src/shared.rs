@@ -106,6 +106,14 @@ pub(crate) enum Reply {
     Gone,
 }
 
+/// The nodes of a run and the protocol guarantee that they must keep.
+pub(crate) struct ClusterSpec {
+    /// The initial members, followed by the spare nodes.
+    pub(crate) ids: Vec<NodeId>,
+    pub(crate) founding: Configuration,
+    pub(crate) law: Law,
+}
+
 /// The environment that all nodes share: time, event queue, network and checkers.
 pub(crate) struct Shared {
     pub(crate) now: Time,
@@ -153,13 +161,13 @@ struct Link {
 
 impl Shared {
     pub(crate) fn new(
-        ids: Vec<NodeId>,
-        founding: Configuration,
+        cluster: ClusterSpec,
         profile: Profile,
         timeline: Timeline,
-        (law, options): (Law, &Options),
+        options: &Options,
         random: &mut Random,
     ) -> Self {
+        let ClusterSpec { ids, founding, law } = cluster;
         let count = ids.len();
         let is_told = timeline.is_kept() || options.trace_level == TraceLevel::Mishaps;
         Self {
@@ -285,7 +293,7 @@ impl Shared {
         let befalls = |fault| {
             mishaps.befalls(now, fault, || format!("n{} → n{} {message}", from + 1, to + 1))
         };
-        let fate = self.network.route(now, (from, to), befalls);
+        let fate = self.network.route(now, from, to, befalls);
         self.messages += 1;
         self.note(from, || format!("→ n{} {message} {}", to + 1, Shown(fate)));
         let (first, second) = match fate {

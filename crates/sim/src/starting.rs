@@ -38,8 +38,9 @@ impl Starting {
         shared: &mut Shared,
         protocol: &P,
         node: usize,
-        (disk, is_damaged): (&SimDisk, bool),
+        disk: &SimDisk,
     ) -> Result<Self, Death> {
+        let is_damaged = shared.is_damaged[node];
         let identity = Identity {
             cluster: ClusterId(1),
             node: shared.ids[node],

@@ -16,7 +16,7 @@ mod witness;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
-use althing_consensus::{ProposalId, Role, Status};
+use althing_consensus::{ProposalId, RecoveredState, Role, Status};
 use althing_core::{
     Acceptances, Ballot, Configuration, Entry, Index, LogId, NodeId, Op, Record, Time,
 };
@@ -328,14 +328,8 @@ impl Checker {
 
     /// Checks the state that a node recovered from its disk. `state` is the hash of its restored
     /// state machine.
-    pub(crate) fn recovered(
-        &mut self,
-        node: NodeId,
-        promise: Ballot,
-        begin: LogId,
-        (entries, acceptances): (&[Entry], &Acceptances),
-        state: u64,
-    ) {
+    pub(crate) fn recovered(&mut self, node: NodeId, recovered: &RecoveredState, state: u64) {
+        let RecoveredState { promise, begin, ref entries, ref acceptances, .. } = *recovered;
         let found = Memory::new(promise, begin, entries, acceptances);
         let account = self.account(node);
         let may_begin_earlier = std::mem::take(&mut account.may_begin_earlier);
@@ -444,12 +438,7 @@ impl Checker {
 
     /// Checks a node's role and promise after a step. `lease_until` is the end of its read lease in
     /// simulated time. Call this before reporting the step's writes.
-    pub(crate) fn leads(
-        &mut self,
-        node: NodeId,
-        status: &Status,
-        (now, lease_until): (Time, Time),
-    ) {
+    pub(crate) fn leads(&mut self, node: NodeId, status: &Status, now: Time, lease_until: Time) {
         let reign = self.law.reign(status.promise);
         let account = self.account(node);
         let promise = std::mem::replace(&mut account.promise, status.promise);

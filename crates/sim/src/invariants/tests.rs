@@ -37,13 +37,18 @@ fn status(role: Role, promise: Ballot, commit: u64) -> Status {
     }
 }
 
+/// Returns the state of a node that restarts without a snapshot.
+fn recovered(promise: Ballot, entries: &[Entry]) -> RecoveredState {
+    RecoveredState { promise, entries: entries.to_vec(), ..RecoveredState::default() }
+}
+
 /// Returns a checker for three nodes with empty logs.
 fn checker() -> Checker {
     let nodes: Vec<NodeId> = (1..=3).map(node).collect();
     let founding = Configuration::of(nodes.iter().copied());
     let mut checker = Checker::new(&nodes, &founding, Law::Terms, false);
     for node in nodes {
-        checker.recovered(node, Ballot::ZERO, LogId::ZERO, (&[], &Acceptances::default()), 0);
+        checker.recovered(node, &recovered(Ballot::ZERO, &[]), 0);
     }
     assert_eq!(checker.violations(), []);
     checker
@@ -65,18 +70,21 @@ fn two_leaders_of_one_term() {
     checker.leads(
         node(1),
         &status(Role::Leader, Ballot::new(1, node(1)), 0),
-        (Time::ZERO, Time::ZERO),
+        Time::ZERO,
+        Time::ZERO,
     );
     checker.leads(
         node(2),
         &status(Role::Leader, Ballot::new(2, node(2)), 0),
-        (Time::ZERO, Time::ZERO),
+        Time::ZERO,
+        Time::ZERO,
     );
     assert_eq!(broken(&checker), []);
     checker.leads(
         node(3),
         &status(Role::Leader, Ballot::new(2, node(3)), 0),
-        (Time::ZERO, Time::ZERO),
+        Time::ZERO,
+        Time::ZERO,
     );
     assert_eq!(broken(&checker), [Invariant::ElectionSafety]);
 }
@@ -88,7 +96,8 @@ fn a_leader_that_overwrites() {
     checker.leads(
         node(1),
         &status(Role::Leader, Ballot::new(3, node(1)), 0),
-        (Time::ZERO, Time::ZERO),
+        Time::ZERO,
+        Time::ZERO,
     );
     write(&mut checker, 1, 2, &[entry(id(3, 1, 2), "b")]);
     assert_eq!(broken(&checker), []);
@@ -144,13 +153,15 @@ fn a_leader_without_what_was_committed() {
     checker.leads(
         node(2),
         &status(Role::Leader, Ballot::new(2, node(2)), 0),
-        (Time::ZERO, Time::ZERO),
+        Time::ZERO,
+        Time::ZERO,
     );
     assert_eq!(broken(&checker), []);
     checker.leads(
         node(3),
         &status(Role::Leader, Ballot::new(3, node(3)), 0),
-        (Time::ZERO, Time::ZERO),
+        Time::ZERO,
+        Time::ZERO,
     );
     assert_eq!(broken(&checker), [Invariant::LeaderCompleteness]);
 }
@@ -190,12 +201,14 @@ fn what_falls_or_is_skipped() {
     checker.leads(
         node(1),
         &status(Role::Follower, Ballot::new(2, node(3)), 0),
-        (Time::ZERO, Time::ZERO),
+        Time::ZERO,
+        Time::ZERO,
     );
     checker.leads(
         node(1),
         &status(Role::Follower, Ballot::new(2, node(2)), 0),
-        (Time::ZERO, Time::ZERO),
+        Time::ZERO,
+        Time::ZERO,
     );
     assert_eq!(broken(&checker), [Invariant::Monotonic]);
     checker.progressed(node(1), &status(Role::Follower, Ballot::ZERO, 2));
@@ -228,7 +241,7 @@ fn a_node_comes_back_with_some_state_that_it_was_in_since_the_last_durable_one()
         ("something else", Ballot::ZERO, &other[..], false),
     ] {
         let mut checker = prepared();
-        checker.recovered(node(1), promise, LogId::ZERO, (entries, &Acceptances::default()), 0);
+        checker.recovered(node(1), &recovered(promise, entries), 0);
         let expected: &[Invariant] = if fits { &[] } else { &[Invariant::Recovery] };
         assert_eq!(broken(&checker), expected, "{name}");
     }
@@ -239,7 +252,7 @@ fn a_durable_snapshot_that_did_not_come_back() {
     let mut checker = checker();
     checker.snapshotted(node(1), id(1, 1, 5));
     checker.ended(node(1));
-    checker.recovered(node(1), Ballot::ZERO, LogId::ZERO, (&[], &Acceptances::default()), 0);
+    checker.recovered(node(1), &recovered(Ballot::ZERO, &[]), 0);
     assert_eq!(broken(&checker), [Invariant::Recovery]);
 }
 
@@ -282,12 +295,13 @@ fn checker_of_five() -> Checker {
     let nodes: Vec<NodeId> = (1..=5).map(node).collect();
     let mut checker = Checker::new(&nodes, &members(1..=3, &[]), Law::Terms, false);
     for node in nodes {
-        checker.recovered(node, Ballot::ZERO, LogId::ZERO, (&[], &Acceptances::default()), 0);
+        checker.recovered(node, &recovered(Ballot::ZERO, &[]), 0);
     }
     checker.leads(
         node(1),
         &status(Role::Leader, Ballot::new(1, node(1)), 0),
-        (Time::ZERO, Time::ZERO),
+        Time::ZERO,
+        Time::ZERO,
     );
     assert_eq!(checker.violations(), []);
     checker
@@ -361,11 +375,11 @@ fn a_leader_that_is_no_voter_or_was_not_voted_for() {
         checker.persisted(node(at), Op(1));
     }
     let leads = |leader| status(Role::Leader, Ballot::new(2, node(leader)), 0);
-    checker.leads(node(2), &leads(2), (Time::ZERO, Time::ZERO));
+    checker.leads(node(2), &leads(2), Time::ZERO, Time::ZERO);
     assert_eq!(broken(&checker), [Invariant::Quorum], "4 and 5 are not members");
 
     let mut checker = checker_of_five();
-    checker.leads(node(4), &leads(4), (Time::ZERO, Time::ZERO));
+    checker.leads(node(4), &leads(4), Time::ZERO, Time::ZERO);
     assert_eq!(broken(&checker), [Invariant::Membership]);
 }
 
@@ -404,12 +418,12 @@ fn a_leader_beside_one_who_may_read_by_lease() {
     let mut checker = Checker { is_eager: true, ..checker() };
     let lease_until = Time::from_nanos(5);
     let leads = |number| status(Role::Leader, Ballot::new(number, node(number)), 0);
-    checker.leads(node(1), &leads(1), (Time::from_nanos(1), lease_until));
-    checker.leads(node(2), &leads(2), (Time::from_nanos(4), Time::ZERO));
+    checker.leads(node(1), &leads(1), Time::from_nanos(1), lease_until);
+    checker.leads(node(2), &leads(2), Time::from_nanos(4), Time::ZERO);
     assert!(broken(&checker).contains(&Invariant::ReadLease));
 
     let mut checker = Checker { is_eager: true, ..self::checker() };
-    checker.leads(node(1), &leads(1), (Time::from_nanos(1), lease_until));
-    checker.leads(node(2), &leads(2), (lease_until, Time::ZERO));
+    checker.leads(node(1), &leads(1), Time::from_nanos(1), lease_until);
+    checker.leads(node(2), &leads(2), lease_until, Time::ZERO);
     assert!(!broken(&checker).contains(&Invariant::ReadLease));
 }

@@ -77,6 +77,16 @@ pub(crate) struct Server<R: Replica> {
     ready: Vec<(Index, usize, u32)>,
 }
 
+/// The simulated machine that a server starts on.
+pub(crate) struct Host {
+    /// The node's index in the simulation.
+    pub(crate) node: usize,
+    /// Number of times that the node has crashed.
+    pub(crate) life: u64,
+    pub(crate) clock: Clock,
+    pub(crate) disk: SimDisk,
+}
+
 /// An error that stops a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Death {
@@ -103,18 +113,17 @@ impl<R: Replica> Server<R> {
     pub(crate) fn start<P: Protocol<Replica = R>>(
         shared: &mut Shared,
         protocol: &P,
-        (node, life, clock): (usize, u64, Clock),
-        disk: SimDisk,
+        host: Host,
         starting: Starting,
     ) -> Self {
+        let Host { node, life, clock, disk } = host;
         let Starting { opened, keyspace, restart, keeps_leases, is_damaged } = starting;
         let id = shared.ids[node];
-        let RecoveredState { promise, begin, entries, acceptances, .. } = &restart;
-        let log = (&entries[..], acceptances);
+        let RecoveredState { promise, begin, entries, .. } = &restart;
         if is_damaged {
             shared.checker.snapshot_lost(id);
         }
-        shared.checker.recovered(id, *promise, *begin, log, keyspace.applied_hash());
+        shared.checker.recovered(id, &restart, keyspace.applied_hash());
         shared.note(node, || {
             format!("starts with {promise}, log from {begin}, {} entries", entries.len())
         });
@@ -366,7 +375,7 @@ impl<R: Replica> Server<R> {
         self.replica.drain(self.clock.show(shared.now), &mut outputs);
         let status = self.replica.status();
         let lease_until = self.clock.reaches(status.lease_until);
-        shared.checker.leads(self.id, &status, (shared.now, lease_until));
+        shared.checker.leads(self.id, &status, shared.now, lease_until);
         for output in outputs.drain(..) {
             self.carry_out(shared, output)?;
         }

@@ -26,8 +26,8 @@ use crate::disk::{Ending, Lane, SimDisk};
 use crate::invariants::Invariant;
 use crate::linearizability::Operation;
 use crate::profile::Profile;
-use crate::server::{Death, Server};
-use crate::shared::{Event, Reply, Shared};
+use crate::server::{Death, Host, Server};
+use crate::shared::{ClusterSpec, Event, Reply, Shared};
 use crate::starting::Starting;
 use crate::timeline::Timeline;
 use crate::{Fault, Options, Protocol};
@@ -133,8 +133,8 @@ impl<P: Protocol> World<P> {
         let founding = Configuration::of(ids.iter().copied().take(nodes))
             .with_write_quorum(profile.write_quorum)
             .with_witness(profile.has_witness.then(|| ids[nodes - 1]));
-        let eyes = (protocol.law(), options);
-        let mut shared = Shared::new(ids.clone(), founding, profile, timeline, eyes, random);
+        let cluster = ClusterSpec { ids: ids.clone(), founding, law: protocol.law() };
+        let mut shared = Shared::new(cluster, profile, timeline, options, random);
         shared.mark_founding();
         if !shared.mishaps.include(Fault::Delay) {
             shared.network.weather.is_ordered = true;
@@ -414,8 +414,7 @@ impl<P: Protocol> World<P> {
             return;
         }
         place.disk.start(Lane::Log);
-        let disk = (&place.disk, self.shared.is_damaged[node]);
-        match Starting::open(&mut self.shared, &self.protocol, node, disk) {
+        match Starting::open(&mut self.shared, &self.protocol, node, &place.disk) {
             Ok(starting) if !self.is_let_in(node, starting.last()) => {}
             Ok(starting) => {
                 self.nodes[node].state = State::Starting(Box::new(starting));
@@ -442,9 +441,8 @@ impl<P: Protocol> World<P> {
             return;
         };
         place.disk.finish(Lane::Log);
-        let (clock, disk) = (place.clock, place.disk.clone());
-        let server =
-            Server::start(&mut self.shared, &self.protocol, (node, life, clock), disk, *starting);
+        let host = Host { node, life, clock: place.clock, disk: place.disk.clone() };
+        let server = Server::start(&mut self.shared, &self.protocol, host, *starting);
         place.state = State::Up(Box::new(server));
         self.with_server(node, Some(life), Server::wake);
     }
