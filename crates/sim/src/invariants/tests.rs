@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use althing_consensus::MembershipStatus;
-use althing_core::{Change, Configuration, Payload};
+use althing_consensus::{MembershipStatus, RecoveredState, Role, Status};
+use althing_core::{Change, Configuration, Entry, Payload};
 
 use super::*;
 

@@ -1,0 +1,79 @@
+//! Checks that all nodes apply the same entries, and each proposal at most once.
+
+use althing_consensus::ProposalId;
+use althing_core::{Entry, Index, NodeId};
+
+use super::memory::Noted;
+use super::{Applied, Checker, Invariant, Outcome};
+
+impl Checker {
+    /// Checks an entry that a node applied, and its state hash afterwards.
+    pub(crate) fn applied(&mut self, node: NodeId, entry: &Entry, state: u64) {
+        let index = entry.id.index;
+        let before = std::mem::replace(&mut self.account(node).applied, index);
+        self.require(before.next() == index, Invariant::Monotonic, || {
+            format!("{node} applied {index} after {before}")
+        });
+        let noted = Noted::of(entry);
+        let position = usize::try_from(index.0 - 1).unwrap_or(usize::MAX);
+        if self.members.is_witness(node) {
+            // A witness has no state to compare, and may be the first node to apply the entry.
+            let first = self.applied.get(position).map(|first| first.noted.ballot);
+            let same = first.is_none_or(|first| first == noted.ballot);
+            self.require(same, Invariant::StateMachineSafety, || {
+                format!(
+                    "the witness {node} applied {}, but another node a different entry",
+                    entry.id
+                )
+            });
+            return;
+        }
+        if position == self.applied.len() {
+            self.applied.push(Applied { noted, state });
+        }
+        let Some(first) = self.applied.get(position).copied() else {
+            self.report(
+                Invariant::StateMachineSafety,
+                format!("{node} applied {index}, but no node applied the previous index"),
+            );
+            return;
+        };
+        self.require(first.noted == noted, Invariant::StateMachineSafety, || {
+            format!(
+                "{node} applied {}, but another node applied an entry of {} at that index",
+                entry.id, first.noted.ballot
+            )
+        });
+        if first.noted == noted {
+            self.require(first.state == state, Invariant::EqualState, || {
+                format!("the state of {node} differs from the other nodes' after {}", entry.id)
+            });
+        }
+    }
+
+    /// Records that a proposal was reported as definitely not applied.
+    pub(crate) fn proposal_refused(&mut self, node: NodeId, id: ProposalId) {
+        let outcome = self.proposals.entry((node, id)).or_default();
+        outcome.refused = true;
+        self.require_one_outcome(node, id);
+    }
+
+    /// Records that some node applied a proposal of `node` at this index.
+    pub(crate) fn proposal_applied(&mut self, node: NodeId, id: ProposalId, index: Index) {
+        let outcome = self.proposals.entry((node, id)).or_default();
+        let first = *outcome.applied.get_or_insert(index);
+        self.require(first == index, Invariant::ProposalOutcome, || {
+            format!("proposal {} of {node} was applied at {first} and at {index}", id.0)
+        });
+        self.require_one_outcome(node, id);
+    }
+
+    fn require_one_outcome(&mut self, node: NodeId, id: ProposalId) {
+        let Some(Outcome { refused: true, applied: Some(index) }) = self.proposals.get(&(node, id))
+        else {
+            return;
+        };
+        let detail = format!("proposal {} of {node} was refused but applied at {index}", id.0);
+        self.report(Invariant::ProposalOutcome, detail);
+    }
+}
