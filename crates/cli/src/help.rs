@@ -83,6 +83,14 @@ mod tests {
     }
 
     #[test]
+    fn the_top_level_help_has_groups_options_and_exit_codes() {
+        let help = grammar().render_help().to_string();
+        for expected in ["Run a server:\n  dev ", "--endpoints", "--version", "permission denied"] {
+            assert!(help.contains(expected), "{expected}: {help}");
+        }
+    }
+
+    #[test]
     fn each_global_option_takes_one_line_of_a_subcommands_help() {
         let count = grammar().get_arguments().filter(|it| it.is_global_set()).count();
         let help = grammar().try_get_matches_from(["althing", "kv", "get", "--help"]);
