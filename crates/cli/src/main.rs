@@ -26,6 +26,8 @@ mod lock;
 mod locks;
 mod member;
 mod output;
+#[cfg(test)]
+mod pages;
 mod ring;
 mod roam;
 mod serve;

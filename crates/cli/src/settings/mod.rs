@@ -5,6 +5,8 @@
 
 mod file;
 mod layers;
+#[cfg(test)]
+mod page;
 pub(crate) mod read_lease;
 mod retention;
 mod security;
