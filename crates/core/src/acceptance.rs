@@ -1,31 +1,33 @@
+//! Tracks the ballots under which Multi-Paxos entries were accepted again.
+
 use alloc::vec::Vec;
 
 use crate::{Ballot, Index};
 
-/// An acceptor's word that it accepted every entry that it holds up to `through` under `ballot`.
+/// Records that an acceptor accepted all its entries up to `through` under `ballot`.
 ///
-/// An entry is named by the ballot under which it was proposed first, and keeps that name for good.
-/// A later leader of Multi-Paxos that found it in phase one proposes it again, under its own
-/// ballot: the same entry is then accepted under a greater one. Raft knows no such thing.
+/// An entry's id permanently holds the ballot under which it was first proposed. A later
+/// Multi-Paxos leader that recovers the entry in phase 1 proposes it again, so it is accepted under
+/// a higher ballot. Raft does not use acceptances.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Acceptance {
     /// The ballot of the leader that proposed the entries, or proposed them again.
     pub ballot: Ballot,
-    /// The last of them.
+    /// The last index covered.
     pub through: Index,
 }
 
-/// Under which ballots the entries of a log were accepted last, where those are not the ballots
-/// that the entries are named by.
+/// The latest accepted ballots of a log's entries, if they differ from the ballots in the entries'
+/// ids.
 ///
 /// # Invariants
-/// - From one to the next the ballot rises and `through` falls: an acceptor accepts entries in
-///   their order, so the further an entry stands from the beginning, the older its acceptance.
+/// - Along the list, ballots increase and `through` decreases. An acceptor accepts entries in
+///   order, so later entries have older acceptances.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Acceptances(Vec<Acceptance>);
 
 impl Acceptances {
-    /// What these say, one after the other.
+    /// Applies the given acceptances in order.
     pub fn new(acceptances: impl IntoIterator<Item = Acceptance>) -> Self {
         let mut all = Self::default();
         for acceptance in acceptances {
@@ -34,30 +36,30 @@ impl Acceptances {
         all
     }
 
-    /// All that still say something, the oldest first.
+    /// Returns the acceptances that are not superseded, oldest first.
     pub fn iter(&self) -> impl Iterator<Item = Acceptance> {
         self.0.iter().copied()
     }
 
-    /// Whether every entry was accepted under the ballot that names it only.
+    /// Returns whether no entry was accepted again.
     pub const fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 
-    /// The ballot under which the entry at `index` was accepted last, if `proposed` names it.
+    /// Returns the latest accepted ballot of the entry at `index`. `proposed` is the ballot in its
+    /// id.
     pub fn ballot_at(&self, index: Index, proposed: Ballot) -> Ballot {
         let covering = self.0.iter().rev().find(|acceptance| acceptance.through >= index);
         covering.map_or(proposed, |acceptance| acceptance.ballot.max(proposed))
     }
 
-    /// Everything up to `acceptance.through` was accepted under its ballot, which is no smaller
-    /// than those before.
+    /// Adds an acceptance. Its ballot must not be below any earlier one.
     pub fn accept(&mut self, acceptance: Acceptance) {
         self.0.retain(|earlier| earlier.through > acceptance.through);
         self.0.push(acceptance);
     }
 
-    /// The entries from `from` on are gone.
+    /// Forgets the acceptances of the entries starting at `from`.
     pub fn truncate_from(&mut self, from: Index) {
         let last = from.previous();
         let Some(position) = self.0.iter().rposition(|acceptance| acceptance.through >= last)
@@ -68,12 +70,12 @@ impl Acceptances {
         self.0.drain(..position);
     }
 
-    /// The log begins after `index`.
+    /// Forgets the acceptances that cover only entries up to `index`, after compaction.
     pub fn begin_after(&mut self, index: Index) {
         self.0.retain(|acceptance| acceptance.through > index);
     }
 
-    /// The log holds nothing any more.
+    /// Forgets all acceptances.
     pub fn clear(&mut self) {
         self.0.clear();
     }
@@ -88,7 +90,7 @@ mod tests {
         Ballot::new(round, NodeId::new(1).expect("not zero"))
     }
 
-    /// Against a list that holds a ballot for each entry.
+    /// Compares with a model that stores one ballot per entry.
     #[test]
     fn it_says_what_a_list_of_all_entries_would_say() {
         let mut random = Random::new(5);

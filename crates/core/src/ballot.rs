@@ -1,31 +1,33 @@
+//! Ballots, log indexes and entry ids.
+
 use core::fmt;
 
 use crate::NodeId;
 
-/// A numbered attempt to lead: the round, and the node the attempt belongs to.
+/// A round number and a node: a Paxos ballot, or a Raft term and vote.
 ///
-/// Ballots are totally ordered, by round and then by node. In Multi-Paxos this is the ballot of the
-/// paper. In Raft the round is the term and the node is the one this term's vote went to: a server
-/// that entered a term and has not voted holds `node: None`, which orders below every vote of that
-/// term, so a Raft server's hard state is one ballot that only ever grows.
+/// Ballots are totally ordered by round, then by node. In Multi-Paxos the node is the proposer. In
+/// Raft the round is the term and the node is `votedFor`. A server that has not voted has `node:
+/// None`, which sorts below every vote of that term. So Raft's hard state is a single ballot that
+/// never decreases.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Ballot {
-    /// The round (Paxos) or term (Raft). Zero is before every attempt.
+    /// The round (Paxos) or term (Raft). Zero before the first election.
     pub round: u64,
-    /// Whose attempt this is; `None` only in a Raft term without a vote.
+    /// The proposer (Paxos) or the vote (Raft). `None` if there is no vote.
     pub node: Option<NodeId>,
 }
 
 impl Ballot {
-    /// Before every attempt.
+    /// The lowest ballot, before the first election.
     pub const ZERO: Self = Self { round: 0, node: None };
 
-    /// The attempt of `node` in `round`.
+    /// Returns the ballot of `node` in `round`.
     pub const fn new(round: u64, node: NodeId) -> Self {
         Self { round, node: Some(node) }
     }
 
-    /// The round, entered without a vote.
+    /// Returns the ballot of a Raft term without a vote.
     pub const fn unvoted(round: u64) -> Self {
         Self { round, node: None }
     }
@@ -46,33 +48,33 @@ impl fmt::Debug for Ballot {
     }
 }
 
-/// A place in the log. The first entry has index 1; index 0 is the empty log's end.
+/// A log index. The first entry has index 1.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Index(pub u64);
 
 impl Index {
-    /// Before the first entry.
+    /// The last index of an empty log.
     pub const ZERO: Self = Self(0);
 
-    /// The place after this one.
+    /// Returns this index plus one.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0 + 1)
     }
 
-    /// The place before this one; of zero, zero.
+    /// Returns this index minus one, saturating at zero.
     #[must_use]
     pub const fn previous(self) -> Self {
         Self(self.0.saturating_sub(1))
     }
 
-    /// The place `count` further on.
+    /// Returns this index plus `count`.
     #[must_use]
     pub const fn plus(self, count: u64) -> Self {
         Self(self.0 + count)
     }
 
-    /// How many places lie after `earlier` up to this one; zero if `earlier` is not earlier.
+    /// Returns this index minus `earlier`, saturating at zero.
     pub const fn since(self, earlier: Self) -> u64 {
         self.0.saturating_sub(earlier.0)
     }
@@ -90,22 +92,22 @@ impl fmt::Debug for Index {
     }
 }
 
-/// Names an entry: the ballot under which it was proposed, and its place.
+/// Identifies a log entry by its index and the ballot under which it was first proposed.
 ///
-/// Ordered by ballot first, which is Raft's "more up to date" (section 5.4.1 of the paper).
+/// Ids are ordered by ballot first, which is Raft's "more up to date" (section 5.4.1 of the paper).
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct LogId {
-    /// The ballot of the leader that put the entry there.
+    /// The ballot of the leader that created the entry.
     pub ballot: Ballot,
-    /// The place in the log.
+    /// The entry's position in the log.
     pub index: Index,
 }
 
 impl LogId {
-    /// The end of the empty log, which all logs have in common.
+    /// The last id of an empty log. All logs match here.
     pub const ZERO: Self = Self { ballot: Ballot::ZERO, index: Index::ZERO };
 
-    /// The entry at `index` proposed under `ballot`.
+    /// Returns the id of the entry at `index` that was proposed under `ballot`.
     pub const fn new(ballot: Ballot, index: Index) -> Self {
         Self { ballot, index }
     }

@@ -1,5 +1,5 @@
-//! The little that every encoding of ours is made of: little-endian integers and counted bytes,
-//! with a limit on every length.
+//! Binary encoding primitives: little-endian integers and length-prefixed bytes, with a limit on
+//! every length.
 
 use alloc::string::String;
 use alloc::vec::Vec;
@@ -16,22 +16,22 @@ impl Writer<'_> {
         self.0.push(value);
     }
 
-    /// Appends a flag.
+    /// Appends a boolean as one byte.
     pub fn bool(&mut self, value: bool) {
         self.0.push(u8::from(value));
     }
 
-    /// Appends four bytes, little end first.
+    /// Appends four bytes, little-endian.
     pub fn u32(&mut self, value: u32) {
         self.0.extend_from_slice(&value.to_le_bytes());
     }
 
-    /// Appends eight bytes, little end first.
+    /// Appends eight bytes, little-endian.
     pub fn u64(&mut self, value: u64) {
         self.0.extend_from_slice(&value.to_le_bytes());
     }
 
-    /// Appends eight bytes, little end first, two's complement.
+    /// Appends eight bytes, little-endian, two's complement.
     pub fn i64(&mut self, value: i64) {
         self.0.extend_from_slice(&value.to_le_bytes());
     }
@@ -45,46 +45,46 @@ impl Writer<'_> {
         self.0.extend_from_slice(bytes);
     }
 
-    /// Appends a place in the log.
+    /// Appends a log index as eight bytes.
     pub fn index(&mut self, index: Index) {
         self.u64(index.0);
     }
 
-    /// Appends a ballot; nobody is written as node zero.
+    /// Appends a ballot as round and node. A missing node is written as zero.
     pub fn ballot(&mut self, ballot: Ballot) {
         self.u64(ballot.round);
         self.u64(ballot.node.map_or(0, NodeId::number));
     }
 
-    /// Appends an entry's name.
+    /// Appends an entry id as ballot and index.
     pub fn log_id(&mut self, id: LogId) {
         self.ballot(id.ballot);
         self.index(id.index);
     }
 }
 
-/// No index, round or term comes near this: what does is damage, and arithmetic on what does not
-/// never overflows.
+/// Maximum decoded index, round or term. A larger value means corruption, and the limit keeps
+/// arithmetic from overflowing.
 const COUNT_MAX: u64 = 1 << 62;
 
-/// Takes values from the front of a slice. Every method fails rather than read past the end.
+/// Reads values from the front of a slice. Every method fails instead of reading past the end.
 pub struct Reader<'a>(&'a [u8]);
 
 impl<'a> Reader<'a> {
-    /// Reads from `bytes`.
+    /// Creates a reader at the start of `bytes`.
     pub const fn new(bytes: &'a [u8]) -> Self {
         Self(bytes)
     }
 
-    /// How many bytes are left.
+    /// Returns the number of unread bytes.
     pub const fn remaining(&self) -> usize {
         self.0.len()
     }
 
-    /// Takes `count` bytes.
+    /// Reads `count` bytes.
     ///
     /// # Errors
-    /// Fewer are left.
+    /// The input is too short.
     pub fn take(&mut self, count: usize) -> Result<&'a [u8], DecodeError> {
         let (head, tail) = self.0.split_at_checked(count).ok_or(DecodeError::EndOfInput)?;
         self.0 = tail;
@@ -97,18 +97,18 @@ impl<'a> Reader<'a> {
         Ok(*head)
     }
 
-    /// Takes one byte.
+    /// Reads one byte.
     ///
     /// # Errors
-    /// Nothing is left.
+    /// The input is empty.
     pub fn u8(&mut self) -> Result<u8, DecodeError> {
         Ok(self.array::<1>()?[0])
     }
 
-    /// Takes a flag.
+    /// Reads a boolean.
     ///
     /// # Errors
-    /// Nothing is left, or the byte is neither 0 nor 1.
+    /// The input is empty, or the byte is neither 0 nor 1.
     pub fn bool(&mut self) -> Result<bool, DecodeError> {
         match self.u8()? {
             0 => Ok(false),
@@ -117,34 +117,34 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Takes four bytes.
+    /// Reads four bytes, little-endian.
     ///
     /// # Errors
-    /// Fewer are left.
+    /// The input is too short.
     pub fn u32(&mut self) -> Result<u32, DecodeError> {
         Ok(u32::from_le_bytes(self.array()?))
     }
 
-    /// Takes eight bytes.
+    /// Reads eight bytes, little-endian.
     ///
     /// # Errors
-    /// Fewer are left.
+    /// The input is too short.
     pub fn u64(&mut self) -> Result<u64, DecodeError> {
         Ok(u64::from_le_bytes(self.array()?))
     }
 
-    /// Takes eight bytes, two's complement.
+    /// Reads eight bytes, little-endian, two's complement.
     ///
     /// # Errors
-    /// Fewer are left.
+    /// The input is too short.
     pub fn i64(&mut self) -> Result<i64, DecodeError> {
         Ok(i64::from_le_bytes(self.array()?))
     }
 
-    /// Takes a four-byte length, at most `max`, and that many bytes.
+    /// Reads a four-byte length, at most `max`, and that many bytes.
     ///
     /// # Errors
-    /// The length is over `max`, or fewer bytes are left.
+    /// The length exceeds `max`, or the input is too short.
     pub fn bytes(&mut self, max: usize) -> Result<&'a [u8], DecodeError> {
         let length = self.u32()? as usize;
         if length > max {
@@ -153,7 +153,7 @@ impl<'a> Reader<'a> {
         self.take(length)
     }
 
-    /// Takes counted bytes that must be UTF-8.
+    /// Reads a length-prefixed UTF-8 string of at most `max` bytes.
     ///
     /// # Errors
     /// As [`Self::bytes`], or the bytes are not UTF-8.
@@ -164,18 +164,18 @@ impl<'a> Reader<'a> {
         Ok(text.into())
     }
 
-    /// Takes a place in the log.
+    /// Reads a log index.
     ///
     /// # Errors
-    /// Fewer than eight bytes are left.
+    /// As [`Self::count`].
     pub fn index(&mut self) -> Result<Index, DecodeError> {
         Ok(Index(self.count()?))
     }
 
-    /// Takes a number that counts up from zero, such as a term.
+    /// Reads an eight-byte counter, such as a term.
     ///
     /// # Errors
-    /// Fewer than eight bytes are left, or the number is beyond what anything counts to.
+    /// The input is too short, or the value exceeds 2^62.
     pub fn count(&mut self) -> Result<u64, DecodeError> {
         match self.u64()? {
             count if count <= COUNT_MAX => Ok(count),
@@ -183,23 +183,23 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Takes a ballot.
+    /// Reads a ballot.
     ///
     /// # Errors
-    /// Fewer than sixteen bytes are left.
+    /// The input is too short, or the round is out of range.
     pub fn ballot(&mut self) -> Result<Ballot, DecodeError> {
         Ok(Ballot { round: self.count()?, node: NodeId::new(self.u64()?) })
     }
 
-    /// Takes an entry's name.
+    /// Reads an entry id.
     ///
     /// # Errors
-    /// Fewer than twenty-four bytes are left.
+    /// The input is too short, or the round or index is out of range.
     pub fn log_id(&mut self) -> Result<LogId, DecodeError> {
         Ok(LogId { ballot: self.ballot()?, index: self.index()? })
     }
 
-    /// Succeeds only when everything was taken.
+    /// Checks that all input was read.
     ///
     /// # Errors
     /// Bytes are left over.
@@ -212,12 +212,12 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Why bytes are not the value they should be. Nothing was changed.
+/// Why bytes could not be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DecodeError {
     /// The input ends inside a value.
     EndOfInput,
-    /// A length is over its limit.
+    /// A length exceeds its limit.
     TooLong {
         /// The length found, in bytes.
         length: usize,
@@ -226,14 +226,14 @@ pub enum DecodeError {
     },
     /// A tag that this version does not know.
     UnknownTag {
-        /// What was being read.
+        /// The type being decoded.
         what: &'static str,
         /// The tag found.
         tag: u8,
     },
     /// The value breaks a rule of its type.
     Invalid {
-        /// What was found.
+        /// A description of the violation.
         what: &'static str,
     },
 }

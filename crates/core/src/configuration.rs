@@ -1,3 +1,5 @@
+//! The configuration of a consensus group: its members, their roles and their quorums.
+
 use alloc::collections::{BTreeMap, BTreeSet};
 use alloc::sync::Arc;
 use alloc::vec::Vec;
@@ -7,140 +9,143 @@ use core::num::NonZero;
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::{NodeId, Quorum, Voters};
 
-/// Who belongs to a group, and whose agreement is enough.
+/// The members of a group and their quorums.
 ///
-/// **Voters** elect and commit, **learners** only receive the log. Each member has a **card**:
-/// bytes that mean nothing here, and that tell the others where it lives. While the voters change,
-/// the configuration is **joint**: two sets of voters, and nothing is decided but by a quorum of
-/// each (section 6 of the paper). How many voters are a quorum, [`Voters`] says; it is one wish for
-/// the life of a group.
+/// **Voters** count in elections and commits. **Learners** only receive the log. Each member has
+/// **metadata**: bytes that are opaque here, such as its peer addresses. While the voters change,
+/// the configuration is **joint**: every decision needs a quorum of the old voters and one of the
+/// new voters (section 6 of the Raft paper). [`Voters`] defines the quorum sizes. The requested
+/// write quorum is fixed at bootstrap.
 ///
-/// One member may be the **witness**: it votes and confirms like others, but it is sent the names
-/// of the entries only, and never leads. It is that from its first day to its last. One is enough:
-/// it is there to break the tie between an even number of others.
+/// One member may be the **witness**. It votes and acknowledges entries, but receives no commands
+/// and never leads. It has that role for as long as it is a member. One witness is enough, because
+/// its purpose is to break the tie among an even number of full members.
 ///
 /// # Invariants
-/// - Every voter, of either set, is a member.
-/// - The witness is a member, and of each set of voters at least one is not it.
-/// - No member was removed, and nobody who was removed becomes a member again: what a node
-///   promised under its name is not known to one that comes with an empty disk.
-/// - The empty configuration is that of a node that waits to be added; it is in no log.
+/// - Every voter, old or new, is a member.
+/// - The witness is a member, and each set of voters contains at least one other node.
+/// - A removed node is never a member again, because a node that returns with an empty disk would
+///   not know the votes cast under its id.
+/// - The empty configuration belongs to a node that waits to be added. It never appears in a log.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Configuration {
-    /// All who receive the log, with their cards.
+    /// All voters and learners, with their metadata.
     members: BTreeMap<NodeId, Arc<[u8]>>,
     voters: Voters,
-    /// The voters that are being replaced, while the configuration is joint.
+    /// The old voters, while the configuration is joint.
     outgoing: Option<Voters>,
     witness: Option<NodeId>,
     removed: BTreeSet<NodeId>,
 }
 
-/// One step of a change of members.
+/// One step of a membership change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// A node joins and receives the log, and does not count.
+    /// Adds a non-voting learner.
     AddLearner {
-        /// The node; it never was a member.
+        /// The new node. It must never have been a member.
         node: NodeId,
-        /// Where it lives.
+        /// The node's metadata, such as its peer addresses.
         metadata: Arc<[u8]>,
     },
-    /// A node joins as the witness. It does not count before it is promoted, and it is promoted in
-    /// a later change: what makes it the witness must be committed before it is sent anything.
+    /// Adds the witness as a learner. Only a later change can promote it, because its role must be
+    /// committed before it receives entries.
     AddWitness {
-        /// The node; it never was a member.
+        /// The new node. It must never have been a member.
         node: NodeId,
-        /// Where it lives.
+        /// The node's metadata, such as its peer addresses.
         metadata: Arc<[u8]>,
     },
-    /// A node joins and counts at once, although it holds nothing yet.
+    /// Adds a voter. It counts immediately, although its log is empty.
     AddVoter {
-        /// The node; it never was a member.
+        /// The new node. It must never have been a member.
         node: NodeId,
-        /// Where it lives.
+        /// The node's metadata, such as its peer addresses.
         metadata: Arc<[u8]>,
     },
-    /// A learner becomes a voter.
+    /// Promotes a learner to a voter.
     Promote {
-        /// The learner.
+        /// The learner to promote.
         node: NodeId,
     },
-    /// A member leaves for good.
+    /// Removes a member permanently.
     Remove {
-        /// The member.
+        /// The member to remove.
         node: NodeId,
     },
-    /// A member lives elsewhere.
+    /// Replaces a member's metadata.
     SetMetadata {
-        /// The member.
+        /// The member to update.
         node: NodeId,
-        /// Where.
+        /// The new metadata.
         metadata: Arc<[u8]>,
     },
 }
 
-/// Why a change does not fit a configuration. The request is to blame; nothing changed.
+/// Why a membership change is invalid for a configuration. Nothing was changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum InvalidChange {
-    /// It says nothing.
+    /// The list of changes is empty.
     Nothing,
-    /// This node is a member already.
+    /// This node is already a member.
     AlreadyMember(NodeId),
-    /// This node was removed, and none of that name comes back.
+    /// This node was removed, and its id cannot be reused.
     WasRemoved(NodeId),
-    /// This node is no member.
+    /// This node is not a member.
     NotAMember(NodeId),
-    /// This member is no learner.
+    /// This member is not a learner that can be promoted.
     NotALearner(NodeId),
-    /// Nobody would be left to vote, or only the witness.
+    /// No voter would remain, or only the witness.
     NoVoters,
-    /// There is a witness already, and one is all there can be.
+    /// This node is already the witness, and there can be only one.
     SecondWitness(NodeId),
     /// There would be more members than [`Configuration::MEMBERS_MAX`].
     TooManyMembers,
-    /// More nodes would have been removed than [`Configuration::REMOVED_MAX`].
+    /// There would be more removed nodes than [`Configuration::REMOVED_MAX`].
     TooManyRemoved,
-    /// A card is longer than [`Configuration::METADATA_SIZE_MAX`].
+    /// This node's metadata exceeds [`Configuration::METADATA_SIZE_MAX`].
     MetadataTooLong(NodeId),
 }
 
 impl Configuration {
-    /// The most members, learners included.
+    /// Maximum number of members, including learners.
     pub const MEMBERS_MAX: usize = 64;
-    /// The longest card, in bytes.
+    /// Maximum size of a member's metadata, in bytes.
     pub const METADATA_SIZE_MAX: usize = 4096;
-    /// The most nodes that can be removed in the life of a group; their names are kept.
+    /// Maximum number of nodes that a group can ever remove. Their ids are kept.
     pub const REMOVED_MAX: usize = 10_000;
 
-    /// The configuration that a group is founded with: all of these vote.
+    /// Creates a group's initial configuration, in which all members are voters.
     ///
     /// # Panics
-    /// There are too many, or a card is too long.
+    /// There are too many members, or a member's metadata is too long.
     pub fn founding(members: impl IntoIterator<Item = (NodeId, Arc<[u8]>)>) -> Self {
         let members: BTreeMap<NodeId, Arc<[u8]>> = members.into_iter().collect();
         assert!(members.len() <= Self::MEMBERS_MAX, "{} members are too many", members.len());
         let longest = members.values().map(|metadata| metadata.len()).max();
-        assert!(longest <= Some(Self::METADATA_SIZE_MAX), "a card of {longest:?} bytes");
+        assert!(
+            longest <= Some(Self::METADATA_SIZE_MAX),
+            "member metadata of {longest:?} bytes is too long"
+        );
         let voters = Voters::new(members.keys().copied(), None);
         Self { members, voters, ..Self::default() }
     }
 
-    /// The same founding configuration, in which `write_quorum` voters must hold an entry instead
-    /// of a majority, and as many elect as that takes.
+    /// Sets the write quorum of an initial configuration. `None` means a majority. The election
+    /// quorum grows to match.
     ///
     /// # Panics
     /// The configuration is joint.
     #[must_use]
     pub fn with_write_quorum(self, write_quorum: Option<NonZero<u8>>) -> Self {
-        assert!(!self.is_joint(), "quorums are chosen when a group is founded");
+        assert!(!self.is_joint(), "the write quorum is set at bootstrap");
         Self { voters: Voters::new(self.voters.nodes(), write_quorum), ..self }
     }
 
-    /// The same founding configuration, in which this voter is the witness.
+    /// Makes a voter of an initial configuration the witness.
     ///
     /// # Panics
-    /// It is no voter, or the only one.
+    /// The node is not a voter, or is the only one.
     #[must_use]
     pub fn with_witness(self, witness: Option<NodeId>) -> Self {
         let founded = Self { witness, ..self };
@@ -152,43 +157,43 @@ impl Configuration {
         founded
     }
 
-    /// The founding configuration of these nodes, with empty cards.
+    /// Creates an initial configuration of these voters, with empty metadata.
     pub fn of(voters: impl IntoIterator<Item = NodeId>) -> Self {
         Self::founding(voters.into_iter().map(|node| (node, Arc::default())))
     }
 
-    /// Whether nobody belongs to it.
+    /// Returns whether there are no members.
     pub fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
 
-    /// Whether the voters are being replaced.
+    /// Returns whether a change of voters is in progress.
     pub const fn is_joint(&self) -> bool {
         self.outgoing.is_some()
     }
 
-    /// Whether this node receives the log.
+    /// Returns whether `node` is a voter or a learner.
     pub fn contains(&self, node: NodeId) -> bool {
         self.members.contains_key(&node)
     }
 
-    /// Whether this node counts, in either set of voters.
+    /// Returns whether `node` is among the old or the new voters.
     pub fn is_voter(&self, node: NodeId) -> bool {
         let counts = |voters: &Voters| voters.contains(node);
         counts(&self.voters) || self.outgoing.as_ref().is_some_and(counts)
     }
 
-    /// Whether this node is a member and does not count.
+    /// Returns whether `node` is a non-voting member.
     pub fn is_learner(&self, node: NodeId) -> bool {
         self.contains(node) && !self.is_voter(node)
     }
 
-    /// Whether this member is sent the names of the entries only.
+    /// Returns whether `node` is the witness, which receives no commands.
     pub fn is_witness(&self, node: NodeId) -> bool {
         self.witness == Some(node)
     }
 
-    /// The member that is sent the names of the entries only, if there is one.
+    /// Returns the witness, if there is one.
     pub const fn witness(&self) -> Option<NodeId> {
         self.witness
     }
@@ -197,36 +202,36 @@ impl Configuration {
         voters.nodes().into_iter().any(|node| !self.is_witness(node))
     }
 
-    /// Whether this node was a member and never will be again.
+    /// Returns whether `node` was permanently removed.
     pub fn was_removed(&self, node: NodeId) -> bool {
         self.removed.contains(&node)
     }
 
-    /// All members with their cards, in ascending order.
+    /// Returns all members with their metadata, in ascending id order.
     pub fn members(&self) -> impl Iterator<Item = (NodeId, &Arc<[u8]>)> {
         self.members.iter().map(|(node, metadata)| (*node, metadata))
     }
 
-    /// The voters; while the configuration is joint, those to come.
+    /// Returns the voters. In a joint configuration these are the new voters.
     pub const fn voters(&self) -> &Voters {
         &self.voters
     }
 
-    /// The voters that are being replaced, while the configuration is joint.
+    /// Returns the old voters of a joint configuration.
     pub const fn outgoing(&self) -> Option<&Voters> {
         self.outgoing.as_ref()
     }
 
-    /// Those who were removed, in ascending order.
+    /// Returns the removed nodes, in ascending id order.
     pub fn removed(&self) -> impl Iterator<Item = NodeId> {
         self.removed.iter().copied()
     }
 
-    /// This configuration after these changes, taken in order. It is joint if other nodes vote than
-    /// before; otherwise every quorum is what it was, and one step is enough.
+    /// Returns the configuration after applying `changes` in order. The result is joint if the
+    /// voters differ. Otherwise the quorums are the same, and one step is enough.
     ///
     /// # Errors
-    /// The changes do not fit.
+    /// A change is invalid, or the result would be.
     ///
     /// # Panics
     /// The configuration is joint.
@@ -289,7 +294,8 @@ impl Configuration {
                 self.require_member(*node)?;
                 let counts = voters.remove(node);
                 if !self.voters.contains(*node) {
-                    // It counts for nothing, or never did, so it can go at once.
+                    // The node is not a voter in the old configuration, so it can leave without a
+                    // joint step.
                     self.leave(*node);
                 } else if !counts {
                     return Err(InvalidChange::NotAMember(*node));
@@ -331,8 +337,8 @@ impl Configuration {
         Ok(())
     }
 
-    /// What follows a joint configuration: its new voters alone. Those who voted only before are
-    /// removed.
+    /// Returns the configuration that follows a joint one: only the new voters count, and the other
+    /// old voters are removed.
     #[must_use]
     pub fn leave_joint(&self) -> Self {
         let mut next = self.clone();
@@ -343,15 +349,15 @@ impl Configuration {
         next
     }
 
-    /// About how many bytes it takes, in the log and in memory.
+    /// Returns the approximate size in the log and in memory, in bytes.
     pub fn size(&self) -> usize {
         let all_metadata: usize = self.members.values().map(|metadata| 16 + metadata.len()).sum();
         all_metadata + 8 * self.removed.len()
     }
 
-    /// Appends the configuration to `writer`. A wish for a write quorum is written only where there
-    /// is one, behind a second bit in the first byte, and a witness is marked by a third bit of its
-    /// own; programs that do not know of these read nothing else for them.
+    /// Appends the configuration to `writer`. Bit 1 of the first byte announces an optional write
+    /// quorum, and bit 2 of a member's flags marks the witness. Versions that do not know these
+    /// bits reject the encoding instead of misreading it.
     pub fn encode(&self, writer: &mut Writer<'_>) {
         let outgoing = |node: &NodeId| self.outgoing.as_ref().is_some_and(|o| o.contains(*node));
         let write_quorum = self.voters.wanted_write_quorum();
@@ -372,11 +378,10 @@ impl Configuration {
         }
     }
 
-    /// Reads one configuration that is not empty.
+    /// Decodes a non-empty configuration.
     ///
     /// # Errors
-    /// The input ends early, something is over its bound, or it is no configuration that
-    /// [`Self::encode`] writes.
+    /// The input is too short, exceeds a limit, or is not a valid configuration.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         const JUMBLED: DecodeError = DecodeError::Invalid { what: "malformed configuration" };
         let flags = reader.u8()?;
@@ -428,7 +433,7 @@ impl Configuration {
     }
 }
 
-/// A quorum of the voters; while the configuration is joint, of both sets.
+/// A joint configuration needs a quorum of both the old and the new voters.
 impl Quorum for Configuration {
     fn nodes(&self) -> Vec<NodeId> {
         self.members.keys().copied().filter(|node| self.is_voter(*node)).collect()
@@ -453,9 +458,9 @@ impl Quorum for Configuration {
     }
 }
 
-/// `1 2 +3 -4`: voters, learners with a plus, those who were removed with a minus. A joint one is
-/// `1 2 => 1 3`. Where two must hold an entry instead of a majority, `write=2` follows, and where 2
-/// is the witness, `witness=2`.
+/// Formats as `n1 n2 +n3 -n4`: voters, then learners with a plus, then removed nodes with a minus.
+/// A joint configuration is `n1 n2 => n1 n3`. A custom write quorum adds `write=2`, and a witness
+/// adds `witness=n2`.
 impl fmt::Display for Configuration {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(outgoing) = &self.outgoing {
@@ -490,7 +495,7 @@ fn bounded(reader: &mut Reader<'_>, max: usize) -> Result<usize, DecodeError> {
     if length > max { Err(DecodeError::TooLong { length, max }) } else { Ok(length) }
 }
 
-/// The next node of an ascending list.
+/// Reads a node id, which must be greater than `last`.
 fn node_after(reader: &mut Reader<'_>, last: Option<NodeId>) -> Result<NodeId, DecodeError> {
     match NodeId::new(reader.u64()?) {
         Some(node) if last.is_none_or(|last| last < node) => Ok(node),
@@ -603,8 +608,8 @@ mod tests {
 
     #[test]
     fn no_two_configurations_that_follow_one_another_decide_apart() {
-        // Every change of voters among five nodes, under every wish: whoever is enough under one,
-        // and all the others under the other, must not decide apart.
+        // Try every change of voters among five nodes, with every write quorum. Consecutive
+        // configurations must have no disjoint quorums.
         let sets = || (1..32_u64).map(|mask| (1..=5).filter(move |n| mask >> (n - 1) & 1 == 1));
         let pairs = || sets().flat_map(|before| sets().map(move |after| (before.clone(), after)));
         for (write, (before, after)) in

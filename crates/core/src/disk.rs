@@ -1,25 +1,25 @@
+//! The disk abstraction that the log and the snapshots are written against.
+
 use alloc::string::String;
 use alloc::vec::Vec;
 use core::fmt;
 
-/// One flat folder of files, as the log and the snapshots see it. The operating system's disk
-/// implements it, and so does the simulator's, which can lose what was not synced, tear writes, run
-/// full and fail.
+/// A flat folder of files. The real file system implements it, and so does the simulator's disk,
+/// which can lose unsynced data, tear writes, fill up and fail.
 ///
-/// Nothing is durable until it is synced: a file's bytes by [`DiskFile::sync`], a file's name by
+/// Nothing is durable until it is synced: file contents by [`DiskFile::sync`], directory entries by
 /// [`Disk::sync_names`].
 pub trait Disk {
     /// An open file.
     type File: DiskFile;
 
-    /// The names of all files, in ascending order.
+    /// Returns the names of all files, in ascending order.
     ///
     /// # Errors
     /// The folder cannot be read.
     fn list(&self) -> Result<Vec<String>, DiskError>;
 
-    /// Creates a file of `length` zero bytes, of which the space is really taken, or empties an
-    /// existing one of this name.
+    /// Creates or truncates a file, and allocates `length` zero bytes for it.
     ///
     /// # Errors
     /// No space is left, or the disk failed.
@@ -31,7 +31,7 @@ pub trait Disk {
     /// There is no such file, or the disk failed.
     fn open(&self, name: &str) -> Result<Self::File, DiskError>;
 
-    /// Renames a file, replacing one that has the new name.
+    /// Renames a file, replacing any file with the new name.
     ///
     /// # Errors
     /// There is no such file, or the disk failed.
@@ -43,60 +43,61 @@ pub trait Disk {
     /// There is no such file, or the disk failed.
     fn remove(&self, name: &str) -> Result<(), DiskError>;
 
-    /// Makes every creation, renaming and removal up to now durable.
+    /// Syncs the directory, which makes all earlier creations, renames and removals durable.
     ///
     /// # Errors
-    /// The disk failed; what is durable is unknown, and the node must stop.
+    /// The disk failed. The durable state is unknown, and the node must stop.
     fn sync_names(&self) -> Result<(), DiskError>;
 }
 
 /// An open file of a [`Disk`].
 pub trait DiskFile {
-    /// Its length in bytes.
+    /// Returns the file's length in bytes.
     ///
     /// # Errors
     /// The disk failed.
     fn length(&self) -> Result<u64, DiskError>;
 
-    /// Fills `buffer` from `offset` on; returns how many bytes there were, fewer only at the end.
+    /// Fills `buffer` from `offset`. Returns the number of bytes read, which is smaller only at the
+    /// end of the file.
     ///
     /// # Errors
     /// The disk failed.
     fn read_at(&self, offset: u64, buffer: &mut [u8]) -> Result<usize, DiskError>;
 
-    /// Writes all of `bytes` at `offset`, growing the file if it ends before.
+    /// Writes all of `bytes` at `offset`, extending the file if necessary.
     ///
     /// # Errors
     /// No space is left or the disk failed; how much was written is unknown.
     fn write_at(&mut self, offset: u64, bytes: &[u8]) -> Result<(), DiskError>;
 
-    /// Makes every write up to now durable.
+    /// Makes all earlier writes durable.
     ///
     /// # Errors
-    /// The disk failed; what is durable is unknown, and the node must stop: a second try may
-    /// succeed although the pages were dropped.
+    /// The disk failed. The durable state is unknown, and the node must stop: a retry may succeed
+    /// although the dirty pages were dropped.
     fn sync(&mut self) -> Result<(), DiskError>;
 }
 
-/// What a disk answered instead of doing its work.
+/// A failed disk operation.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DiskError {
-    /// What was tried: "write", "sync" ...
+    /// The operation, such as "write" or "sync".
     pub operation: &'static str,
-    /// The file, or the folder where no single file is concerned.
+    /// The file, or the folder for operations on the whole folder.
     pub file: String,
-    /// What was wrong.
+    /// The cause of the failure.
     pub kind: DiskErrorKind,
 }
 
-/// Kinds of disk errors that callers tell apart.
+/// The kinds of disk errors that callers distinguish.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DiskErrorKind {
     /// No space is left.
     Full,
     /// There is no such file.
     NotFound,
-    /// Anything else, in the disk's own words.
+    /// Any other error, with the system's message.
     Failed(String),
 }
 

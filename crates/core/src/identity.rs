@@ -1,12 +1,14 @@
+//! Node and cluster ids.
+
 use core::fmt;
 use core::num::NonZeroU64;
 
-/// Names one node of a cluster. Never zero, so that `Option<NodeId>` costs nothing.
+/// Identifies a node of a cluster. Never zero, so `Option<NodeId>` takes no extra space.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct NodeId(NonZeroU64);
 
 impl NodeId {
-    /// The node with this number, or `None` for zero, which names nobody.
+    /// Returns the id with this number, or `None` for zero.
     pub const fn new(number: u64) -> Option<Self> {
         match NonZeroU64::new(number) {
             Some(number) => Some(Self(number)),
@@ -14,14 +16,14 @@ impl NodeId {
         }
     }
 
-    /// The number, never zero.
+    /// Returns the id as a non-zero integer.
     pub const fn number(self) -> u64 {
         self.0.get()
     }
 }
 
-/// `n1` where somebody has counted the nodes; the number of a real member, which is drawn from all
-/// 64 bits, in the digits that every tool of etcd shows.
+/// Formats small ids, as used in tests and simulations, as `n1`. Formats the 64-bit ids of real
+/// members in hexadecimal, like etcd's tools.
 impl fmt::Display for NodeId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match u32::try_from(self.number()) {
@@ -37,8 +39,7 @@ impl fmt::Debug for NodeId {
     }
 }
 
-/// Names one cluster: two nodes with different cluster ids never exchange a message, and a data
-/// folder that carries another one is refused.
+/// Identifies a cluster. Nodes reject peers and data folders with another cluster id.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClusterId(pub u64);
 

@@ -1,10 +1,10 @@
-//! What every Althing machine stands on: who it is, what time it is, what a quorum is, what it
-//! writes and when it may speak.
+//! The basic types of Althing's state machines: ids, time, quorums, log records and write-gated
+//! messages.
 //!
-//! A *machine* here is a value that takes inputs and hands back outputs. It has no clock, no
-//! random source, no thread and no socket: the time is an argument, the seed is an argument, and
-//! what should happen in the world is returned to the caller. The same machine therefore runs in a
-//! server, in the simulator, in a model checker and in a browser.
+//! A *machine* here is a deterministic value that takes inputs and returns outputs. It does no I/O
+//! and has no clock, random source or thread. Time and seed are arguments, and the caller performs
+//! all side effects. So the same machine runs in a server, in the simulator, in a model checker and
+//! in a browser.
 //!
 //! This crate has no dependencies and needs no operating system.
 

@@ -1,10 +1,11 @@
+//! Delays outgoing messages until the writes that they depend on are durable.
+
 use alloc::collections::VecDeque;
 use core::fmt;
 
 use crate::NodeId;
 
-/// Numbers a write. Writes are issued and become durable in this order: when one is durable, so are
-/// all before it.
+/// The sequence number of a disk write. Writes are issued and become durable in this order.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Op(pub u64);
 
@@ -22,8 +23,8 @@ impl fmt::Debug for Op {
 
 /// A message that may have to wait for a write.
 ///
-/// Its content cannot be reached but through an [`Outbox`], which gives it out once the write it
-/// depends on is durable: "durable before send" is a matter of types, not of discipline.
+/// Only an [`Outbox`] can extract the message, and it does so once the write is durable. So the
+/// type system enforces "durable before send".
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub struct Gated<M> {
@@ -33,17 +34,18 @@ pub struct Gated<M> {
 }
 
 impl<M> Gated<M> {
-    /// A message to `to`, to be sent once `after` is durable, or at once if that is `None`.
+    /// Creates a message to `to` that is sent once `after` is durable, or immediately if `after` is
+    /// `None`.
     pub const fn new(to: NodeId, after: Option<Op>, message: M) -> Self {
         Self { to, after, message }
     }
 
-    /// Whom it is for.
+    /// Returns the destination.
     pub const fn to(&self) -> NodeId {
         self.to
     }
 
-    /// The write it waits for.
+    /// Returns the write that the message waits for.
     pub const fn after(&self) -> Option<Op> {
         self.after
     }
@@ -62,8 +64,8 @@ impl<M: fmt::Display> fmt::Display for Gated<M> {
 /// Holds messages back until the writes they depend on are durable.
 ///
 /// # Invariants
-/// - A message is given out only when its write is covered by [`Outbox::persisted`].
-/// - Messages that wait are given out in the order in which they were pushed.
+/// - A message is released only after [`Outbox::persisted`] has covered its write.
+/// - Waiting messages are released in the order in which they were pushed.
 #[derive(Clone, Debug)]
 pub struct Outbox<M> {
     durable: Option<Op>,
@@ -78,7 +80,7 @@ impl<M> Default for Outbox<M> {
 }
 
 impl<M> Outbox<M> {
-    /// Takes a message in.
+    /// Queues a message.
     pub fn push(&mut self, gated: Gated<M>) {
         if gated.after <= self.durable {
             self.ready.push_back((gated.to, gated.message));
@@ -87,7 +89,7 @@ impl<M> Outbox<M> {
         }
     }
 
-    /// All writes up to `op` are durable.
+    /// Releases the messages that wait for writes up to `op`.
     pub fn persisted(&mut self, op: Op) {
         self.durable = self.durable.max(Some(op));
         while let Some(first) = self.waiting.pop_front_if(|gated| gated.after <= self.durable) {
@@ -95,12 +97,12 @@ impl<M> Outbox<M> {
         }
     }
 
-    /// The next message that may be sent now, with its destination.
+    /// Returns the next message that may be sent, with its destination.
     pub fn pop(&mut self) -> Option<(NodeId, M)> {
         self.ready.pop_front()
     }
 
-    /// How many messages still wait for a write.
+    /// Returns the number of messages that still wait for a write.
     pub fn waiting(&self) -> usize {
         self.waiting.len()
     }
@@ -115,9 +117,9 @@ mod tests {
         let peer = NodeId::new(2).expect("not zero");
         let mut outbox = Outbox::default();
         outbox.push(Gated::new(peer, Some(Op(2)), "after two"));
-        outbox.push(Gated::new(peer, None, "at once"));
+        outbox.push(Gated::new(peer, None, "immediately"));
         outbox.push(Gated::new(peer, Some(Op(3)), "after three"));
-        assert_eq!(outbox.pop(), Some((peer, "at once")));
+        assert_eq!(outbox.pop(), Some((peer, "immediately")));
         assert_eq!(outbox.pop(), None);
         outbox.persisted(Op(1));
         assert_eq!(outbox.pop(), None);

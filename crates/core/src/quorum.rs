@@ -1,29 +1,30 @@
+//! Quorum systems: simple majorities and flexible quorums.
+
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 use core::num::NonZero;
 
 use crate::NodeId;
 
-/// Decides which sets of nodes are enough.
+/// Defines which sets of nodes are quorums.
 ///
-/// Phase one is an election (Raft: votes; Paxos: promises), phase two is replication (Raft:
-/// matching logs; Paxos: acceptances). The one law: every phase-one quorum meets every phase-two
-/// quorum.
+/// Phase one is the election (Raft votes, Paxos promises). Phase two is replication (Raft matching
+/// logs, Paxos acceptances). Every phase-one quorum must intersect every phase-two quorum.
 pub trait Quorum {
-    /// Every node that counts, in ascending order.
+    /// Returns all voters, in ascending order.
     fn nodes(&self) -> Vec<NodeId>;
 
-    /// Whether the nodes that `holds` names are enough to elect.
+    /// Returns whether the nodes for which `holds` is true form an election quorum.
     fn is_phase_one(&self, holds: &dyn Fn(NodeId) -> bool) -> bool;
 
-    /// Whether the nodes that `holds` names are enough to replicate.
+    /// Returns whether the nodes for which `holds` is true form a write quorum.
     fn is_phase_two(&self, holds: &dyn Fn(NodeId) -> bool) -> bool;
 
-    /// The greatest value that a phase-two quorum has reached, when each node reached
-    /// `value(node)`; `None` when there is no quorum at all.
+    /// Returns the highest value that a phase-two quorum has reached, given each node's `value`,
+    /// such as its match index. Returns `None` if there are no voters.
     ///
-    /// Counted afresh at every call: a cached count that lost its order has committed entries
-    /// without a quorum before.
+    /// The result is recomputed on every call. A cached ranking that goes out of order can commit
+    /// entries without a quorum.
     fn reached<V: Ord + Copy>(&self, value: impl Fn(NodeId) -> V) -> Option<V>
     where
         Self: Sized,
@@ -42,12 +43,12 @@ pub trait Quorum {
 pub struct Majority(BTreeSet<NodeId>);
 
 impl Majority {
-    /// The majority of `nodes`.
+    /// Creates the majority quorum system of `nodes`.
     pub fn new(nodes: impl IntoIterator<Item = NodeId>) -> Self {
         Self(nodes.into_iter().collect())
     }
 
-    /// Whether `node` counts.
+    /// Returns whether `node` is a voter.
     pub fn contains(&self, node: NodeId) -> bool {
         self.0.contains(&node)
     }
@@ -72,18 +73,16 @@ impl Quorum for Majority {
     }
 }
 
-/// The voters of a group: so many of them must hold an entry, and so many elect.
+/// A set of voters with flexible quorum sizes.
 ///
-/// An entry is replicated once a **write quorum** holds it: a majority, or as many as was asked
-/// for. It takes so many voters to elect that at least one of every write quorum is among them
-/// (Howard and others, *Flexible Paxos*, 2016), and more than half in any case. Multi-Paxos would
-/// do without the latter, since its ballots belong to one node each; but a term of Raft has one
-/// leader only because any two of its majorities meet, and who is elected by fewer than can write
-/// would have nothing to do.
+/// An entry is replicated once a **write quorum** has it: a majority, or the requested number. The
+/// election quorum is large enough to intersect every write quorum (Howard and others, *Flexible
+/// Paxos*, 2016), and is always at least a majority. Multi-Paxos does not need the majority rule,
+/// because each ballot belongs to one node. Raft needs it to have one leader per term. Besides, a
+/// leader elected by fewer nodes than a write quorum could not commit.
 ///
 /// # Invariants
-/// - Every set that is enough to elect meets every set that is enough to replicate, and every other
-///   one that is enough to elect.
+/// - Every election quorum intersects every write quorum and every other election quorum.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Voters {
     nodes: BTreeSet<NodeId>,
@@ -91,43 +90,47 @@ pub struct Voters {
 }
 
 impl Voters {
-    /// These nodes. `write_quorum` of them must hold an entry, or all of them if they are fewer;
-    /// more than half, if it is `None`.
+    /// Creates a set of voters. `write_quorum` is the requested size (see [`Self::write_quorum`]),
+    /// or `None` for a majority.
     pub fn new(nodes: impl IntoIterator<Item = NodeId>, write_quorum: Option<NonZero<u8>>) -> Self {
         let voters = Self { nodes: nodes.into_iter().collect(), write_quorum };
         let (count, elect) = (voters.nodes.len(), voters.election_quorum());
         let meet = elect + voters.write_quorum() > count && elect * 2 > count;
-        assert!(meet && elect <= count.max(1), "{elect} of {count} elect: quorums do not meet");
+        assert!(
+            meet && elect <= count.max(1),
+            "an election quorum of {elect} of {count} does not intersect all quorums"
+        );
         voters
     }
 
-    /// Whether `node` is one of them.
+    /// Returns whether `node` is a voter.
     pub fn contains(&self, node: NodeId) -> bool {
         self.nodes.contains(&node)
     }
 
-    /// How many must hold an entry: as many as was asked for, but never all of three or more, since
-    /// one that is lost could not even be removed then.
+    /// Returns the size of a write quorum. The requested size is capped at all voters, and at all
+    /// but one for three or more voters. Otherwise a failed voter could not even be removed.
     pub fn write_quorum(&self) -> usize {
         let majority = self.nodes.len() / 2 + 1;
         let wanted = self.write_quorum.map_or(majority, |count| count.get().into());
         wanted.min(majority.max(self.nodes.len().saturating_sub(1)))
     }
 
-    /// Whether a group of so many voters can be founded with this write quorum. What only one holds
-    /// would be lost with it, also when the group has grown; of all but one, one may fail.
+    /// Returns whether a group of `voters` nodes can be bootstrapped with this write quorum. It
+    /// must be at least 2, so that one lost node loses no data, even after the group has grown. It
+    /// must also tolerate one failure, except in a group of two.
     pub const fn is_valid_write_quorum(voters: usize, write_quorum: NonZero<u8>) -> bool {
         let count = write_quorum.get() as usize;
         count >= 2 && (count < voters || count == 2 && voters == 2)
     }
 
-    /// How many elect a leader.
+    /// Returns the size of an election quorum.
     pub fn election_quorum(&self) -> usize {
         let majority = self.nodes.len() / 2 + 1;
         majority.max((self.nodes.len() + 1).saturating_sub(self.write_quorum()))
     }
 
-    /// The write quorum that was asked for, instead of a majority.
+    /// Returns the requested write quorum, or `None` for a majority.
     pub const fn wanted_write_quorum(&self) -> Option<NonZero<u8>> {
         self.write_quorum
     }
@@ -150,8 +153,7 @@ impl Quorum for Voters {
         self.count(holds) >= self.write_quorum()
     }
 
-    /// As many as are a write quorum reached at least the value that stands at that place, if the
-    /// greatest comes first.
+    /// Returns the k-th highest value, where k is the write quorum.
     fn reached<V: Ord + Copy>(&self, value: impl Fn(NodeId) -> V) -> Option<V> {
         let mut values: Vec<V> = self.nodes.iter().map(|node| value(*node)).collect();
         values.sort_unstable_by(|one, other| other.cmp(one));
@@ -194,7 +196,10 @@ mod tests {
                 let electing = masks.clone().filter(|mask| voters.is_phase_one(&subset(*mask)));
                 let writing = masks.filter(|mask| voters.is_phase_two(&subset(*mask)));
                 let (electing, writing) = (Vec::from_iter(electing), Vec::from_iter(writing));
-                assert!(!electing.is_empty() && !writing.is_empty(), "all together are enough");
+                assert!(
+                    !electing.is_empty() && !writing.is_empty(),
+                    "all voters together form a quorum"
+                );
                 for one in &electing {
                     let apart = electing.iter().chain(&writing).find(|other| *other & one == 0);
                     assert_eq!(apart, None, "{write:?} of {size} write, and {one:b} elects");
@@ -209,16 +214,16 @@ mod tests {
             let voters = Voters::new((1..=size).map(node), NonZero::new(write));
             (voters.write_quorum(), voters.election_quorum())
         };
-        // Of five voters, then of fewer and more with the same wish.
+        // Five voters first, then other group sizes with the same requested write quorum.
         let found = [0, 1, 2, 3, 4, 5, 6].map(|write| sizes(5, write));
         assert_eq!(found, [(3, 3), (1, 5), (2, 4), (3, 3), (4, 3), (4, 3), (4, 3)]);
         assert_eq!([1, 2, 3, 7].map(|size| sizes(size, 2)), [(1, 1), (2, 2), (2, 2), (2, 6)]);
-        assert_eq!(sizes(0, 0), (1, 1), "nobody is no quorum");
+        assert_eq!(sizes(0, 0), (1, 1), "the empty set is no quorum");
     }
 
     #[test]
     fn reached_is_the_greatest_value_that_a_quorum_holds() {
-        // Against the definition, for every assignment of 0..=3 to five nodes.
+        // Compare with the definition, for every assignment of 0..=3 to five nodes.
         let majority = Majority::new((1..=5).map(node));
         for code in 0..4_u32.pow(5) {
             let value = |node: NodeId| code / 4_u32.pow(node.number() as u32 - 1) % 4;

@@ -1,3 +1,5 @@
+//! A seeded, deterministic pseudo-random number generator.
+
 use core::time::Duration;
 
 /// A seeded source of pseudo-random numbers: the same seed gives the same sequence on every
@@ -8,12 +10,12 @@ use core::time::Duration;
 pub struct Random(u64);
 
 impl Random {
-    /// The sequence of `seed`.
+    /// Creates a generator. Every seed is valid.
     pub const fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// The next 64 bits.
+    /// Returns the next 64 random bits.
     pub const fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -22,22 +24,22 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// A number below `bound`, evenly distributed.
+    /// Returns a uniformly distributed number below `bound`.
     ///
     /// # Panics
     /// `bound` is zero.
     pub const fn below(&mut self, bound: u64) -> u64 {
-        assert!(bound > 0, "there is no number below zero");
+        assert!(bound > 0, "the bound must be positive");
         // Multiply-shift; the bias is below bound / 2^64.
         ((self.next_u64() as u128 * bound as u128) >> 64) as u64
     }
 
-    /// Whether an event of this probability happens; `0.0` never, `1.0` always.
+    /// Returns true with this probability: never for `0.0`, always for `1.0`.
     pub fn chance(&mut self, probability: f64) -> bool {
         ((self.next_u64() >> 11) as f64) < probability * (1_u64 << 53) as f64
     }
 
-    /// A duration from `from` up to but not including `to`.
+    /// Returns a random duration in `from..to`.
     ///
     /// # Panics
     /// `to` is not after `from`.
@@ -46,7 +48,7 @@ impl Random {
         from + Duration::from_nanos(self.below(span))
     }
 
-    /// An independent source, for a part that must not disturb this one's sequence.
+    /// Returns an independent generator, whose draws do not affect this one's sequence.
     #[must_use]
     pub const fn fork(&mut self) -> Self {
         Self(self.next_u64())

@@ -1,33 +1,36 @@
+//! Log entries, the records of the write-ahead log, and their encoding.
+
 use alloc::sync::Arc;
 use alloc::vec::Vec;
 
 use crate::codec::{DecodeError, Reader, Writer};
 use crate::{Acceptance, Ballot, Configuration, Index, LogId};
 
-/// What one entry of the log carries.
+/// The content of a log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Payload {
-    /// The first entry of a leadership. It changes nothing in the state machine; once it is
-    /// committed, everything that survived from earlier leaderships is known to stand before it.
+    /// The first entry of each leadership. It does not change the state machine. Once it is
+    /// committed, all surviving entries of earlier leaders are committed too.
     Noop,
-    /// A command for the state machine, opaque to consensus. Shared, never copied on the way from
-    /// the proposal to the log and the peers.
+    /// A command for the state machine, opaque to consensus. The proposal, the log and outgoing
+    /// messages share its bytes.
     Command(Arc<[u8]>),
-    /// From this entry on, these are the group's members. It holds as soon as it is in a log,
-    /// committed or not, and changes nothing in the state machine.
+    /// A new configuration. It takes effect when it is appended, committed or not, and does not
+    /// change the state machine.
     Configuration(Arc<Configuration>),
-    /// A command that is not told: so the group's witness holds it, and nobody else.
+    /// A placeholder for a command that was omitted. Only the witness stores these.
     Withheld,
 }
 
 impl Payload {
-    /// The bytes it weighs in windows and limits.
+    /// Returns the size that counts towards flow control and memory limits, in bytes.
     pub fn size(&self) -> usize {
         match self {
             Self::Noop => 0,
             Self::Command(bytes) => bytes.len(),
             Self::Configuration(configuration) => configuration.size(),
-            // What is left of it in memory, or a log of such entries would seem to weigh nothing.
+            // The entry's approximate size in memory. With zero, the witness's log would never
+            // reach a limit.
             Self::Withheld => 32,
         }
     }
@@ -36,15 +39,14 @@ impl Payload {
 /// One entry of the log.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Entry {
-    /// Its name.
+    /// The entry's index and ballot.
     pub id: LogId,
-    /// What it carries.
+    /// The entry's content.
     pub payload: Payload,
 }
 
 impl Entry {
-    /// The longest payload that is read back, in bytes: above every limit on a client's request,
-    /// far below what memory holds.
+    /// Maximum size of a decoded command, in bytes. It is above every limit on client requests.
     pub const PAYLOAD_SIZE_MAX: usize = 16 << 20;
 
     /// Appends the entry to `writer`.
@@ -64,14 +66,14 @@ impl Entry {
         }
     }
 
-    /// The entry as the group's witness is told it.
+    /// Replaces a command with [`Payload::Withheld`], for sending to the witness.
     pub fn withhold(&mut self) {
         if let Payload::Command(_) = self.payload {
             self.payload = Payload::Withheld;
         }
     }
 
-    /// Reads one entry.
+    /// Decodes one entry.
     ///
     /// # Errors
     /// The input ends early, a length is over [`Self::PAYLOAD_SIZE_MAX`] or a tag is unknown.
@@ -88,19 +90,19 @@ impl Entry {
     }
 }
 
-/// What a replica must not forget. Records are written in the order in which they were issued;
-/// replaying all of them in that order gives back the replica's durable state.
+/// A record of the write-ahead log. Replaying all records in the order in which they were issued
+/// restores a replica's durable state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Record {
-    /// The replica will never again act under a smaller ballot (Raft: current term and vote).
+    /// The replica never acts under a lower ballot again (Raft: current term and vote).
     Promise(Ballot),
-    /// These entries, contiguous and never empty, replace everything from the first one's index on.
+    /// Contiguous entries, at least one. They replace all entries from the first one's index on.
     Append(Vec<Entry>),
-    /// The log begins after this entry: a snapshot of the state up to it is durable. Entries up to
-    /// its index are gone; those after it remain only if the log held this very entry.
+    /// The log now starts after this entry, which a durable snapshot covers. Later entries are kept
+    /// only if the log contained this entry.
     Begin(LogId),
-    /// Everything up to there was accepted under this ballot, which is not the one that names it
-    /// (Multi-Paxos: proposed again by a later leader). No entry changes or goes.
+    /// Existing entries were accepted again under a higher ballot (Multi-Paxos only). No entry is
+    /// changed or removed.
     Accept(Acceptance),
 }
 
@@ -128,7 +130,7 @@ impl Record {
         }
     }
 
-    /// Reads one record.
+    /// Decodes one record.
     ///
     /// # Errors
     /// The input ends early, a tag is unknown, or entries are missing or not contiguous.
@@ -149,7 +151,7 @@ impl Record {
     }
 }
 
-/// Appends a counted run of entries.
+/// Appends a four-byte count and the entries.
 pub fn encode_entries(entries: &[Entry], writer: &mut Writer<'_>) {
     writer.u32(u32::try_from(entries.len()).expect("a batch is bounded in bytes"));
     for entry in entries {
@@ -157,7 +159,7 @@ pub fn encode_entries(entries: &[Entry], writer: &mut Writer<'_>) {
     }
 }
 
-/// Reads a counted run of entries whose indexes follow one another.
+/// Decodes a count and that many entries with contiguous indexes.
 ///
 /// # Errors
 /// The input ends early, or the indexes are not contiguous.

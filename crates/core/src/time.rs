@@ -1,30 +1,32 @@
+//! Monotonic time as a plain value.
+
 use core::fmt;
 use core::ops::{Add, Sub};
 use core::time::Duration;
 
-/// A moment on a monotonic clock, in nanoseconds since a start that only the clock's owner knows.
+/// An instant on a monotonic clock, in nanoseconds since an arbitrary start.
 ///
-/// Moments of different nodes are never compared.
+/// Instants from different nodes are never compared.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Time(u64);
 
 impl Time {
     /// The start of the clock.
     pub const ZERO: Self = Self(0);
-    /// Later than every moment a clock will show; "no deadline".
+    /// Later than every real instant. Means "no deadline".
     pub const NEVER: Self = Self(u64::MAX);
 
-    /// The moment this many nanoseconds after the start.
+    /// Returns the instant `nanos` nanoseconds after the start.
     pub const fn from_nanos(nanos: u64) -> Self {
         Self(nanos)
     }
 
-    /// Nanoseconds since the start.
+    /// Returns the nanoseconds since the start.
     pub const fn nanos(self) -> u64 {
         self.0
     }
 
-    /// How long ago `earlier` was; zero if it is in the future.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later.
     pub const fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
     }
