@@ -1,4 +1,4 @@
-//! How long a commit takes on this machine's disk, by how its segment came to be.
+//! Measures commit latency on the local disk for reserved, zero-filled and recycled segments.
 //!
 //! `cargo run --release -p althing-storage --features real-disk --example commit_latency -- FOLDER`
 //!
@@ -15,7 +15,7 @@ use althing_core::{
 };
 use althing_storage::{Identity, Opened, Options, RealDisk, Store};
 
-/// Fewer than a segment holds.
+/// Commits per measurement. They fit into one segment.
 const COMMITS: u64 = 3500;
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -30,7 +30,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         .collect();
     for thread in threads {
         let taken = thread.join().map_err(|_| "a thread panicked")?;
-        println!("open, three fresh stores at once: {:.1} ms", milliseconds(taken?));
+        println!("open, three fresh stores concurrently: {:.1} ms", milliseconds(taken?));
     }
 
     let mut next = 1;
@@ -47,7 +47,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     fill_first_segment(&mut zeroed, &mut next, options)?;
     report("zeros written", commits(&mut zeroed, &mut next)?);
 
-    // Leave the segment and drop it, so that the next one but one is one that was used before.
+    // Fill and purge this segment, so that a later segment is a recycled one.
     for _ in 0..1000 {
         commit(&mut zeroed, &mut next)?;
     }

@@ -1,61 +1,63 @@
+//! The errors of the store, the write-ahead log and the snapshots.
+
 use std::fmt;
 
 use althing_core::{ClusterId, DiskError, LogId, NodeId};
 
-/// Why a store cannot be opened. Nothing that was acknowledged has been changed.
+/// Why a store cannot be opened. No acknowledged data was changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OpenError {
     /// The disk failed or is full.
     Disk(DiskError),
     /// Another process has the folder open.
     InUse {
-        /// The folder.
+        /// The path of the data folder.
         folder: String,
-        /// The holder's process id, if it left one.
+        /// The id of the process that holds the lock, if the lock file contains one.
         process: Option<u32>,
     },
-    /// Something that was once durable does not check. The node must not run on what is left.
+    /// Durable data is corrupt or missing. The node must not run on the remaining data.
     Damaged {
-        /// The file.
+        /// The name of the damaged file.
         file: String,
-        /// Where in it, in bytes from its start.
+        /// The byte offset of the damage.
         offset: u64,
-        /// What is wrong there.
+        /// The check that failed.
         why: &'static str,
     },
-    /// The folder holds files of a store but not the file that says whose they are.
+    /// The folder contains store files but no identity file.
     NoIdentity {
-        /// One of those files.
+        /// One of the store files.
         file: String,
     },
     /// The folder belongs to another cluster.
     OtherCluster {
-        /// The cluster in the folder.
+        /// The cluster id in the identity file.
         found: ClusterId,
-        /// The cluster it was opened for.
+        /// The cluster id that the caller passed.
         expected: ClusterId,
     },
     /// The folder belongs to another node.
     OtherNode {
-        /// The node in the folder.
+        /// The node id in the identity file.
         found: NodeId,
-        /// The node it was opened for.
+        /// The node id that the caller passed.
         expected: NodeId,
     },
-    /// The folder was written under another protocol.
+    /// The folder was written with another consensus protocol.
     OtherProtocol {
-        /// The protocol in the folder.
+        /// The protocol in the identity file.
         found: String,
-        /// The protocol it was opened for.
+        /// The protocol that the caller passed.
         expected: String,
     },
     /// A file was written by a newer version of this software.
     NewerFormat {
-        /// The file.
+        /// The name of the file.
         file: String,
-        /// Its format version.
+        /// The file's format version.
         found: u32,
-        /// The newest version known here.
+        /// The newest format version that this build reads.
         supported: u32,
     },
 }
@@ -114,7 +116,7 @@ impl From<DiskError> for OpenError {
     }
 }
 
-/// Why nothing was committed. The log takes nothing more; the node must stop.
+/// Why a write to the log failed. The log rejects all further writes, and the node must stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum WalError {
     /// The disk failed or is full. Whether the records are durable is unknown until the store is
@@ -146,25 +148,24 @@ impl From<DiskError> for WalError {
 /// Why a snapshot was not written, read or received.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SnapshotError {
-    /// The disk failed or is full. No snapshot of this name was made durable by the call.
+    /// The disk failed or is full. The call did not make the snapshot durable.
     Disk(DiskError),
-    /// There is no snapshot of this state, or no longer.
+    /// The snapshot does not exist, or was removed.
     Missing(LogId),
-    /// A snapshot of this node does not check.
+    /// A local snapshot is corrupt.
     Damaged {
-        /// The file.
+        /// The name of the damaged file.
         file: String,
-        /// Where in it, in bytes from its start.
+        /// The byte offset of the damage.
         offset: u64,
-        /// What is wrong there.
+        /// The check that failed.
         why: &'static str,
     },
-    /// The bytes that a peer sent are not a whole snapshot of the state it named. They were thrown
-    /// away.
+    /// The bytes from a peer are not a valid snapshot with the announced id. They were discarded.
     Rejected {
-        /// Where in them, in bytes from the start.
+        /// The byte offset of the error.
         offset: u64,
-        /// What is wrong there.
+        /// The check that failed.
         why: &'static str,
     },
 }

@@ -1,38 +1,38 @@
-//! The unit that is written at once: a header, a body, and zeros up to the next block.
+//! Frames, the unit of log writes: a header, a body and zero padding up to the next block.
 //!
-//! The checksum covers all of it. The salt ties a frame to one use of one segment file, so neither
-//! what a recycled file held before nor client data that looks like a frame is ever taken for one.
+//! The checksum covers the whole frame. The salt ties a frame to one use of one segment file. So
+//! neither the old content of a recycled file nor client data that looks like a frame is mistaken
+//! for a frame.
 
 use althing_core::codec::{Reader, Writer};
 
 use crate::planted::{Bug, has};
 
-/// Frames begin and end at multiples of this, in bytes, so that no block which was acknowledged is
-/// part of a later write.
+/// Frame alignment, in bytes. It ensures that a later write never touches an acknowledged block.
 pub(crate) const BLOCK: usize = 4096;
 
-/// The longest frame, in bytes. A larger commit takes several frames and as many syncs.
+/// Maximum frame size, in bytes. A larger commit takes several frames, with one sync each.
 pub const FRAME_SIZE_MAX: usize = 4 << 20;
 
-/// What stands before the body, in bytes.
+/// The size of a frame header, in bytes.
 pub(crate) const HEADER_SIZE: usize = 32;
 
-/// What a frame carries.
+/// The type of a frame.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
-    /// The head of a segment.
+    /// The first frame of a segment.
     Head,
-    /// A part of the encoded records of one commit; most commits have a single part, which is both.
+    /// One part of a commit's encoded records. Most commits have a single part.
     Records {
-        /// The commit begins here.
+        /// This is the commit's first part.
         first: bool,
-        /// The commit ends here.
+        /// This is the commit's last part.
         last: bool,
     },
-    /// Segments below a number are no longer needed.
+    /// Marks the segments below a number as no longer needed.
     Purge,
-    /// Nothing; it shows that the frames before it were durable, so that they cannot be mistaken
-    /// for a torn tail.
+    /// An empty frame. It proves that the preceding frames were durable, so damage to them is not
+    /// mistaken for a torn tail.
     Mark,
 }
 
@@ -59,23 +59,23 @@ impl Kind {
     }
 }
 
-/// A frame that checked.
+/// A frame with a valid checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Frame<'a> {
     pub(crate) kind: Kind,
     pub(crate) salt: u64,
     pub(crate) sequence: u64,
     pub(crate) body: &'a [u8],
-    /// With header and padding, in bytes.
+    /// The size including header and padding, in bytes.
     pub(crate) size: usize,
 }
 
-/// How many bytes a frame with this body takes.
+/// Returns the size of a frame with this body size, including header and padding.
 pub(crate) const fn framed(body_size: usize) -> usize {
     (HEADER_SIZE + body_size).next_multiple_of(BLOCK)
 }
 
-/// Empties `buffer` and leaves room for a header; the body is to be appended.
+/// Clears `buffer` and reserves space for a header. The caller appends the body.
 pub(crate) fn start(buffer: &mut Vec<u8>) {
     buffer.clear();
     buffer.resize(HEADER_SIZE, 0);
@@ -96,13 +96,13 @@ pub(crate) fn seal(buffer: &mut Vec<u8>, kind: Kind, salt: u64, sequence: u64) {
     buffer[..4].copy_from_slice(&checksum.to_le_bytes());
 }
 
-/// The salt that the bytes carry where a header has it, checked or not.
+/// Returns the salt field of a frame header, without validating the frame.
 pub(crate) fn salt_of(bytes: &[u8]) -> Option<u64> {
     let salt = bytes.get(8..16)?;
     Some(u64::from_le_bytes(salt.try_into().expect("the slice has eight bytes")))
 }
 
-/// The frame at the start of `bytes`, if a whole and unharmed one is there.
+/// Parses the frame at the start of `bytes`. Returns `None` if it is incomplete or corrupt.
 pub(crate) fn open(bytes: &[u8]) -> Option<Frame<'_>> {
     let mut reader = Reader::new(bytes);
     let checksum = reader.u32().ok()?;
@@ -122,7 +122,7 @@ pub(crate) fn open(bytes: &[u8]) -> Option<Frame<'_>> {
     Some(Frame { kind, salt, sequence, body: &frame[HEADER_SIZE..HEADER_SIZE + body_size], size })
 }
 
-/// Appends `body` to an emptied `buffer` and seals it.
+/// Builds a complete frame with `body` in `buffer`.
 pub(crate) fn build(buffer: &mut Vec<u8>, kind: Kind, salt: u64, sequence: u64, body: &[u8]) {
     start(buffer);
     Writer(buffer).0.extend_from_slice(body);

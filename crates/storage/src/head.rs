@@ -1,11 +1,13 @@
+//! Segment numbers and the header frame of a log segment.
+
 use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_core::{Ballot, Index, LogId, Random};
 
-/// The format of the log that this version writes, and the newest it reads. Version 2 differs in
-/// that it had no acceptances, and version 1 had no configurations either.
+/// The log format that this build writes, and the newest that it reads. Version 2 had no
+/// acceptances, and version 1 had no configurations either.
 pub(crate) const FORMAT_VERSION: u32 = 3;
 
-/// Numbers the segments of a log, from one, without gaps.
+/// The number of a log segment. Numbers start at one and have no gaps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct SegmentNumber(pub(crate) u64);
 
@@ -16,24 +18,24 @@ impl SegmentNumber {
         Self(self.0 + 1)
     }
 
-    /// The name of the segment's file.
+    /// Returns the segment's file name.
     pub(crate) fn file(self) -> String {
         format!("log-{:016x}", self.0)
     }
 
-    /// The segment whose file has this name.
+    /// Parses a segment's file name.
     pub(crate) fn of_file(name: &str) -> Option<Self> {
         number_after("log-", name).map(Self)
     }
 
-    /// The salt of this segment: unlike that of every other segment made from this seed.
+    /// Returns the segment's salt, which differs from that of all other segments with this seed.
     pub(crate) const fn salt(self, seed: u64) -> u64 {
         let mixed = Random::new(seed).next_u64();
         Random::new(mixed ^ self.0).next_u64()
     }
 }
 
-/// The number in a name made of `prefix` and sixteen lower-case hexadecimal digits.
+/// Parses a name that consists of `prefix` and sixteen lower-case hexadecimal digits.
 pub(crate) fn number_after(prefix: &str, name: &str) -> Option<u64> {
     let digits = name.strip_prefix(prefix)?;
     let is_ours = digits.len() == 16
@@ -41,18 +43,18 @@ pub(crate) fn number_after(prefix: &str, name: &str) -> Option<u64> {
     if is_ours { u64::from_str_radix(digits, 16).ok() } else { None }
 }
 
-/// What the first frame of a segment says. It restates all that is still in force of the segments
-/// before it, so that these can be dropped once their entries are no longer needed.
+/// The first frame of a segment. It repeats the state from the earlier segments, so they can be
+/// deleted once their entries are no longer needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Head {
     pub(crate) number: SegmentNumber,
-    /// The length of the file, in bytes: a shortened file is told from one that is not full yet.
+    /// The file length in bytes, for detecting a truncated file.
     pub(crate) size: u64,
-    /// The first segment that was still needed.
+    /// The oldest segment that was still needed.
     pub(crate) oldest: SegmentNumber,
     pub(crate) promise: Ballot,
     pub(crate) begin: LogId,
-    /// Where the log ended.
+    /// The log's last index when the segment was started.
     pub(crate) last: Index,
 }
 
@@ -67,7 +69,7 @@ impl Head {
         writer.index(self.last);
     }
 
-    /// Reads the format version, and the rest if the version is known.
+    /// Decodes the header, if its format version is supported.
     pub(crate) fn decode(body: &[u8]) -> Result<Self, HeadFault> {
         let mut reader = Reader::new(body);
         let version = reader.u32()?;
@@ -87,12 +89,12 @@ impl Head {
     }
 }
 
-/// Why a body is not a head.
+/// Why a segment header cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HeadFault {
-    /// It has a format that is not known here.
+    /// The format version is not supported.
     Version(u32),
-    /// It is not encoded as a head.
+    /// The encoding is invalid.
     Malformed,
 }
 

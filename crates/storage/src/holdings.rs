@@ -1,3 +1,5 @@
+//! Persists the peers' durable log positions, to detect a peer whose data was rolled back.
+
 use std::collections::BTreeMap;
 
 use althing_core::codec::{DecodeError, Reader, Writer};
@@ -7,23 +9,22 @@ use crate::{OpenError, Store, note};
 
 const FILE: &str = "holdings";
 
-/// How much of the log the other members have said that they hold for good.
+/// The highest committed index that each peer has reported as durable.
 ///
-/// What a member holds is committed and durable there, so its log never ends before that again,
-/// whatever happens to the node. If it does, the member has forgotten: an old copy of its folder
-/// was put back, or its disk lost what it called durable. Whoever is not sure what it has promised
-/// must not take part any more, and nobody who remembers better may listen to it.
+/// A peer's log never ends before that index again. If it does, the peer has lost data: an old copy
+/// of its data folder was restored, or its disk lost synced writes. Such a peer may have forgotten
+/// its votes, so it must not take part, and nodes that detect this must reject it.
 ///
-/// Who has not heard from a member since the copy was made cannot tell. So this catches mistakes;
-/// it does not make it right to put an old copy back.
+/// A node that has had no contact with the peer since the copy was made cannot detect the rollback.
+/// So this catches mistakes, but does not make restoring an old copy safe.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerPositions(BTreeMap<NodeId, Index>);
 
 impl PeerPositions {
-    /// The most members that are remembered: far more than a cluster has.
+    /// Maximum number of peers tracked. It is far above any cluster size.
     const MEMBERS_MAX: usize = 256;
 
-    /// `member` says that it holds the log up to `held`. Returns whether that is news.
+    /// Records that `member` has the log up to `held`. Returns whether its position advanced.
     pub fn record(&mut self, member: NodeId, held: Index) -> bool {
         let known = self.0.get(&member).copied();
         let has_room = known.is_some() || self.0.len() < Self::MEMBERS_MAX;
@@ -34,12 +35,13 @@ impl PeerPositions {
         is_news
     }
 
-    /// Up to where `member` once held the log, if a log that ends at `last` is not all of it.
+    /// Returns the recorded position of `member` if it is beyond `last`, the end of its current
+    /// log.
     pub fn rolled_back_from(&self, member: NodeId, last: Index) -> Option<Index> {
         self.0.get(&member).copied().filter(|held| *held > last)
     }
 
-    /// Forgets who is no member any more: no other one will ever have its id.
+    /// Drops the nodes that are no longer members. Their ids are never reused.
     pub fn retain(&mut self, mut is_member: impl FnMut(NodeId) -> bool) {
         self.0.retain(|member, _| is_member(*member));
     }
@@ -58,10 +60,10 @@ impl PeerPositions {
 }
 
 impl Store {
-    /// What [`Self::save_peer_positions`] was told last, or nothing.
+    /// Loads the positions that [`Self::save_peer_positions`] stored. Empty if there are none.
     ///
     /// # Errors
-    /// The file that says so is damaged, or the disk failed.
+    /// The file is damaged, or the disk failed.
     pub fn peer_positions<D: Disk>(disk: &D) -> Result<PeerPositions, OpenError> {
         let size_max = size_of::<u32>() + 2 * size_of::<u64>() * PeerPositions::MEMBERS_MAX;
         let Some(bytes) = note::read(disk, FILE, size_max)? else {
@@ -72,7 +74,7 @@ impl Store {
         PeerPositions::decode(&bytes).map_err(damaged)
     }
 
-    /// Remembers, durably, what the other members have said.
+    /// Stores the peer positions durably.
     ///
     /// # Errors
     /// No space is left, or the disk failed.
@@ -99,16 +101,12 @@ mod tests {
     fn who_ends_before_what_it_held_has_forgotten() {
         let [some, other] = [1, 2].map(|number| NodeId::new(number).expect("not zero"));
         let mut peer_positions = PeerPositions::default();
-        assert!(!peer_positions.record(some, Index::ZERO), "that is nothing");
+        assert!(!peer_positions.record(some, Index::ZERO), "index zero is not recorded");
         assert!(peer_positions.record(some, Index(7)));
-        assert!(!peer_positions.record(some, Index(5)), "a late word");
+        assert!(!peer_positions.record(some, Index(5)), "a stale report");
         assert_eq!(peer_positions.rolled_back_from(some, Index(6)), Some(Index(7)));
         assert_eq!(peer_positions.rolled_back_from(some, Index(7)), None);
-        assert_eq!(
-            peer_positions.rolled_back_from(other, Index::ZERO),
-            None,
-            "nothing is known of it"
-        );
+        assert_eq!(peer_positions.rolled_back_from(other, Index::ZERO), None, "an unknown peer");
         peer_positions.retain(|member| member == other);
         assert_eq!(peer_positions, PeerPositions::default());
     }

@@ -1,47 +1,48 @@
+//! The identity file: the cluster, node and protocol that a data folder belongs to.
+
 use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_core::{ClusterId, Disk, DiskError, NodeId};
 
 use crate::{OpenError, note};
 
-/// The file's name.
 pub(crate) const FILE: &str = "identity";
 
-/// The format of the folder as a whole. It grows with every change to any file's format. A folder
-/// of an older one becomes one of this when it is opened, and then older programs refuse it.
+/// The format version of the whole folder. It increases with every change to any file format.
+/// Opening an older folder upgrades it, after which older builds refuse it.
 const FORMAT_VERSION: u32 = 4;
 const MAGIC: &[u8; 8] = b"ALTHNODE";
 const SIZE_MAX: usize = 256;
 const PROTOCOL_SIZE_MAX: usize = 64;
 
-/// Whose folder it is. Fixed when the folder is first opened.
+/// The owner of a data folder, fixed when the folder is first opened.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
-    /// The cluster.
+    /// The cluster that the node belongs to.
     pub cluster: ClusterId,
-    /// The node of that cluster.
+    /// The node that owns the folder.
     pub node: NodeId,
     /// The consensus protocol under which the log is written, such as `raft`; at most 64 bytes.
     pub protocol: String,
 }
 
-/// How far the first opening of a folder got.
+/// How far the initialization of a folder has progressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// The folder is taken; a log may not have been made yet, and nothing was ever committed.
+    /// The identity is written. The log may not exist yet, and nothing was committed.
     Claimed,
-    /// The log was made. From here on its absence is a loss.
+    /// The log was created. From now on, a missing log means data loss.
     Founded,
 }
 
-/// What the file says.
+/// The content of the identity file.
 pub(crate) struct Found {
     pub(crate) identity: Identity,
     pub(crate) stage: Stage,
-    /// The folder's format is older than what is written now.
+    /// The folder has an older format version than this build writes.
     pub(crate) is_old: bool,
 }
 
-/// Reads the file, if there is one.
+/// Reads the identity file, if it exists.
 pub(crate) fn load<D: Disk>(disk: &D) -> Result<Option<Found>, OpenError> {
     let Some(bytes) = note::read(disk, FILE, SIZE_MAX)? else { return Ok(None) };
     let damaged = |why| OpenError::Damaged { file: FILE.into(), offset: 0, why };
@@ -55,9 +56,9 @@ pub(crate) fn load<D: Disk>(disk: &D) -> Result<Option<Found>, OpenError> {
     Ok(Some(Found { identity, stage, is_old: version < FORMAT_VERSION }))
 }
 
-/// Writes the file, durably, whole or not at all.
+/// Writes the identity file atomically and durably.
 pub(crate) fn save<D: Disk>(disk: &D, identity: &Identity, stage: Stage) -> Result<(), DiskError> {
-    assert!(identity.protocol.len() <= PROTOCOL_SIZE_MAX, "the name of a protocol is short");
+    assert!(identity.protocol.len() <= PROTOCOL_SIZE_MAX, "the protocol name is too long");
     let mut bytes = MAGIC.to_vec();
     let mut writer = Writer(&mut bytes);
     writer.u32(FORMAT_VERSION);
@@ -68,7 +69,7 @@ pub(crate) fn save<D: Disk>(disk: &D, identity: &Identity, stage: Stage) -> Resu
     note::write(disk, FILE, bytes)
 }
 
-/// Fails unless the folder is of this node, cluster and protocol.
+/// Checks that the folder belongs to the expected cluster, node and protocol.
 pub(crate) fn check(found: Identity, expected: &Identity) -> Result<(), OpenError> {
     if found.cluster != expected.cluster {
         let (found, expected) = (found.cluster, expected.cluster);

@@ -1,24 +1,23 @@
-//! A node's memory on disk: a write-ahead log and snapshots, over a [`Disk`](althing_core::Disk).
+//! A node's durable state: a write-ahead log and snapshots on a [`Disk`](althing_core::Disk).
 //!
-//! [`Store::open`] is the only door. It checks whose folder this is, reads the log back, reconciles
-//! it with the newest snapshot and hands out two parts that live on different threads:
+//! [`Store::open`] is the entry point. It checks the folder's identity, replays the log, reconciles
+//! it with the newest snapshot, and returns two parts for different threads:
 //!
-//! - [`Wal`], on the log thread: one [`Wal::commit`] is one write and one sync, whatever the number
-//!   of records in it. When it returned, the records survive the loss of power.
-//! - [`SnapshotStore`], elsewhere: writes, reads, sends and receives whole states as files, block
-//!   by block, so that no state needs to fit into a buffer.
+//! - [`Wal`], for the log thread. One [`Wal::commit`] is normally one write and one sync,
+//!   regardless of the number of records. After it returns, the records survive a power loss.
+//! - [`SnapshotStore`], for another thread. It writes, reads, sends and receives snapshot files
+//!   block by block, so a snapshot need not fit into memory.
 //!
-//! What the bytes mean is written in `docs/log-format.md`. The rules everything here serves:
+//! `docs/log-format.md` describes the file formats. Two rules apply throughout:
 //!
-//! - What was acknowledged is never lost without notice. A *torn tail*, the last write of a node
-//!   that lost power, was never acknowledged and is cut. Anything else that does not check is
-//!   *damage* and refuses to open: a node that guessed what it had promised could break every
-//!   promise of the cluster.
-//! - After a disk error nothing more is written. A second sync may succeed although the first one
-//!   dropped the pages.
+//! - Acknowledged data is never lost silently. A *torn tail* is the last write before a power loss.
+//!   It was never acknowledged and is truncated. Any other invalid data is *damage*, and the store
+//!   refuses to open, because a node that has lost votes or entries can break the cluster's safety.
+//! - Nothing is written after a disk error. A second sync may succeed although the first one
+//!   dropped the dirty pages.
 //!
-//! What it does not do: it starts no thread, reads no clock, keeps no entries in memory, and
-//! repairs nothing. A damaged node is rebuilt from its peers.
+//! The crate starts no thread, reads no clock, caches no entries and repairs nothing. A damaged
+//! node is rebuilt from its peers.
 
 mod error;
 mod frame;

@@ -1,14 +1,14 @@
-//! Short files that are written whole or not at all, and checked when they are read.
+//! Small checksummed files that are replaced atomically.
 
 use althing_core::codec::{Reader, Writer};
 use althing_core::{Disk, DiskError, DiskErrorKind, DiskFile};
 
 use crate::OpenError;
 
-/// Reads what was written last, if anything ever was.
+/// Returns the file's content, or `None` if the file does not exist.
 ///
 /// # Errors
-/// It is not what was written, or longer than `size_max` bytes; or the disk failed.
+/// The checksum is wrong, the content exceeds `size_max` bytes, or the disk failed.
 pub(crate) fn read<D: Disk>(
     disk: &D,
     name: &str,
@@ -34,7 +34,7 @@ pub(crate) fn read<D: Disk>(
     Ok(Some(bytes))
 }
 
-/// Puts `bytes` in the place of what was written last, durably.
+/// Replaces the file's content atomically and durably.
 ///
 /// # Errors
 /// No space is left, or the disk failed.
@@ -49,7 +49,7 @@ pub(crate) fn write<D: Disk>(disk: &D, name: &str, mut bytes: Vec<u8>) -> Result
     disk.sync_names()
 }
 
-/// As [`read`], of a file that is one number.
+/// Like [`read`], for a file that contains one number.
 pub(crate) fn read_number<D: Disk>(disk: &D, name: &str) -> Result<Option<u64>, OpenError> {
     let Some(bytes) = read(disk, name, size_of::<u64>())? else { return Ok(None) };
     let mut reader = Reader::new(&bytes);
@@ -58,7 +58,7 @@ pub(crate) fn read_number<D: Disk>(disk: &D, name: &str) -> Result<Option<u64>, 
     number.map(Some).map_err(|_| OpenError::Damaged { file: name.into(), offset: 0, why })
 }
 
-/// As [`write()`], of a file that is one number.
+/// Like [`write()`], for a file that contains one number.
 pub(crate) fn write_number<D: Disk>(disk: &D, name: &str, number: u64) -> Result<(), DiskError> {
     let mut bytes = Vec::new();
     Writer(&mut bytes).u64(number);

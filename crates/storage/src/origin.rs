@@ -1,3 +1,5 @@
+//! Persists the id of the backup that a data folder was restored from.
+
 use althing_core::{Disk, DiskError};
 
 use crate::{OpenError, Store, note};
@@ -5,17 +7,17 @@ use crate::{OpenError, Store, note};
 pub(crate) const FILE: &str = "origin";
 
 impl Store {
-    /// The backup that the folder was made from, as [`Self::save_restored_from`] was told; `None`
-    /// where its cluster began with nothing.
+    /// Loads the backup id that [`Self::save_restored_from`] stored. `None` if the folder was not
+    /// restored from a backup.
     ///
     /// # Errors
-    /// The file that says so is damaged, or the disk failed.
+    /// The file is damaged, or the disk failed.
     pub fn restored_from<D: Disk>(disk: &D) -> Result<Option<u64>, OpenError> {
         note::read_number(disk, FILE)
     }
 
-    /// Remembers, durably, which backup the folder is made from. It comes before anything else: a
-    /// folder without it would take part in the cluster that the backup is of.
+    /// Stores the id of the source backup durably. Call this first in a restore: without it, the
+    /// folder would join the cluster that the backup came from.
     ///
     /// # Errors
     /// No space is left, or the disk failed.

@@ -1,21 +1,23 @@
+//! The log's metadata in memory: promise, bounds and entry ids, without payloads.
+
 use althing_core::{Ballot, Entry, Index, LogId, Record};
 
-/// What the log holds, without what the entries carry: enough to restate it at the head of a
-/// segment and to tell whether it holds a certain entry.
+/// The log's metadata without payloads. It is enough to write a segment header and to check whether
+/// the log contains an entry.
 ///
-/// **Invariants**: indexes and ballots of `runs` ascend in index, the first run begins right after
-/// `begin`, and there are no runs exactly when `last` is the begin's index.
+/// **Invariants**: `runs` is sorted by index. The first run starts right after `begin`. `runs` is
+/// empty exactly if `last` equals `begin.index`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Outline {
     promise: Ballot,
     begin: LogId,
-    /// From this index on, up to the next run, entries have this ballot.
+    /// The first index and the ballot of each run of entries with the same ballot.
     runs: Vec<(Index, Ballot)>,
     last: Index,
 }
 
 impl Outline {
-    /// Of a log that begins after `begin` and holds `entries`.
+    /// Creates the metadata of a log with `entries`, which follow `begin`.
     pub(crate) fn new(promise: Ballot, begin: LogId, entries: &[Entry]) -> Self {
         let mut outline = Self { promise, begin, runs: Vec::new(), last: begin.index };
         if !entries.is_empty() {
@@ -36,16 +38,17 @@ impl Outline {
         self.last
     }
 
-    /// Takes in a record; of a `Begin`, returns whether the entries after it stay.
+    /// Applies a record. For `Begin`, returns whether the later entries are kept. Otherwise returns
+    /// false.
     ///
     /// # Panics
-    /// The record cannot follow what was recorded: a bug of whoever issued it.
+    /// The record is inconsistent with the earlier ones, which is a bug in the caller.
     pub(crate) fn record(&mut self, record: &Record) -> bool {
         match record {
             Record::Promise(ballot) => {
                 assert!(
                     *ballot >= self.promise,
-                    "a promise is never taken back: {} after {}",
+                    "the promise decreases: {} after {}",
                     ballot,
                     self.promise
                 );
@@ -70,7 +73,7 @@ impl Outline {
         }
     }
 
-    /// Whether the log holds exactly this entry, or begins right after it.
+    /// Returns whether the log has an entry with this id, counting `begin`.
     pub(crate) fn holds(&self, id: LogId) -> bool {
         if id.index <= self.begin.index {
             return id == self.begin;
@@ -90,7 +93,7 @@ impl Outline {
         self.runs.retain(|(from, _)| *from < first);
         self.last = first.previous();
         for entry in entries {
-            assert_eq!(entry.id.index, self.last.next(), "entries follow one another");
+            assert_eq!(entry.id.index, self.last.next(), "entry indexes are contiguous");
             if self.runs.last().is_none_or(|(_, ballot)| *ballot != entry.id.ballot) {
                 self.runs.push((entry.id.index, entry.id.ballot));
             }
@@ -128,7 +131,7 @@ mod tests {
         LogId::new(Ballot::new(round, NodeId::new(1).expect("not zero")), Index(index))
     }
 
-    /// Entries from `first` on, one for each round given.
+    /// Returns one entry for each of `rounds`, starting at index `first`.
     fn entries(first: u64, rounds: &[u64]) -> Vec<Entry> {
         let name = |(offset, round): (usize, &u64)| id(first + offset as u64, *round);
         let ids = rounds.iter().enumerate().map(name);

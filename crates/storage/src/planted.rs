@@ -1,38 +1,38 @@
-//! Defects put in on purpose, to prove that the checkers of the simulator find them.
+//! Deliberate bugs that prove that the simulator's checkers can find them.
 //!
-//! Without the crate's feature `planted-bugs` none has any effect.
+//! They have no effect without the `planted-bugs` feature.
 
 #[cfg(feature = "planted-bugs")]
 use std::cell::Cell;
 
-/// Defects that can be planted into the log and the snapshots.
+/// The bugs that can be planted in the log and the snapshots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
-    /// A commit is reported as durable and was not synced.
+    /// A commit is reported as durable without a sync.
     SkipsSync,
-    /// A sync that failed is passed over.
+    /// A failed sync is ignored.
     IgnoresFailedSync,
-    /// Damage in the middle of the log is taken for a torn tail.
+    /// Damage in the middle of the log is treated as a torn tail.
     CutsDamage,
-    /// A frame that does not check is taken for whole.
+    /// A frame with a wrong checksum is accepted.
     TakesTorn,
-    /// What an earlier process left unsynced at the end of the log is built on as it is.
+    /// Recovery does not rewrite and sync the end of the log.
     SkipsSettling,
-    /// The head of a segment does not restate the promise.
+    /// A segment header omits the promise.
     ForgetsPromise,
-    /// Segments are dropped whose entries are still needed.
+    /// Segments are purged although their entries are still needed.
     PurgesTooMuch,
-    /// Reading back, entries stay that others were written over.
+    /// Replay keeps entries that were overwritten.
     KeepsOverwritten,
-    /// A snapshot gets its name before its content is synced.
+    /// A snapshot is renamed before its content is synced.
     SkipsSnapshotSync,
-    /// The name of a snapshot is not synced.
+    /// The directory is not synced after a snapshot is written.
     SkipsNameSync,
-    /// The name of a snapshot that was received is not synced.
+    /// The directory is not synced after a snapshot is received.
     SkipsReceivedNameSync,
-    /// A log that was not told of a received snapshot is not told at the start either.
+    /// Startup does not reconcile the log with a received snapshot.
     SkipsReconciling,
-    /// A snapshot that was received is not checked.
+    /// A received snapshot is not verified.
     AcceptsAnySnapshot,
 }
 
@@ -41,19 +41,19 @@ thread_local! {
     static PLANTED: Cell<Option<Bug>> = const { Cell::new(None) };
 }
 
-/// Plants this defect, or none, for all that this thread does from now on.
+/// Plants `bug`, or removes the planted bug, on the current thread.
 #[cfg(feature = "planted-bugs")]
 pub fn plant(bug: Option<Bug>) {
     PLANTED.set(bug);
 }
 
-/// Whether this defect is planted.
+/// Returns whether `bug` is planted on the current thread.
 #[cfg(feature = "planted-bugs")]
 pub(crate) fn has(bug: Bug) -> bool {
     PLANTED.get() == Some(bug)
 }
 
-/// Whether this defect is planted: never.
+/// Returns false: this build has no planted bugs.
 #[cfg(not(feature = "planted-bugs"))]
 pub(crate) const fn has(_bug: Bug) -> bool {
     false

@@ -1,3 +1,5 @@
+//! The `Disk` implementation for the real file system.
+
 use std::fs::{File, OpenOptions};
 use std::io::{self, Read as _, Write as _};
 use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
@@ -12,16 +14,16 @@ const LOCK_FILE: &str = "lock";
 const FOLDER_MODE: u32 = 0o700;
 const FILE_MODE: u32 = 0o600;
 
-/// A folder of the operating system, held by this process alone.
+/// A folder in the file system, exclusively locked by this process.
 ///
-/// Clones share the hold; it ends with the last of them, or with the process, however that ends.
+/// Clones share the lock. It is released when the last clone is dropped or the process exits.
 #[derive(Clone, Debug)]
 pub struct RealDisk(Arc<Folder>);
 
 #[derive(Debug)]
 struct Folder {
     path: PathBuf,
-    /// Open for as long as the folder is held.
+    /// Keeps the folder locked while it is open.
     _lock: File,
 }
 
@@ -33,10 +35,11 @@ pub struct RealFile {
 }
 
 impl RealDisk {
-    /// Opens a folder, makes it if it does not exist, and keeps other processes out of it.
+    /// Opens and locks a folder, creating it if it does not exist.
     ///
     /// # Errors
-    /// Another process (or another `RealDisk` of this one) holds it, or the system refused.
+    /// Another process, or another `RealDisk` in this process, holds the lock, or a system call
+    /// failed.
     pub fn open(path: impl AsRef<Path>) -> Result<Self, OpenError> {
         let path = path.as_ref();
         let failed = |operation| {
@@ -50,10 +53,11 @@ impl RealDisk {
             .create(path)
             .map_err(failed("create"))?;
         let path = path.canonicalize().map_err(failed("open"))?;
-        // Also where it was there: whoever made it may not have come to this.
+        // Sync the parent of an existing folder too: its creator may have crashed before the sync.
         for above in path.ancestors().skip(1).take(new.max(1)) {
             match sync_folder(above) {
-                // Who may only pass through it has not made it, and some systems sync no folder.
+                // The parent of an existing folder may be unreadable, and some file systems cannot
+                // sync folders.
                 Err(error) if new == 0 && is_refused(&error) => {}
                 synced => synced.map_err(failed("sync the parent folder of"))?,
             }
@@ -62,13 +66,13 @@ impl RealDisk {
         Ok(Self(Arc::new(Folder { path, _lock: lock })))
     }
 
-    /// Moves a file into another folder of the same file system, where there is none of its name.
+    /// Moves a file to another folder on the same file system. The target must not exist.
     pub(crate) fn hand_over(&self, name: &str, to: &Self) -> Result<(), DiskError> {
         let (old, new) = (self.place("move", name)?, to.place("move", name)?);
         std::fs::rename(old, new).map_err(|error| disk_error("move", name, &error))
     }
 
-    /// The folder, as an absolute path.
+    /// Returns the folder's absolute path.
     pub fn path(&self) -> &Path {
         &self.0.path
     }
@@ -94,7 +98,7 @@ impl Disk for RealDisk {
         let mut names = Vec::new();
         for entry in std::fs::read_dir(&self.0.path).map_err(failed)? {
             let entry = entry.map_err(failed)?;
-            // A name that is not text is none of ours, nor is a folder.
+            // Skip folders and names that are not UTF-8. The store creates neither.
             if let Ok(name) = entry.file_name().into_string()
                 && name != LOCK_FILE
                 && entry.file_type().map_err(failed)?.is_file()
@@ -168,12 +172,12 @@ impl DiskFile for RealFile {
     }
 
     fn sync(&mut self) -> Result<(), DiskError> {
-        // On Linux this is fdatasync; on macOS it is F_FULLFSYNC, as it must be there.
+        // This is fdatasync on Linux and F_FULLFSYNC on macOS, where fsync is not durable.
         self.file.sync_data().map_err(|error| disk_error("sync", &self.name, &error))
     }
 }
 
-/// Takes the folder's lock, which the system gives back when the process ends.
+/// Locks the folder. The operating system releases the lock when the process exits.
 fn lock(folder: &Path) -> Result<File, OpenError> {
     let name = folder.display().to_string();
     let failed = |error: io::Error| OpenError::Disk(disk_error("lock", &name, &error));
@@ -184,18 +188,18 @@ fn lock(folder: &Path) -> Result<File, OpenError> {
         Ok(()) => {}
         Err(std::fs::TryLockError::WouldBlock) => {
             let mut holder = String::new();
-            // Who holds it is a courtesy; that somebody does is known.
+            // The holder's process id only improves the error message, so read errors are ignored.
             let _ = file.take(16).read_to_string(&mut holder);
             return Err(OpenError::InUse { folder: name, process: holder.trim().parse().ok() });
         }
         Err(std::fs::TryLockError::Error(error)) => return Err(failed(error)),
     }
-    // A full disk keeps no node from starting.
+    // Ignore write errors, so that a node can start on a full disk.
     let _ = file.set_len(0).and_then(|()| writeln!(file, "{}", std::process::id()));
     Ok(file)
 }
 
-/// Takes the space for `length` bytes that read as zeros.
+/// Allocates `length` zero bytes for the file.
 fn reserve(file: &File, length: u64) -> io::Result<()> {
     if length == 0 {
         return Ok(());

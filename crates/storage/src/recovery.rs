@@ -1,3 +1,5 @@
+//! Recovers the write-ahead log at startup.
+
 use std::collections::VecDeque;
 
 use althing_core::{Acceptances, Ballot, Disk, DiskFile, Entry, Index, LogId};
@@ -9,60 +11,60 @@ use crate::planted::{Bug, has};
 use crate::replay::{Replay, Replayed};
 use crate::scan::Scan;
 
-/// What the log held when it was opened.
+/// The state recovered from the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Recovered {
-    /// The replica never again acts under a smaller ballot than this.
+    /// The last promise: term and vote in Raft, the promised ballot in Multi-Paxos.
     pub promise: Ballot,
-    /// The entry after which the log begins; [`LogId::ZERO`] if it was never shortened.
+    /// The last compacted entry, or [`LogId::ZERO`] if the log was never compacted.
     pub begin: LogId,
-    /// The entries after it, without a gap.
+    /// The contiguous entries after `begin`.
     pub entries: Vec<Entry>,
-    /// Under which ballots they were accepted, where those do not name them.
+    /// The ballots under which entries were accepted again (Multi-Paxos only).
     pub acceptances: Acceptances,
-    /// What was cut off the end because its write was never completed.
+    /// The incomplete last write that was discarded, if any.
     pub torn: Option<TornTail>,
 }
 
-/// Where a write began that the node did not live to see completed. It was never acknowledged.
+/// The start of a write that a crash interrupted. It was never acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TornTail {
-    /// The file.
+    /// The name of the segment file.
     pub file: String,
-    /// Where in it, in bytes from its start.
+    /// The byte offset of the write.
     pub offset: u64,
 }
 
-/// A segment before the one that is written.
+/// The metadata of a log segment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Retired {
     pub(crate) number: SegmentNumber,
-    /// In bytes.
+    /// The file size, in bytes.
     pub(crate) size: u64,
-    /// The highest index in a commit that ends in it.
+    /// The highest index in any commit that ends in this segment.
     pub(crate) reach: Index,
-    /// A commit begins in it and ends in a later one, so it is needed as long as that one is.
+    /// A commit starts in this segment and ends in a later one, so both are needed equally long.
     pub(crate) spills: bool,
 }
 
-/// All that a log needs to go on where it stopped.
+/// The state that the log needs to resume writing.
 pub(crate) struct Recovery<F> {
     pub(crate) recovered: Recovered,
-    /// Oldest first.
+    /// The segments before the current one, oldest first.
     pub(crate) retired: VecDeque<Retired>,
-    /// The segment that is written, as it will be once it retires.
+    /// The segment being written.
     pub(crate) current: Retired,
     pub(crate) file: F,
     pub(crate) salt: u64,
     pub(crate) offset: u64,
     pub(crate) sequence: u64,
-    /// The last frame is durable now, and nothing shows it yet.
+    /// The last frame is now durable, and needs a `Mark` frame to prove it.
     pub(crate) needs_mark: bool,
-    /// Segments that were dropped before, whose files came back or never went.
+    /// Purged segments whose files still exist after a crash.
     pub(crate) leftovers: Vec<SegmentNumber>,
 }
 
-/// Reads the log back and cuts a torn tail.
+/// Replays the log and truncates a torn tail.
 pub(crate) fn recover<D: Disk>(disk: &D) -> Result<Recovery<D::File>, OpenError> {
     let names = disk.list()?;
     let mut numbers: Vec<SegmentNumber> =
@@ -89,8 +91,8 @@ pub(crate) fn recover<D: Disk>(disk: &D) -> Result<Recovery<D::File>, OpenError>
     }
     history.segment(&last)?;
     let (replay, mut retired, pending) = (history.replay, history.retired, history.pending);
-    let current = retired.pop_back().expect("the newest segment was just taken in");
-    let replay = replay.expect("the newest segment was just taken in");
+    let current = retired.pop_back().expect("the newest segment was just replayed");
+    let replay = replay.expect("the newest segment was just replayed");
     let Replayed { promise, begin, entries, acceptances } = replay
         .finish()
         .map_err(|why| OpenError::Damaged { file: needed[0].file(), offset: 0, why })?;
@@ -114,7 +116,7 @@ fn missing(number: SegmentNumber) -> OpenError {
     OpenError::Damaged { file: number.file(), offset: 0, why: "the file is missing" }
 }
 
-/// The first segment that the newest one says is needed.
+/// Returns the oldest needed segment according to the newest segment's header and purge frames.
 fn oldest_needed(last: &Scan) -> Result<SegmentNumber, OpenError> {
     let mut oldest = last.head.oldest;
     for place in last.places.iter().filter(|place| place.kind == Kind::Purge) {
@@ -132,13 +134,12 @@ fn oldest_needed(last: &Scan) -> Result<SegmentNumber, OpenError> {
     Ok(oldest)
 }
 
-/// Makes the end of the log certain before anything is built on it.
+/// Makes the end of the log durable before anything is appended to it.
 ///
-/// The last frame may stand in the memory of the operating system only: a process that died, or
-/// whose sync failed, left it there unsynced. It is written again, byte for byte, and synced. Of a
-/// torn frame the first block is emptied; what is left of it can never check, because it stands
-/// where no frame with its sequence number is looked for and because later frames overwrite it in
-/// order.
+/// The last frame may be only in the page cache, if the previous process crashed or its sync
+/// failed. So it is rewritten unchanged and synced. The first block of a torn frame is zeroed. The
+/// rest of that frame can never be read as valid: no frame with its sequence number is expected
+/// there, and later frames overwrite it in order.
 fn settle<F: DiskFile>(file: &mut F, last: &Scan) -> Result<(), OpenError> {
     if has(Bug::SkipsSettling) {
         return Ok(());
@@ -153,13 +154,13 @@ fn settle<F: DiskFile>(file: &mut F, last: &Scan) -> Result<(), OpenError> {
     Ok(())
 }
 
-/// The segments taken in so far, in order.
+/// The state accumulated while segments are replayed in order.
 struct History {
     replay: Option<Replay>,
     retired: VecDeque<Retired>,
-    /// The file, its end, and the sequence number expected next.
+    /// The previous segment's file name and end offset, and the next expected sequence number.
     before: Option<(String, u64, u64)>,
-    /// Where the commit began that has not ended.
+    /// The start of the commit that is still incomplete.
     pending: Option<TornTail>,
 }
 

@@ -1,3 +1,5 @@
+//! Rebuilds a replica's durable state from log frames.
+
 use althing_core::codec::Reader;
 use althing_core::{Acceptance, Acceptances, Ballot, Entry, Index, LogId, Record};
 
@@ -6,7 +8,7 @@ use crate::head::Head;
 use crate::planted::{Bug, has};
 use crate::wal::COMMIT_SIZE_MAX;
 
-/// What was replayed.
+/// The state after all frames were replayed.
 pub(crate) struct Replayed {
     pub(crate) promise: Ballot,
     pub(crate) begin: LogId,
@@ -14,25 +16,25 @@ pub(crate) struct Replayed {
     pub(crate) acceptances: Acceptances,
 }
 
-/// Turns the frames of a log, from its oldest needed segment on, back into the state they record.
+/// Applies the frames of a log in order, starting at its oldest needed segment.
 ///
-/// **Invariant**: `entries` are those from `first` on. While the replay runs, entries between
-/// `begin` and `first` may be missing: they stood in segments that were dropped, because a later
-/// record moved the begin past them. At the end none may be missing.
+/// **Invariant**: `entries` starts at index `first`. During the replay, entries between `begin` and
+/// `first` may be missing, because their segments were purged after a later record moved `begin`
+/// past them. At the end none may be missing.
 pub(crate) struct Replay {
     promise: Ballot,
     begin: LogId,
     first: Index,
     entries: Vec<Entry>,
     acceptances: Acceptances,
-    /// The parts so far of a commit that is not complete.
+    /// The parts of an incomplete multi-frame commit.
     pending: Option<Vec<u8>>,
-    /// The highest index in an append or an acceptance since the caller last took it.
+    /// The highest index appended or accepted since `take_max_index` was last called.
     reach: Index,
 }
 
 impl Replay {
-    /// From the state that the oldest needed segment restates.
+    /// Starts from the state in the header of the oldest needed segment.
     pub(crate) fn new(head: &Head) -> Self {
         Self {
             promise: head.promise,
@@ -45,26 +47,26 @@ impl Replay {
         }
     }
 
-    /// Whether a commit was begun and not ended.
+    /// Returns whether a multi-frame commit is incomplete.
     pub(crate) const fn is_pending(&self) -> bool {
         self.pending.is_some()
     }
 
-    /// The highest index appended or accepted since the last call.
+    /// Returns the highest index appended or accepted since the last call.
     pub(crate) fn take_reach(&mut self) -> Index {
         std::mem::take(&mut self.reach)
     }
 
-    /// Whether a later segment's head says what was replayed up to it.
+    /// Returns whether a later segment's header matches the state replayed so far.
     pub(crate) fn agrees_with(&self, head: &Head) -> bool {
         self.promise == head.promise && self.begin == head.begin && self.last() == head.last
     }
 
-    /// Takes in the next frame.
+    /// Applies the next frame.
     pub(crate) fn frame(&mut self, kind: Kind, body: &[u8]) -> Result<(), &'static str> {
         let Kind::Records { first, last } = kind else { return Ok(()) };
         if first && last {
-            // A commit that was begun before and never ended was never acknowledged.
+            // An earlier incomplete commit was never acknowledged, so drop it.
             self.pending = None;
             return self.records(body);
         }
@@ -84,7 +86,7 @@ impl Replay {
         Ok(())
     }
 
-    /// The state, if it is whole.
+    /// Returns the final state. Fails if entries are missing.
     pub(crate) fn finish(self) -> Result<Replayed, &'static str> {
         if self.first > self.begin.index.next() {
             return Err("required entries are missing from all segments");
@@ -184,7 +186,7 @@ mod tests {
         LogId::new(Ballot::new(1, NodeId::new(1).expect("not zero")), Index(index))
     }
 
-    /// A log that begins at 10 and ends at 20, all of whose entries stood in dropped segments.
+    /// Returns a replay of a log from 10 to 20 whose entries were all in purged segments.
     fn replay() -> Replay {
         Replay::new(&Head {
             number: SegmentNumber(3),

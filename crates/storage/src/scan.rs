@@ -1,3 +1,5 @@
+//! Reads one segment file and finds its valid frames.
+
 use std::ops::Range;
 
 use althing_core::{Disk, DiskFile};
@@ -6,23 +8,23 @@ use crate::OpenError;
 use crate::frame::{self, BLOCK, Kind};
 use crate::head::{FORMAT_VERSION, Head, HeadFault, SegmentNumber};
 
-/// The largest segment that is read, in bytes; far above every size that makes sense.
+/// Maximum segment size, in bytes.
 pub(crate) const SEGMENT_SIZE_MAX: u64 = 1 << 30;
 
-/// A segment as it was found: its head, and its frames up to the first place where none follows.
+/// A segment read into memory: its header and its consecutive valid frames.
 pub(crate) struct Scan {
     pub(crate) file: String,
     pub(crate) head: Head,
     pub(crate) salt: u64,
     pub(crate) places: Vec<Place>,
-    /// Where the next frame would begin.
+    /// The offset after the last valid frame.
     pub(crate) end: usize,
-    /// The sequence number of the head; the frames after it count on from there.
+    /// The sequence number of the header frame. Later frames count up from it.
     pub(crate) sequence: u64,
     bytes: Vec<u8>,
 }
 
-/// Where a frame after the head stands in its segment.
+/// The position of a frame in its segment.
 pub(crate) struct Place {
     pub(crate) kind: Kind,
     pub(crate) offset: usize,
@@ -30,7 +32,7 @@ pub(crate) struct Place {
 }
 
 impl Scan {
-    /// Reads a segment, all of it.
+    /// Reads a whole segment and validates its header.
     pub(crate) fn read<D: Disk>(disk: &D, number: SegmentNumber) -> Result<Self, OpenError> {
         let name = number.file();
         let file = disk.open(&name)?;
@@ -57,7 +59,7 @@ impl Scan {
         if head.size > SEGMENT_SIZE_MAX || file.length()? != head.size {
             return Err(damaged("the file length differs from the length in the segment header"));
         }
-        let mut bytes = vec![0; usize::try_from(head.size).expect("it is at most a GiB")];
+        let mut bytes = vec![0; usize::try_from(head.size).expect("a segment is at most 1 GiB")];
         let read = file.read_at(0, &mut bytes)?;
         bytes.truncate(read);
         let (salt, sequence) = (frame.salt, frame.sequence);
@@ -67,30 +69,31 @@ impl Scan {
         Ok(scan)
     }
 
-    /// The body of a frame.
+    /// Returns the body of a frame.
     pub(crate) fn body(&self, place: &Place) -> &[u8] {
         &self.bytes[place.body.clone()]
     }
 
-    /// All bytes of the last frame after the head, and where they stand.
+    /// Returns the offset and bytes of the last frame after the header.
     pub(crate) fn last_frame(&self) -> Option<(u64, &[u8])> {
         let offset = self.places.last()?.offset;
         Some((offset as u64, &self.bytes[offset..self.end]))
     }
 
-    /// The sequence number of the frame that would come next.
+    /// Returns the sequence number of the next frame.
     pub(crate) fn next_sequence(&self) -> u64 {
         self.sequence + 1 + self.places.len() as u64
     }
 
-    /// Where a frame was begun after the last whole one, if one was.
+    /// Returns the offset of a partially written frame after the last valid one, if there is one.
     pub(crate) fn torn(&self) -> Option<u64> {
         let salt = frame::salt_of(&self.bytes[self.end..]);
         (salt == Some(self.salt)).then_some(self.end as u64)
     }
 
-    /// Fails if a frame of this segment was so much as begun after the place where the frames end.
-    /// A frame is written only after the one before it was synced, so that one was durable once.
+    /// Fails if any later frame of this segment, even a partial one, follows the first invalid
+    /// frame. A frame is written only after the previous one was synced, so the invalid frame was
+    /// once durable.
     pub(crate) fn check_nothing_follows(&self) -> Result<(), OpenError> {
         for offset in (self.end..self.bytes.len()).step_by(BLOCK) {
             let rest = &self.bytes[offset..];

@@ -1,3 +1,5 @@
+//! Snapshot files: their format, and streaming writes and reads.
+
 use std::fmt;
 
 use althing_core::codec::{DecodeError, Reader, Writer};
@@ -10,33 +12,33 @@ use crate::head::number_after;
 use crate::planted::{Bug, has};
 use crate::transfer::Receiving;
 
-/// The most content in one block, in bytes.
+/// Maximum content of one block, in bytes.
 pub(crate) const BLOCK_SIZE: usize = 64 << 10;
-/// After this many bytes what was written is synced, so that the log's syncs, on the same disk,
-/// never wait for a whole snapshot.
+/// Bytes written between syncs, so that a log sync on the same disk never waits for a whole
+/// snapshot.
 pub(crate) const SYNC_EVERY: u64 = 256 << 10;
 
-/// The format that is written. That of version 1 had no configuration, and is read.
+/// The format version that is written. Version 1 had no configuration, and is still readable.
 const FORMAT_VERSION: u32 = 2;
 const MAGIC: &[u8; 8] = b"ALTHSNAP";
-/// The header up to the configuration's length. In version 1 it is all, and the checksum stands
-/// there.
+/// The size of the header up to and including the configuration's length. A version 1 header ends
+/// there, with the checksum in place of the length.
 const HEADER_START_SIZE: usize = 40;
-/// Above what the largest configuration takes, in bytes.
+/// Maximum size of an encoded configuration, in bytes.
 const CONFIGURATION_SIZE_MAX: usize = 512 << 10;
 const BLOCK_HEADER_SIZE: usize = 8;
 const TRAILER_SIZE: usize = 24;
 const PARTIAL: &str = "partial-";
 
-/// The snapshots of a node. Nothing here touches the log, so it may live on a thread of its own; a
-/// clone of the disk is all that the two share.
+/// A node's snapshot files. The store shares only the disk with the log, so it can run on another
+/// thread.
 pub struct SnapshotStore<D: Disk> {
     pub(crate) disk: D,
     pub(crate) receiving: Option<Receiving<D::File>>,
 }
 
 impl<D: Disk + Clone> SnapshotStore<D> {
-    /// The snapshots on this disk; what was left unfinished is removed.
+    /// Opens the store and removes unfinished snapshot files.
     pub(crate) fn open(disk: D) -> Result<Self, DiskError> {
         for name in disk.list()?.iter().filter(|name| is_partial(name)) {
             disk.remove(name)?;
@@ -44,7 +46,7 @@ impl<D: Disk + Clone> SnapshotStore<D> {
         Ok(Self { disk, receiving: None })
     }
 
-    /// The newest snapshot in the folder.
+    /// Returns the id of the newest snapshot.
     ///
     /// # Errors
     /// The disk failed.
@@ -52,8 +54,8 @@ impl<D: Disk + Clone> SnapshotStore<D> {
         Ok(self.ids()?.into_iter().max_by_key(|id| (id.index, id.ballot)))
     }
 
-    /// Starts to write the snapshot of the state after `id`, when these were the group's members.
-    /// It appears when it is finished, in place of one that has the same name.
+    /// Starts to write a snapshot of the state up to `id`, with the configuration at that point.
+    /// The snapshot becomes visible when it is finished, and replaces any with the same id.
     ///
     /// # Errors
     /// The disk failed or is full.
@@ -84,17 +86,17 @@ impl<D: Disk + Clone> SnapshotStore<D> {
         Ok(writer)
     }
 
-    /// Starts to read the snapshot of the state after `id`.
+    /// Opens the snapshot `id` for reading.
     ///
     /// # Errors
-    /// There is none, its start is damaged, or the disk failed.
+    /// The snapshot does not exist, its header is damaged, or the disk failed.
     pub fn read(&self, id: LogId) -> Result<SnapshotReader<D::File>, SnapshotError> {
         let name = file_of(id);
         SnapshotReader::open(self.find(id)?, name, id)
     }
 
-    /// The group's members when the snapshot of the state after `id` was taken; `None` if it was
-    /// written before members could change.
+    /// Returns the configuration stored in the snapshot `id`. `None` for format version 1, which
+    /// has none.
     ///
     /// # Errors
     /// As [`Self::read`].
@@ -102,7 +104,7 @@ impl<D: Disk + Clone> SnapshotStore<D> {
         Ok(self.read(id)?.configuration)
     }
 
-    /// Removes all snapshots of earlier states than the one after `id`.
+    /// Removes all snapshots with a lower index than `id`.
     ///
     /// # Errors
     /// The disk failed.
@@ -110,7 +112,7 @@ impl<D: Disk + Clone> SnapshotStore<D> {
         self.remove(|other| other.index < id.index)
     }
 
-    /// Removes all snapshots of states between those after `older` and after `newer`.
+    /// Removes all snapshots with an index strictly between those of `older` and `newer`.
     ///
     /// # Errors
     /// The disk failed.
@@ -125,7 +127,7 @@ impl<D: Disk + Clone> SnapshotStore<D> {
         Ok(())
     }
 
-    /// The file of a snapshot that should exist.
+    /// Opens the file of the snapshot `id`.
     pub(crate) fn find(&self, id: LogId) -> Result<D::File, SnapshotError> {
         self.disk.open(&file_of(id)).map_err(|error| match error.kind {
             DiskErrorKind::NotFound => SnapshotError::Missing(id),
@@ -145,16 +147,16 @@ impl<D: Disk> fmt::Debug for SnapshotStore<D> {
     }
 }
 
-/// A snapshot that is being written. Dropped unfinished, it leaves nothing.
+/// Writes a snapshot. Dropping it before `finish` removes the partial file.
 #[derive(Debug)]
 pub struct SnapshotWriter<D: Disk> {
     disk: D,
     name: String,
     id: LogId,
     file: D::File,
-    /// The checksum of the header, from which every other checksum of the file continues.
+    /// The header's checksum, which seeds all other checksums of the file.
     seed: u32,
-    /// Room for a block's header, and its content so far.
+    /// Space for the block header, followed by the current block's content.
     buffer: Vec<u8>,
     offset: u64,
     synced: u64,
@@ -174,7 +176,7 @@ impl<D: Disk> SnapshotWriter<D> {
     /// Appends content.
     ///
     /// # Errors
-    /// The disk failed or is full; nothing more can be written and the snapshot will not appear.
+    /// The disk failed or is full. Further writes fail, and the snapshot is discarded.
     pub fn write(&mut self, mut bytes: &[u8]) -> Result<(), SnapshotError> {
         while !bytes.is_empty() {
             let room = BLOCK_HEADER_SIZE + BLOCK_SIZE - self.buffer.len();
@@ -188,7 +190,7 @@ impl<D: Disk> SnapshotWriter<D> {
         Ok(())
     }
 
-    /// Makes the snapshot durable under its name.
+    /// Syncs the snapshot and renames it to its final name.
     ///
     /// # Errors
     /// The disk failed or is full, now or in an earlier call.
@@ -203,7 +205,7 @@ impl<D: Disk> SnapshotWriter<D> {
                 writer.file.sync()?;
             }
             writer.disk.rename(&writer.name, &file_of(writer.id))?;
-            // From here on the file has its name; what a failure leaves is whole.
+            // The file is complete and renamed, so keep it even if the directory sync fails.
             writer.state = WriterState::Finished;
             if has(Bug::SkipsNameSync) { Ok(()) } else { writer.disk.sync_names() }
         })
@@ -231,7 +233,7 @@ impl<D: Disk> SnapshotWriter<D> {
 
     fn flush(&mut self) -> Result<(), DiskError> {
         let content = self.buffer.len() - BLOCK_HEADER_SIZE;
-        let length = u32::try_from(content).expect("a block is short").to_le_bytes();
+        let length = u32::try_from(content).expect("a block is at most 64 KiB").to_le_bytes();
         let checksum = checksum(self.seed, self.count, &self.buffer[BLOCK_HEADER_SIZE..]);
         self.buffer[..4].copy_from_slice(&length);
         self.buffer[4..8].copy_from_slice(&checksum.to_le_bytes());
@@ -251,14 +253,14 @@ impl<D: Disk> SnapshotWriter<D> {
 impl<D: Disk> Drop for SnapshotWriter<D> {
     fn drop(&mut self) {
         if self.state != WriterState::Finished {
-            // What cannot be removed now is removed when the store is opened.
+            // If this fails, the file is removed when the store is next opened.
             let _ = self.disk.remove(&self.name);
         }
     }
 }
 
-/// A snapshot that is being read. Every block is checked before it is handed out; that nothing is
-/// missing is known when the last one was.
+/// Reads a snapshot. Each block is verified before it is returned. Completeness is verified only at
+/// the end.
 #[derive(Debug)]
 pub struct SnapshotReader<F> {
     file: F,
@@ -295,12 +297,11 @@ impl<F: DiskFile> SnapshotReader<F> {
         })
     }
 
-    /// The next piece of the content, never empty and at most 64 KiB; `None` after the last, when
-    /// the whole has been checked.
+    /// Returns the next block of content, 1 byte to 64 KiB. Returns `None` at the end, after
+    /// verifying the trailer.
     ///
     /// # Errors
-    /// The snapshot is damaged or cut short, or the disk failed. What was read before must not be
-    /// used.
+    /// The snapshot is damaged or truncated, or the disk failed. Discard the blocks read so far.
     pub fn next_block(&mut self) -> Result<Option<&[u8]>, SnapshotError> {
         if self.is_finished {
             return Ok(None);
@@ -341,13 +342,13 @@ impl<F: DiskFile> SnapshotReader<F> {
     }
 }
 
-/// The name of the snapshot of the state after `id`.
+/// Returns the file name of the snapshot `id`.
 pub(crate) fn file_of(id: LogId) -> String {
     let node = id.ballot.node.map_or(0, NodeId::number);
     format!("snapshot-{:016x}-{:016x}-{node:016x}", id.index.0, id.ballot.round)
 }
 
-/// The state whose snapshot has this name.
+/// Parses a snapshot's file name.
 pub(crate) fn id_of_file(name: &str) -> Option<LogId> {
     let mut parts = name.strip_prefix("snapshot-")?.split('-');
     let mut number = || number_after("", parts.next()?);
@@ -360,7 +361,7 @@ pub(crate) fn is_partial(name: &str) -> bool {
     name.starts_with(PARTIAL)
 }
 
-/// The name under which a snapshot is received.
+/// Returns the temporary file name for a snapshot being received.
 pub(crate) fn receiving_file_of(id: LogId) -> String {
     format!("{PARTIAL}received-{}", file_of(id))
 }
@@ -378,7 +379,7 @@ fn header(id: LogId, configuration: &Configuration) -> Vec<u8> {
     bytes
 }
 
-/// What may be the header, as far as it says itself how long it is.
+/// Reads the header according to its own length field, without validating it.
 pub(crate) fn read_header<F: DiskFile>(file: &F) -> Result<Vec<u8>, DiskError> {
     let mut bytes = vec![0; HEADER_START_SIZE];
     let read = file.read_at(0, &mut bytes)?;
@@ -399,7 +400,7 @@ pub(crate) fn read_header<F: DiskFile>(file: &F) -> Result<Vec<u8>, DiskError> {
     Ok(bytes)
 }
 
-/// The configuration in the header of the snapshot of this state.
+/// Validates the header of the snapshot `id` and returns its configuration.
 fn check_header(bytes: &[u8], id: LogId) -> Result<Option<Configuration>, DecodeError> {
     const OTHER: DecodeError = DecodeError::Invalid { what: "invalid snapshot header" };
     let (body, checksum) = bytes.split_last_chunk::<4>().ok_or(DecodeError::EndOfInput)?;
@@ -433,11 +434,11 @@ pub(crate) fn trailer(seed: u32, total: u64, count: u64) -> [u8; TRAILER_SIZE] {
     writer.u64(count);
     let checksum = checksum(seed, count, &bytes[BLOCK_HEADER_SIZE..]);
     bytes[4..8].copy_from_slice(&checksum.to_le_bytes());
-    bytes.try_into().expect("its parts have fixed lengths")
+    bytes.try_into().expect("the trailer has a fixed size")
 }
 
-/// Ties the content of a block to its file and its place in it. The length need not go in: bytes
-/// more or less change the sum.
+/// Returns a block's checksum, which ties its content to its file and position. The length is
+/// covered implicitly, because extra or missing bytes change the checksum.
 fn checksum(seed: u32, count: u64, content: &[u8]) -> u32 {
     let place = crc32c::crc32c_append(seed, &count.to_le_bytes());
     crc32c::crc32c_append(place, content)

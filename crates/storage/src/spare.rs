@@ -1,12 +1,14 @@
+//! Preallocates zero-filled files ("spares") for future log segments.
+
 use althing_core::{Disk, DiskError, DiskFile};
 
 use crate::head::number_after;
 
-/// Zeros are written and synced in pieces of this many bytes, so that a commit on another thread
-/// never waits behind a whole segment.
+/// Bytes of zeros written per sync, so that a commit on another thread never waits for a whole
+/// segment.
 const PIECE: usize = 256 << 10;
 
-/// A file that waits to become a segment.
+/// A preallocated or recycled file that will become a log segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Spare {
     pub(crate) name: String,
@@ -22,11 +24,10 @@ impl Spare {
     }
 }
 
-/// Makes a spare segment, slowly and thoroughly: its zeros are really written, so that a later
-/// write changes nothing but the bytes themselves and its sync has no file system's bookkeeping to
-/// do.
+/// Creates a spare segment file. It really writes the zeros, so that later syncs need no file
+/// system metadata updates.
 ///
-/// Meant for a thread that has nothing else to do.
+/// This is slow, and belongs on a background thread.
 #[derive(Debug)]
 pub struct SpareMaker<D> {
     pub(crate) disk: D,
@@ -35,17 +36,17 @@ pub struct SpareMaker<D> {
 }
 
 impl<D: Disk> SpareMaker<D> {
-    /// Makes the file, to be handed to [`Wal::offer_spare`](crate::Wal::offer_spare).
+    /// Creates the file. Pass the result to [`Wal::offer_spare`](crate::Wal::offer_spare).
     ///
     /// # Errors
-    /// The disk is full or failed. The log is none the worse for it and makes its segments itself;
-    /// a disk that fails here will soon fail there.
+    /// The disk is full or failed. The log is not affected, and creates segments itself if it has
+    /// no spare.
     pub fn make(self) -> Result<Spare, DiskError> {
         let Self { disk, name, size } = self;
         let made = disk.create(&name, size).and_then(|mut file| write_zeros(&mut file, size));
         if let Err(error) = made {
-            // The first error is the one to report; an unfinished spare is removed when the store
-            // is opened, at the latest.
+            // Report the first error. An unfinished spare is cleaned up when the store is next
+            // opened.
             let _ = disk.remove(&name);
             return Err(error);
         }

@@ -1,3 +1,5 @@
+//! Opens a data folder: identity check, log recovery and snapshot reconciliation.
+
 use std::fmt;
 
 #[cfg(feature = "real-disk")]
@@ -18,29 +20,29 @@ use crate::snapshot::{file_of, id_of_file, is_partial};
 use crate::spare::Spare;
 use crate::{Identity, OpenError, Recovered, SnapshotStore, Wal, WalError};
 
-/// How a store lays out its files.
+/// The file sizes of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// The size of a log segment, in bytes: a multiple of 4096, from 8192 to 1 GiB. Segments that
-    /// exist already keep theirs.
+    /// The size of a new log segment, in bytes: a multiple of 4096, from 8192 to 1 GiB. Existing
+    /// segments keep their size.
     pub segment_size: u64,
-    /// The size of the very first segment, in bytes, if smaller than the others. It is made while
-    /// a new node starts, with somebody waiting.
+    /// The size of the first segment, in bytes, capped at `segment_size`. A small one makes a new
+    /// node start faster.
     pub first_segment_size: u64,
 }
 
 impl Default for Options {
-    /// 16 MiB, and 4 MiB for the first.
+    /// Returns 16 MiB segments, and 4 MiB for the first.
     ///
-    /// A node keeps up to three segments that hold nothing of value (one in use, two spares), and
-    /// three nodes may share a machine, or a disk in memory; so a segment is no larger than the
-    /// cost of changing it, two syncs in four thousand commits, can be forgotten.
+    /// A node keeps up to three mostly empty segments (the current one and two spares), and three
+    /// nodes may share a machine or a RAM disk. So segments are just large enough to make rotation
+    /// negligible: two syncs per four thousand commits.
     fn default() -> Self {
         Self { segment_size: 16 << 20, first_segment_size: 4 << 20 }
     }
 }
 
-/// The folder of one node.
+/// The entry point to a node's data folder.
 #[derive(Debug)]
 pub struct Store;
 
@@ -50,14 +52,13 @@ pub struct Opened<D: Disk> {
     pub wal: Wal<D>,
     /// The snapshots, for any other thread.
     pub snapshots: SnapshotStore<D>,
-    /// What the log held.
+    /// The state recovered from the log.
     pub recovered: Recovered,
-    /// The newest snapshot. The entries after it, if the log has any, are in `recovered`; so may be
-    /// some before it.
+    /// The newest snapshot. `recovered` contains the entries after it, and possibly some before it.
     pub snapshot: Option<LogId>,
-    /// Whose store it is.
+    /// The owner of the data folder.
     pub identity: Identity,
-    /// Whether the folder was empty: this node has no past.
+    /// Whether this call initialized the folder, so the node has no history.
     pub is_new: bool,
 }
 
@@ -73,27 +74,27 @@ impl<D: Disk> fmt::Debug for Opened<D> {
 }
 
 impl Store {
-    /// Whose store is on this disk, if there is one.
+    /// Reads the identity file, if it exists.
     ///
     /// # Errors
-    /// The file that says so is damaged or of a newer program, or the disk failed.
+    /// The file is damaged or has a newer format, or the disk failed.
     pub fn identity<D: Disk>(disk: &D) -> Result<Option<Identity>, OpenError> {
         Ok(identity::load(disk)?.map(|found| found.identity))
     }
 
-    /// Opens the store on this disk, or makes it if the disk is empty.
+    /// Opens the store on this disk, or creates it if the disk is empty.
     ///
-    /// The seed salts the segments that are made; it must be different each time, so that what a
-    /// recycled file held before is not taken for new.
+    /// `seed` salts new segments. It must differ on every open, so that the old content of a
+    /// recycled file is not mistaken for new frames.
     ///
-    /// If a received snapshot is durable and the loss of power kept the log from being told, it is
-    /// told now: `recovered` then begins after the snapshot.
+    /// If a power loss left a received snapshot durable but not recorded in the log, this call
+    /// records it. `recovered` then starts after the snapshot.
     ///
     /// # Errors
-    /// The folder belongs to someone else, is damaged, or the disk failed.
+    /// The folder has another identity or is damaged, or the disk failed.
     ///
     /// # Panics
-    /// The sizes in the options are not what they should be.
+    /// A size in `options` is out of range or not a multiple of 4096.
     pub fn open<D: Disk + Clone>(
         disk: D,
         identity: Identity,
@@ -102,7 +103,10 @@ impl Store {
     ) -> Result<Opened<D>, OpenError> {
         for size in [options.segment_size, options.first_segment_size] {
             let is_possible = (2 * BLOCK as u64..=SEGMENT_SIZE_MAX).contains(&size);
-            assert!(is_possible && size.is_multiple_of(BLOCK as u64), "a segment of {size} bytes");
+            assert!(
+                is_possible && size.is_multiple_of(BLOCK as u64),
+                "invalid segment size: {size} bytes"
+            );
         }
         let stage = claim(&disk, &identity)?;
         let snapshots = SnapshotStore::open(disk.clone())?;
@@ -113,7 +117,7 @@ impl Store {
                 (wal, Recovered::default())
             }
             Stage::Founded => {
-                // What the folder shows may not be durable yet, if a process died in between.
+                // A previous process may have crashed before it synced the directory.
                 disk.sync_names()?;
                 let recovery = recover(&disk)?;
                 Wal::resume(disk.clone(), options, seed, recovery)?
@@ -128,16 +132,17 @@ impl Store {
 
 #[cfg(feature = "real-disk")]
 impl Store {
-    /// Whether a store makes files of this name.
+    /// Returns whether `name` is the identity file, the restore marker, a segment, a spare or a
+    /// snapshot.
     pub fn is_store_file(name: &str) -> bool {
         holds_memory(name) || [identity::FILE, origin::FILE].contains(&name)
     }
 
-    /// Moves what a node remembers into an empty folder of the same file system. Whose it is comes
-    /// last: before that nobody can start on a part of it.
+    /// Moves all files of a store to an empty folder on the same file system. The identity file
+    /// moves last, so no node can start on a partial copy.
     ///
     /// # Errors
-    /// The disk failed. What was moved by then stays there.
+    /// The disk failed. Files that were already moved stay in the target folder.
     pub fn relocate(from: &RealDisk, to: &RealDisk) -> Result<(), DiskError> {
         let (last, first): (Vec<_>, Vec<_>) =
             from.list()?.into_iter().partition(|name| name == identity::FILE);
@@ -151,7 +156,7 @@ impl Store {
     }
 }
 
-/// Whether a file of this name holds what a node remembers.
+/// Returns whether `name` is a segment, a spare or a snapshot.
 fn holds_memory(name: &str) -> bool {
     SegmentNumber::of_file(name).is_some()
         || Spare::number(name).is_some()
@@ -159,7 +164,7 @@ fn holds_memory(name: &str) -> bool {
         || is_partial(name)
 }
 
-/// Checks whose folder it is, or makes it this node's.
+/// Checks the folder's identity, or writes it if the folder is new.
 fn claim<D: Disk>(disk: &D, identity: &Identity) -> Result<Stage, OpenError> {
     if let Some(Found { identity: found, stage, is_old }) = identity::load(disk)? {
         identity::check(found, identity)?;
@@ -180,10 +185,10 @@ fn newest<D: Disk>(disk: &D) -> Result<Option<LogId>, OpenError> {
     Ok(ids.iter().filter_map(|name| id_of_file(name)).max_by_key(|id| (id.index, id.ballot)))
 }
 
-/// Makes the log agree with the newest snapshot.
+/// Makes the log consistent with the newest snapshot.
 ///
-/// A snapshot that was received becomes durable first, and the log is told second. In between, the
-/// log holds entries that the snapshot's history does not have, or ends before it.
+/// A received snapshot becomes durable before the log records it. After a crash in between, the log
+/// conflicts with the snapshot or ends before it.
 fn reconcile<D: Disk>(
     wal: &mut Wal<D>,
     recovered: &mut Recovered,
@@ -202,7 +207,7 @@ fn reconcile<D: Disk>(
     }
     wal.commit(&[Record::Begin(id)]).map_err(|error| match error {
         WalError::Disk(error) => OpenError::Disk(error),
-        WalError::Poisoned => unreachable!("it was opened just now"),
+        WalError::Poisoned => unreachable!("the log was just opened"),
     })?;
     recovered.begin = id;
     recovered.entries.clear();

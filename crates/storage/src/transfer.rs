@@ -1,32 +1,33 @@
+//! Sends and receives snapshot files in chunks.
+
 use althing_core::{Disk, DiskError, DiskFile, LogId};
 
 use crate::planted::{Bug, has};
 use crate::snapshot::{SYNC_EVERY, file_of, read_header, receiving_file_of, trailer};
 use crate::{SnapshotError, SnapshotReader, SnapshotStore};
 
-/// A piece of a snapshot's file, as it goes to a peer.
+/// A byte range of a snapshot file, for sending to a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chunk {
-    /// The bytes, blocks and checksums and all.
+    /// The raw file bytes, including headers and checksums.
     pub bytes: Vec<u8>,
-    /// Whether they are the file's last.
+    /// Whether the chunk ends the file.
     pub last: bool,
 }
 
-/// What became of a chunk.
+/// The result of receiving a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReceiveOutcome {
-    /// It was written; the next one begins at this offset, in bytes.
+    /// The chunk was written, and more chunks follow.
     Accepted {
-        /// Where.
+        /// The byte offset of the next chunk.
         next: u64,
     },
-    /// It was the last, the whole was checked, and the snapshot is durable.
+    /// This was the last chunk. The snapshot is verified and durable.
     Complete,
-    /// It is not the one that was due; nothing changed. The one that is due begins at this offset,
-    /// in bytes; at zero if no transfer of this snapshot is under way.
+    /// The chunk is not the expected one, and was ignored.
     OutOfOrder {
-        /// Where.
+        /// The byte offset of the expected chunk. Zero if this snapshot is not being received.
         expected: u64,
     },
 }
@@ -41,10 +42,10 @@ pub(crate) struct Receiving<F> {
 }
 
 impl<D: Disk + Clone> SnapshotStore<D> {
-    /// Up to `size_max` bytes of a snapshot's file, from `offset` on, for a peer.
+    /// Reads up to `size_max` bytes of a snapshot file, starting at `offset`.
     ///
     /// # Errors
-    /// There is no such snapshot, or no longer, or the disk failed.
+    /// The snapshot does not exist, or the disk failed.
     pub fn read_chunk(
         &self,
         id: LogId,
@@ -59,8 +60,7 @@ impl<D: Disk + Clone> SnapshotStore<D> {
         Ok(Chunk { last: read as u64 == left, bytes })
     }
 
-    /// The head of a snapshot as a snapshot of its own, whole and without a state, for the group's
-    /// witness: it names the place and the members.
+    /// Returns a complete snapshot file with the header of `id` and no content, for the witness.
     ///
     /// # Errors
     /// As [`Self::read`].
@@ -72,12 +72,12 @@ impl<D: Disk + Clone> SnapshotStore<D> {
         Ok(Chunk { bytes, last: true })
     }
 
-    /// Takes a chunk of a snapshot from a peer. Chunks come in order; one at offset zero begins
-    /// anew, and ends the transfer of any other snapshot.
+    /// Stores a snapshot chunk from a peer. Chunks must arrive in order. Offset zero starts a new
+    /// transfer and aborts any other.
     ///
     /// # Errors
-    /// What was received is not a valid snapshot of the state after `id`, or the disk failed or is
-    /// full. The transfer is over and what came of it is removed.
+    /// The received bytes are not a valid snapshot `id`, or the disk failed or is full. The
+    /// transfer is aborted and its file removed.
     pub fn receive_chunk(
         &mut self,
         id: LogId,
@@ -102,14 +102,13 @@ impl<D: Disk + Clone> SnapshotStore<D> {
             Err(error) => Err(error.into()),
         };
         if taken.is_err() {
-            // The first error is the one to report; what is left is removed when the store is
-            // opened.
+            // Report the first error. A leftover file is removed when the store is next opened.
             let _ = self.abandon();
         }
         taken
     }
 
-    /// Ends the transfer that is under way, if one is.
+    /// Aborts the transfer in progress, if any, and removes its file.
     fn abandon(&mut self) -> Result<(), DiskError> {
         match self.receiving.take() {
             Some(receiving) => self.disk.remove(&receiving_file_of(receiving.id)),
@@ -117,7 +116,7 @@ impl<D: Disk + Clone> SnapshotStore<D> {
         }
     }
 
-    /// Checks what was received, and gives it its name.
+    /// Verifies the received file and renames it to its final name.
     fn complete(&mut self, id: LogId) -> Result<(), SnapshotError> {
         let name = receiving_file_of(id);
         check(self.disk.open(&name)?, id).map_err(|error| match error {
@@ -145,7 +144,7 @@ impl<F: DiskFile> Receiving<F> {
     }
 }
 
-/// Reads a snapshot to its end.
+/// Verifies a snapshot by reading it to the end.
 fn check<F: DiskFile>(file: F, id: LogId) -> Result<(), SnapshotError> {
     if has(Bug::AcceptsAnySnapshot) {
         return Ok(());

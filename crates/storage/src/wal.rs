@@ -1,3 +1,5 @@
+//! The write-ahead log: commits, segment rotation and purging.
+
 use std::collections::VecDeque;
 use std::fmt;
 
@@ -12,45 +14,44 @@ use crate::recovery::{Recovered, Recovery, Retired};
 use crate::spare::{Spare, SpareMaker, write_zeros};
 use crate::{Options, WalError};
 
-/// The most bytes that the records of one commit may encode to.
+/// Maximum encoded size of one commit's records, in bytes.
 pub const COMMIT_SIZE_MAX: usize = 1 << 30;
 
-/// How many spares are kept, made or recycled.
+/// Maximum number of spare files, new or recycled.
 const SPARES_MAX: usize = 2;
 
-/// The log of a replica: its records in the order in which they were issued, durable.
+/// A replica's write-ahead log. It stores records durably in the order in which they were issued.
 ///
-/// A commit is one write of whole blocks to one preallocated file, and one sync. Files are
-/// segments; one whose entries are all covered by a snapshot becomes a spare, and a spare becomes
-/// the next segment.
+/// A commit is one write of whole blocks to a preallocated segment file, and one sync. A segment
+/// whose entries a snapshot covers is recycled as a spare, and a spare becomes the next segment.
 ///
-/// Owned by one thread; no call blocks on anything but the disk.
+/// One thread owns the log. Calls block only on the disk.
 pub struct Wal<D: Disk> {
     disk: D,
     options: Options,
     seed: u64,
-    /// Oldest first.
+    /// The segments before the current one, oldest first.
     retired: VecDeque<Retired>,
     current: Retired,
     file: D::File,
     salt: u64,
-    /// Where the next frame goes.
+    /// The offset of the next frame in the current segment.
     offset: u64,
     /// The sequence number of the next frame.
     sequence: u64,
     spares: Vec<Spare>,
     next_spare: u64,
-    /// With what is being committed.
+    /// The log's metadata, including the commit in progress.
     outline: Outline,
-    /// As of the last completed commit.
+    /// The state for the next segment header, as of the last completed commit.
     restated: Restated,
     buffer: Vec<u8>,
-    /// Used only by commits of several frames and by heads.
+    /// Scratch buffer for multi-frame commits and control frames.
     frame: Vec<u8>,
     is_poisoned: bool,
 }
 
-/// What heads restate.
+/// The log state that a segment header repeats.
 #[derive(Clone, Copy, Debug)]
 struct Restated {
     promise: Ballot,
@@ -65,16 +66,16 @@ impl Restated {
 }
 
 impl<D: Disk> Wal<D> {
-    /// Makes these records durable, all or none: one write and one sync, unless they encode to
-    /// more than [`FRAME_SIZE_MAX`] bytes. Without records, nothing happens.
+    /// Makes the records durable atomically. This takes one write and one sync, unless they need a
+    /// new segment or exceed [`FRAME_SIZE_MAX`] bytes. Does nothing if `records` is empty.
     ///
     /// # Errors
-    /// The disk failed or is full, now or in an earlier call. Nothing can be committed any more;
-    /// whether these records are durable shows when the store is opened again.
+    /// The disk failed or is full, now or in an earlier call. All further commits fail. Whether the
+    /// records are durable is unknown until the store is reopened.
     ///
     /// # Panics
-    /// A record cannot follow those before it (a gap, a promise taken back), or the records
-    /// encode to more than [`COMMIT_SIZE_MAX`] bytes: a bug of whoever issued them.
+    /// A record is inconsistent with earlier ones (a gap, a lower promise), or the records exceed
+    /// [`COMMIT_SIZE_MAX`] bytes. Both are bugs in the caller.
     pub fn commit(&mut self, records: &[Record]) -> Result<(), WalError> {
         if records.is_empty() && !self.is_poisoned {
             return Ok(());
@@ -104,14 +105,14 @@ impl<D: Disk> Wal<D> {
         })
     }
 
-    /// Drops the segments that hold no entry after `id`; two of them are kept as spares. Costs a
-    /// commit if there are any, and nothing otherwise.
+    /// Drops the segments that have no entry after `id`, and recycles up to two as spares. Costs
+    /// one write and sync if there are any.
     ///
     /// # Errors
     /// As [`Self::commit`].
     ///
     /// # Panics
-    /// The log has not been told to begin at `id` or later: its entries are still needed.
+    /// No `Begin` record at or after `id` was committed, so the entries are still needed.
     pub fn purge_before(&mut self, id: LogId) -> Result<(), WalError> {
         let begin = self.restated.begin;
         assert!(id.index <= begin.index, "a purge up to {id} of a log that begins at {begin}");
@@ -122,8 +123,8 @@ impl<D: Disk> Wal<D> {
             }
             let oldest =
                 wal.retired.get(count).map_or(wal.current.number, |segment| segment.number);
-            // The log says first what it does without. Whichever of the files the loss of power
-            // then brings back, it is known for a leftover.
+            // Record the purge first, so that recovery recognizes files that reappear after a power
+            // loss.
             wal.write_small(Kind::Purge, &oldest.0.to_le_bytes())?;
             for segment in wal.retired.drain(..count).collect::<Vec<_>>() {
                 wal.recycle(segment.number, segment.size)?;
@@ -132,21 +133,21 @@ impl<D: Disk> Wal<D> {
         })
     }
 
-    /// Ends the log in order. Costs a commit, and gains this: damage to the last records, until the
-    /// log is opened again, cannot be mistaken for a write that was never completed.
+    /// Closes the log cleanly with a `Mark` frame. Later damage to the last records then cannot be
+    /// mistaken for a torn write.
     ///
     /// # Errors
-    /// As [`Self::commit`]. What was committed is durable all the same.
+    /// As [`Self::commit`]. Earlier commits remain durable.
     pub fn close(mut self) -> Result<(), WalError> {
         self.guarded(|wal| wal.write_small(Kind::Mark, &[]))
     }
 
-    /// Whether it is time to make a spare, so that the next change of segments does not have to.
+    /// Returns whether the caller should create a spare for the next rotation.
     pub const fn wants_spare(&self) -> bool {
         self.spares.is_empty() && !self.is_poisoned
     }
 
-    /// What makes a spare; best run on another thread, one at a time.
+    /// Returns a task that creates a spare. Run it on another thread, one at a time.
     pub fn spare_maker(&mut self) -> SpareMaker<D>
     where
         D: Clone,
@@ -156,10 +157,10 @@ impl<D: Disk> Wal<D> {
         SpareMaker { disk: self.disk.clone(), name, size: self.options.segment_size }
     }
 
-    /// Takes a spare that a maker of this log made.
+    /// Adds a spare from this log's [`SpareMaker`], or deletes it if there are enough.
     ///
     /// # Errors
-    /// There are enough already and the disk failed to remove this one.
+    /// Deleting the surplus spare failed, or an earlier call failed.
     pub fn offer_spare(&mut self, spare: Spare) -> Result<(), WalError> {
         self.guarded(|wal| {
             if wal.spares.len() < SPARES_MAX {
@@ -170,7 +171,7 @@ impl<D: Disk> Wal<D> {
         })
     }
 
-    /// Makes a log that holds nothing, in place of whatever files a log had there.
+    /// Creates an empty log, and removes any existing segments and spares.
     pub(crate) fn create(disk: D, options: Options, seed: u64) -> Result<Self, DiskError> {
         for name in disk.list()? {
             if SegmentNumber::of_file(&name).is_some() || Spare::number(&name).is_some() {
@@ -206,7 +207,7 @@ impl<D: Disk> Wal<D> {
         })
     }
 
-    /// Goes on with a log that was recovered.
+    /// Resumes writing to a recovered log.
     pub(crate) fn resume(
         disk: D,
         options: Options,
@@ -255,7 +256,7 @@ impl<D: Disk> Wal<D> {
         Ok((wal, recovered))
     }
 
-    /// Whether the log holds exactly this entry, or begins right after it.
+    /// Returns whether the log has an entry with this id, counting its start.
     pub(crate) fn holds(&self, id: LogId) -> bool {
         self.outline.holds(id)
     }
@@ -267,17 +268,17 @@ impl<D: Disk> Wal<D> {
         if self.is_poisoned {
             return Err(WalError::Poisoned);
         }
-        // Set first, so that a panic in between poisons as well.
+        // Set the flag first, so that a panic also poisons the log.
         self.is_poisoned = true;
         act(self)?;
         self.is_poisoned = false;
         Ok(())
     }
 
-    /// Writes the body in the buffer, in as many frames as it needs.
+    /// Writes the buffered records, in as many frames as needed.
     fn write_body(&mut self) -> Result<(), DiskError> {
         let body_size = self.buffer.len() - HEADER_SIZE;
-        assert!(body_size <= COMMIT_SIZE_MAX, "a commit of {body_size} bytes");
+        assert!(body_size <= COMMIT_SIZE_MAX, "a commit of {body_size} bytes is too large");
         if frame::framed(body_size) as u64 > self.room() {
             self.rotate()?;
         }
@@ -308,7 +309,7 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// Writes a frame that fits into a block.
+    /// Writes a frame that fits into one block.
     fn write_small(&mut self, kind: Kind, body: &[u8]) -> Result<(), DiskError> {
         if self.room() == 0 {
             self.rotate()?;
@@ -330,19 +331,19 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// How many bytes the current segment has left.
+    /// Returns the free bytes in the current segment.
     const fn room(&self) -> u64 {
         self.current.size - self.offset
     }
 
-    /// Goes on in a new segment.
+    /// Switches to a new segment.
     fn rotate(&mut self) -> Result<(), DiskError> {
         let size = self.options.segment_size;
         let spare = match self.spares.pop() {
             Some(spare) => spare,
             None => {
-                // Nobody made one in time. Writing its zeros would hold up the commit for longer
-                // than their absence slows down those that follow.
+                // No spare is ready. Skip the zero fill: it would delay this commit more than it
+                // would speed up later ones.
                 let spare = Spare { name: Spare::name(self.next_spare) };
                 self.next_spare += 1;
                 self.disk.create(&spare.name, size)?;
@@ -365,16 +366,16 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// How many of the oldest segments hold nothing after `id`.
+    /// Returns how many of the oldest segments have no entry after `id`.
     fn droppable(&self, id: LogId) -> usize {
         let is_done = |segment: &&Retired| segment.reach <= id.index || has(Bug::PurgesTooMuch);
         let done = self.retired.iter().take_while(is_done).count();
-        // A commit that spans segments is dropped as a whole.
+        // The segments of a multi-segment commit are dropped together.
         let is_cut = |count: &usize| *count == 0 || !self.retired[count - 1].spills;
         (0..=done).rev().find(is_cut).unwrap_or(0)
     }
 
-    /// Makes a spare of a segment that was dropped, or removes it.
+    /// Turns a purged segment into a spare, or removes it.
     fn recycle(&mut self, number: SegmentNumber, size: u64) -> Result<(), DiskError> {
         if self.spares.len() >= SPARES_MAX || size != self.options.segment_size {
             return self.disk.remove(&number.file());
@@ -386,14 +387,14 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// Keeps the spares of an earlier run that are of use and removes the others.
+    /// Keeps the usable spares of an earlier run and removes the others.
     fn find_spares(&mut self) -> Result<(), DiskError> {
         for name in self.disk.list()? {
             let Some(number) = Spare::number(&name) else { continue };
             self.next_spare = self.next_spare.max(number.saturating_add(1));
             let mut file = self.disk.open(&name)?;
             if file.length()? == self.options.segment_size && self.spares.len() < SPARES_MAX {
-                // The run that made it may have died before its length was durable.
+                // The earlier run may have crashed before the file's length was durable.
                 file.sync()?;
                 self.spares.push(Spare { name });
             } else {
@@ -424,13 +425,13 @@ impl Restated {
     }
 }
 
-/// The longest frame that fits into this much room.
+/// Converts the free bytes of a segment to `usize`, falling back to the maximum frame size.
 fn room_in_frames(room: u64) -> usize {
     usize::try_from(room).unwrap_or(FRAME_SIZE_MAX)
 }
 
-/// Turns a spare into a segment. Its head is durable before its name is, and its name before
-/// anything else is written to it: a segment that can be found has a head.
+/// Turns a spare into a segment. The header is synced before the rename, and the rename before any
+/// other write. So every segment file has a header.
 fn enter<D: Disk>(
     disk: &D,
     spare: &Spare,

@@ -1,4 +1,4 @@
-//! Whatever happens between two calls to the disk, what was acknowledged is there afterwards.
+//! Tests that acknowledged writes survive a crash or fault at every disk call.
 
 mod common;
 
@@ -7,18 +7,19 @@ use althing_core::{Acceptance, Ballot, Index, LogId, Random, Record};
 use althing_storage::{OpenError, Opened, ReceiveOutcome, SnapshotStore, WalError};
 use common::{Fault, MemoryDisk, Model, Survival, entries, id, members, open};
 
-/// What a replica does to its store.
+/// One operation of a replica on its store.
 #[derive(Clone, Debug)]
 enum Step {
     Commit(Vec<Record>),
-    /// Writes the snapshot of a state, tells the log, and lets go of what it covers.
+    /// Writes a snapshot, records it in the log and purges the covered segments.
     Snapshot(LogId),
-    /// Receives a snapshot, and tells the log.
+    /// Receives a snapshot and records it in the log.
     Receive(LogId),
     MakeSpare,
 }
 
-/// A life that rotates, recycles, overwrites, spans segments, and takes snapshots of both kinds.
+/// Returns a random workload with rotation, recycling, overwrites, multi-segment commits, and
+/// written and received snapshots.
 fn life(seed: u64, length: usize) -> Vec<Step> {
     let mut random = Random::new(seed);
     let mut model = Model::default();
@@ -45,7 +46,7 @@ fn life(seed: u64, length: usize) -> Vec<Step> {
             3 if random.chance(0.5) => Step::Receive(id(last + random.below(4), round + 1)),
             4 => Step::MakeSpare,
             10 if last > model.begin.index.0 => {
-                // A new leader of Multi-Paxos proposes again what it found.
+                // A new Multi-Paxos leader proposes existing entries again.
                 round += 1;
                 let ballot = Ballot::new(round, common::node(1));
                 let through = Index(last - random.below((last - model.begin.index.0).min(5)));
@@ -74,7 +75,7 @@ fn life(seed: u64, length: usize) -> Vec<Step> {
     steps
 }
 
-/// The bytes of a snapshot's file, as a peer would send them.
+/// Returns the bytes of a snapshot file, as a peer would send them.
 fn snapshot_bytes(from: &SnapshotStore<MemoryDisk>, id: LogId) -> Vec<u8> {
     let mut writer = from.write(id, &members()).expect("there is room");
     writer.write(&[7; 3000]).expect("there is room");
@@ -82,12 +83,12 @@ fn snapshot_bytes(from: &SnapshotStore<MemoryDisk>, id: LogId) -> Vec<u8> {
     from.read_chunk(id, 0, usize::MAX).expect("it was just written").bytes
 }
 
-/// Lives until the end or until the disk fails. `states` gets every state that may be found
-/// afterwards: the last acknowledged one, and those that an unfinished step may have reached.
+/// Runs the steps until the end or a disk fault. Leaves in `states` all states that recovery may
+/// find: the last acknowledged one, and those that an interrupted step may have reached.
 fn run(store: &mut Opened<MemoryDisk>, steps: &[Step], states: &mut Vec<Model>) -> Result<(), ()> {
     let peer = open(&MemoryDisk::default(), 1).expect("a new disk").snapshots;
     for step in steps {
-        let now = states.last().expect("there is always one").clone();
+        let now = states.last().expect("states is never empty").clone();
         *states = vec![now.clone()];
         match step {
             Step::Commit(records) => {
@@ -119,7 +120,7 @@ fn run(store: &mut Opened<MemoryDisk>, steps: &[Step], states: &mut Vec<Model>) 
                 }
             }
         }
-        *states = vec![states.last().expect("there is always one").clone()];
+        *states = vec![states.last().expect("states is never empty").clone()];
     }
     Ok(())
 }
@@ -130,7 +131,7 @@ fn tell(store: &mut Opened<MemoryDisk>, id: LogId) -> Result<(), ()> {
     store.snapshots.remove_older_than(id).map_err(|_| ())
 }
 
-/// Opens the store and checks that it holds one of the states; then that it can go on.
+/// Checks that the store recovers to one of `states` and accepts new commits.
 fn check(disk: &MemoryDisk, states: &[Model], seed: u64, story: &dyn Fn() -> String) {
     let mut opened = open(disk, seed).unwrap_or_else(|error| panic!("{}: {error}", story()));
     let found = Model::of(&opened.recovered);
@@ -152,7 +153,7 @@ fn check(disk: &MemoryDisk, states: &[Model], seed: u64, story: &dyn Fn() -> Str
     assert_eq!(again.recovered.torn, None, "{}, a second time", story());
 }
 
-/// Runs a life once for each call to the disk, with a fault there.
+/// Runs a workload once for each disk call, with the fault injected at that call.
 fn fail_everywhere(life_seed: u64, fault: Fault, survivals: &[Survival]) {
     let steps = life(life_seed, 30);
     let whole = MemoryDisk::default();
@@ -160,7 +161,7 @@ fn fail_everywhere(life_seed: u64, fault: Fault, survivals: &[Survival]) {
     let mut opened = open(&whole, 1).expect("a new disk");
     run(&mut opened, &steps, &mut states).expect("nothing fails");
     let calls = whole.calls();
-    assert!(calls > 100, "{calls} calls are no life");
+    assert!(calls > 100, "the workload makes only {calls} calls");
     for call in 0..calls {
         let disk = MemoryDisk::default();
         disk.plan(call, fault);
@@ -170,7 +171,7 @@ fn fail_everywhere(life_seed: u64, fault: Fault, survivals: &[Survival]) {
         }
         for (number, survival) in survivals.iter().enumerate() {
             let after = disk.restart(*survival);
-            let story = || format!("life {life_seed}, {fault:?} at call {call}, {survival:?}");
+            let story = || format!("workload {life_seed}, {fault:?} at call {call}, {survival:?}");
             check(&after, &states, 100 + number as u64, &story);
         }
     }
@@ -225,7 +226,7 @@ fn a_power_loss_at_any_call_of_opening_loses_nothing_acknowledged() {
                     let disk = disk.restart(first);
                     disk.plan(call, Fault::PowerLoss);
                     open(&disk, 2).expect_err("the power goes");
-                    let story = || format!("life {seed}, {first:?}, call {call}, {second:?}");
+                    let story = || format!("workload {seed}, {first:?}, call {call}, {second:?}");
                     check(&disk.restart(second), &states, 3, &story);
                 }
             }
@@ -240,11 +241,11 @@ fn a_frame_whose_sync_failed_is_durable_once_it_was_recovered() {
     disk.plan(1, Fault::Failure);
     let records = [Record::Append(entries(1, 1, 1, 100))];
     assert!(matches!(opened.wal.commit(&records), Err(WalError::Disk(_))));
-    // The process starts again and finds the frame in the memory of the system ...
+    // The restarted process finds the frame in the page cache.
     let disk = disk.restart(Survival::Process);
     let found = open(&disk, 2).expect("nothing is damaged").recovered;
     assert_eq!(found.entries.len(), 1);
-    // ... so it must still be there when the power goes after that.
+    // So the frame must also survive a later power loss.
     let found = open(&disk.restart(Survival::Nothing), 3).expect("nothing is damaged").recovered;
     assert_eq!(found.entries.len(), 1);
 }
@@ -253,7 +254,7 @@ fn a_frame_whose_sync_failed_is_durable_once_it_was_recovered() {
 fn a_last_frame_torn_at_any_byte_is_cut() {
     let disk = MemoryDisk::default();
     let mut opened = open(&disk, 1).expect("a new disk");
-    // The first fills the first segment, so that the second is in a new one, with room left.
+    // The first commit fills the first segment, so the second goes to a new one with space left.
     let kept = [Record::Append(entries(1, 2, 1, 6000)), Record::Append(entries(3, 2, 1, 100))];
     for record in kept.chunks(1) {
         opened.wal.commit(record).expect("there is room");
@@ -264,7 +265,7 @@ fn a_last_frame_torn_at_any_byte_is_cut() {
     torn[0].encode(&mut Writer(&mut encoded));
     let end = 32 + encoded.len();
     for byte in 0..=3 * 4096 {
-        // The bytes before the tear stand, those after it are as they were before the write.
+        // Bytes before the tear are written, and bytes after it keep their old value.
         let disk = disk.restart(Survival::Nothing);
         let mut opened = open(&disk, 2).expect("nothing is damaged");
         disk.plan(0, Fault::TornWrite(byte));

@@ -1,4 +1,4 @@
-//! What was durable once and does not check any more is named, never guessed around.
+//! Tests that damage to durable data is reported and never silently skipped.
 
 mod common;
 
@@ -6,7 +6,7 @@ use althing_core::{Ballot, ClusterId, Disk, Random, Record};
 use althing_storage::{Identity, OpenError, SnapshotError, Store};
 use common::{MemoryDisk, Model, SMALL, Survival, entries, id, identity, members, open};
 
-/// A log of several segments, and where in each the last frame ends that is followed by another.
+/// Returns a disk with a log of several segments, and the log's expected state.
 fn written() -> (MemoryDisk, Model) {
     let disk = MemoryDisk::default();
     let mut opened = open(&disk, 1).expect("a new disk");
@@ -25,7 +25,7 @@ fn segments(disk: &MemoryDisk) -> Vec<String> {
     names.into_iter().filter(|name| name.starts_with("log-")).collect()
 }
 
-/// Where the frames of a segment begin: blocks that carry its salt where a header has it.
+/// Returns the offsets of a segment's frames: the blocks that have its salt in the header position.
 fn frames(bytes: &[u8]) -> Vec<usize> {
     let salt = &bytes[8..16];
     (0..bytes.len())
@@ -45,7 +45,7 @@ fn every_flipped_bit_of_a_frame_that_is_followed_by_another_is_damage() {
         let starts = frames(&bytes);
         let last = *starts.last().expect("there is a head");
         let is_newest = number == names.len() - 1;
-        // In the newest segment the last frame cannot be told from a torn one, wherever it is hit.
+        // Damage to the last frame of the newest segment is indistinguishable from a torn write.
         let last_size =
             32 + u32::from_le_bytes(bytes[last + 24..last + 28].try_into().expect("4")) as usize;
         let end = if is_newest { last } else { last + last_size.next_multiple_of(4096) };
@@ -74,7 +74,7 @@ fn a_frame_that_was_only_begun_shows_that_the_one_before_it_was_durable() {
     let mut bytes = disk.bytes(&name);
     let starts = frames(&bytes);
     let [.., before, last] = starts[..] else { panic!("two frames: {starts:?}") };
-    // Of the last one a single sector reached the disk, and the one before it is gone.
+    // One sector of the last frame reached the disk, and the frame before it is lost.
     bytes[last + 512..].fill(0);
     bytes[before..last].fill(0);
     let harmed = disk.restart(Survival::Nothing);
@@ -133,7 +133,7 @@ fn a_missing_or_shortened_segment_is_damage() {
         let is_newest = segments(&disk).last() == Some(&name);
         match open(&lost, 2) {
             Err(OpenError::Damaged { file, .. }) => assert_eq!(file, name),
-            // A newest segment that went without a trace is one that was never there.
+            // A deleted newest segment is indistinguishable from one that was never created.
             other => assert!(is_newest, "{name}: {other:?}"),
         }
         for length in [0, 100, 4096, 8192] {
@@ -163,7 +163,7 @@ fn client_data_that_looks_like_a_frame_is_data() {
     let disk = MemoryDisk::default();
     let mut opened = open(&disk, 1).expect("a new disk");
     let mut model = Model::default();
-    // Real frames of this very log, as content, at every offset they may come to stand at.
+    // Store real frames of this log as commands, at varying offsets.
     let stolen = disk.bytes(&segments(&disk)[0]);
     for index in 1..=20 {
         let mut entries = entries(index, 1, 1, 0);
@@ -194,8 +194,8 @@ fn garbage_is_refused_without_a_panic() {
         }
         disk.put(name, bytes);
         if let Ok(opened) = open(&disk, 2) {
-            // What is gone at the very end cannot be told from what was never written; anything
-            // else must have been noticed.
+            // A lost tail is indistinguishable from one that was never written. Any other damage
+            // must be detected.
             let found = Model::of(&opened.recovered);
             let is_prefix = model.entries.starts_with(&found.entries);
             let is_end = name == names.last().expect("there are segments");
@@ -258,7 +258,7 @@ fn a_folder_with_a_log_and_no_identity_is_refused() {
 fn a_folder_of_the_first_format_is_read_and_then_is_of_this_one() {
     let (disk, expected) = written();
     let first = |bytes: &mut Vec<u8>, version: usize, body: std::ops::Range<usize>, sum: usize| {
-        assert!(bytes[version] >= 3, "the version stands elsewhere");
+        assert!(bytes[version] >= 3, "the version is at another offset");
         bytes[version] = 1;
         let checksum = crc32c::crc32c(&bytes[body]);
         bytes[sum..sum + 4].copy_from_slice(&checksum.to_le_bytes());
@@ -278,7 +278,7 @@ fn a_folder_of_the_first_format_is_read_and_then_is_of_this_one() {
     assert_eq!(Model::of(&opened.recovered), expected);
     assert_eq!(disk.bytes("identity")[8], 4, "older programs must refuse it from now on");
 
-    // The header of the first format: magic, version, name, checksum.
+    // A version 1 header: magic, version, log id, checksum.
     let mut header = b"ALTHSNAP".to_vec();
     let mut writer = althing_core::codec::Writer(&mut header);
     writer.u32(1);

@@ -1,4 +1,4 @@
-//! The store on a folder of the operating system.
+//! Tests the store on the real file system.
 #![cfg(feature = "real-disk")]
 #![allow(clippy::disallowed_methods, reason = "spares are made on a real thread")]
 
@@ -127,8 +127,8 @@ fn a_folder_is_held_by_one_and_private() {
     RealDisk::open(&path).expect("nobody holds it any more");
 }
 
-/// Run by the test below in a process of its own, which is then killed; elsewhere it has no folder
-/// to hold.
+/// Helper that the next test runs in a child process and kills. Does nothing without the
+/// environment variable.
 #[test]
 fn hold_a_folder() {
     let Some(path) = std::env::var_os("ALTHING_TEST_FOLDER") else { return };

@@ -1,4 +1,4 @@
-//! Snapshots are written, read, sent and received whole or not at all.
+//! Tests that snapshots are written, read, sent and received atomically.
 
 mod common;
 
@@ -67,7 +67,7 @@ fn an_unfinished_snapshot_leaves_nothing() {
 
 #[test]
 fn a_snapshot_that_could_not_be_written_never_appears() {
-    // Seven writes, a sync and a renaming; a full disk minds only the writes.
+    // The calls are seven writes, a sync and a rename. A full disk affects only the writes.
     let full = (0..7).map(|call| (call, Fault::Full));
     for (call, fault) in full.chain((0..9).map(|call| (call, Fault::Failure))) {
         let disk = MemoryDisk::default();
@@ -75,7 +75,7 @@ fn a_snapshot_that_could_not_be_written_never_appears() {
         let names = disk.list();
         disk.plan(call, fault);
         let written = store.write(id(5, 1), &members()).and_then(|mut writer| {
-            // Whoever overlooks the first error must not get a snapshot with a hole.
+            // A caller that ignores the first error must not get a snapshot with a gap.
             let _ = writer.write(&content(200_000));
             writer.finish()
         });
@@ -107,7 +107,7 @@ fn a_snapshot_travels_in_chunks_of_any_size() {
         }
         let opened = open(&disk.restart(Survival::Nothing), 2).expect("nothing is damaged");
         assert_eq!(read(&opened.snapshots, id(9, 2)), Ok(content(150_000)));
-        assert_eq!(opened.recovered.begin, id(9, 2), "the log was told when it was opened");
+        assert_eq!(opened.recovered.begin, id(9, 2), "opening the store reconciles the log");
     }
 }
 
@@ -155,7 +155,8 @@ fn what_is_not_the_snapshot_it_claims_to_be_is_rejected() {
 
 #[test]
 fn a_log_meets_a_newer_snapshot() {
-    // The log holds 1 to 6 of round 1; what it holds after it met a snapshot at each of these.
+    // The log has entries 1 to 6 of round 1. Each case gives a snapshot id and the expected log
+    // after reconciliation.
     let cases = [
         ("its own entry: the rest stays", id(4, 1), LogId::ZERO, 6),
         ("a conflict: all goes", id(4, 2), id(4, 2), 0),

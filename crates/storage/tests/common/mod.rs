@@ -1,5 +1,5 @@
-//! A disk in memory that can stop at any call, lose what was not synced, and run full; and a model
-//! of what a log must hold.
+//! An in-memory disk with fault injection (power loss at any call, lost unsynced data, no space),
+//! and a reference model of the log.
 #![allow(dead_code, reason = "every test file uses another part of it")]
 
 use std::cell::RefCell;
@@ -13,30 +13,30 @@ use althing_core::{
 };
 use althing_storage::{Identity, OpenError, Opened, Options, Recovered, Store};
 
-/// The most that a disk writes whole when the power goes.
+/// The unit of atomic writes in a power loss, in bytes.
 const SECTOR: usize = 512;
 
-/// What happens at the call that was chosen.
+/// The fault to inject at the chosen call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
-    /// The power goes before anything is done.
+    /// The power fails before the call has any effect.
     PowerLoss,
-    /// The power goes after this many bytes of the write.
+    /// The power fails after this many bytes of the write.
     TornWrite(usize),
-    /// No space is left, for this call and all writes and creations after it.
+    /// The disk is full for this call and all later writes and creations.
     Full,
-    /// The disk fails this call; a sync drops what it should have made durable.
+    /// This call fails. A failed sync drops the dirty sectors.
     Failure,
 }
 
-/// What survives of writes and names that were not synced.
+/// Which unsynced writes and directory changes survive a restart.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Survival {
     Nothing,
     Everything,
-    /// The process died and the power never went: what it wrote is there, and still not durable.
+    /// Only the process crashed: its writes are visible but still not durable.
     Process,
-    /// Any sectors, and the names up to any point.
+    /// Random sectors and a random prefix of the directory changes, from this seed.
     Some(u64),
 }
 
@@ -48,9 +48,9 @@ struct State {
     files: Vec<Bytes>,
     names: BTreeMap<String, usize>,
     durable_names: BTreeMap<String, usize>,
-    /// Names as they were after each change that was not synced.
+    /// The directory after each unsynced change.
     unsynced_names: Vec<BTreeMap<String, usize>>,
-    /// Calls that change something, so far.
+    /// The number of mutating calls so far.
     calls: u64,
     fault: Option<(u64, Fault)>,
     is_off: bool,
@@ -70,18 +70,18 @@ pub(crate) struct MemoryFile {
 }
 
 impl MemoryDisk {
-    /// Lets the fault happen at the `call`th changing call from now on.
+    /// Injects the fault after `call` more mutating calls.
     pub(crate) fn plan(&self, call: u64, fault: Fault) {
         let mut state = self.0.borrow_mut();
         state.fault = Some((state.calls + call, fault));
     }
 
-    /// Calls so far that change something.
+    /// Returns the number of mutating calls so far.
     pub(crate) fn calls(&self) -> u64 {
         self.0.borrow().calls
     }
 
-    /// The disk after the power came back.
+    /// Returns the disk as it is found after a restart.
     pub(crate) fn restart(&self, survival: Survival) -> Self {
         let state = self.0.borrow();
         if matches!(survival, Survival::Process) {
@@ -142,7 +142,7 @@ impl MemoryDisk {
         Err(DiskError { operation, file: file.into(), kind })
     }
 
-    /// Counts a call and lets the planned fault happen.
+    /// Counts a mutating call and injects the planned fault if it is due.
     fn change(&self, operation: &'static str, file: &str) -> Result<Option<Fault>, DiskError> {
         let mut state = self.0.borrow_mut();
         if state.is_off {
@@ -298,7 +298,7 @@ impl DiskFile for MemoryFile {
         let fault = self.disk.change("sync", "a file")?;
         let mut state = self.disk.0.borrow_mut();
         let file = &mut state.files[self.file];
-        // A sync that failed leaves the pages in memory, marked as if they had been written.
+        // A failed sync leaves the pages in the cache but marks them clean.
         let dirty = std::mem::take(&mut file.dirty);
         if fault.is_none() {
             file.durable.resize(file.now.len(), 0);
@@ -315,7 +315,7 @@ impl DiskFile for MemoryFile {
     }
 }
 
-/// What a log must hold after some records.
+/// The expected state of a log after a sequence of records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Model {
     pub(crate) promise: Ballot,
@@ -369,7 +369,7 @@ pub(crate) fn node(number: u64) -> NodeId {
     NodeId::new(number).expect("not zero")
 }
 
-/// A group of one.
+/// Returns a configuration with one voter.
 pub(crate) fn members() -> Configuration {
     Configuration::of([node(1)])
 }
@@ -382,7 +382,7 @@ pub(crate) fn id(index: u64, round: u64) -> LogId {
     LogId::new(Ballot::new(round, node(1)), Index(index))
 }
 
-/// Entries from `first` on, each with this many bytes.
+/// Returns `count` entries starting at `first`, each with `size` bytes.
 pub(crate) fn entries(first: u64, count: u64, round: u64, size: usize) -> Vec<Entry> {
     let entry = |index: u64| {
         let bytes: Vec<u8> = (0..size).map(|byte| (byte as u64 * 31 + index) as u8).collect();
