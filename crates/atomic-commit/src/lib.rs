@@ -1,22 +1,24 @@
-//! All or nothing, on several machines: the protocols of atomic commitment as deterministic
-//! machines.
+//! Atomic commit protocols as deterministic state machines.
 //!
-//! Each party of a transaction is a value that is told what happened ([`Party::receive`],
-//! [`Party::time_out`]) and gives back a [`Step`]: what must be on disk, and the messages that may
-//! leave once it is. What it is not: it has no socket, no file, no clock and no thread.
+//! Each party of a transaction takes inputs ([`Party::receive`], [`Party::time_out`]) and returns a
+//! [`Step`]: a record to persist, and the messages to send once it is durable. The crate does no
+//! I/O, reads no clock and starts no thread.
 //!
-//! | protocol | when the coordinator dies | costs |
+//! | protocol | if the coordinator fails | cost |
 //! |---|---|---|
-//! | [`two_phase`] | whoever is in doubt waits for it | the least |
-//! | [`three_phase`], Skeen's | goes on; wrong where the network comes apart | a round more |
-//! | [`three_phase`] by quorum | a majority goes on | a round more |
-//! | [`paxos_commit`] | a majority of the acceptors goes on | the acceptors' writes |
-//! | [`tcc`], [`saga`] | they wait, and lock nothing meanwhile | all can see the middle |
+//! | [`two_phase`] | in-doubt participants block | lowest |
+//! | [`three_phase`], Skeen's | continues; unsafe in a network partition | one more round |
+//! | [`three_phase`] by quorum | a majority continues | one more round |
+//! | [`paxos_commit`] | a majority of the acceptors continues | the acceptors' writes |
+//! | [`tcc`], [`saga`] | they wait, but hold no locks | intermediate states are visible |
 //!
-//! What atomic commitment is (Bernstein, Hadzilacos and Goodman, *Concurrency Control and Recovery
-//! in Database Systems*, 1987, section 7.3): all who decide decide the same (AC1); nobody goes back
-//! on it (AC2); commit takes a yes of everybody (AC3), and is the outcome where everybody said yes
-//! and nothing failed (AC4); and once failures are over for long enough, all decide (AC5).
+//! The properties of atomic commitment (Bernstein, Hadzilacos and Goodman, *Concurrency Control and
+//! Recovery in Database Systems*, 1987, section 7.3):
+//! - AC1: all parties that decide reach the same decision.
+//! - AC2: no party reverses its decision.
+//! - AC3: commit requires a yes vote from every participant.
+//! - AC4: if all vote yes and nothing fails, the decision is commit.
+//! - AC5: all parties decide once failures stop for long enough.
 //!
 //! ```
 //! use althing_atomic_commit::two_phase::{Coordinator, Message, Record};
@@ -25,12 +27,12 @@
 //!
 //! let [bank, shop] = [1, 2].map(|number| NodeId::new(number).expect("not zero"));
 //! let mut coordinator = Coordinator::new([bank, shop], None);
-//! let asked = coordinator.begin().written();
-//! assert_eq!(asked, [(bank, Message::Prepare), (shop, Message::Prepare)]);
+//! let requests = coordinator.begin().written();
+//! assert_eq!(requests, [(bank, Message::Prepare), (shop, Message::Prepare)]);
 //!
 //! let _ = coordinator.receive(bank, Message::Vote(Vote::Yes));
 //! let step = coordinator.receive(shop, Message::Vote(Vote::Yes));
-//! // This record is the commit point. It is written, and only then is anybody told.
+//! // This record is the commit point. It is persisted before the decision is sent.
 //! assert_eq!(step.state(), &Some(Record::Commit([bank, shop].into())));
 //! let commit = Message::Decide(Decision::Commit);
 //! assert_eq!(step.written(), [(bank, commit.clone()), (shop, commit)]);

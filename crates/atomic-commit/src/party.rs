@@ -1,52 +1,53 @@
+//! The `Party` trait that the commit protocols implement, and their shared types.
+
 use std::fmt;
 
 use althing_core::{NodeId, Unwritten};
 
-/// One party of one transaction, in the words of its protocol.
+/// One party of one transaction: a coordinator, participant or acceptor.
 pub trait Party: Sized {
-    /// What it must not forget.
+    /// The state that must survive a crash.
     type Record;
-    /// What the parties say to each other.
+    /// The protocol's messages.
     type Message;
 
-    /// Begins, if it is this party's to begin; called once.
+    /// Starts the protocol if this party is the initiator. Called once.
     fn begin(&mut self) -> Step<Self>;
 
-    /// A message came. Messages may be lost, repeated and late; one that cannot be meant is
+    /// Handles a message. Messages may be lost, duplicated or delayed. Unexpected messages are
     /// ignored.
     fn receive(&mut self, from: NodeId, message: Self::Message) -> Step<Self>;
 
-    /// It has waited long enough for what it waits for. How long that is, and that it is called
-    /// again while there is no decision, is the caller's affair.
+    /// Handles a timeout. The caller chooses its length and repeats the call while there is no
+    /// decision.
     fn time_out(&mut self) -> Step<Self>;
 
-    /// The decision, once it is known here and what the last step gave is written.
+    /// Returns the decision, if this party knows it. Valid once the last step's record is durable.
     fn decision(&self) -> Option<Decision>;
 
-    /// Whether it has anything left to do that nobody will ask it for: then it wants to be told
-    /// when time is up.
+    /// Returns whether the party has unfinished work and needs [`time_out`](Self::time_out) calls.
     fn is_waiting(&self) -> bool {
         self.decision().is_none()
     }
 
-    /// The same party after a crash, which left the record that was written last, or none.
+    /// Returns this party as it recovers from a crash, given its last durable record, if any.
     #[must_use]
     fn restart(&self, record: Option<Self::Record>) -> Self;
 }
 
-/// What follows from what happened: a record that replaces the one before it, if there is
-/// something to write, and the messages that may leave when it is durable. They may also depend on
-/// records of earlier steps; so steps leave in the order in which they were given.
+/// The result of an input: an optional record that replaces the previous one, and the messages to
+/// send once it is durable. The messages may also depend on earlier records, so the caller must
+/// process steps in order.
 pub type Step<P> = Unwritten<Option<<P as Party>::Record>, Vec<(NodeId, <P as Party>::Message)>>;
 
-/// A step in which nothing has to be written.
+/// Returns a step that only sends messages.
 pub(crate) const fn send<R, M>(
     messages: Vec<(NodeId, M)>,
 ) -> Unwritten<Option<R>, Vec<(NodeId, M)>> {
     Unwritten::new(None, messages)
 }
 
-/// A step in which something has to be written first.
+/// Returns a step that persists `record` before it sends the messages.
 pub(crate) const fn write<R, M>(
     record: R,
     messages: Vec<(NodeId, M)>,
@@ -54,7 +55,7 @@ pub(crate) const fn write<R, M>(
     Unwritten::new(Some(record), messages)
 }
 
-/// The same message to each of them.
+/// Addresses a copy of `message` to each node.
 pub(crate) fn to_all<'a, M: Clone>(
     nodes: impl IntoIterator<Item = &'a NodeId>,
     message: &M,
@@ -62,23 +63,23 @@ pub(crate) fn to_all<'a, M: Clone>(
     nodes.into_iter().map(|node| (*node, message.clone())).collect()
 }
 
-/// How a transaction ends.
+/// The outcome of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Decision {
-    /// Everything that was done in it holds.
+    /// All of the transaction's changes take effect.
     Commit,
-    /// Nothing does.
+    /// None of the transaction's changes take effect.
     Abort,
 }
 
-/// What a participant says of its part.
+/// A participant's vote in the prepare phase.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Vote {
-    /// It can commit and will be able to, whatever happens to it.
+    /// The participant is prepared and can commit even after a crash.
     Yes,
-    /// It changed nothing, so that the outcome is all the same to it; it has left.
+    /// The participant made no changes and skips the second phase.
     ReadOnly,
-    /// It cannot, and has undone its part.
+    /// The participant cannot commit and has rolled back.
     No,
 }
 

@@ -1,68 +1,68 @@
-//! Defects put in on purpose, to prove that the checkers find them.
+//! Deliberate bugs that prove that the checkers can find them.
 //!
-//! Without the crate's feature `planted-bugs` none has any effect.
+//! They have no effect without the `planted-bugs` feature.
 
 #[cfg(feature = "planted-bugs")]
 use std::cell::Cell;
 
-/// Defects that can be planted into the protocols.
+/// The bugs that can be planted in the protocols.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
     /// Two-phase commit: a majority of yes votes is enough.
     CommitsOnMajority,
-    /// Two-phase commit: votes that do not come count as yes.
+    /// Two-phase commit: missing votes count as yes.
     CommitsOnTimeOut,
-    /// Two-phase commit: the decision to commit is told and not written.
+    /// Two-phase commit: the commit decision is sent but not persisted.
     TellsUnwritten,
-    /// Two-phase commit: a coordinator that knows nothing says commit.
+    /// Two-phase commit: a coordinator without a record presumes commit.
     PresumesCommit,
-    /// Two-phase commit: the transaction is forgotten when the first participant has committed.
+    /// Two-phase commit: the coordinator forgets the transaction after the first acknowledgement.
     ForgetsEarly,
-    /// Two-phase commit: a participant votes yes and does not write that it did.
+    /// Two-phase commit: a participant votes yes without persisting the vote.
     VotesUnwritten,
-    /// Two-phase commit: a participant in doubt that hears nothing aborts.
+    /// Two-phase commit: an in-doubt participant aborts on a timeout.
     AbortsInDoubt,
-    /// Two-phase commit: a participant in doubt that hears nothing commits.
+    /// Two-phase commit: an in-doubt participant commits on a timeout.
     CommitsInDoubt,
-    /// Two-phase commit: a participant confirms the commit and does not write that it committed.
+    /// Two-phase commit: a participant acknowledges the commit without persisting it.
     ConfirmsUnwritten,
-    /// Two-phase commit: the last agent is told to decide before all others have voted.
+    /// Two-phase commit: the decision is delegated to the last agent before all others have voted.
     DelegatesEarly,
-    /// Two-phase commit: a last agent that does not answer is taken to have aborted.
+    /// Two-phase commit: an unresponsive last agent is presumed to have aborted.
     PresumesLastAgent,
-    /// Two-phase commit: a last agent says that it has not committed, and may still do so.
+    /// Two-phase commit: a last agent reports abort but can still commit later.
     AnswersUnfenced,
-    /// Three-phase commit: a leader goes on without a quorum.
+    /// Three-phase commit: a coordinator continues without a quorum.
     NeedsNoQuorum,
-    /// Three-phase commit: the last attempt counts no more than any other.
+    /// Three-phase commit: the latest attempt has no priority over earlier ones.
     IgnoresAttempts,
-    /// Three-phase commit: a leader that was replaced is still obeyed.
+    /// Three-phase commit: sites still follow a replaced coordinator.
     ObeysFormerLeader,
-    /// Three-phase commit: who led last is forgotten by a crash.
+    /// Three-phase commit: a site forgets the last elected coordinator in a crash.
     ForgetsLeader,
-    /// Three-phase commit: the coordinator prepares to commit before all have voted.
+    /// Three-phase commit: the coordinator pre-commits before all sites have voted.
     PreCommitsEarly,
-    /// Three-phase commit: a decision is made when the first has prepared for it.
+    /// Three-phase commit: the coordinator decides after the first acknowledgement.
     DecidesOnOne,
-    /// Paxos Commit: a vote that nobody knows of is taken for yes.
+    /// Paxos Commit: the leader proposes yes for a missing vote.
     ProposesYes,
-    /// Paxos Commit: an acceptor accepts below what it promised.
+    /// Paxos Commit: an acceptor accepts a ballot below its promise.
     AcceptsBelowPromise,
-    /// Paxos Commit: an acceptor forgets what it promised and accepted.
+    /// Paxos Commit: an acceptor does not persist its state.
     AcceptorForgets,
     /// Paxos Commit: acceptances under different ballots are counted together.
     MixesBallots,
-    /// Paxos Commit: of two votes that were told, the older counts.
+    /// Paxos Commit: the leader proposes the reported vote with the lowest ballot.
     TakesOldest,
-    /// Paxos Commit: one chosen vote for yes is enough.
+    /// Paxos Commit: one chosen yes vote is enough to commit.
     CommitsOnOne,
-    /// Paxos Commit: after a crash a leader uses a ballot again.
+    /// Paxos Commit: a leader reuses a ballot after a crash.
     ReusesBallot,
-    /// A saga: steps are undone in the order in which they were done.
+    /// Saga: steps are compensated in forward order.
     CompensatesForwards,
-    /// A saga: a step that may have been done is not undone.
+    /// Saga: a step with an unknown outcome is not compensated.
     SkipsUnknown,
-    /// A saga: a refusal stops it, and nothing is undone.
+    /// Saga: a refused step ends the saga without compensation.
     LeavesHalf,
 }
 
@@ -71,19 +71,19 @@ thread_local! {
     static PLANTED: Cell<Option<Bug>> = const { Cell::new(None) };
 }
 
-/// Plants this defect, or none, for all that this thread does from now on.
+/// Plants `bug`, or removes the planted bug, on the current thread.
 #[cfg(feature = "planted-bugs")]
 pub fn plant(bug: Option<Bug>) {
     PLANTED.set(bug);
 }
 
-/// Whether this defect is planted.
+/// Returns whether `bug` is planted on the current thread.
 #[cfg(feature = "planted-bugs")]
 pub(crate) fn has(bug: Bug) -> bool {
     PLANTED.get() == Some(bug)
 }
 
-/// Whether this defect is planted: never.
+/// Returns false: this build has no planted bugs.
 #[cfg(not(feature = "planted-bugs"))]
 pub(crate) const fn has(_bug: Bug) -> bool {
     false

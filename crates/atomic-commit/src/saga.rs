@@ -1,41 +1,41 @@
-//! Sagas: a row of transactions, each with one that undoes it (Hector Garcia-Molina and Kenneth
-//! Salem, *Sagas*, 1987).
+//! Sagas: a sequence of transactions, each with a compensating transaction (Hector Garcia-Molina
+//! and Kenneth Salem, *Sagas*, 1987).
 //!
-//! Nothing is locked between the steps, so everybody can see the middle. What holds is the end:
-//! either all steps were done, or each that was done was undone, the later ones first.
+//! No locks are held between steps, so intermediate states are visible. In the end either all steps
+//! are done, or all done steps are compensated in reverse order.
 //!
-//! The machine says which calls are [`due`](Saga::due). Whoever drives it makes each until there is
-//! an [`Response`], writes that down, and tells the machine. Its whole memory is the plan and those
-//! answers, in their order; that a call was begun need not be written, for after a crash every call
-//! that may have been begun counts as begun.
+//! The state machine reports which calls are [`due`](Saga::due). The driver retries each call until
+//! it gets a [`Response`], persists the response and passes it to the machine. The plan and the
+//! ordered responses are the whole durable state. Starting a call needs no write, because after a
+//! crash every call that was due counts as started.
 //!
-//! A step whose answer was lost may have been done. It is undone like the others, and so is one
-//! that was refused, for an earlier call of it may still be on its way. So the service has to bear
-//! that an undoing comes without a doing, before it, or twice.
+//! A step whose response was lost may have been done, so it is compensated too. So is a refused
+//! step, because an earlier attempt may still be in flight. A service must therefore tolerate a
+//! compensation that arrives without its action, before it, or twice.
 
 use std::collections::BTreeSet;
 use std::fmt;
 
 use crate::planted::{Bug, has};
 
-/// What has to be done, and in which order.
+/// The steps of a saga, each with the steps that it depends on.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Plan(Vec<BTreeSet<usize>>);
 
-/// A step waits for one that does not stand before it.
+/// Error: a step depends on a step that does not precede it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OutOfOrder {
-    /// The step, counted from zero.
+    /// The zero-based index of the step.
     pub step: usize,
-    /// What it waits for.
+    /// The invalid dependency.
     pub after: usize,
 }
 
 impl Plan {
-    /// The steps, each with those it waits for, which must stand before it.
+    /// Creates a plan from each step's dependencies, which must be earlier steps.
     ///
     /// # Errors
-    /// One waits for itself, a later one, or one that is not there.
+    /// A step depends on itself, on a later step or on a missing step.
     pub fn new(steps: Vec<BTreeSet<usize>>) -> Result<Self, OutOfOrder> {
         for (step, after) in steps.iter().enumerate() {
             if let Some(after) = after.iter().copied().find(|after| *after >= step) {
@@ -45,17 +45,17 @@ impl Plan {
         Ok(Self(steps))
     }
 
-    /// So many steps, one after the other.
+    /// Creates a plan of `count` sequential steps.
     pub fn in_order(count: usize) -> Self {
         Self((0..count).map(|step| step.checked_sub(1).into_iter().collect()).collect())
     }
 
-    /// So many steps at once.
+    /// Creates a plan of `count` independent steps.
     pub fn parallel(count: usize) -> Self {
         Self(vec![BTreeSet::new(); count])
     }
 
-    /// How many steps there are.
+    /// Returns the number of steps.
     pub const fn steps(&self) -> usize {
         self.0.len()
     }
@@ -70,35 +70,35 @@ impl fmt::Display for OutOfOrder {
 
 impl std::error::Error for OutOfOrder {}
 
-/// Something to be asked of a service, again and again until it answers.
+/// A request to a service. The driver retries it until the service responds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Call {
-    /// Do this step.
+    /// Runs this step's action.
     Do(usize),
-    /// Undo this step, if it was done.
+    /// Compensates this step, if it was done.
     Undo(usize),
 }
 
-/// What a service says. That it says nothing is no answer: it is called again.
+/// A service's response to a [`Call`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Response {
-    /// It is done.
+    /// The call succeeded.
     Done,
-    /// It will not be done, and nothing of it was by this call. An undoing cannot be refused;
-    /// whoever tries is asked again.
+    /// The action failed permanently, and this call had no effect. A compensation cannot be refused
+    /// and is retried.
     Refused,
 }
 
-/// How a saga ended.
+/// The final state of a saga.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Outcome {
     /// Every step was done.
     Completed,
-    /// Whatever was done was undone.
+    /// Every step that may have been done was compensated.
     Undone,
 }
 
-/// A plan on its way.
+/// A running saga: a plan and the progress of its steps.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Saga {
     plan: Plan,
@@ -108,19 +108,19 @@ pub struct Saga {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Progress {
-    /// Not known to be done. If nothing stands before it, it may be.
+    /// Not known to be done. The step may be in flight if all its dependencies are done.
     Open,
     Done,
     Undone,
 }
 
 impl Saga {
-    /// At its beginning.
+    /// Creates a saga with no step done.
     pub fn new(plan: Plan) -> Self {
         Self { steps: vec![Progress::Open; plan.steps()], plan, is_forward: true }
     }
 
-    /// The calls that are to be made now, all at once.
+    /// Returns the calls to make now. They may run concurrently.
     pub fn due(&self) -> Vec<Call> {
         let steps = 0..self.steps.len();
         if self.is_forward {
@@ -131,12 +131,14 @@ impl Saga {
         }
     }
 
-    /// A service answered; whether that changed anything, and so has to be remembered.
+    /// Records a response. Returns whether the state changed, in which case the response must be
+    /// persisted.
     pub fn answered(&mut self, call: Call, answer: Response) -> bool {
         let before = self.clone();
         match (call, answer) {
             (Call::Do(step), _) if self.steps[step] != Progress::Open => {}
-            // On the way back it will be undone all the same.
+            // After rollback has started, a late success changes nothing: the step is compensated
+            // anyway.
             (Call::Do(step), Response::Done) if self.is_forward => {
                 self.steps[step] = Progress::Done
             }
@@ -150,13 +152,13 @@ impl Saga {
         *self != before
     }
 
-    /// Turns back, unless everything is done already; whether it does.
+    /// Starts rollback unless the saga has completed. Returns whether it is rolling back.
     pub fn cancel(&mut self) -> bool {
         self.is_forward &= self.ending().is_some();
         !self.is_forward
     }
 
-    /// How it ended, once it has.
+    /// Returns the outcome, or `None` while the saga is running.
     pub fn ending(&self) -> Option<Outcome> {
         if self.is_forward {
             let is_done = self.steps.iter().all(|progress| *progress == Progress::Done);
@@ -166,12 +168,12 @@ impl Saga {
         (!is_left || has(Bug::LeavesHalf)).then_some(Outcome::Undone)
     }
 
-    /// Whether all that it waits for was done.
+    /// Returns whether all dependencies of the step are done.
     fn is_open(&self, step: usize) -> bool {
         self.plan.0[step].iter().all(|before| self.steps[*before] == Progress::Done)
     }
 
-    /// Whether it was done, or may have been.
+    /// Returns whether the step was or may have been done, and is not compensated yet.
     fn has_effect(&self, step: usize) -> bool {
         match self.steps[step] {
             Progress::Done => true,
@@ -180,7 +182,7 @@ impl Saga {
         }
     }
 
-    /// Whether nothing that was built on it is left.
+    /// Returns whether the step needs compensation and no step that depends on it does.
     fn is_to_undo(&self, step: usize) -> bool {
         let is_built_on =
             |later: usize| self.plan.0[later].contains(&step) && self.has_effect(later);

@@ -1,33 +1,33 @@
-//! Try, confirm, cancel: each service first reserves what it will need, and then all are told to
-//! use it or all to let it go (Guy Pardon and Cesare Pautasso, *Atomic Distributed Transactions: a
-//! RESTful Design*, 2014).
+//! Try-confirm-cancel (TCC): each service first makes a reservation, and then all reservations are
+//! confirmed or all are cancelled (Guy Pardon and Cesare Pautasso, *Atomic Distributed
+//! Transactions: a RESTful Design*, 2014).
 //!
-//! It is two-phase commit among services that cannot be asked what they have prepared. So nothing
-//! can be presumed: who takes part is written down before it reserves anything, and both outcomes
-//! are told until they are confirmed.
+//! This is two-phase commit for services that cannot list their prepared work, so no outcome can be
+//! presumed. A participant is persisted before it reserves anything, and both outcomes are retried
+//! until they are acknowledged.
 
 use crate::Decision;
 
-/// What to ask of a participant, again and again until it has done so.
+/// A request to a participant. The driver retries it until it succeeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Call {
-    /// Use what was reserved.
+    /// Confirms this participant's reservation.
     Confirm(usize),
-    /// Let it go, if it was reserved at all.
+    /// Cancels this participant's reservation, if it made one.
     Cancel(usize),
 }
 
-/// One transaction. Its memory is who took part and what was decided.
+/// One TCC transaction. Its durable state is the participants and the decision.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Tcc {
-    /// By participant: whether it has done what was decided.
+    /// Whether each participant has acknowledged the decision.
     is_settled: Vec<bool>,
     decision: Option<Decision>,
 }
 
 impl Tcc {
-    /// Takes one more in and gives its number, counted from zero. It may be asked to reserve once
-    /// this is written down. `None` if it is decided already.
+    /// Adds a participant and returns its zero-based index, or `None` if the transaction is already
+    /// decided. The caller must persist this before the participant reserves anything.
     pub fn enlist(&mut self) -> Option<usize> {
         if self.decision.is_some() {
             return None;
@@ -36,18 +36,18 @@ impl Tcc {
         Some(self.is_settled.len() - 1)
     }
 
-    /// Decides, unless it was decided before; gives what holds, which is to be written down before
-    /// anybody is told.
+    /// Sets the decision unless there is one, and returns the effective decision. The caller must
+    /// persist it before it calls any participant.
     pub fn decide(&mut self, decision: Decision) -> Decision {
         *self.decision.get_or_insert(decision)
     }
 
-    /// What was decided.
+    /// Returns the decision, if there is one.
     pub const fn decision(&self) -> Option<Decision> {
         self.decision
     }
 
-    /// The calls that are to be made now, all at once.
+    /// Returns the calls to make now. They may run concurrently.
     pub fn due(&self) -> Vec<Call> {
         let Some(decision) = self.decision else { return Vec::new() };
         let open = self.is_settled.iter().enumerate().filter(|(_, is_settled)| !**is_settled);
@@ -58,7 +58,7 @@ impl Tcc {
         open.map(call).collect()
     }
 
-    /// A participant has done what it was asked; whether that is news.
+    /// Records that a call succeeded. Returns whether the state changed.
     pub fn settled(&mut self, call: Call) -> bool {
         if !self.due().contains(&call) {
             return false;
@@ -68,7 +68,7 @@ impl Tcc {
         true
     }
 
-    /// Whether nothing is left to do.
+    /// Returns whether all participants have acknowledged the decision.
     pub fn is_over(&self) -> bool {
         self.decision.is_some() && self.is_settled.iter().all(|is_settled| *is_settled)
     }

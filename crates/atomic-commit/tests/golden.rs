@@ -1,8 +1,8 @@
-//! Golden scripts: each file in `tests/scripts` is the story of one transaction, with every message
-//! in it. Participants are n1, n2 and so on; under two-phase commit n10 is the coordinator; under
-//! Paxos Commit n10 and n11 are leaders, and n21, n22 and n23 acceptors.
+//! Golden scripts: each file in `tests/scripts` traces all messages of one transaction.
+//! Participants are n1, n2 and so on. In two-phase commit, n10 is the coordinator. In Paxos Commit,
+//! n10 and n11 are leaders, and n21, n22 and n23 are acceptors.
 //!
-//! `UPDATE_GOLDENFILES=1 cargo test -p althing-atomic-commit --test golden` writes them anew.
+//! `UPDATE_GOLDENFILES=1 cargo test -p althing-atomic-commit --test golden` regenerates them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::error::Error;
@@ -22,12 +22,12 @@ fn parse(name: &str) -> Result<NodeId, Box<dyn Error>> {
     Ok(number?.ok_or("there is no n0")?)
 }
 
-/// A message without its arguments.
+/// Returns the message's name without its arguments.
 fn word(message: &impl Display) -> String {
     message.to_string().split('(').next().unwrap_or_default().to_owned()
 }
 
-/// What can happen on a stage, whatever is played.
+/// The script operations, independent of the protocol.
 trait Play {
     fn deliver(&mut self, wanted: &Wanted, told: &mut String);
     fn lose(&mut self, wanted: &Wanted);
@@ -36,7 +36,7 @@ trait Play {
     fn start(&mut self, node: NodeId, told: &mut String);
 }
 
-/// Which messages: from, to, and the word that they begin with.
+/// Selects messages by sender, receiver and name.
 #[derive(Default)]
 struct Wanted {
     from: Option<NodeId>,
@@ -44,7 +44,7 @@ struct Wanted {
     kind: Option<String>,
 }
 
-/// The parties of one protocol, and what is on its way.
+/// The parties of one protocol and their in-flight messages.
 struct Cast<P: Party> {
     parties: BTreeMap<NodeId, P>,
     disks: BTreeMap<NodeId, P::Record>,
@@ -150,7 +150,7 @@ impl Stage {
             "yes" => Ok(Vote::Yes),
             "no" => Ok(Vote::No),
             "read-only" => Ok(Vote::ReadOnly),
-            _ => Err(format!("`{word}` is no vote")),
+            _ => Err(format!("invalid vote `{word}`")),
         };
         let votes: Vec<Vote> = votes.split(' ').map(vote).collect::<Result<_, _>>()?;
         let votes: Vec<(NodeId, Vote)> = (1..).map(node).zip(votes).collect();
@@ -176,20 +176,19 @@ impl Stage {
                     told,
                 ))
             }
-            _ => return Err(format!("`{protocol}` is no protocol")),
+            _ => return Err(format!("unknown protocol `{protocol}`")),
         };
         self.0 = Some(play);
         Ok(())
     }
 }
 
-/// What a script can say.
+/// The script commands.
 #[derive(goldenscript::Command)]
 enum Order {
-    /// A transaction begins; its participants will vote so. Example: `begin
-    /// two-phase "yes no"`
+    /// Starts a transaction with these votes. Example: `begin two-phase "yes no"`
     Begin(String, String),
-    /// Messages that are on their way arrive, those that fit.
+    /// Delivers the matching in-flight messages.
     Deliver {
         #[arg(key)]
         from: Option<String>,
@@ -198,7 +197,7 @@ enum Order {
         #[arg(key)]
         kind: Option<String>,
     },
-    /// Messages are lost, those that fit.
+    /// Drops the matching in-flight messages.
     Lose {
         #[arg(key)]
         from: Option<String>,
@@ -207,11 +206,11 @@ enum Order {
         #[arg(key)]
         kind: Option<String>,
     },
-    /// A party has waited long enough. Example: `time n1`
+    /// Fires a party's timeout. Example: `time n1`
     Time(String),
-    /// A party dies.
+    /// Crashes a party.
     Crash(String),
-    /// A party comes back, with what it had written.
+    /// Restarts a party from its durable record.
     Start(String),
 }
 
@@ -228,7 +227,7 @@ impl goldenscript::Runner for Stage {
             self.begin(protocol, votes, &mut told)?;
             return Ok(told);
         }
-        let play = self.0.as_mut().ok_or("nothing has begun")?;
+        let play = self.0.as_mut().ok_or("no transaction has started")?;
         let wanted = |from: &Option<String>, to: &Option<String>, kind: &Option<String>| {
             let parse = |name: &Option<String>| name.as_deref().map(parse).transpose();
             Ok::<_, Box<dyn Error>>(Wanted {
@@ -264,7 +263,7 @@ fn every_script_still_says_what_it_said() {
     assert!(scripts().len() > 10);
 }
 
-/// What takes too much luck for random lives to show has a story of its own.
+/// These bugs are too rare for random simulation, so scripts must detect them.
 #[cfg(feature = "planted-bugs")]
 #[test]
 fn a_bug_changes_what_a_script_says() {
@@ -286,7 +285,7 @@ fn a_bug_changes_what_a_script_says() {
             output.ok().as_ref() != Some(&script)
         });
         let told: Vec<PathBuf> = told.collect();
-        println!("{bug:?} is told by {told:?}");
-        assert!(!told.is_empty(), "no script tells {bug:?}");
+        println!("{bug:?} is detected by {told:?}");
+        assert!(!told.is_empty(), "no script detects {bug:?}");
     }
 }

@@ -1,6 +1,6 @@
-//! Every way in which a small transaction can go: each message lost, late, repeated and overtaken,
-//! parties that crash and come back, time that is up too early. The machines are those of the
-//! library; `ALTHING_SOAK=1` looks further.
+//! Model checks of small transactions with lost, delayed, duplicated and reordered messages,
+//! crashes, restarts and spurious timeouts. The checks run the library's own state machines.
+//! `ALTHING_SOAK=1` explores more states.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
@@ -11,19 +11,19 @@ use althing_atomic_commit::{Decision, Party, Step, Vote, paxos_commit, two_phase
 use althing_core::{Majority, NodeId};
 use stateright::{Checker, HasDiscoveries, Model, Property};
 
-/// What the parties have to bear.
+/// The faults that the parties must tolerate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Climate {
-    /// Anything: a message may come never, late, or again; whoever crashes comes back.
+    /// Messages may be lost, delayed or duplicated, and crashed parties restart.
     Hostile,
-    /// Every message comes once, whoever crashes stays away, and time is up only when nothing is on
-    /// its way any more: silence is death.
+    /// Messages arrive exactly once, crashed parties stay down, and timeouts fire only if no
+    /// message is in flight (perfect failure detection).
     FailStop,
 }
 
 struct Transaction<P> {
     parties: Vec<(NodeId, P)>,
-    /// Whether everybody is able to commit.
+    /// Whether all participants can commit.
     is_possible: bool,
     climate: Climate,
     crashes_max: usize,
@@ -34,7 +34,7 @@ struct Transaction<P> {
 struct State<P, R, M> {
     parties: BTreeMap<NodeId, P>,
     disks: BTreeMap<NodeId, R>,
-    /// From, to, what.
+    /// Sender, receiver and message.
     sent: BTreeSet<(NodeId, NodeId, M)>,
     decided: BTreeSet<(NodeId, Decision)>,
     crashes: usize,
@@ -87,7 +87,7 @@ where
             time_outs: 0,
         };
         for (node, _) in &self.parties {
-            let step = state.parties.get_mut(node).expect("it is one of them").begin();
+            let step = state.parties.get_mut(node).expect("the party exists").begin();
             state.take(*node, step);
         }
         vec![state]
@@ -137,12 +137,15 @@ where
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always("all decide the same, and stay with it", |_, state: &Self::State| {
+            Property::always("all decisions agree and are final", |_, state: &Self::State| {
                 !(state.has_decided(Decision::Commit) && state.has_decided(Decision::Abort))
             }),
-            Property::always("commit takes a yes of all", |model: &Self, state: &Self::State| {
-                model.is_possible || !state.has_decided(Decision::Commit)
-            }),
+            Property::always(
+                "commit requires a yes from all",
+                |model: &Self, state: &Self::State| {
+                    model.is_possible || !state.has_decided(Decision::Commit)
+                },
+            ),
             Property::sometimes("reached: commit", |model: &Self, state: &Self::State| {
                 !model.is_possible || state.has_decided(Decision::Commit)
             }),
@@ -164,21 +167,21 @@ fn node(number: u64) -> NodeId {
     NodeId::new(number).expect("not zero")
 }
 
-/// So many states are looked at by default; a soak looks at more.
+/// Returns the maximum number of states to explore.
 fn states_max() -> usize {
     if std::env::var_os("ALTHING_SOAK").is_some() { 20_000_000 } else { 100_000 }
 }
 
-/// How the states are gone through.
+/// The order in which states are explored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Way {
-    /// Those that take the fewest steps come first.
+    /// Shortest paths first.
     Near,
-    /// Each life to its end before the next one. What takes luck may not be reached.
+    /// Each path to its end. Rare states may not be reached.
     Far,
 }
 
-/// What is wrong somewhere, or was never reached.
+/// Returns the properties that were violated or never reached.
 fn explore<P>(name: &str, transaction: Transaction<P>, way: Way) -> Vec<&'static str>
 where
     P: Party + Clone + Debug + Eq + Hash + Send + Sync + 'static,
@@ -199,7 +202,7 @@ where
     properties.into_iter().filter(is_broken).collect()
 }
 
-/// What was discovered, in how many states, and what was looked for.
+/// Returns the discovered properties, the number of states, and all properties.
 fn report<M: Model>(checker: &impl Checker<M>) -> (Vec<&'static str>, usize, Vec<&'static str>)
 where
     M::State: Clone + Hash + PartialEq,
@@ -239,17 +242,17 @@ fn three_phase_commit_by_quorum_is_atomic_whatever_happens() {
     }
 }
 
-/// Skeen's protocol keeps what it promises, under the assumptions that it makes, and only there.
+/// Skeen's protocol is atomic under its fail-stop assumption, and only then.
 #[test]
 fn three_phase_commit_without_quorum_is_atomic_only_where_silence_is_death() {
     let parties = || sites(Termination::Reachable, [true; 3]);
     let mut transaction = Transaction::new(parties(), true);
     transaction.climate = Climate::FailStop;
     transaction.time_outs_max = 6;
-    assert_eq!(explore("three phases, silence is death", transaction, Way::Near), [""; 0]);
+    assert_eq!(explore("three phases, fail-stop", transaction, Way::Near), [""; 0]);
     let transaction = Transaction::new(parties(), true);
-    let found = explore("three phases, silence is silence", transaction, Way::Near);
-    assert!(found.contains(&"all decide the same, and stay with it"), "{found:?}");
+    let found = explore("three phases, unreliable network", transaction, Way::Near);
+    assert!(found.contains(&"all decisions agree and are final"), "{found:?}");
 }
 
 #[test]

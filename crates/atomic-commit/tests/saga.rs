@@ -1,5 +1,5 @@
-//! Sagas with services that lose answers, refuse, and are asked again; and a driver that dies at
-//! any moment and knows afterwards only what it had written down.
+//! Tests sagas with lost responses, refusals and retries, and with a driver that crashes at any
+//! point and recovers from its persisted responses.
 
 use std::collections::BTreeSet;
 
@@ -9,7 +9,7 @@ use althing_atomic_commit::tcc::{self, Tcc};
 use althing_core::Random;
 use proptest::prelude::*;
 
-/// A service that bears calls in whatever order and number.
+/// A service that tolerates duplicated and reordered calls.
 #[derive(Clone, Debug, Default)]
 struct Service {
     is_done: bool,
@@ -21,7 +21,7 @@ impl Service {
     fn ask(&mut self, call: Call) -> Response {
         match call {
             Call::Do(_) if self.refuses => return Response::Refused,
-            // What was undone before it was done must not be done any more.
+            // An action that arrives after its compensation has no effect.
             Call::Do(_) => self.is_done |= !self.is_undone,
             Call::Undo(_) => (self.is_done, self.is_undone) = (false, true),
         }
@@ -43,12 +43,12 @@ fn cases() -> impl Strategy<Value = Case> {
         let mut before = |step: usize| (0..step).filter(|_| random.chance(0.4)).collect();
         let after: Vec<BTreeSet<usize>> = (0..count).map(&mut before).collect();
         let refuses = (0..count).map(|_| random.chance(0.15)).collect();
-        let plan = Plan::new(after.clone()).expect("each waits for earlier ones");
+        let plan = Plan::new(after.clone()).expect("steps depend on earlier steps");
         Case { plan, after, refuses, seed }
     })
 }
 
-/// Lives one saga. Gives what is wrong with it.
+/// Runs one saga. Returns its outcome, or a description of the violation.
 fn live(case: &Case) -> Result<Outcome, String> {
     let mut random = Random::new(case.seed ^ 1);
     let service = |refuses: &bool| Service { refuses: *refuses, ..Service::default() };
@@ -67,20 +67,20 @@ fn live(case: &Case) -> Result<Outcome, String> {
         }
         let due = saga.due();
         if due.is_empty() {
-            return Err(format!("nothing is due and nothing is over: {saga:?}"));
+            return Err(format!("the saga is stuck: {saga:?}"));
         }
         let call = due[random.below(due.len() as u64) as usize];
         let (Call::Do(step) | Call::Undo(step)) = call;
         let later = (0..services.len()).filter(|later| case.after[*later].contains(&step));
         if matches!(call, Call::Undo(_)) && later.into_iter().any(|later| services[later].is_done) {
-            return Err(format!("{call:?} while a step that was built on it stands"));
+            return Err(format!("{call:?} while a dependent step is not compensated"));
         }
         let answer = services[step].ask(call);
         if random.chance(0.7) && saga.answered(call, answer) {
             written.push((call, answer));
         }
     }
-    Err(format!("it never ends: {saga:?}"))
+    Err(format!("the saga does not terminate: {saga:?}"))
 }
 
 fn check(ending: Outcome, services: &[Service]) -> Result<(), String> {
@@ -110,10 +110,10 @@ fn steps_are_done_at_once_where_they_can_be() {
     let mut saga = Saga::new(Plan::new(vec![[].into(), [].into(), [0, 1].into()]).expect("sound"));
     assert_eq!(saga.due(), [Call::Do(0), Call::Do(1)]);
     assert!(saga.answered(Call::Do(0), Response::Done));
-    assert!(!saga.answered(Call::Do(0), Response::Done), "it is no news");
+    assert!(!saga.answered(Call::Do(0), Response::Done), "a duplicate response changes nothing");
     assert!(saga.answered(Call::Do(1), Response::Done));
     assert_eq!(saga.due(), [Call::Do(2)]);
-    // The last one may have been done. It is undone first, and the two others then at once.
+    // The last step may have been done. It is compensated first, then the other two concurrently.
     assert!(saga.cancel());
     assert_eq!(saga.due(), [Call::Undo(2)]);
     saga.answered(Call::Undo(2), Response::Done);
@@ -140,7 +140,7 @@ fn reservations_are_all_used_or_all_let_go() {
         assert_eq!((transaction.enlist(), transaction.enlist()), (Some(0), Some(1)));
         assert_eq!(transaction.due(), []);
         assert_eq!(transaction.decide(decision), decision);
-        // The first decision holds, and nobody comes in after it.
+        // The first decision is final, and no participant can enlist after it.
         assert_eq!(transaction.decide(Decision::Commit), decision);
         assert_eq!(transaction.enlist(), None);
         assert_eq!(transaction.due(), expected);
@@ -166,6 +166,6 @@ fn every_planted_bug_is_found() {
             plant(None);
             lived.err()
         });
-        println!("{bug:?}: {}", found.expect("it is found"));
+        println!("{bug:?}: {}", found.expect("the bug is detected"));
     }
 }

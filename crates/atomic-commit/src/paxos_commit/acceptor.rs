@@ -1,3 +1,5 @@
+//! The acceptor role of Paxos Commit.
+
 use std::collections::BTreeMap;
 
 use althing_core::{Ballot, NodeId};
@@ -7,23 +9,23 @@ use crate::party::{send, write};
 use crate::planted::{Bug, has};
 use crate::{Decision, Party, Step};
 
-/// Remembers votes, so that no single party has to.
+/// A Paxos acceptor that stores the participants' votes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Acceptor {
-    /// Whom ballot 0 is reported to.
+    /// The leader that receives the acceptances of ballot 0.
     first_leader: Option<NodeId>,
     promised: Ballot,
     accepted: BTreeMap<NodeId, (Ballot, bool)>,
 }
 
 impl Acceptor {
-    /// One that has promised and accepted nothing. What participants say of themselves it reports
-    /// to `first_leader`.
+    /// Creates an acceptor with no promise. It reports the participants' own votes (ballot 0) to
+    /// `first_leader`.
     pub const fn new(first_leader: Option<NodeId>) -> Self {
         Self { first_leader, promised: Ballot::ZERO, accepted: BTreeMap::new() }
     }
 
-    /// A step after which it remembers what it is now.
+    /// Returns a step that persists the current state and then responds.
     fn remember(&self, to: Option<NodeId>, answer: Message) -> Step<Self> {
         let answer = to.map(|to| (to, answer)).into_iter().collect();
         if has(Bug::AcceptorForgets) {
@@ -71,7 +73,7 @@ impl Party for Acceptor {
         send(Vec::new())
     }
 
-    /// It has no part in the transaction, and never learns how it ends.
+    /// Returns `None`: an acceptor never learns the outcome.
     fn decision(&self) -> Option<Decision> {
         None
     }

@@ -1,3 +1,5 @@
+//! The leader role of Paxos Commit.
+
 use std::collections::BTreeMap;
 
 use althing_core::{Ballot, Majority, NodeId, Quorum as _};
@@ -7,29 +9,29 @@ use crate::party::{send, to_all, write};
 use crate::planted::{Bug, has};
 use crate::{Decision, Party, Step};
 
-/// Learns what the acceptors have chosen, and tells the participants. It has nothing that another
-/// leader could not find out.
+/// Learns the chosen votes from the acceptors and sends the decision to the participants. Any other
+/// leader can recover the same information.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Leader {
     me: NodeId,
     participants: Vec<NodeId>,
     acceptors: Majority,
-    /// Whether it begins, rather than another.
+    /// Whether this leader starts the transaction.
     is_first: bool,
-    /// The last round in which it tried.
+    /// The highest round that this leader has used or seen.
     round: u64,
-    /// Phase 1 of that round, while it lasts.
+    /// The promises for `round`, while phase 1 is in progress.
     promises: Option<Promises>,
-    /// By participant and acceptor: what was accepted last.
+    /// The latest accepted vote, by participant and acceptor.
     accepted: BTreeMap<NodeId, BTreeMap<NodeId, (Ballot, bool)>>,
     decision: Option<Decision>,
 }
 
-/// By acceptor: what it had accepted when it promised.
+/// The accepted votes that each acceptor reported in its promise.
 type Promises = BTreeMap<NodeId, BTreeMap<NodeId, (Ballot, bool)>>;
 
 impl Leader {
-    /// One that learns about these participants from these acceptors.
+    /// Creates a leader. The one with `is_first` starts the transaction.
     pub fn new(
         me: NodeId,
         participants: Vec<NodeId>,
@@ -48,7 +50,7 @@ impl Leader {
         }
     }
 
-    /// Phase 1(a) under a ballot that it has never used.
+    /// Starts phase 1(a) with a new ballot.
     fn take_over(&mut self) -> Step<Self> {
         self.round += 1;
         self.promises = Some(BTreeMap::new());
@@ -60,8 +62,8 @@ impl Leader {
         write(Record::Round(self.round), messages)
     }
 
-    /// With promises of a majority: phase 2(a), for every participant the vote that may have been
-    /// chosen; and abort where none can have been.
+    /// Starts phase 2(a) after a majority has promised. Proposes, for each participant, the vote
+    /// that may have been chosen, or no if there is none.
     fn propose(&mut self) -> Step<Self> {
         let told = self.promises.take().unwrap_or_default();
         let vote = |participant: &NodeId| {
@@ -74,7 +76,7 @@ impl Leader {
         send(to_all(&self.acceptors.nodes(), &accept))
     }
 
-    /// What a majority accepted for this participant under one ballot.
+    /// Returns the participant's vote if a majority accepted it under one ballot.
     fn chosen(&self, participant: NodeId) -> Option<bool> {
         let accepted = self.accepted.get(&participant)?;
         accepted.values().find_map(|(ballot, is_yes)| {
@@ -135,7 +137,7 @@ impl Party for Leader {
                 let is_enough = self.acceptors.is_phase_one(&|node| promises.contains_key(&node));
                 if is_enough { self.propose() } else { send(Vec::new()) }
             }
-            // The next attempt goes past what stands in the way.
+            // The next attempt uses a higher round than the promised one.
             Message::Refuse(promised) => {
                 self.round = self.round.max(promised.round);
                 send(Vec::new())

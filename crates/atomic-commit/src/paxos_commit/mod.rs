@@ -1,20 +1,20 @@
-//! Paxos Commit: each participant's vote is a value that a group of acceptors agrees on (Jim Gray
-//! and Leslie Lamport, *Consensus on Transaction Commit*, 2006).
+//! Paxos Commit: a group of acceptors agrees on each participant's vote (Jim Gray and Leslie
+//! Lamport, *Consensus on Transaction Commit*, 2006).
 //!
-//! Instead of one coordinator that everybody has to wait for there are 2F+1 acceptors, of which F
-//! may fail. The transaction is committed if, and only if, "yes" was chosen for every participant;
-//! whoever reads the acceptors learns that. So any leader can finish what another one began. With
-//! one acceptor, which is also the leader, this is two-phase commit.
+//! 2F+1 acceptors replace the single coordinator, and F of them may fail. The transaction commits
+//! if and only if "yes" is chosen for every participant. Any leader can read that from the
+//! acceptors and finish the transaction. With one acceptor that is also the leader, this is
+//! two-phase commit.
 //!
-//! | rule of the paper | place |
+//! | rule of the paper | implemented in |
 //! |---|---|
 //! | a participant proposes its own vote, under ballot 0, without phase 1 | [`Participant`] |
-//! | acceptors promise and accept, for all votes of the transaction at once | [`Acceptor`] |
-//! | committed if every instance has chosen prepared | [`Leader`], at an acceptance |
-//! | a new leader runs phase 1; where it finds nothing it proposes no | [`Leader`], at a promise |
+//! | one promise or acceptance covers all votes of the transaction | [`Acceptor`] |
+//! | commit if every instance has chosen prepared | [`Leader`], on `Accepted` |
+//! | a new leader runs phase 1 and proposes no for missing votes | [`Leader`], on `Promise` |
 //!
-//! What differs from Paxos for a single value ([`Ballot::ZERO`] aside) is only that one promise
-//! holds for all participants, which are few and known.
+//! Apart from [`Ballot::ZERO`], the only difference from single-decree Paxos is that one promise
+//! covers the instances of all participants.
 
 mod acceptor;
 mod leader;
@@ -34,37 +34,37 @@ pub use participant::Participant;
 /// Votes by participant: true is "prepared", false "aborted".
 pub type Votes = BTreeMap<NodeId, bool>;
 
-/// What the parties say.
+/// The messages of Paxos Commit.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Message {
-    /// To a participant: can you commit?
+    /// Leader → participant: requests a vote.
     Prepare,
-    /// Phase 1(a), to an acceptor: accept nothing below this ballot, and tell what you have.
+    /// Leader → acceptor, phase 1(a): requests a promise for this ballot.
     Inquire(Ballot),
-    /// Phase 1(b), to a leader.
+    /// Acceptor → leader, phase 1(b): the promise and the votes accepted so far.
     Promise(Ballot, BTreeMap<NodeId, (Ballot, bool)>),
-    /// Phase 2(a), to an acceptor. Under ballot 0 a participant says it of itself.
+    /// To an acceptor, phase 2(a). A participant sends its own vote under ballot 0.
     Accept(Ballot, Votes),
-    /// Phase 2(b), to a leader.
+    /// Acceptor → leader, phase 2(b): the votes are accepted.
     Accepted(Ballot, Votes),
-    /// To a leader whose ballot is below this one, which was promised.
+    /// Acceptor → leader: rejects a request because this higher ballot was promised.
     Refuse(Ballot),
-    /// To a participant.
+    /// Leader → participant: the decision.
     Decide(Decision),
-    /// To a leader, from a participant in doubt.
+    /// In-doubt participant → leader: requests the decision.
     Ask,
 }
 
-/// What the parties write.
+/// The durable records of Paxos Commit.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Record {
-    /// A participant: it has said yes.
+    /// The participant has voted yes.
     Prepared,
-    /// A participant: it has done what was decided.
+    /// The participant has applied the decision.
     Over(Decision),
-    /// An acceptor: what it promised and accepted.
+    /// The acceptor's promise and accepted votes.
     Acceptor(Ballot, BTreeMap<NodeId, (Ballot, bool)>),
-    /// A leader: the last round that it used.
+    /// The last round that the leader used.
     Round(u64),
 }
 
@@ -96,20 +96,20 @@ impl fmt::Display for Message {
     }
 }
 
-/// Any of the three, for whoever runs a whole transaction.
+/// A party in any role, for callers that drive a whole transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
-    /// It decides by what the acceptors say.
+    /// Derives the decision from the chosen votes.
     Leader(Leader),
-    /// It remembers votes.
+    /// Stores votes.
     Acceptor(Acceptor),
-    /// It votes.
+    /// Does part of the work and votes.
     Participant(Participant),
 }
 
 impl Role {
-    /// Everybody of a transaction in which these will vote so. The first leader begins; the others
-    /// take over from it.
+    /// Creates all parties of a transaction with the given votes. The first leader starts it, and
+    /// the others are standbys.
     pub fn all_parties(
         leaders: &[NodeId],
         acceptors: &[NodeId],

@@ -1,16 +1,17 @@
+//! The participant role of Paxos Commit.
+
 use althing_core::{Ballot, NodeId};
 
 use super::{Message, Record};
 use crate::party::{send, to_all, write};
 use crate::{Decision, Party, Step};
 
-/// Has a part of the work. It tells its vote to the acceptors, not to whoever asked.
+/// A resource manager. It sends its vote to the acceptors, not to the leader.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Participant {
     me: NodeId,
     leaders: Vec<NodeId>,
     acceptors: Vec<NodeId>,
-    /// Whether it will be able to commit.
     is_able: bool,
     state: State,
 }
@@ -23,13 +24,14 @@ enum State {
 }
 
 impl Participant {
-    /// One whose work is done; `is_able` is how it will vote.
+    /// Creates a participant that has done its work and votes yes if `can_commit`.
     pub fn new(me: NodeId, leaders: &[NodeId], acceptors: &[NodeId], is_able: bool) -> Self {
         let (leaders, acceptors) = (leaders.to_vec(), acceptors.to_vec());
         Self { me, leaders, acceptors, is_able, state: State::Working }
     }
 
-    /// Phase 2(a) of ballot 0, which is nobody else's: no phase 1 is needed.
+    /// Returns the phase 2(a) messages of ballot 0. Only this participant uses that ballot, so
+    /// phase 1 is unnecessary.
     fn vote(&self, is_yes: bool) -> Vec<(NodeId, Message)> {
         to_all(&self.acceptors, &Message::Accept(Ballot::ZERO, [(self.me, is_yes)].into()))
     }
@@ -46,7 +48,7 @@ impl Participant {
         }
     }
 
-    /// Without its yes nothing can be committed, so it need not wait for anybody.
+    /// Aborts unilaterally. This is safe because commit requires this participant's yes vote.
     fn abort(&mut self) -> Step<Self> {
         self.state = State::Over(Decision::Abort);
         write(Record::Over(Decision::Abort), self.vote(false))
@@ -90,7 +92,7 @@ impl Party for Participant {
         Some(decision)
     }
 
-    /// Work that was not prepared is lost with the process.
+    /// A participant that crashes before it is prepared loses its work and aborts.
     fn restart(&self, record: Option<Record>) -> Self {
         let state = match record {
             Some(Record::Prepared) => State::Prepared,

@@ -1,24 +1,23 @@
-//! Three-phase commit: between the votes and the commit everybody learns that it will be commit,
-//! so that nobody commits while another does not know whether it may.
+//! Three-phase commit: a pre-commit round between voting and commit ensures that no site commits
+//! while another is still uncertain.
 //!
-//! All sites are alike; one of them begins as the coordinator, and any of them takes over when it
-//! hears nothing ([`Site`]). How a new coordinator decides from what it finds is the
-//! [`Termination`]:
+//! All sites run the same code ([`Site`]). One starts as the coordinator, and any site takes over
+//! after a timeout. The [`Termination`] protocol determines how a new coordinator decides:
 //!
-//! - **By whoever is reachable** (Dale Skeen, *Nonblocking Commit Protocols*, 1981). Nobody ever
-//!   waits for a site that is down. It takes silence for death, though, and where the network comes
-//!   apart both sides go on, one to commit and one to abort. It is here to be understood.
+//! - **By the reachable sites** (Dale Skeen, *Nonblocking Commit Protocols*, 1981). It never blocks
+//!   on a failed site. But it treats a timeout as a crash, so in a network partition one side may
+//!   commit while the other aborts. It is included for teaching only.
 //! - **By quorum**, E3PC (Idit Keidar and Danny Dolev, *Increasing the Resilience of Atomic Commit,
-//!   at No Additional Cost*, 1995). Whoever takes over needs a majority, and follows the last
-//!   attempt that it finds; a majority that can talk never waits.
+//!   at No Additional Cost*, 1995). A new coordinator needs a majority and follows the latest
+//!   attempt that it finds. A connected majority never blocks.
 //!
-//! | rule | place |
+//! | rule | implemented in |
 //! |---|---|
-//! | q: who has not voted aborts when time is up | [`Site`], when time is up |
-//! | w, p: who has voted takes over | the same |
+//! | q: a site that has not voted aborts on a timeout | [`Site`], `time_out` |
+//! | w, p: a site that has voted takes over | [`Site`], `time_out` |
 //! | T1 to T4, and the rule of E3PC | [`Termination`] |
-//! | Last_Elected: a former coordinator is not obeyed | [`Standing::elected`] |
-//! | Last_Attempt: what was tried last may have been decided | [`Standing::attempted`] |
+//! | Last_Elected: former coordinators are ignored | [`SiteRecord::last_elected`] |
+//! | Last_Attempt: the latest attempt may have been decided | [`SiteRecord::last_attempt`] |
 
 mod site;
 mod termination;
@@ -32,48 +31,49 @@ use crate::Decision;
 pub use site::Site;
 pub use termination::Termination;
 
-/// Where a site is in the protocol; the letters are the papers'.
+/// A site's protocol state. The letters are those of the papers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum State {
-    /// q: it has not voted.
+    /// q: the site has not voted.
     Working,
-    /// w: it has said yes.
+    /// w: the site has voted yes.
     Waiting,
-    /// p: it knows that everybody said yes.
+    /// p: the site knows that all sites voted yes.
     PreCommitted,
-    /// Only by quorum: it knows that abort is being tried.
+    /// The site knows that an abort is being attempted (quorum termination only).
     PreAborted,
-    /// c or a.
+    /// c or a: the site has committed or aborted.
     Over(Decision),
 }
 
-/// What a site must not forget.
+/// A site's durable state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Standing {
-    /// Where it is.
+    /// The protocol state.
     pub state: State,
-    /// The last coordinator that it knows of. What earlier ones ask is ignored.
+    /// The ballot of the latest known coordinator. Requests from earlier ones are ignored.
     pub elected: Ballot,
-    /// The coordinator that last brought it to [`State::PreCommitted`] or [`State::PreAborted`].
+    /// The ballot under which the site last entered [`State::PreCommitted`] or
+    /// [`State::PreAborted`].
     pub attempted: Ballot,
 }
 
-/// What the sites say.
+/// The messages of three-phase commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Message {
-    /// Can you commit?
+    /// First coordinator → site: requests a vote.
     Prepare,
-    /// To the first coordinator.
+    /// Site → first coordinator: true for yes.
     Vote(bool),
-    /// From a new coordinator: where are you?
+    /// New coordinator → site: requests the site's state.
     Inquire(Ballot),
-    /// To a new coordinator.
+    /// Site → new coordinator: the response to `Inquire`.
     Tell(Ballot, Standing),
-    /// Be ready for this decision.
+    /// Coordinator → site: pre-commit or pre-abort.
     Attempt(Ballot, Decision),
-    /// It is ready.
+    /// Site → coordinator: acknowledges an `Attempt`.
     Ready(Ballot),
-    /// It is decided.
+    /// The final decision.
     Decide(Decision),
 }
 
@@ -96,7 +96,7 @@ impl fmt::Display for Message {
             Self::Vote(true) => f.write_str("Vote(yes)"),
             Self::Vote(false) => f.write_str("Vote(no)"),
             Self::Inquire(ballot) => write!(f, "Inquire({ballot})"),
-            Self::Tell(ballot, Standing { state, .. }) => write!(f, "Tell({ballot}, {state})"),
+            Self::Tell(ballot, Standing { state, .. }) => write!(f, "Report({ballot}, {state})"),
             Self::Attempt(ballot, Decision::Commit) => write!(f, "PreCommit({ballot})"),
             Self::Attempt(ballot, Decision::Abort) => write!(f, "PreAbort({ballot})"),
             Self::Ready(ballot) => write!(f, "Ready({ballot})"),

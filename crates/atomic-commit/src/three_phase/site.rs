@@ -1,3 +1,5 @@
+//! A site of three-phase commit, as participant and as coordinator.
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use althing_core::{Ballot, Majority, NodeId, Quorum as _};
@@ -8,31 +10,31 @@ use crate::party::{send, write};
 use crate::planted::{Bug, has};
 use crate::{Decision, Party, Step};
 
-/// One of the sites: it has a part of the work, and may have to lead the others.
+/// A participant that can also act as the coordinator.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Site {
     me: NodeId,
     sites: Majority,
     termination: Termination,
-    /// Whether it will be able to commit.
     is_able: bool,
     standing: Standing,
     lead: Option<Lead>,
 }
 
-/// What it does as the coordinator.
+/// The phase of a site that acts as the coordinator.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Lead {
-    /// Collects votes; these said yes.
+    /// Collects votes. Holds the sites that voted yes.
     Votes(BTreeSet<NodeId>),
-    /// Collects what the others know.
+    /// Collects the sites' states after a takeover.
     Inquiry(BTreeMap<NodeId, Standing>),
-    /// Makes the others ready for a decision; these are.
+    /// Runs the pre-commit or pre-abort round. Holds the sites that acknowledged it.
     Attempt(Decision, BTreeSet<NodeId>),
 }
 
 impl Site {
-    /// One of `sites`, of which `coordinator` begins. `is_able` is its vote.
+    /// Creates one of `sites`. `coordinator` starts the transaction, and `can_commit` is this
+    /// site's vote.
     pub const fn new(
         me: NodeId,
         sites: Majority,
@@ -45,7 +47,7 @@ impl Site {
         Self { me, sites, termination, is_able, standing, lead: None }
     }
 
-    /// Where it is.
+    /// Returns the site's durable state.
     pub const fn standing(&self) -> Standing {
         self.standing
     }
@@ -69,7 +71,7 @@ impl Site {
         write(self.standing, self.to_others(Message::Decide(decision)))
     }
 
-    /// Becomes ready for a decision, and makes the others so.
+    /// Starts the pre-commit or pre-abort round.
     fn attempt(&mut self, decision: Decision) -> Step<Self> {
         if self.sites.nodes() == [self.me] {
             return self.decide(decision);
@@ -88,7 +90,7 @@ impl Site {
         self.standing.elected = ballot;
     }
 
-    /// Becomes the coordinator, under a ballot that is above all it knows of.
+    /// Becomes the coordinator, with a ballot above all known ones.
     fn take_over(&mut self) -> Step<Self> {
         self.standing.elected = Ballot::new(self.standing.elected.round + 1, self.me);
         self.lead = Some(Lead::Inquiry([(self.me, self.standing)].into()));
@@ -127,8 +129,9 @@ impl Site {
         if is_enough || has(Bug::DecidesOnOne) { self.decide(decision) } else { send(Vec::new()) }
     }
 
-    /// Whether to listen to this coordinator; if so, it leads no longer itself. Without quorums
-    /// everybody must be answered, for silence is death.
+    /// Returns whether to follow the coordinator with this ballot, and stops coordinating if so.
+    /// Without quorums a site follows every coordinator, because a missing response counts as a
+    /// crash.
     fn follows(&mut self, ballot: Ballot) -> bool {
         let follows = self.termination == Termination::Reachable
             || ballot >= self.standing.elected
@@ -162,7 +165,7 @@ impl Party for Site {
         if let (State::Over(decision), false) =
             (self.standing.state, matches!(message, Message::Decide(_)))
         {
-            // Whoever still asks has not heard.
+            // The sender does not know the decision yet.
             return send(vec![(from, Message::Decide(decision))]);
         }
         match message {
@@ -206,7 +209,7 @@ impl Party for Site {
                 let found = found.clone();
                 self.conclude(&found)
             }
-            // Whoever is not ready is taken to be dead.
+            // Sites that have not acknowledged are presumed to have crashed.
             (_, Some(Lead::Attempt(decision, _))) if self.termination == Termination::Reachable => {
                 let decision = *decision;
                 self.decide(decision)
@@ -221,7 +224,7 @@ impl Party for Site {
     }
 
     fn restart(&self, record: Option<Standing>) -> Self {
-        // Work that was not prepared is lost with the process.
+        // A site that crashes before it votes loses its work and aborts.
         let lost = Standing { state: State::Over(Decision::Abort), ..self.standing };
         let mut standing = record.unwrap_or(lost);
         if has(Bug::ForgetsLeader) {

@@ -1,3 +1,5 @@
+//! The termination protocols of three-phase commit.
+
 use std::collections::BTreeMap;
 
 use althing_core::{Majority, NodeId, Quorum as _};
@@ -6,28 +8,28 @@ use super::{Standing, State};
 use crate::Decision;
 use crate::planted::{Bug, has};
 
-/// How a coordinator that has taken over decides, and how many it needs.
+/// The termination protocol: how a coordinator decides after a takeover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Termination {
-    /// Whoever answers is enough, for the others are taken to be dead.
+    /// Uses the sites that respond, and presumes that the others have crashed.
     Reachable,
-    /// A majority of all sites is needed.
+    /// Requires a majority of all sites.
     Quorum,
 }
 
-/// What follows from what a new coordinator found.
+/// A new coordinator's next action, derived from the sites' states.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Finding {
-    /// It is decided, here or elsewhere.
+    /// The decision is final.
     Decided(Decision),
-    /// Nobody can have decided otherwise; the sites are to be made ready for it.
+    /// No site can have decided otherwise. Run a pre-commit or pre-abort round for this decision.
     Attempt(Decision),
-    /// There are too few to know.
+    /// Too few sites responded.
     Blocked,
 }
 
 impl Termination {
-    /// Whether a decision can be made when these are ready for it, before time is up.
+    /// Returns whether the sites in `holds` are enough to proceed without waiting for a timeout.
     pub(super) fn is_enough(self, sites: &Majority, holds: &dyn Fn(NodeId) -> bool) -> bool {
         match self {
             Self::Reachable => sites.nodes().into_iter().all(holds),
@@ -35,7 +37,7 @@ impl Termination {
         }
     }
 
-    /// The rules T1 to T4, or those of E3PC.
+    /// Applies the rules T1 to T4, or those of E3PC.
     pub(super) fn judge(self, sites: &Majority, found: &BTreeMap<NodeId, Standing>) -> Finding {
         let states = || found.values().map(|standing| standing.state);
         for decision in [Decision::Abort, Decision::Commit] {
@@ -44,11 +46,11 @@ impl Termination {
             }
         }
         match self {
-            // T3: if nobody is ready to commit, nobody has committed, and nobody will.
+            // T3: if no site is pre-committed, none has committed and none will.
             Self::Reachable if states().all(|state| state != State::PreCommitted) => {
                 Finding::Decided(Decision::Abort)
             }
-            // T4.
+            // T4: a site is pre-committed, so commit after another pre-commit round.
             Self::Reachable => Finding::Attempt(Decision::Commit),
             Self::Quorum if !self.is_enough(sites, &|node| found.contains_key(&node)) => {
                 Finding::Blocked
@@ -58,8 +60,8 @@ impl Termination {
     }
 }
 
-/// What was tried last may have been decided; what was tried before cannot have been. All that
-/// know of one attempt know the same of it.
+/// Returns the decision of the latest attempt, which is the only one that may have become final.
+/// All sites that saw one attempt agree on its decision.
 fn last_attempt(found: &BTreeMap<NodeId, Standing>) -> Decision {
     let last = found.values().map(|standing| standing.attempted).max().unwrap_or_default();
     let counts = |it: &&Standing| it.attempted == last || has(Bug::IgnoresAttempts);

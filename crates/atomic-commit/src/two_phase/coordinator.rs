@@ -1,3 +1,5 @@
+//! The coordinator role of two-phase commit.
+
 use std::collections::BTreeSet;
 use std::mem;
 
@@ -8,10 +10,10 @@ use crate::party::{send, to_all, write};
 use crate::planted::{Bug, has};
 use crate::{Decision, Party, Step, Vote};
 
-/// Asks the participants, decides, and tells them until all have heard.
+/// Collects the votes, decides, and resends a commit until all participants acknowledge it.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Coordinator {
-    /// Everybody but the last agent.
+    /// All participants except the last agent.
     others: BTreeSet<NodeId>,
     last: Option<NodeId>,
     phase: Phase,
@@ -20,26 +22,27 @@ pub struct Coordinator {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 enum Phase {
     Voting {
-        /// Who has not voted.
+        /// Participants that have not voted.
         silent: BTreeSet<NodeId>,
-        /// Who said yes.
+        /// Participants that voted yes.
         able: BTreeSet<NodeId>,
     },
-    /// It is the last agent's to decide; these said yes.
+    /// Waiting for the last agent's decision.
     Delegated {
         able: BTreeSet<NodeId>,
     },
-    /// It is committed; these have not said that they did so.
+    /// Committed, and waiting for acknowledgements.
     Committing {
         unconfirmed: BTreeSet<NodeId>,
     },
     Over(Decision),
-    /// A crash left no record: whoever asks is told that it was aborted.
+    /// Restarted without a record: queries get the presumed abort.
     Forgotten,
 }
 
 impl Coordinator {
-    /// Of a transaction of these participants, of which `last` decides, if that is one of them.
+    /// Creates a coordinator. If `last` is one of the participants, it is the last agent and
+    /// decides.
     pub fn new(participants: impl IntoIterator<Item = NodeId>, last: Option<NodeId>) -> Self {
         let mut others: BTreeSet<NodeId> = participants.into_iter().collect();
         let last = last.filter(|last| others.remove(last));
@@ -47,14 +50,14 @@ impl Coordinator {
         Self { others, last, phase }
     }
 
-    /// All have voted, and nobody said no.
+    /// Ends the voting phase after all participants voted and none voted no.
     fn conclude(&mut self, able: BTreeSet<NodeId>) -> Step<Self> {
         if let Some(last) = self.last {
             self.phase = Phase::Delegated { able };
             return send(vec![(last, Message::Delegate)]);
         }
         if able.is_empty() {
-            // They only read. There is nothing to tell and nothing to remember.
+            // All participants are read-only, so there is nothing to send or persist.
             self.phase = Phase::Over(Decision::Commit);
             return send(Vec::new());
         }
@@ -72,14 +75,14 @@ impl Coordinator {
         send(messages)
     }
 
-    /// Tells those who may have said yes. They need not confirm: who did not hear asks, and hears
-    /// the same, for there is no record.
+    /// Notifies the participants that may have voted yes. No acknowledgement is needed: a
+    /// participant that misses the message queries and gets the presumed abort.
     fn abort<'a>(&mut self, concerned: impl IntoIterator<Item = &'a NodeId>) -> Step<Self> {
         self.phase = Phase::Over(Decision::Abort);
         send(to_all(concerned, &Message::Decide(Decision::Abort)))
     }
 
-    /// What whoever asks is told; nothing while it is not decided.
+    /// Returns the decision to report to a query, or `None` while undecided.
     fn presumption(&self) -> Option<Decision> {
         match self.phase {
             Phase::Forgotten if has(Bug::PresumesCommit) => Some(Decision::Commit),
@@ -90,7 +93,8 @@ impl Coordinator {
 
     fn count(&mut self, from: NodeId, vote: Vote) -> Step<Self> {
         let Phase::Voting { silent, able } = &mut self.phase else {
-            // The vote was not waited for. What was prepared for it must not stay so.
+            // The vote is late. A participant that prepared for an aborted transaction must roll
+            // back.
             let is_late = vote == Vote::Yes && self.presumption() == Some(Decision::Abort);
             let answer = is_late.then_some((from, Message::Decide(Decision::Abort)));
             return send(answer.into_iter().collect());
@@ -133,7 +137,7 @@ impl Party for Coordinator {
             (Message::Vote(vote), _) => return self.count(from, vote),
             (Message::Decide(decision), Phase::Delegated { able }) if self.last == Some(from) => {
                 let able = mem::take(able);
-                // The last agent remembers it. Whoever restarts asks it again.
+                // The last agent persists the decision. A restarted coordinator queries it again.
                 return match decision {
                     Decision::Commit => self.commit(able),
                     Decision::Abort => self.abort(&able),
@@ -155,8 +159,7 @@ impl Party for Coordinator {
         send(Vec::new())
     }
 
-    /// Votes that did not come are taken for no; whoever has not confirmed the commit is told
-    /// again.
+    /// Treats missing votes as no, and resends unacknowledged commits.
     fn time_out(&mut self) -> Step<Self> {
         match &mut self.phase {
             Phase::Voting { silent, able } if has(Bug::CommitsOnTimeOut) => {
@@ -194,7 +197,8 @@ impl Party for Coordinator {
     fn restart(&self, record: Option<Record>) -> Self {
         let phase = match record {
             Some(Record::Commit(unconfirmed)) => Phase::Committing { unconfirmed },
-            // It may have been decided without us. Whoever did not say yes ignores what it hears.
+            // The last agent may have decided already. Participants that did not vote yes ignore
+            // the decision.
             _ if self.last.is_some() => Phase::Delegated { able: self.others.clone() },
             _ => Phase::Forgotten,
         };

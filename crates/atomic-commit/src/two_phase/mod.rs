@@ -1,27 +1,26 @@
-//! Two-phase commit, which presumes abort.
+//! Two-phase commit with presumed abort.
 //!
-//! The coordinator asks everybody to prepare; with a yes from all, its record of that is the commit
-//! point; then it tells them. Only that record is forced to its disk: whoever asks about a
-//! transaction of which there is none is told that it was aborted (Mohan, Lindsay and Obermarck,
-//! *Transaction Management in the R\* Distributed Database Management System*, 1986).
+//! The coordinator sends `Prepare` to all participants. If all vote yes, it writes a commit record,
+//! which is the commit point, and sends the decision. Only that record is forced to disk: a
+//! transaction without one is presumed aborted (Mohan, Lindsay and Obermarck, *Transaction
+//! Management in the R\* Distributed Database Management System*, 1986).
 //!
-//! | rule | place |
+//! | rule | implemented in |
 //! |---|---|
-//! | commit takes a yes of all | [`Coordinator`], at a vote |
-//! | the decision is on disk before anybody hears of it | [`Record::Commit`] |
+//! | commit requires a yes from all | [`Coordinator`], on a vote |
+//! | the decision is durable before it is sent | [`Record::Commit`] |
 //! | no record means abort | [`Coordinator::restart`](crate::Party::restart) |
-//! | a yes is on disk before it is said | [`Record::Prepared`] |
-//! | who said yes waits for the decision, however long | [`Participant`], when time is up |
-//! | a reader leaves in the first phase | [`Vote::ReadOnly`] |
+//! | a yes vote is durable before it is sent | [`Record::Prepared`] |
+//! | a prepared participant blocks until the decision | [`Participant`], on a timeout |
+//! | a read-only participant skips the second phase | [`Vote::ReadOnly`] |
 //!
-//! **The last agent.** One participant may be left to decide: when all others have prepared, it
-//! commits or not, and what it did is the decision ([`Message::Delegate`]). Then the coordinator
-//! writes nothing at all, and that participant need not be able to prepare. If there are no others,
-//! this is commit in one phase. The coordinator must be able to ask it what became of the
-//! transaction, and an answer of "nothing yet" must keep it from committing later.
+//! **Last agent optimization.** The decision can be delegated to one participant
+//! ([`Message::Delegate`]). After all others have prepared, it commits or aborts, and its outcome
+//! is the decision. The coordinator then writes nothing, and the last agent need not support
+//! prepare. With no other participants this is one-phase commit. The coordinator must be able to
+//! query the last agent's outcome, and a response of "not committed" must prevent a later commit.
 //!
-//! The protocol is known for one thing: a participant that has said yes and hears nothing more can
-//! do nothing but wait.
+//! The protocol blocks: a prepared participant that cannot reach the coordinator must wait.
 
 mod coordinator;
 mod participant;
@@ -36,33 +35,33 @@ use crate::{Decision, Party, Step, Vote};
 pub use coordinator::Coordinator;
 pub use participant::Participant;
 
-/// What the parties say.
+/// The messages of two-phase commit.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Message {
-    /// To a participant: make sure that you can commit, and say so.
+    /// Coordinator → participant: requests a vote.
     Prepare,
-    /// To the coordinator.
+    /// Participant → coordinator: the response to `Prepare`.
     Vote(Vote),
-    /// To the last agent: all others can; commit if you can, and say what you did.
+    /// Coordinator → last agent: all others are prepared. Requests a commit and its outcome.
     Delegate,
-    /// What was decided.
+    /// The decision, from the coordinator or the last agent.
     Decide(Decision),
-    /// To the coordinator: this participant has committed for good and will never ask.
+    /// Participant → coordinator: the commit is durable, and no query will follow.
     Done,
-    /// What became of it? From a participant in doubt, or to the last agent.
+    /// Requests the decision. Sent by an in-doubt participant, or to the last agent.
     Ask,
 }
 
-/// What the parties write.
+/// The durable records of two-phase commit.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Record {
-    /// The coordinator: it is committed, and these may not know.
+    /// The coordinator has committed, and must notify these participants.
     Commit(BTreeSet<NodeId>),
-    /// The coordinator: everybody knows. Nothing depends on this record; it need not be forced.
+    /// All participants have acknowledged the commit. This record need not be forced.
     End,
-    /// A participant: it has said yes.
+    /// The participant has voted yes.
     Prepared,
-    /// A participant: it has done what was decided.
+    /// The participant has applied the decision.
     Over(Decision),
 }
 
@@ -79,18 +78,18 @@ impl fmt::Display for Message {
     }
 }
 
-/// Either of the two, for whoever runs a whole transaction.
+/// A party in either role, for callers that drive a whole transaction.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Role {
-    /// It asks and decides.
+    /// Collects the votes and decides.
     Coordinator(Coordinator),
-    /// It votes.
+    /// Does part of the work and votes.
     Participant(Participant),
 }
 
 impl Role {
-    /// Everybody of a transaction in which these will vote so. With `has_last_agent` the last of
-    /// them decides.
+    /// Creates all parties of a transaction with the given votes. With `has_last_agent`, the last
+    /// participant decides.
     pub fn all_parties(
         coordinator: NodeId,
         votes: &[(NodeId, Vote)],

@@ -1,3 +1,5 @@
+//! The participant role of two-phase commit.
+
 use althing_core::NodeId;
 
 use super::{Message, Record};
@@ -5,7 +7,7 @@ use crate::party::{send, write};
 use crate::planted::{Bug, has};
 use crate::{Decision, Party, Step, Vote};
 
-/// Has a part of the work, and votes on the whole.
+/// A resource manager that does part of the work and votes.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Participant {
     coordinator: NodeId,
@@ -15,17 +17,17 @@ pub struct Participant {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum State {
-    /// It can still abort on its own.
+    /// Has not voted, and can still abort unilaterally.
     Working,
-    /// It only read, and has left.
+    /// Voted read-only and takes no further part.
     Left,
-    /// In doubt: it has said yes, and the decision is not its own any more.
+    /// In doubt: voted yes and waits for the decision.
     Prepared,
     Over(Decision),
 }
 
 impl Participant {
-    /// One whose work is done, and which will vote like this when it is asked.
+    /// Creates a participant that has done its work and responds to `Prepare` with `vote`.
     pub const fn new(coordinator: NodeId, vote: Vote) -> Self {
         Self { coordinator, vote, state: State::Working }
     }
@@ -45,7 +47,7 @@ impl Participant {
                 return write(Record::Prepared, self.answer(Message::Vote(Vote::Yes)));
             }
         }
-        // Again the same answer: the first one may have been lost.
+        // A repeated `Prepare` gets the same vote, because the first response may have been lost.
         match self.state {
             State::Prepared => send(self.answer(Message::Vote(Vote::Yes))),
             State::Left => send(self.answer(Message::Vote(Vote::ReadOnly))),
@@ -54,7 +56,7 @@ impl Participant {
         }
     }
 
-    /// It decides for all.
+    /// Decides the transaction as the last agent.
     fn decide(&mut self) -> Step<Self> {
         let is_able = self.state == State::Working && self.vote != Vote::No;
         if is_able {
@@ -68,8 +70,8 @@ impl Participant {
         self.tell()
     }
 
-    /// What became of the transaction here. Having said that it is not committed, it must not
-    /// commit any more.
+    /// Reports the local outcome. A participant that reports "not committed" must never commit
+    /// later.
     fn tell(&mut self) -> Step<Self> {
         if self.state == State::Working {
             if has(Bug::AnswersUnfenced) {
@@ -88,7 +90,8 @@ impl Participant {
                 self.state = State::Over(Decision::Abort);
                 return send(Vec::new());
             }
-            // It has heard before, and the confirmation may have been lost; or it only read.
+            // A repeated commit, or a commit of a read-only participant, only needs an
+            // acknowledgement.
             (State::Over(Decision::Commit), Decision::Commit) => {
                 return send(self.answer(Message::Done));
             }
@@ -126,7 +129,7 @@ impl Party for Participant {
         }
     }
 
-    /// Before it has voted it aborts, which is its right. In doubt it can only ask.
+    /// Aborts if the participant has not voted. Queries the coordinator if it is in doubt.
     fn time_out(&mut self) -> Step<Self> {
         match self.state {
             State::Working => self.state = State::Over(Decision::Abort),
@@ -142,7 +145,7 @@ impl Party for Participant {
         send(Vec::new())
     }
 
-    /// None for one that only reads: the outcome is all the same to it.
+    /// Returns `None` for a read-only participant, which does not learn the outcome.
     fn decision(&self) -> Option<Decision> {
         match self.state {
             State::Over(decision) if self.vote != Vote::ReadOnly => Some(decision),
@@ -154,7 +157,7 @@ impl Party for Participant {
         matches!(self.state, State::Working | State::Prepared)
     }
 
-    /// Work that was not prepared is lost with the process, and with it the chance to commit.
+    /// A participant that crashes before it is prepared loses its work and aborts.
     fn restart(&self, record: Option<Record>) -> Self {
         let state = match record {
             Some(Record::Prepared) => State::Prepared,
