@@ -1,3 +1,5 @@
+//! The `Replica` trait: the interface between a consensus protocol and its driver.
+
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,37 +10,37 @@ use althing_core::{
     Op, Record, Time,
 };
 
-/// One member of a group that agrees on a log.
+/// One member of a group that replicates a log.
 ///
-/// Methods come in three kinds. **Inputs** ([`receive`](Self::receive) to
-/// [`chunk_stored`](Self::chunk_stored)) tell the replica what happened; any number may be given
-/// before the next drain, which is how requests that arrive together share one write and one
-/// message. **[`drain`](Self::drain)** hands over what must happen now. **Views** show the state.
+/// There are three kinds of methods. **Inputs** ([`receive`](Self::receive) to
+/// [`chunk_stored`](Self::chunk_stored)) report events to the replica. Any number of inputs may
+/// precede a drain, so requests that arrive together share one write and one message.
+/// **[`drain`](Self::drain)** returns the actions that the driver must perform. **Views** read the
+/// state.
 ///
-/// Whoever drives a replica owes it six things:
-/// - `now` comes from one clock that never goes back, read *after* the input that it comes with was
-///   taken out of its queue: a lease that holds at `now` says nothing of a question that was asked
-///   later;
-/// - [`Output::Persist`] is written in the order of its `op` and reported by
-///   [`persisted`](Self::persisted) once durable;
-/// - [`Output::Send`] goes through an [`althing_core::Outbox`];
-/// - [`Output::Commit`] and [`Output::Install`] are carried out in order;
-/// - [`tick`](Self::tick) is called no later than [`wake_at`](Self::wake_at);
-/// - a failed write ends the replica: nothing more is given to it.
+/// The driver has six obligations:
+/// - `now` comes from one monotonic clock and is read *after* the input was dequeued. A lease that
+///   is valid at `now` does not cover a read that arrived later.
+/// - It writes each [`Output::Persist`] in the order of its `op`, and calls
+///   [`persisted`](Self::persisted) once the write is durable.
+/// - It passes each [`Output::Send`] through an [`althing_core::Outbox`].
+/// - It executes [`Output::Commit`] and [`Output::Install`] in order.
+/// - It calls [`tick`](Self::tick) no later than [`wake_at`](Self::wake_at).
+/// - It stops using the replica after a failed write.
 pub trait Replica {
-    /// What replicas of this protocol say to each other.
+    /// The protocol's peer message.
     type Message: Message;
 
-    /// A message came from another member. Messages may be lost, repeated, delayed and reordered.
+    /// Handles a message from a peer. Messages may be lost, duplicated, delayed and reordered.
     fn receive(&mut self, now: Time, from: NodeId, message: Self::Message);
 
-    /// Time passed.
+    /// Fires the election and heartbeat timers that are due.
     fn tick(&mut self, now: Time);
 
-    /// A client wants `command` in the log. `Ok` says under whose leadership it was submitted, here
-    /// or at the leader; from then on it may be committed. It can be committed no more once the
-    /// [`Noop`](althing_core::Payload::Noop) entry of a later ballot is, or once
-    /// [`Output::Refused`] names it.
+    /// Proposes `command`, locally or by forwarding it to the leader. Returns the ballot of the
+    /// leader that it was submitted to. The command may be committed from then on, until the
+    /// [`Noop`](althing_core::Payload::Noop) entry of a later ballot is committed or
+    /// [`Output::Refused`] reports its id.
     ///
     /// # Errors
     /// The command was not submitted and never will be.
@@ -49,306 +51,305 @@ pub trait Replica {
         command: Arc<[u8]>,
     ) -> Result<Ballot, ProposeError>;
 
-    /// A client wants to read what was committed before now. Answered by [`Output::ReadReady`] or
-    /// [`Output::ReadRefused`], or not at all when a message is lost: ask again with a new id,
-    /// never with the old one.
+    /// Starts a linearizable read. The result is [`Output::ReadReady`] or [`Output::ReadRefused`],
+    /// or nothing if a message is lost. A retry must use a new id.
     fn read(&mut self, now: Time, id: ReadId);
 
-    /// The group's members should change so, all of it at once. `Ok` names the entry that says so
-    /// in the log of this leader. Once that very entry is committed, the change is decided; once a
-    /// configuration that is not joint is committed at or after it, the change is complete. If
-    /// another entry is committed at its place, the change was never made.
+    /// Starts a membership change that applies all `changes` atomically. Returns the id of its
+    /// entry in this leader's log. The change is decided once that entry is committed. It is
+    /// complete once a non-joint configuration is committed at or after that index. If another
+    /// entry is committed at that index, the change never happened.
     ///
     /// # Errors
-    /// Nothing was begun.
+    /// The change was not started.
     fn reconfigure(&mut self, now: Time, changes: &[Change]) -> Result<LogId, ReconfigureError>;
 
-    /// The leadership should go to `to`. The leader takes no proposals while it brings `to` up to
-    /// date and lets it stand for election at once; what came of it is told by
-    /// [`Output::Transfer`]. It is given up after an election timeout.
+    /// Starts a leadership transfer to `to`. The leader rejects proposals, brings `to` up to date
+    /// and sends it `TimeoutNow`. [`Output::Transfer`] reports the outcome. The transfer is
+    /// abandoned after an election timeout.
     ///
     /// # Errors
-    /// Nothing was begun.
+    /// The transfer was not started.
     fn transfer(&mut self, now: Time, to: NodeId) -> Result<(), TransferError>;
 
-    /// Every write up to `op` is durable.
+    /// Reports that all writes up to `op` are durable.
     fn persisted(&mut self, now: Time, op: Op);
 
-    /// A snapshot of the state machine up to and including `snapshot` is durable here, so the log
-    /// may begin after it.
+    /// Reports a durable local snapshot up to and including the entry `snapshot`, which allows log
+    /// compaction.
     fn snapshotted(&mut self, now: Time, snapshot: LogId);
 
-    /// Answers [`Output::LoadChunk`]; `None` when that snapshot is no longer there.
+    /// Completes an [`Output::LoadChunk`]. `chunk` is `None` if the snapshot no longer exists.
     fn chunk_loaded(&mut self, now: Time, to: NodeId, chunk: Option<Chunk>);
 
-    /// Answers [`Output::StoreChunk`].
+    /// Completes an [`Output::StoreChunk`].
     fn chunk_stored(&mut self, now: Time, snapshot: LogId, stored: ChunkOutcome);
 
-    /// Appends to `outputs` everything that must happen now.
+    /// Appends all pending actions to `outputs`.
     fn drain(&mut self, now: Time, outputs: &mut Vec<Output<Self::Message>>);
 
-    /// When [`tick`](Self::tick) must be called at the latest.
+    /// Returns the deadline for the next [`tick`](Self::tick).
     fn wake_at(&self) -> Time;
 
-    /// The committed entries after `after`, up to about `bytes_max` bytes and at least one if there
-    /// is one.
+    /// Returns the committed entries after `after`, up to about `bytes_max` bytes. Returns at least
+    /// one entry if any exists.
     ///
     /// # Panics
-    /// The log begins later than `after`.
+    /// Entries after `after` have been compacted.
     fn committed(&self, after: Index, bytes_max: usize) -> impl Iterator<Item = &Entry>;
 
-    /// The group's members as of the entry at `index`, which goes with a snapshot of the state
-    /// there; `None` while this member, new to the group, has not been told yet: then it takes no
-    /// snapshot.
+    /// Returns the configuration in effect at `index`, to store in a snapshot. Returns `None` if a
+    /// new member does not know it yet, in which case no snapshot may be taken.
     fn configuration_at(&self, index: Index) -> Option<&Arc<Configuration>>;
 
-    /// What the replica is at this moment.
+    /// Returns the replica's current status.
     fn status(&self) -> Status;
 }
 
-/// What a protocol's messages must be able to do: travel.
+/// A peer message with a wire encoding.
 pub trait Message: Clone + fmt::Debug + fmt::Display + Send + Sized + 'static {
-    /// Names the protocol and the version of its encoding, for the handshake between peers.
+    /// The protocol's name and encoding version, for the peer handshake.
     const PROTOCOL: &'static str;
 
     /// Appends the message to `writer`.
     fn encode(&self, writer: &mut Writer<'_>);
 
-    /// Reads a message back.
+    /// Decodes a message.
     ///
     /// # Errors
-    /// The bytes are not a message of this version; the peer misbehaved.
+    /// The bytes are not a valid message of this version. The peer is at fault.
     fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError>;
 }
 
-/// What must happen in the world.
+/// An action that the driver must perform, or an event that it must handle.
 #[derive(Clone, Debug)]
 pub enum Output<M> {
-    /// Write these records behind all earlier ones, sync, then call [`Replica::persisted`].
+    /// Append these records after all earlier ones, sync, then call [`Replica::persisted`].
     Persist {
-        /// The number of this write.
+        /// The sequence number of this write.
         op: Op,
-        /// What to write, in this order.
+        /// The records, in write order.
         records: Vec<Record>,
     },
-    /// Send this, when its write allows.
+    /// Send this message once the write that it depends on is durable.
     Send(Gated<M>),
-    /// Entries up to `to` are committed; [`Replica::committed`] gives them out.
+    /// Entries up to `to` are committed. Fetch them with [`Replica::committed`].
     Commit {
-        /// The last committed entry's place.
+        /// The new commit index.
         to: Index,
     },
-    /// A proposal that [`Replica::propose`] accepted was refused further on; it is not in the log
-    /// and never will be.
+    /// A proposal that [`Replica::propose`] accepted was rejected later. It is not in the log and
+    /// never will be.
     Refused {
-        /// The proposal.
+        /// The id that was passed to `propose`.
         id: ProposalId,
-        /// Why.
+        /// The reason for the rejection.
         reason: ProposeError,
     },
-    /// Once the state machine has applied `index`, it shows every write that was acknowledged
-    /// before the read was asked for.
+    /// The read may be served once the state machine has applied `index`. The state then includes
+    /// every write that was acknowledged before the read started.
     ReadReady {
-        /// The read.
+        /// The id that was passed to `read`.
         id: ReadId,
-        /// How far the state machine must have come.
+        /// The read index.
         index: Index,
     },
-    /// The read has no answer; ask again with a new id.
+    /// The read failed. Retry it with a new id.
     ReadRefused {
-        /// The read.
+        /// The id that was passed to `read`.
         id: ReadId,
-        /// Why.
+        /// The reason for the failure.
         reason: ReadIndexError,
     },
-    /// Read a piece of a snapshot and answer with [`Replica::chunk_loaded`].
+    /// Read a snapshot chunk and pass it to [`Replica::chunk_loaded`].
     LoadChunk {
-        /// The member that needs it.
+        /// The follower that needs the chunk.
         to: NodeId,
-        /// The snapshot.
+        /// The last entry that the snapshot covers.
         snapshot: LogId,
-        /// Where the piece begins, in bytes.
+        /// The chunk's byte offset in the snapshot.
         offset: u64,
-        /// The member is the witness: it gets a snapshot of this name and with these members that
-        /// holds no state.
+        /// True for the witness, which gets only the snapshot's id and configuration, without
+        /// state.
         header_only: bool,
     },
-    /// Store a piece of a snapshot and answer with [`Replica::chunk_stored`].
+    /// Store a snapshot chunk and call [`Replica::chunk_stored`].
     StoreChunk(Chunk),
-    /// Replace the state machine by the stored snapshot. Commits that follow continue after it.
+    /// Restore the state machine from the stored snapshot. Later commits continue after it.
     Install {
-        /// The snapshot.
+        /// The last entry that the snapshot covers.
         snapshot: LogId,
     },
-    /// The log, as it now stands, says that these are the group's members. It comes before what
-    /// must be sent to them; it may be taken back by another as long as it is not committed.
+    /// The latest configuration in the log has changed. This output precedes any message to new
+    /// members. An uncommitted configuration may still be rolled back.
     Configured {
-        /// The place of the entry; that of the snapshot, or zero, if there is none.
+        /// The index of the configuration entry. Without one, the snapshot's index or zero.
         index: Index,
-        /// The members.
+        /// The configuration now in effect.
         configuration: Arc<Configuration>,
     },
-    /// A transfer of the leadership that was begun here is over.
+    /// A leadership transfer that this node started has ended.
     Transfer {
-        /// Who was to lead.
+        /// The transfer's target.
         to: NodeId,
-        /// What came of it.
+        /// Whether the target became the leader.
         outcome: TransferOutcome,
     },
-    /// Another leadership is known, or none.
+    /// The known leader or the epoch has changed.
     Leader {
-        /// What the leadership is named by, and nothing else: two of them may share a round. Under
-        /// Raft the term alone, under Multi-Paxos the ballot.
+        /// The term in Raft, the whole ballot in Multi-Paxos. Only the whole epoch identifies a
+        /// leadership, because two Multi-Paxos leaders may share a round.
         epoch: Ballot,
-        /// Who leads; `None` while nobody is known to.
+        /// The leader, or `None` if it is unknown.
         leader: Option<NodeId>,
     },
 }
 
-/// A piece of a snapshot.
+/// A byte range of a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chunk {
     /// The last entry that the snapshot covers.
     pub snapshot: LogId,
-    /// Where the piece begins, in bytes.
+    /// The chunk's byte offset in the snapshot.
     pub offset: u64,
-    /// The bytes.
+    /// The chunk's content.
     pub data: Arc<[u8]>,
-    /// Whether the snapshot ends here.
+    /// Whether this is the snapshot's last chunk.
     pub last: bool,
 }
 
-/// What became of a piece of a snapshot.
+/// The result of storing a snapshot chunk.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ChunkOutcome {
-    /// It was not usable: start over.
+    /// The chunk was unusable, and the transfer must restart.
     Rejected,
-    /// It is stored, and others follow.
+    /// The chunk is stored, and more chunks follow.
     Partial,
-    /// It was the last one: the snapshot is complete, verified and durable.
+    /// This was the last chunk. The snapshot is complete, verified and durable.
     Complete {
-        /// The group's members, as the snapshot says.
+        /// The configuration stored in the snapshot.
         configuration: Arc<Configuration>,
     },
 }
 
-/// Names a proposal at the node where it was made. It never names another one, not even after a
-/// restart, and it is submitted once under a ballot: a leader takes each name once, since the
-/// network may repeat it.
+/// Identifies a proposal on the proposing node. An id is never reused for another proposal, even
+/// after a restart, and is submitted at most once per ballot. The leader uses it to drop duplicated
+/// messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ProposalId(pub u64);
 
-/// A command on its way to the leader.
+/// A command that a follower forwards to the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proposal {
-    /// How the node where it was made knows it.
+    /// The id on the proposing node.
     pub id: ProposalId,
-    /// The command.
+    /// The command, opaque to consensus.
     pub command: Arc<[u8]>,
 }
 
-/// Names one attempt to read, at the node where it was made. Never used twice.
+/// Identifies one read attempt on the reading node. Never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReadId(pub u64);
 
-/// Why a proposal is not taken. It was not submitted, so it is safe to try again.
+/// Why a proposal was rejected. It was not submitted, so a retry is safe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProposeError {
-    /// Nobody is known to lead.
+    /// No leader is known.
     NoLeader,
-    /// The leader holds as many uncommitted bytes as it may.
+    /// The limit on uncommitted bytes is reached.
     Overloaded,
-    /// The leader is handing its leadership over; the next one will take it.
+    /// A leadership transfer is in progress. Retry with the next leader.
     Transferring,
 }
 
-/// Why the members are not changed.
+/// Why a membership change was not started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReconfigureError {
-    /// Only the leader changes the members; it is this one, as far as is known here.
+    /// This node is not the leader. Holds the leader, if known.
     NotLeader(Option<NodeId>),
-    /// The leader was elected just now, and does not know yet which change was the last. Ask again.
+    /// The new leader has not committed an entry of its own term yet. Retry later.
     NotYet,
-    /// Another change is not complete; it is in the log up to this entry. Ask again.
+    /// The membership change at this index is still in progress. Retry later.
     UnderWay(Index),
-    /// The leadership is being handed over. Ask the next leader.
+    /// A leadership transfer is in progress. Retry with the next leader.
     Transferring,
-    /// A learner that should vote lacks too much of the log. Ask again when it has come nearer.
+    /// The learner is too far behind to be promoted. Retry after it has caught up.
     Behind {
-        /// The learner.
+        /// The learner to promote.
         node: NodeId,
-        /// Its log is known to match up to here.
+        /// The learner's match index.
         matched: Index,
-        /// The leader's log ends here.
+        /// The leader's last index.
         last: Index,
     },
-    /// The change makes no sense for these members.
+    /// The change is invalid for the current configuration.
     InvalidChange(InvalidChange),
 }
 
-/// Why a transfer of the leadership is not begun.
+/// Why a leadership transfer was not started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransferError {
-    /// Only the leader gives its leadership away; it is this one, as far as is known here.
+    /// This node is not the leader. Holds the leader, if known.
     NotLeader(Option<NodeId>),
-    /// It leads already.
+    /// The target is already the leader.
     AlreadyLeads,
-    /// It is no voter, so it cannot lead.
+    /// The target is not a voter.
     NotAVoter,
-    /// It is the witness, which never leads.
+    /// The target is the witness, which never leads.
     Witness,
-    /// A transfer to this node is under way.
+    /// A transfer to this node is in progress.
     UnderWay(NodeId),
-    /// Enough members are there to write, and too few to elect another leader.
+    /// The active members form a write quorum but not an election quorum.
     TooFewToElect,
 }
 
-/// What came of a transfer.
+/// The result of a leadership transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransferOutcome {
-    /// The other leads.
+    /// The target became the leader.
     Done,
-    /// It was given up: the other did not come up to date, did not answer or was not elected in
-    /// time. If nobody else was elected meanwhile, this server leads on.
+    /// The target did not catch up, respond or win the election in time. This node remains the
+    /// leader unless another one was elected.
     Abandoned,
 }
 
-/// Why a read is not answered.
+/// Why a linearizable read failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ReadIndexError {
-    /// Nobody is known to lead.
+    /// No leader is known.
     NoLeader,
-    /// The leader was deposed before it knew that it still led.
+    /// The leader stepped down before it could confirm its leadership.
     Deposed,
 }
 
-/// What a replica remembers across a restart: the sum of its records.
+/// The durable state that a replica starts from: the result of replaying its records.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoveredState {
-    /// The last promise.
+    /// The last promise: term and vote in Raft, the promised ballot in Multi-Paxos.
     pub promise: Ballot,
-    /// The group's members as of `begin`: what the snapshot says, or, without one, those that the
-    /// group was founded with. Empty for a node that waits to be added to a group.
+    /// The configuration at `begin`: from the snapshot, or the initial one without a snapshot.
+    /// Empty for a node that waits to be added to a group.
     pub configuration: Configuration,
-    /// The snapshot that the state machine was restored from; zero without one.
+    /// The last entry of the snapshot that the state machine was restored from, or zero.
     pub begin: LogId,
-    /// The entries after it.
+    /// The entries after `begin`.
     pub entries: Vec<Entry>,
-    /// Under which ballots they were accepted, where those are not the ones that name them.
+    /// The ballots under which entries were accepted again (Multi-Paxos only).
     pub acceptances: Acceptances,
-    /// For how long it may have promised a leader, in an earlier run, to help nobody else to lead:
-    /// the longest election timeout with which it kept leases. Zero if it never did.
+    /// The longest lease promise that an earlier run may have made, which is its longest election
+    /// timeout with lease reads enabled. The replica does not vote for this long. Zero if lease
+    /// reads were never enabled.
     pub no_vote_for: Duration,
 }
 
-/// What a replica is doing.
+/// A replica's role in leader election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// It takes entries from a leader, or waits for one.
+    /// Accepts entries from a leader, or waits for one.
     Follower,
-    /// It asks for votes.
+    /// Requests pre-votes or votes.
     Candidate,
-    /// It leads.
+    /// Accepts proposals and replicates the log.
     Leader,
 }
 
@@ -362,46 +363,46 @@ impl fmt::Display for Role {
     }
 }
 
-/// What a replica is to its group.
+/// A replica's membership in its group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MembershipStatus {
-    /// It votes and counts, or did as far as is known to be committed.
+    /// A voter, or a former voter whose removal is not known to be committed.
     Voter,
-    /// It receives the log only.
+    /// A non-voting member that receives the log.
     Learner,
-    /// It is no member as far as it knows: it waits to be added.
+    /// Not a member according to its own log. It waits to be added.
     Outsider,
-    /// It was a member and never will be again.
+    /// Permanently removed from the group.
     Removed,
 }
 
-/// A replica at one moment.
+/// A point-in-time view of a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Status {
-    /// What it is doing.
+    /// Follower, candidate or leader.
     pub role: Role,
-    /// Its promise: term and vote, or ballot.
+    /// Term and vote in Raft, the promised ballot in Multi-Paxos.
     pub promise: Ballot,
-    /// Who leads, as far as it knows.
+    /// The leader, if known.
     pub leader: Option<NodeId>,
-    /// Its last entry.
+    /// The last entry in the log.
     pub last: LogId,
-    /// Its own entries are durable up to here.
+    /// The last index that is durable on the local disk.
     pub durable: Index,
-    /// The last entry that it knows to be committed.
+    /// The commit index.
     pub commit: Index,
-    /// The entry after which its log begins.
+    /// The last compacted entry. The log starts after it.
     pub begin: LogId,
-    /// On a leader: how far each other member's log is known to match.
+    /// Each follower's match index. Empty unless this node is the leader.
     pub matched: Vec<(NodeId, Index)>,
-    /// What it is to its group.
+    /// Whether this node is a voter, a learner or not a member.
     pub membership: MembershipStatus,
-    /// The group's members according to its log.
+    /// The latest configuration in the log, committed or not.
     pub configuration: Arc<Configuration>,
-    /// The place of the entry that says so; that of a snapshot, or zero, if there is none.
+    /// The index of that configuration's entry. Without one, the snapshot's index or zero.
     pub configured: Index,
-    /// To whom this server is handing its leadership over.
+    /// The target of the leadership transfer in progress.
     pub transferring: Option<NodeId>,
-    /// Until when a leader may read by lease, by the clock that it is driven by; zero without one.
+    /// When the leader's read lease expires, on the driver's clock. Zero without a lease.
     pub lease_until: Time,
 }

@@ -1,10 +1,10 @@
-//! Agreement as deterministic machines: a replicated log by [`raft`] or by Multi-Paxos ([`paxos`]),
-//! behind one contract, and a single value by [`paxos::synod`].
+//! Consensus as deterministic state machines: a replicated log with [`raft`] or Multi-Paxos
+//! ([`paxos`]) behind one trait, and single-decree Paxos in [`paxos::synod`].
 //!
-//! A [`Replica`] is one member of a group that agrees on a sequence of commands. It is a plain
-//! value: inputs go in (a message, the time, a proposal, "this write is durable"), outputs are
-//! drained into a buffer that the caller owns. What it is not: it has no socket, no file, no clock,
-//! no thread and no random source but the seed it was given.
+//! A [`Replica`] is one member of a group that agrees on a sequence of commands. The caller feeds
+//! it inputs (messages, the time, proposals, completed writes) and drains its outputs into a
+//! buffer. A replica does no I/O, reads no clock and starts no thread. Its only randomness comes
+//! from its seed.
 //!
 //! ```
 //! use std::time::Duration;
@@ -13,14 +13,15 @@
 //! use althing_core::{Configuration, NodeId, Outbox, Time};
 //!
 //! let me = NodeId::new(1).expect("not zero");
-//! let founded = RecoveredState { configuration: Configuration::of([me]), ..RecoveredState::default() };
-//! let mut replica = Raft::new(me, Options::default(), founded, 42, Time::ZERO);
+//! let configuration = Configuration::of([me]);
+//! let state = RecoveredState { configuration, ..RecoveredState::default() };
+//! let mut replica = Raft::new(me, Options::default(), state, 42, Time::ZERO);
 //! let mut outbox = Outbox::default();
 //! let mut outputs = Vec::new();
 //! let mut now = Time::ZERO;
 //! let mut committed = 0;
 //! while committed < 2 {
-//!     // Wait for a message, a durable write or the deadline; here only deadlines come.
+//!     // Wait for a message, a durable write or the deadline. Here there are only deadlines.
 //!     now = replica.wake_at().max(now);
 //!     replica.tick(now);
 //!     replica.drain(now, &mut outputs);
@@ -34,7 +35,7 @@
 //!             Output::Send(message) => outbox.push(message),
 //!             Output::Commit { to } => committed = to.0,
 //!             Output::Leader { leader, .. } if leader == Some(me) => {
-//!                 replica.propose(now, ProposalId(1), b"hello"[..].into()).expect("we lead");
+//!                 replica.propose(now, ProposalId(1), b"hello"[..].into()).expect("is leader");
 //!             }
 //!             _ => {}
 //!         }
@@ -45,9 +46,9 @@
 //! }
 //! ```
 //!
-//! Papers: Diego Ongaro and John Ousterhout, *In Search of an Understandable Consensus Algorithm*
-//! (2014), here "the paper"; Diego Ongaro, *Consensus: Bridging Theory and Practice* (2014), here
-//! "the thesis".
+//! References: "the paper" is Diego Ongaro and John Ousterhout, *In Search of an Understandable
+//! Consensus Algorithm* (2014). "The thesis" is Diego Ongaro, *Consensus: Bridging Theory and
+//! Practice* (2014).
 
 mod contract;
 mod log;

@@ -1,12 +1,14 @@
+//! The in-memory replicated log.
+
 use std::collections::VecDeque;
 
 use althing_core::{Ballot, Entry, Index, LogId};
 
-/// The part of the log that is held in memory: all entries after `begin`.
+/// The in-memory part of the log: all entries after `begin`.
 ///
 /// # Invariants
-/// - Indexes are contiguous, from `begin.index + 1` on.
-/// - Ballots never fall from one entry to the next, and none is below `begin.ballot`.
+/// - Indexes are contiguous, starting at `begin.index + 1`.
+/// - Ballots never decrease from one entry to the next, and none is below `begin.ballot`.
 #[derive(Clone, Debug, Default)]
 pub struct Log {
     begin: LogId,
@@ -14,10 +16,10 @@ pub struct Log {
 }
 
 impl Log {
-    /// A log of `entries` that begins after `begin`.
+    /// Creates a log with `entries`, which follow `begin`.
     ///
     /// # Panics
-    /// The entries do not follow one another from `begin` on.
+    /// The entries violate the log's invariants.
     pub fn new(begin: LogId, entries: Vec<Entry>) -> Self {
         let mut log = Self { begin, entries: VecDeque::with_capacity(entries.len()) };
         for entry in entries {
@@ -26,17 +28,17 @@ impl Log {
         log
     }
 
-    /// The entry after which the log begins.
+    /// Returns the last compacted entry. The log starts after it.
     pub const fn begin(&self) -> LogId {
         self.begin
     }
 
-    /// The last entry, or `begin` when there is none.
+    /// Returns the id of the last entry, or `begin` if the log is empty.
     pub fn last(&self) -> LogId {
         self.entries.back().map_or(self.begin, |entry| entry.id)
     }
 
-    /// The ballot at `index`, if the log still knows it.
+    /// Returns the ballot at `index`, or `None` if the index is before `begin` or past the end.
     pub fn ballot_at(&self, index: Index) -> Option<Ballot> {
         if index == self.begin.index {
             return Some(self.begin.ballot);
@@ -44,35 +46,35 @@ impl Log {
         self.entry(index).map(|entry| entry.id.ballot)
     }
 
-    /// The name of the entry at `index`, if the log still knows it.
+    /// Returns the id at `index`, or `None` if the index is before `begin` or past the end.
     pub fn id_at(&self, index: Index) -> Option<LogId> {
         self.ballot_at(index).map(|ballot| LogId { ballot, index })
     }
 
-    /// Whether this very entry is in the log, or is where it begins.
+    /// Returns whether the log has an entry with this index and ballot, counting `begin`.
     pub fn contains(&self, id: LogId) -> bool {
         self.ballot_at(id.index) == Some(id.ballot)
     }
 
-    /// The entry at `index`.
+    /// Returns the entry at `index`, unless it is compacted or past the end.
     pub fn entry(&self, index: Index) -> Option<&Entry> {
         let position = index.0.checked_sub(self.begin.index.0 + 1)?;
         self.entries.get(usize::try_from(position).ok()?)
     }
 
-    /// The entries from `from` on.
+    /// Returns the entries starting at `from`.
     ///
     /// # Panics
-    /// The log begins at `from` or later.
+    /// The entry at `from` has been compacted.
     pub fn entries_from(&self, from: Index) -> impl Iterator<Item = &Entry> {
         assert!(from > self.begin.index, "entry {from} was compacted away");
         let position = usize::try_from(from.0 - self.begin.index.0 - 1).unwrap_or(usize::MAX);
         self.entries.range(position.min(self.entries.len())..)
     }
 
-    /// The last entry that is neither after `id.index` nor of a greater ballot: the best guess at
-    /// where two logs may still agree, when `id` is where they do not (the fast back-up of section
-    /// 5.3 of the paper).
+    /// Returns the last entry whose index and ballot are both at most those of `id`. After a
+    /// mismatch at `id`, this is the best guess for where two logs agree (fast backtracking,
+    /// section 5.3 of the paper).
     pub fn last_at_or_below(&self, id: LogId) -> LogId {
         let within = usize::try_from(id.index.since(self.begin.index))
             .unwrap_or(usize::MAX)
@@ -88,8 +90,8 @@ impl Log {
         }
     }
 
-    /// The last entry that is named by a smaller ballot than `ballot` and is not after `index`, or
-    /// where the log begins.
+    /// Returns the last index, at most `index`, whose entry has a ballot below `ballot`. Never
+    /// returns less than `begin.index`.
     pub fn last_below(&self, ballot: Ballot, index: Index) -> Index {
         let (front, back) = self.entries.as_slices();
         let below = |entry: &Entry| entry.id.ballot < ballot;
@@ -100,10 +102,10 @@ impl Log {
         self.begin.index.plus(count as u64).min(index.max(self.begin.index))
     }
 
-    /// Adds an entry at the end.
+    /// Appends an entry.
     ///
     /// # Panics
-    /// It does not follow the last one.
+    /// The entry's index is not the next one, or its ballot is below the last one.
     pub fn append(&mut self, entry: Entry) {
         let last = self.last();
         assert_eq!(entry.id.index, last.index.next(), "{} does not follow {last}", entry.id);
@@ -111,17 +113,17 @@ impl Log {
         self.entries.push_back(entry);
     }
 
-    /// Drops the entries from `from` on.
+    /// Removes the entries starting at `from`.
     ///
     /// # Panics
-    /// The log begins at `from` or later.
+    /// The entry at `from` has been compacted.
     pub fn truncate_from(&mut self, from: Index) {
         assert!(from > self.begin.index, "entry {from} was compacted away");
         let keep = usize::try_from(from.0 - self.begin.index.0 - 1).unwrap_or(usize::MAX);
         self.entries.truncate(keep);
     }
 
-    /// Lets the log begin after `index`, if it holds that entry.
+    /// Discards the entries up to and including `index`, if the log contains that index.
     pub fn compact_to(&mut self, index: Index) {
         let Some(begin) = self.id_at(index) else { return };
         while self.entries.front().is_some_and(|entry| entry.id.index <= index) {
@@ -130,7 +132,8 @@ impl Log {
         self.begin = begin;
     }
 
-    /// Lets the log begin after `begin`; what follows stays only if this very entry was held.
+    /// Restarts the log after the snapshot `begin`. Later entries are kept only if the log contains
+    /// `begin`.
     pub fn begin_at(&mut self, begin: LogId) {
         if self.contains(begin) {
             self.compact_to(begin.index);
@@ -188,7 +191,7 @@ mod tests {
             let below = log.last_below(Ballot::unvoted(round), Index(index));
             assert_eq!(below, Index(expected), "below {round} up to {index}");
         }
-        // Also where the ring of entries has gone around its end.
+        // The result is the same after the `VecDeque` has wrapped around.
         for index in 8..20 {
             log.compact_to(Index(index - 3));
             log.append(Entry { id: id(index, index), payload: Payload::Noop });

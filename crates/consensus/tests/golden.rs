@@ -1,9 +1,9 @@
-//! Golden scripts: each file in `tests/scripts`, for Raft, and in
-//! `tests/paxos_scripts`, for Multi-Paxos, is a scenario, with everything that followed.
+//! Golden scripts: each file in `tests/scripts` (Raft) and `tests/paxos_scripts` (Multi-Paxos) is a
+//! scenario with its expected output.
 //!
-//! The expected output is the documentation of the protocol, so it is read before it is committed.
-//! `UPDATE_GOLDENFILES=1 cargo test -p althing-consensus --test golden` writes it anew; look at the
-//! difference, and commit only what the paper explains.
+//! The expected output documents the protocol. `UPDATE_GOLDENFILES=1 cargo test -p
+//! althing-consensus --test golden` regenerates it. Review the diff, and commit only changes that
+//! the papers explain.
 
 mod cluster;
 
@@ -16,7 +16,7 @@ use althing_consensus::raft::RaftRules;
 use althing_consensus::replication::Protocol;
 use cluster::Cluster;
 
-/// The scripts of a protocol.
+/// Returns the scripts in `folder`, sorted.
 fn scripts(folder: &str) -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests").join(folder);
     let listing = fs::read_dir(folder).expect("the scripts lie beside this file");
@@ -26,7 +26,7 @@ fn scripts(folder: &str) -> Vec<PathBuf> {
     paths
 }
 
-/// What a script says when this cluster runs it; `None` if it could not be run to its end.
+/// Returns the script with the output that this cluster produces, or `None` if it fails or panics.
 fn output<P: Protocol>(script: &str, mut cluster: Cluster<P>) -> Option<String> {
     let run = std::panic::AssertUnwindSafe(|| goldenscript::generate(&mut cluster, script).ok());
     catch_unwind(run).ok().flatten()
@@ -57,7 +57,7 @@ fn run_all<P: Protocol>(folder: &str) {
             }
         })
         .collect();
-    assert!(failed.is_empty(), "these scripts say something else now: {failed:#?}");
+    assert!(failed.is_empty(), "the output of these scripts has changed: {failed:#?}");
 }
 
 #[test]
@@ -66,8 +66,7 @@ fn a_script_that_expects_something_else_fails() {
     assert_ne!(output(script, Cluster::<RaftRules>::default()).as_deref(), Some(script));
 }
 
-/// A wrong machine must not get through the scripts: each bug that can be planted changes what at
-/// least one of them says, or trips over an assertion.
+/// Each listed planted bug must change the output of at least one script, or trigger an assertion.
 #[cfg(feature = "planted-bugs")]
 mod planted {
     use althing_consensus::replication::Bug;
@@ -81,8 +80,8 @@ mod planted {
                 output(&script, Cluster::<P>::with_bug(*bug)).as_ref() != Some(&script)
             });
             let told: Vec<PathBuf> = told.collect();
-            println!("{bug:?} is told by {} scripts", told.len());
-            assert!(!told.is_empty(), "no script tells {bug:?}");
+            println!("{bug:?} is detected by {} scripts", told.len());
+            assert!(!told.is_empty(), "no script detects {bug:?}");
         }
     }
 

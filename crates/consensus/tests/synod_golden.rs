@@ -1,7 +1,7 @@
-//! Golden scripts of single-decree Paxos: each file in `tests/synod_scripts` is a story, with every
-//! message in it. Acceptors are A, B and C, proposers n1, n2 and so on; L learns.
+//! Golden scripts of single-decree Paxos: each file in `tests/synod_scripts` traces all messages of
+//! one scenario. Acceptors are A, B and C, proposers are n1, n2 and so on, and L is the learner.
 //!
-//! `UPDATE_GOLDENFILES=1 cargo test -p althing-consensus --test synod_golden` writes them anew.
+//! `UPDATE_GOLDENFILES=1 cargo test -p althing-consensus --test synod_golden` regenerates them.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -66,12 +66,12 @@ impl std::fmt::Display for Message {
     }
 }
 
-/// Everybody, and what is on its way.
+/// All proposers, acceptors and the learner, with their in-flight messages.
 struct Stage {
     proposers: BTreeMap<u64, Proposer<String, Majority, Decide<String>>>,
     acceptors: Vec<Acceptor<String>>,
     learner: Learner<String, Majority>,
-    /// Who sent what to whom.
+    /// Sender, receiver and message.
     flying: Vec<(String, String, Message)>,
 }
 
@@ -98,7 +98,7 @@ impl Stage {
         }
     }
 
-    /// Takes the messages that are from, to and of a kind, where that is said.
+    /// Removes and returns the messages that match the given sender, receiver and kind.
     fn take(&mut self, wanted: [&Option<String>; 3]) -> Vec<(String, String, Message)> {
         let fits = |message: &(String, String, Message)| {
             let found = [message.0.as_str(), message.1.as_str(), message.2.kind()];
@@ -154,7 +154,7 @@ impl Stage {
     fn answer(&mut self, to: &str, from: &str, message: Message, told: &mut String) {
         let number = to.trim_start_matches('n').parse().expect("a proposer");
         let node = ACCEPTORS.iter().position(|name| *name == from).expect("an acceptor");
-        let proposer = self.proposers.get_mut(&number).expect("it proposed");
+        let proposer = self.proposers.get_mut(&number).expect("the proposer exists");
         match message {
             Message::Promise(promise) => {
                 let Ok(accept) = proposer.promised(acceptor(node), promise);
@@ -168,12 +168,12 @@ impl Stage {
     }
 }
 
-/// What a script can say.
+/// The script commands.
 #[derive(goldenscript::Command)]
 enum Order {
-    /// A proposer begins an attempt. Example: `propose n1 blue`
+    /// Starts a proposer's attempt. Example: `propose n1 blue`
     Propose(String, String),
-    /// Messages that are on their way arrive, those that fit.
+    /// Delivers the matching in-flight messages.
     Deliver {
         #[arg(key)]
         from: Option<String>,
@@ -182,7 +182,7 @@ enum Order {
         #[arg(key)]
         kind: Option<String>,
     },
-    /// Messages are lost, those that fit.
+    /// Drops the matching in-flight messages.
     Lose {
         #[arg(key)]
         from: Option<String>,

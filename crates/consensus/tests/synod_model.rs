@@ -1,5 +1,5 @@
-//! Every order in which messages of single-decree Paxos can arrive, be lost and be repeated, at
-//! small sizes: nothing is chosen that contradicts what was chosen before.
+//! Model checks of single-decree Paxos with lost, duplicated and reordered messages. A chosen value
+//! must never contradict an earlier one.
 
 use std::collections::BTreeSet;
 use std::convert::Infallible;
@@ -21,15 +21,14 @@ fn group() -> Majority {
     Majority::new((1..=3).map(node))
 }
 
-/// Proposers with what each will propose in turn, and three acceptors. Learners hear whatever was
-/// accepted in several orders.
+/// The model: three acceptors, and proposers that each try a list of changes.
 struct Group<V, C> {
     plans: Vec<Vec<C>>,
     bug: Option<Bug>,
     law: fn(&[(Ballot, V)]) -> bool,
 }
 
-/// What was sent once can arrive any number of times, at any time, or never.
+/// A sent message can arrive at any time, any number of times, or never.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 enum Message<V> {
     Prepare(Ballot),
@@ -55,7 +54,7 @@ enum Action<V> {
 }
 
 impl<V: Clone + Ord + Hash, C> State<V, C> {
-    /// What was chosen, in ascending order of the ballots.
+    /// Returns the chosen values, in ascending ballot order.
     fn chosen(&self) -> Vec<(Ballot, V)> {
         let accepted = self.sent.iter().filter_map(|message| match message {
             Message::Accepted { from, ballot, value } => Some((*ballot, value, *from)),
@@ -73,8 +72,8 @@ impl<V: Clone + Ord + Hash, C> State<V, C> {
         chosen
     }
 
-    /// What learners make of it that hear the acceptances in ascending or descending order, each
-    /// once or twice.
+    /// Returns the values that learners learn from the acceptances: once in ascending order, and
+    /// once in descending order with duplicates.
     fn learned(&self) -> Vec<(Ballot, V)> {
         let accepted = self.sent.iter().filter_map(|message| match message {
             Message::Accepted { from, ballot, value } => {
@@ -133,7 +132,7 @@ where
                     actions.extend((0..3).map(|to| Action::ToAcceptor(to, message.clone())));
                 }
                 Message::Promise { ballot, .. } | Message::Refused { ballot, .. } => {
-                    let proposer = ballot.node.expect("ballots are somebody's");
+                    let proposer = ballot.node.expect("a proposer's ballot has a node");
                     let position = proposer.number() as usize - 1;
                     actions.push(Action::ToProposer(position, message.clone()));
                 }
@@ -159,10 +158,11 @@ where
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always("the law of what is chosen", |model: &Self, state: &Self::State| {
-                (model.law)(&state.chosen())
-            }),
-            Property::always("what is learned was chosen", |_, state: &Self::State| {
+            Property::always(
+                "the chosen values are consistent",
+                |model: &Self, state: &Self::State| (model.law)(&state.chosen()),
+            ),
+            Property::always("every learned value was chosen", |_, state: &Self::State| {
                 let chosen = state.chosen();
                 state.learned().iter().all(|learned| chosen.contains(learned))
             }),
@@ -218,12 +218,12 @@ impl<V: Clone + Ord + Hash, C: Change<V>> State<V, C> {
     }
 }
 
-/// The paper's: only one value is ever chosen.
+/// The invariant of Paxos: only one value is ever chosen.
 fn one_value<V: PartialEq>(chosen: &[(Ballot, V)]) -> bool {
     chosen.windows(2).all(|pair| pair[0].1 == pair[1].1)
 }
 
-/// A register's: it never goes back, and what has the same version is the same.
+/// The invariant of the register: versions never decrease, and equal versions have equal values.
 fn forwards(chosen: &[(Ballot, Versioned<char>)]) -> bool {
     chosen.windows(2).all(|pair| {
         let (before, after) = (&pair[0].1, &pair[1].1);
@@ -236,7 +236,7 @@ fn decide(attempts: [&[char]; 2], bug: Option<Bug>) -> Group<char, Decide<char>>
     Group { plans: plans.to_vec(), bug, law: one_value }
 }
 
-/// Explores everything, or until something is wrong; what is.
+/// Explores up to `states_max` states. Returns their number and the violated properties.
 fn explore<V, C>(group: Group<V, C>, states_max: usize) -> (usize, Vec<&'static str>)
 where
     V: Clone + Debug + Ord + Hash + Send + Sync + 'static,
@@ -254,7 +254,7 @@ fn is_wanted(property: &str) -> bool {
     property.starts_with("a value")
 }
 
-/// So many states are looked at by default; a soak looks at all of them.
+/// Returns the maximum number of states to explore. A soak test has no limit.
 fn states_max() -> usize {
     if std::env::var_os("ALTHING_SOAK").is_some() { usize::MAX } else { 400_000 }
 }
@@ -279,8 +279,8 @@ fn a_register_never_goes_back() {
     assert_eq!(broken, [""; 0]);
 }
 
-/// A checker that finds nothing wrong with a wrong machine would prove nothing. Some bugs lie too
-/// deep for going through everything, so these walks are random, from a seed.
+/// Shows that the checker detects incorrect proposers. It uses seeded random paths, because some
+/// bugs are too deep for an exhaustive search.
 #[cfg(feature = "planted-bugs")]
 #[test]
 fn every_planted_bug_is_found() {

@@ -1,3 +1,5 @@
+//! The phase 1 messages of Multi-Paxos and their encoding.
+
 use std::fmt;
 
 use althing_core::codec::{DecodeError, Reader, Writer};
@@ -5,64 +7,64 @@ use althing_core::{Acceptance, Ballot, Entry, Index, LogId, decode_entries, enco
 
 use crate::replication::{self, Body, Protocol, require_following};
 
-/// What candidates and acceptors say to each other in phase one.
+/// The phase 1 messages between candidates and acceptors.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ElectionMessage {
-    /// Would-be candidate → everyone: would you help me to lead? Costs nobody a ballot.
+    /// Pre-candidate → voters: checks whether they would support it, without raising any ballot.
     PreVote {
-        /// The sender's log, without what it holds.
+        /// The ids of the sender's log entries.
         summary: LogSummary,
     },
-    /// Candidate → everyone: promise me this ballot, and tell me what you accepted (phase 1a).
+    /// Candidate → acceptors: requests a promise and the accepted entries (phase 1a).
     Prepare {
-        /// The sender's log, without what it holds.
+        /// The ids of the sender's log entries.
         summary: LogSummary,
-        /// The leader asked the sender to stand: that it lives is no reason not to listen.
+        /// True for a leadership transfer, which overrides leader stickiness.
         is_transfer: bool,
     },
-    /// Candidate → acceptor: your promise did not fit into one message; go on after this entry.
+    /// Candidate → acceptor: requests the next part of a promise that did not fit into one message.
     More {
-        /// The last entry that came.
+        /// The last index received.
         after: Index,
     },
-    /// Acceptor → candidate: I promise, and this is what I accepted (phase 1b). It is durable
-    /// before it is sent.
+    /// Acceptor → candidate: the promise and the accepted entries (phase 1b). The promise is
+    /// durable before it is sent.
     Promise(Promise),
-    /// Acceptor → candidate: I promised a greater ballot, the one this message bears.
+    /// Acceptor → candidate: rejects `Prepare`. The message's epoch is the higher promised ballot.
     Outbid,
 }
 
-/// What an acceptor accepted, as far as the candidate does not hold it.
+/// The entries that an acceptor has accepted and the candidate lacks.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Promise {
-    /// Up to here the candidate's log and the acceptor's are the same, or were told before.
+    /// The index up to which both logs match, or up to which earlier parts were sent.
     pub previous: Index,
-    /// What the acceptor holds after that.
+    /// The acceptor's entries after `previous`.
     pub entries: Vec<Entry>,
-    /// Whether more follow.
+    /// Whether more entries follow in another part.
     pub more: bool,
-    /// The acceptor knows that everything up to here is chosen.
+    /// The acceptor's commit index.
     pub commit: Index,
-    /// The ballots under which it accepted its entries, where those do not name them.
+    /// The ballots under which the acceptor accepted entries again.
     pub acceptances: Vec<Acceptance>,
 }
 
-/// A log without what its entries carry.
+/// The ids of all entries of a log, run-length encoded by ballot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogSummary {
-    /// The entry after which the log begins.
+    /// The last compacted entry.
     pub begin: LogId,
-    /// The last of every run of entries that one ballot names, in order.
+    /// The last id of each run of entries with the same ballot, in order.
     pub runs: Vec<LogId>,
 }
 
 impl LogSummary {
-    /// The last entry.
+    /// Returns the id of the last entry.
     pub(super) fn last(&self) -> LogId {
         self.runs.last().copied().unwrap_or(self.begin)
     }
 
-    /// The ballot that names the entry at `index`.
+    /// Returns the ballot in the id of the entry at `index`.
     pub(super) fn ballot_at(&self, index: Index) -> Option<Ballot> {
         if index == self.begin.index {
             return Some(self.begin.ballot);
@@ -110,7 +112,8 @@ impl replication::ElectionMessage for ElectionMessage {
                 writer.index(*previous);
                 writer.bool(*more);
                 writer.index(*commit);
-                let count = u32::try_from(acceptances.len()).expect("no more than leaderships");
+                let count = u32::try_from(acceptances.len())
+                    .expect("at most one acceptance per leadership");
                 writer.u32(count);
                 for Acceptance { ballot, through } in acceptances {
                     writer.ballot(*ballot);
@@ -139,7 +142,7 @@ impl replication::ElectionMessage for ElectionMessage {
 
 fn encode_outline(LogSummary { begin, runs }: &LogSummary, writer: &mut Writer<'_>) {
     writer.log_id(*begin);
-    writer.u32(u32::try_from(runs.len()).expect("as many as leaderships at most"));
+    writer.u32(u32::try_from(runs.len()).expect("at most one run per leadership"));
     runs.iter().for_each(|run| writer.log_id(*run));
 }
 
@@ -164,7 +167,7 @@ fn decode_promise(reader: &mut Reader<'_>) -> Result<Promise, DecodeError> {
     let more = reader.bool()?;
     let commit = reader.index()?;
     let count = reader.u32()? as usize;
-    // An acceptance takes 24 bytes.
+    // An acceptance takes 24 bytes, so a hostile count cannot reserve more than the input.
     let mut acceptances = Vec::with_capacity(count.min(reader.remaining() / 24 + 1));
     for _ in 0..count {
         acceptances.push(Acceptance { ballot: reader.ballot()?, through: reader.index()? });
@@ -188,7 +191,7 @@ impl fmt::Display for LogSummary {
 impl fmt::Display for ElectionMessage {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::PreVote { summary } => write!(f, "Canvass log={summary}"),
+            Self::PreVote { summary } => write!(f, "PreVote log={summary}"),
             Self::Prepare { summary, is_transfer } => {
                 let is_transfer = if *is_transfer { " handed-over" } else { "" };
                 write!(f, "Prepare log={summary}{is_transfer}")

@@ -1,3 +1,5 @@
+//! Phase 1 of Multi-Paxos: collects promises and recovers the entries that may be chosen.
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -9,29 +11,29 @@ use super::PaxosRules;
 use super::ask::{ElectionMessage, LogSummary, Promise};
 use crate::replication::{Body, Bug, Candidate, Machine, Role, Stage, batch};
 
-/// What a candidate does after it asked for promises.
+/// A candidate's state after it has sent `Prepare`.
 #[derive(Clone, Debug)]
 pub enum Phase {
-    /// It gathers them.
+    /// Collecting promises.
     Asking {
-        /// Whom it asked.
+        /// The acceptors that were sent `Prepare`.
         asked: BTreeSet<NodeId>,
-        /// What came so far.
+        /// The complete and partial promises received so far.
         promises: BTreeMap<NodeId, Promised>,
     },
-    /// It knows what to propose, and waits until it has itself accepted that, durably.
+    /// The entries are recovered. The candidate waits until its own acceptance of them is durable.
     Learned {
-        /// The write that says so.
+        /// The write that contains the acceptance.
         written: Op,
     },
 }
 
-/// The promise of an acceptor, as far as it came.
+/// The parts of one acceptor's promise that have arrived.
 #[derive(Clone, Debug)]
 pub struct Promised {
-    /// Up to here its log is the candidate's.
+    /// The index up to which the acceptor's log matches the candidate's.
     previous: Index,
-    /// What it holds after that.
+    /// The acceptor's entries after `previous`.
     entries: Vec<Entry>,
     commit: Index,
     acceptances: Acceptances,
@@ -48,16 +50,17 @@ impl Promised {
     }
 }
 
-/// An entry as one acceptor holds it.
+/// An entry in one acceptor's log, with its accepted ballot.
 #[derive(Clone, Copy)]
 struct Held<'a> {
-    /// Under which ballot it was accepted last; `None` stands above all: it is known to be chosen.
+    /// The ballot of the latest acceptance. `None` if the entry is known to be chosen, which
+    /// outranks every ballot.
     accepted: Option<Ballot>,
     entry: &'a Entry,
 }
 
 impl Held<'_> {
-    /// Whether this acceptance says more about what may be chosen than the other.
+    /// Returns whether this acceptance takes priority over `other` (P2c).
     fn outweighs(self, other: Self) -> bool {
         match (self.accepted, other.accepted) {
             (_, None) => false,
@@ -68,7 +71,7 @@ impl Held<'_> {
 }
 
 impl Machine<PaxosRules> {
-    /// Opens a ballot of our own and asks everyone to promise it (phase 1a).
+    /// Starts a new ballot and sends `Prepare` to all voters (phase 1a).
     pub(super) fn prepare(&mut self, now: Time, is_transfer: bool) {
         let before = self.promise;
         self.promise = Ballot::new(before.round + 1, self.id);
@@ -80,7 +83,7 @@ impl Machine<PaxosRules> {
         asked.into_iter().for_each(|acceptor| self.ask(acceptor, is_transfer));
     }
 
-    /// The ballot is durable before anyone hears of it: it is never used a second time.
+    /// Sends `Prepare` once the ballot is durable, so that the ballot is never reused.
     fn ask(&mut self, acceptor: NodeId, is_transfer: bool) {
         let summary = self.summary();
         self.send_durably(
@@ -101,12 +104,13 @@ impl Machine<PaxosRules> {
         LogSummary { begin, runs }
     }
 
-    /// Whether somebody with such a log should lead, if nobody does. It may lack what we hold, and
-    /// will be told. But who lacks more than fits into a message is better led by one who has it:
-    /// it would learn for long, with nobody leading meanwhile, and all in vain if it is outbid.
-    /// From the witness nobody can learn what an entry says.
+    /// Returns whether to grant a pre-vote to a candidate with this log. A candidate may be behind,
+    /// because phase 1 sends it the missing entries. But it is refused if they exceed one message:
+    /// a long phase 1 leaves the group without a leader, and is wasted if the candidate is
+    /// preempted. The witness has no commands to send, so it allows no missing ones.
     ///
-    /// Somebody is never refused: of those whose logs begin last, who has the greatest last entry.
+    /// At least one node is never refused: among the logs with the latest start, the one with the
+    /// highest last entry.
     pub(super) fn would_help(&self, summary: &LogSummary) -> bool {
         let Some(agreed) = self.agreed_with(summary) else { return false };
         let last = self.log.last();
@@ -115,8 +119,8 @@ impl Machine<PaxosRules> {
         agreed < summary.begin.index || summary.last() >= last || told_at_once <= agreed
     }
 
-    /// Someone asked for a promise, which was given by entering its ballot; it is told what we
-    /// accepted (phase 1b).
+    /// Responds to `Prepare` with the accepted entries (phase 1b). Adopting the message's ballot
+    /// has already made the promise.
     pub(super) fn promise_to(&mut self, now: Time, candidate: NodeId, summary: &LogSummary) {
         self.be_patient(now);
         let Some(agreed) = self.agreed_with(summary) else { return };
@@ -127,10 +131,10 @@ impl Machine<PaxosRules> {
         }
     }
 
-    /// We do not hold what the candidate's log begins after, which is committed. So nothing that we
-    /// hold has a say in what comes next, as [`Self::found`] explains, and to tell it would only
-    /// cost time: with a long log so much that others, who are told nothing meanwhile, lose their
-    /// patience and outbid the candidate, time and again.
+    /// Sends a promise without entries. The local log lacks the committed entry that the
+    /// candidate's log starts after, so [`Self::recover_entries`] would ignore its entries. Sending
+    /// a long log could also take long enough that other nodes repeatedly time out and preempt the
+    /// candidate.
     fn promise_without_a_say(&mut self, candidate: NodeId) {
         let promise = Promise {
             previous: Index::ZERO,
@@ -142,9 +146,9 @@ impl Machine<PaxosRules> {
         self.send_durably(candidate, Body::ElectionMessage(ElectionMessage::Promise(promise)));
     }
 
-    /// The last place up to which our log and this one are the same; zero if ours ends before that
-    /// one begins. `None` if ours begins where that one has not come yet: then no promise would
-    /// help it, for it could not be told what was chosen in between.
+    /// Returns the last index at which the local log matches the candidate's, or zero if they do
+    /// not match anywhere in the candidate's uncompacted range. Returns `None` if the candidate
+    /// needs entries that are compacted here, in which case a promise cannot help it.
     fn agreed_with(&self, summary: &LogSummary) -> Option<Index> {
         let begin = self.log.begin().index;
         let from = begin.max(summary.begin.index);
@@ -161,7 +165,7 @@ impl Machine<PaxosRules> {
         (summary.begin.index >= begin).then_some(Index::ZERO)
     }
 
-    /// Tells the candidate what we hold after `previous`.
+    /// Sends the candidate the entries after `previous`, up to one message's worth.
     pub(super) fn tell_accepted(&mut self, candidate: NodeId, previous: Index) {
         let begin = self.log.begin().index;
         let (entries, more) = if previous < begin {
@@ -183,7 +187,7 @@ impl Machine<PaxosRules> {
         self.send_durably(candidate, Body::ElectionMessage(ElectionMessage::Promise(promise)));
     }
 
-    /// An acceptor promised; this is, or begins, what it accepted.
+    /// Handles one part of an acceptor's promise.
     pub(super) fn promised(&mut self, now: Time, from: NodeId, promise: Promise) {
         let Role::Candidate(candidate) = &mut self.role else { return };
         let Stage::Asked { asking: Phase::Asking { promises, .. }, .. } = &mut candidate.stage
@@ -197,7 +201,7 @@ impl Machine<PaxosRules> {
                 known.commit = commit;
                 known.acceptances = Acceptances::new(acceptances);
             }
-            // It came twice.
+            // A duplicate.
             Some(_) => return,
             None => {
                 let acceptances = Acceptances::new(acceptances);
@@ -205,7 +209,7 @@ impl Machine<PaxosRules> {
             }
         }
         let after = promises[&from].last();
-        // As long as it learns it does not start over.
+        // Restart the election timer while phase 1 makes progress.
         let deadline = self.election_deadline(now);
         if let Role::Candidate(candidate) = &mut self.role {
             candidate.deadline = deadline;
@@ -217,15 +221,16 @@ impl Machine<PaxosRules> {
         }
     }
 
-    /// A quorum of our members promised. If what it accepted names other members, a quorum of those
-    /// must promise as well. Then we know what may have been chosen: we accept it under our own
-    /// ballot, which is to propose it again, and lead once that is durable.
+    /// Finishes phase 1 after a quorum has promised. If the recovered entries contain another
+    /// configuration, a quorum of that one must promise too. The candidate then accepts the
+    /// recovered entries under its own ballot, and becomes the leader once that is durable.
     ///
-    /// What may have been chosen and is known by its name only, from the witness, can be neither
-    /// proposed nor passed over: the candidate waits until somebody promises who holds it whole.
+    /// A recovered entry that only the witness reported has no command, so it can be neither
+    /// proposed nor skipped. The candidate waits for a promise from a node that has the command.
     ///
-    /// Who learns here that it votes no more leaves the lead to one of those from whom it learned
-    /// that. But if it held all of this itself, it may be the only one that does, and leads.
+    /// A candidate that learns here that it is no longer a voter steps back, and leaves the
+    /// election to the nodes that it learned this from. But if its own log already has all
+    /// recovered entries, it may have the only copy, and becomes the leader.
     pub(super) fn learn(&mut self, now: Time) {
         let Role::Candidate(candidate) = &self.role else { return };
         let Stage::Asked { asking: Phase::Asking { asked, promises }, .. } = &candidate.stage
@@ -281,7 +286,7 @@ impl Machine<PaxosRules> {
         acceptors.into_iter().for_each(|acceptor| self.ask(acceptor, false));
     }
 
-    /// What was written is durable.
+    /// Handles a completed write on a candidate.
     pub(super) fn candidate_persisted(&mut self, now: Time, op: Op) {
         let Role::Candidate(candidate) = &self.role else { return };
         match &candidate.stage {
@@ -299,7 +304,7 @@ impl Machine<PaxosRules> {
         }
     }
 
-    /// The members in force once `found` follows what is committed.
+    /// Returns the configuration in effect after the committed entries and `recovered`.
     fn members_by(&self, found: &[Entry]) -> Arc<Configuration> {
         let named = found.iter().rev().find_map(|entry| match &entry.payload {
             Payload::Configuration(configuration) => Some(Arc::clone(configuration)),
@@ -309,13 +314,14 @@ impl Machine<PaxosRules> {
         named.or_else(|| committed().cloned()).unwrap_or_else(|| Arc::clone(&self.deciding))
     }
 
-    /// What must be proposed again after our commit index: place by place the entry that was
-    /// accepted under the greatest ballot.
+    /// Returns the entries to propose again after the commit index: at each index, the entry
+    /// accepted under the highest ballot.
     ///
-    /// Only acceptors that hold what was found so far have a say in what comes next. The others
-    /// hold another entry at an earlier place, under a smaller ballot. Acceptors accept in order;
-    /// so had anything after that place been chosen under that ballot, the other entry would have
-    /// been too, and the leader of the greater ballot would have found it.
+    /// At each index, only acceptors whose logs contain all entries recovered so far are
+    /// considered. The others have a different entry at an earlier index, under a lower ballot.
+    /// Acceptors accept in order. So if a later entry had been chosen under that lower ballot, the
+    /// different entry would have been chosen too, and the leader of the higher ballot would have
+    /// recovered it.
     fn found(&self, promises: &BTreeMap<NodeId, Promised>) -> Vec<Entry> {
         let mut found: Vec<Entry> = Vec::new();
         let mut own_has_say = true;
@@ -340,8 +346,8 @@ impl Machine<PaxosRules> {
         }
     }
 
-    /// This entry with its command, if anybody told us both: who holds the same name holds the
-    /// same.
+    /// Returns the entry with its command filled in from any log that has it. Entries with the same
+    /// id have the same content.
     fn whole(&self, entry: &Entry, promises: &BTreeMap<NodeId, Promised>) -> Entry {
         if entry.payload != Payload::Withheld {
             return entry.clone();
@@ -357,7 +363,7 @@ impl Machine<PaxosRules> {
         entry
     }
 
-    /// Whether the acceptor holds what we know to be committed.
+    /// Returns whether the acceptor's log contains the entry at the local commit index.
     fn agrees_on_committed(&self, promised: &Promised) -> bool {
         let last = promised.entry(self.commit).map(|entry| entry.id);
         promised.previous >= self.commit || last.is_some_and(|last| self.log.contains(last))

@@ -1,3 +1,5 @@
+//! The `Protocol` implementation of Multi-Paxos.
+
 use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_core::{Acceptance, Ballot, Index, NodeId, Op, Time};
 
@@ -5,8 +7,8 @@ use super::ask::ElectionMessage;
 use super::phase_one::Phase;
 use crate::replication::{Body, Bug, Machine, Protocol};
 
-/// What makes Multi-Paxos of the replication: its epochs are ballots, any member may lead that
-/// learns what a quorum accepted, and what it learns it proposes again under its own ballot.
+/// The rules of Multi-Paxos. Epochs are ballots. Any voter can become the leader by recovering the
+/// accepted entries from a quorum and proposing them again under its own ballot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PaxosRules {}
 
@@ -49,7 +51,7 @@ impl Protocol for PaxosRules {
                 machine.tell_accepted(from, after);
             }
             ElectionMessage::Promise(promise) => machine.promised(now, from, promise),
-            // The message bore a greater ballot, or it is old.
+            // `receive` has already adopted the message's ballot if it was higher.
             ElectionMessage::Outbid => {}
         }
     }
@@ -62,21 +64,21 @@ impl Protocol for PaxosRules {
         machine.candidate_persisted(now, op);
     }
 
-    /// The follower accepts under its leader's ballot what it holds already, by the same name.
+    /// Accepts the entries that the follower already has under the leader's ballot.
     fn agreed(machine: &mut Machine<Self>, matched: Index) {
         machine.accept_through(matched);
     }
 
-    /// Everything that a quorum accepted under the leader's own ballot is chosen, whichever ballot
-    /// proposed it first: it was proposed again.
+    /// Returns true: the leader proposes old entries again under its own ballot, so a quorum is
+    /// always enough.
     fn is_decided(_machine: &Machine<Self>, _reached: Index) -> bool {
         true
     }
 }
 
 impl Machine<PaxosRules> {
-    /// Accepts every entry up to `matched` under the current ballot (phase 2b). Those that the
-    /// ballot names, and those that are known to be chosen, need no word.
+    /// Accepts all entries up to `matched` under the current ballot (phase 2b). Committed entries
+    /// and entries first proposed under this ballot need no record.
     pub(super) fn accept_through(&mut self, matched: Index) {
         let ballot = self.promise;
         let through = self.log.last_below(ballot, matched);

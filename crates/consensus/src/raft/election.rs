@@ -1,3 +1,5 @@
+//! Raft's leader election and its `Protocol` implementation.
+
 use std::fmt;
 
 use althing_core::codec::{DecodeError, Reader, Writer};
@@ -5,31 +7,31 @@ use althing_core::{Ballot, Index, LogId, NodeId, Op, Time};
 
 use crate::replication::{self, Body, Bug, Machine, Protocol, Role};
 
-/// What makes Raft of the replication: its epochs are terms, each server votes once in each, for a
-/// candidate whose log is at least as up to date as its own.
+/// The rules of Raft. Epochs are terms. A server votes once per term, for a candidate whose log is
+/// at least as up to date as its own.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RaftRules {}
 
-/// What candidates and voters say to each other.
+/// The election messages of Raft.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ElectionMessage {
-    /// Would-be candidate → everyone: would you vote for me in the next term? Costs nobody a term
+    /// Pre-candidate → voters: checks whether they would vote for it, without raising any term
     /// (section 9.6 of the thesis).
     PreVote {
         /// The sender's last entry; zero for an empty log.
         last: LogId,
     },
-    /// Candidate → everyone: vote for me in this term (RequestVote, section 5.2 of the paper).
+    /// Candidate → voters: RequestVote (section 5.2 of the paper).
     Vote {
         /// The sender's last entry; zero for an empty log.
         last: LogId,
-        /// The leader asked the sender to stand (thesis, section 3.10): that it lives is no reason
-        /// not to vote.
+        /// True for a leadership transfer (thesis, section 3.10), which overrides leader
+        /// stickiness.
         is_transfer: bool,
     },
-    /// Everyone → candidate. A granted vote is durable before it is sent.
+    /// Voter → candidate. A granted vote is durable before it is sent.
     VoteReply {
-        /// Whether the vote is the candidate's.
+        /// Whether the vote is granted.
         granted: bool,
     },
 }
@@ -57,7 +59,7 @@ impl Protocol for RaftRules {
         ElectionMessage::PreVote { last: machine.log.last() }
     }
 
-    /// Opens the next term, votes for itself and asks for the others' votes.
+    /// Increments the term, votes for itself and requests the other votes.
     fn stand(machine: &mut Machine<Self>, now: Time, is_transfer: bool) {
         machine.promise = Ballot::new(machine.promise.round + 1, machine.id);
         machine.journal.promise(machine.promise);
@@ -99,23 +101,22 @@ impl Protocol for RaftRules {
 
     fn agreed(_machine: &mut Machine<Self>, _matched: Index) {}
 
-    /// If it is of the own term: counting copies says nothing about entries of earlier terms
-    /// (section 5.4.2, figure 8 of the paper).
+    /// Only entries of the current term are committed by counting replicas (section 5.4.2 and
+    /// figure 8 of the paper).
     fn is_decided(machine: &Machine<Self>, reached: Index) -> bool {
         let own_term = machine.log.ballot_at(reached) == Some(machine.promise);
         own_term || machine.has(Bug::CommitsOldTerms)
     }
 }
 
-/// Whether a candidate with this last entry may have a vote: its log is at least as up to date as
-/// ours (5.4.1).
+/// Returns whether a log that ends with `last` is at least as up to date as the local log (5.4.1).
 fn is_up_to_date(machine: &Machine<RaftRules>, last: LogId) -> bool {
     let blindly = machine.has(Bug::VotesBlindly)
         || machine.has(Bug::WitnessVotesBlindly) && machine.is_witness();
     last >= machine.log.last() || blindly
 }
 
-/// A candidate asks for the vote of this term (5.2, 5.4.1).
+/// Handles RequestVote for the current term (5.2, 5.4.1).
 fn vote(machine: &mut Machine<RaftRules>, now: Time, from: NodeId, last: LogId, is_transfer: bool) {
     let free = machine.promise.node.is_none() || machine.promise.node == Some(from);
     let blindly = is_transfer && machine.has(Bug::HandsOverBlindly);
@@ -123,7 +124,7 @@ fn vote(machine: &mut Machine<RaftRules>, now: Time, from: NodeId, last: LogId, 
     let granted = free && (is_up_to_date(machine, last) || blindly);
     if granted {
         if let Role::Candidate(_) = machine.role {
-            // It only asked whether it would be elected; now it wants someone else to be.
+            // A pre-candidate that grants its vote abandons its own pre-vote.
             machine.follow(now, machine.epoch(), None);
         }
         if machine.promise.node.is_none() {

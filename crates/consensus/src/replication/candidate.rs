@@ -1,3 +1,5 @@
+//! The candidate role: election timeouts, pre-vote and vote counting.
+
 use std::collections::BTreeSet;
 
 use althing_core::{Configuration, Majority, NodeId, Op, Quorum, Time};
@@ -5,31 +7,31 @@ use althing_core::{Configuration, Majority, NodeId, Op, Quorum, Time};
 use super::message::Body;
 use super::{Bug, Machine, Protocol, Role};
 
-/// A server that wants to lead.
+/// The state of a candidate or pre-candidate.
 #[derive(Clone, Debug)]
 pub(crate) struct Candidate<P: Protocol> {
     pub(crate) stage: Stage<P>,
-    /// Who is in favour.
+    /// The nodes that granted their vote or pre-vote.
     pub(crate) granted: BTreeSet<NodeId>,
-    /// When it tries again.
+    /// When this attempt times out.
     pub(crate) deadline: Time,
 }
 
 #[derive(Clone, Debug)]
 pub(crate) enum Stage<P: Protocol> {
-    /// It asks who would have it lead (thesis, section 9.6).
+    /// Collecting pre-votes (thesis, section 9.6).
     PreVote,
-    /// It opened an epoch and asks to lead it.
+    /// Collecting votes or promises for a new epoch.
     Asked {
-        /// What it promised itself counts once this is durable.
+        /// The write after which the candidate's vote for itself counts.
         own_promise: Op,
         asking: P::Asking,
     },
 }
 
 impl<P: Protocol> Machine<P> {
-    /// Nobody leads, as far as we can hear. A server that does not vote does not lead either, nor
-    /// does one whose disk stands still, or that is still loyal to a leader; they wait.
+    /// Starts a pre-vote. A server stays a follower instead if it may not campaign, its disk is
+    /// stalled, or its lease promise has not expired.
     pub(super) fn lose_patience(&mut self, now: Time) {
         if self.may_stand() && !self.disk_stalls(now) && now >= self.loyal_until {
             self.ask_for_pre_votes(now);
@@ -39,7 +41,6 @@ impl<P: Protocol> Machine<P> {
         }
     }
 
-    /// Would we be elected?
     fn ask_for_pre_votes(&mut self, now: Time) {
         self.drop_forwarded();
         self.candidate(now, Stage::PreVote);
@@ -57,8 +58,7 @@ impl<P: Protocol> Machine<P> {
         }
     }
 
-    /// The leader hands its leadership over to us (thesis, section 3.10): nobody needs to be asked
-    /// first whether it is time.
+    /// Starts an election without a pre-vote, for a leadership transfer (thesis, section 3.10).
     pub(super) fn stand_at_once(&mut self, now: Time) {
         let can_lead = self.may_stand() && !self.disk_stalls(now);
         if !matches!(self.role, Role::Leader(_)) && can_lead {
@@ -67,7 +67,7 @@ impl<P: Protocol> Machine<P> {
         }
     }
 
-    /// Becomes the candidate of an epoch of its own, which it has promised itself.
+    /// Becomes the candidate of a new epoch. The caller has already recorded the promise for it.
     pub(crate) fn candidate_of_own(&mut self, now: Time, asking: P::Asking) {
         let own_promise = self.journal.latest().expect("the promise was just recorded");
         self.candidate(now, Stage::Asked { own_promise, asking });
@@ -78,12 +78,12 @@ impl<P: Protocol> Machine<P> {
         self.role = Role::Candidate(Candidate { stage, granted: BTreeSet::new(), deadline });
     }
 
-    /// Whether it opened an epoch and waits for the others' answers.
+    /// Returns whether this server is a candidate past the pre-vote.
     pub(crate) fn has_asked(&self) -> bool {
         matches!(&self.role, Role::Candidate(c) if matches!(c.stage, Stage::Asked { .. }))
     }
 
-    /// Follower: somebody may be about to lead, so it waits once more.
+    /// Restarts a follower's election timer.
     pub(crate) fn be_patient(&mut self, now: Time) {
         let deadline = self.election_deadline(now);
         if let Role::Follower(follower) = &mut self.role {
@@ -91,7 +91,7 @@ impl<P: Protocol> Machine<P> {
         }
     }
 
-    /// Whether what the candidate promised itself is durable once `op` is.
+    /// Returns whether the candidate's vote for itself is durable once `op` is.
     pub(crate) fn own_promise_counts(&self, op: Op) -> bool {
         matches!(&self.role, Role::Candidate(Candidate {
             stage: Stage::Asked { own_promise, .. }, ..
@@ -113,7 +113,7 @@ impl<P: Protocol> Machine<P> {
         }
     }
 
-    /// Whether these are enough to elect, by these members.
+    /// Returns whether `granted` is an election quorum of `members`.
     pub(crate) fn elect(&self, granted: &BTreeSet<NodeId>, members: &Configuration) -> bool {
         let is_granted = |node| granted.contains(&node);
         if self.has(Bug::ElectsByMajority) && !members.is_joint() {
@@ -122,7 +122,7 @@ impl<P: Protocol> Machine<P> {
         members.is_phase_one(&is_granted)
     }
 
-    /// Proposals that wait to be sent to a leader that is gone will not be sent.
+    /// Rejects the proposals that still wait to be forwarded to the former leader.
     fn drop_forwarded(&mut self) {
         if let Role::Follower(follower) = &mut self.role {
             let proposals = std::mem::take(&mut follower.forward);

@@ -1,3 +1,5 @@
+//! The wire encoding of replication messages.
+
 use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_core::{Entry, Index, decode_entries, encode_entries};
 
@@ -5,7 +7,7 @@ use super::message::{AppendOutcome, Body, Message};
 use super::protocol::{ElectionMessage, Protocol};
 use crate::{Chunk, Proposal, ProposalId, ProposeError, ReadId};
 
-/// The largest piece of a snapshot that is read from a peer, in bytes.
+/// Maximum size of a received snapshot chunk, in bytes.
 const CHUNK_SIZE_MAX: usize = 4 << 20;
 
 impl<P: Protocol> crate::Message for Message<P> {
@@ -122,7 +124,7 @@ fn encode_chunk(chunk: &Chunk, writer: &mut Writer<'_>) {
 }
 
 fn encode_proposals(proposals: &[Proposal], writer: &mut Writer<'_>) {
-    writer.u32(u32::try_from(proposals.len()).expect("bounded in bytes"));
+    writer.u32(u32::try_from(proposals.len()).expect("a batch is limited in bytes"));
     for Proposal { id, command } in proposals {
         writer.u64(id.0);
         writer.bytes(command);
@@ -135,7 +137,7 @@ fn encode_refuse(ids: &[ProposalId], reason: ProposeError, writer: &mut Writer<'
         ProposeError::Overloaded => 1,
         ProposeError::Transferring => 2,
     });
-    writer.u32(u32::try_from(ids.len()).expect("as many as were proposed at most"));
+    writer.u32(u32::try_from(ids.len()).expect("at most one id per forwarded proposal"));
     for id in ids {
         writer.u64(id.0);
     }
@@ -150,7 +152,7 @@ fn decode_append<P: Protocol>(reader: &mut Reader<'_>) -> Result<Body<P>, Decode
     Ok(Body::Append { previous, entries, commit, round })
 }
 
-/// Fails unless the entries are a piece of a log that comes right after `previous`.
+/// Checks that the entries start right after `previous` and that their ballots never decrease.
 pub(crate) fn require_following(previous: Index, entries: &[Entry]) -> Result<(), DecodeError> {
     if entries.first().is_some_and(|first| first.id.index != previous.next()) {
         return Err(DecodeError::Invalid { what: "the entries do not follow the previous index" });

@@ -1,18 +1,22 @@
+//! Tracks the configuration entries of the log.
+
 use std::collections::VecDeque;
 use std::sync::Arc;
 
 use althing_core::{Configuration, Entry, Index, Payload};
 
-/// The configurations that the log goes through.
+/// The configurations of the log, with their indexes.
 ///
 /// # Invariants
-/// - There is always one. The first is where the log begins, from a snapshot or from the founding
-///   of the group; the others stand in entries of the log, at ascending places.
+/// - The list is never empty.
+/// - The first configuration is the one in effect at the start of the log: from a snapshot, or the
+///   initial one.
+/// - The others are log entries, in ascending index order.
 #[derive(Clone, Debug)]
 pub(crate) struct Configurations(VecDeque<(Index, Arc<Configuration>)>);
 
 impl Configurations {
-    /// Those of a log that begins after `begin` with these members.
+    /// Collects the configurations in `entries`. `configuration` is the one in effect at `begin`.
     pub(super) fn new<'a>(
         begin: Index,
         configuration: Configuration,
@@ -28,25 +32,26 @@ impl Configurations {
     }
 
     fn last(&self) -> &(Index, Arc<Configuration>) {
-        self.0.back().expect("there is always one")
+        self.0.back().expect("the list is never empty")
     }
 
-    /// The one that holds: the log's last, committed or not.
+    /// Returns the configuration in effect: the latest in the log, committed or not.
     pub(super) fn current(&self) -> &Arc<Configuration> {
         &self.last().1
     }
 
-    /// Where that one stands.
+    /// Returns the index of the current configuration.
     pub(super) fn index(&self) -> Index {
         self.last().0
     }
 
-    /// The one that held at `index`; `None` before the log begins.
+    /// Returns the configuration in effect at `index`, or `None` if that is older than the first
+    /// known one.
     pub(crate) fn at(&self, index: Index) -> Option<&Arc<Configuration>> {
         self.0.iter().rev().find(|(at, _)| *at <= index).map(|(_, configuration)| configuration)
     }
 
-    /// The one that held at `index`, and all that came after it.
+    /// Returns the configuration in effect at `index` and all later ones.
     pub(super) fn since(&self, index: Index) -> impl Iterator<Item = &Arc<Configuration>> {
         let later = self.0.iter().rev().take_while(move |(at, _)| *at > index).count();
         self.0
@@ -59,7 +64,8 @@ impl Configurations {
         self.0.push_back((index, configuration));
     }
 
-    /// The entries from `from` on are gone. Returns whether another configuration holds.
+    /// Removes the configurations starting at `from`, except the first. Returns whether the current
+    /// one changed.
     pub(super) fn truncate_from(&mut self, from: Index) -> bool {
         let before = self.0.len();
         while self.0.len() > 1 && self.index() >= from {
@@ -68,14 +74,14 @@ impl Configurations {
         self.0.len() < before
     }
 
-    /// The log begins after `index`, and goes on as before.
+    /// Discards the configurations that were superseded at or before `index`.
     pub(super) fn compact_to(&mut self, index: Index) {
         while self.0.get(1).is_some_and(|(at, _)| *at <= index) {
             self.0.pop_front();
         }
     }
 
-    /// The log begins after `index`, with this configuration; what it holds after that stays.
+    /// Replaces all configurations up to `index` with the one from a snapshot.
     pub(super) fn begin_at(&mut self, index: Index, configuration: Arc<Configuration>) {
         self.0.retain(|(at, _)| *at > index);
         self.0.push_front((index, configuration));
@@ -113,7 +119,7 @@ mod tests {
         assert_eq!(at(&configurations, 4), Some(1), "it is needed for a snapshot at 4");
         configurations.compact_to(Index(5));
         assert_eq!((at(&configurations, 4), at(&configurations, 5)), (None, Some(2)));
-        assert!(!configurations.truncate_from(Index(1)), "where the log begins is committed");
+        assert!(!configurations.truncate_from(Index(1)), "the first configuration is committed");
         configurations.append(Index(9), of(3).into());
         configurations.begin_at(Index(7), of(4).into());
         assert_eq!([6, 7, 9].map(|index| at(&configurations, index)), [None, Some(4), Some(3)]);

@@ -1,32 +1,34 @@
+//! The follower role: appends the leader's entries, acknowledges them and forwards proposals.
+
 use althing_core::{Entry, Index, LogId, NodeId, Payload, Time};
 
 use super::message::{AppendOutcome, Body};
 use super::{Bug, Machine, Protocol, Role};
 use crate::{Output, Proposal, ProposeError};
 
-/// A server that takes its log from a leader, or waits for one.
+/// The state of a follower.
 #[derive(Clone, Debug)]
 pub(crate) struct Follower {
     pub(super) leader: Option<NodeId>,
-    /// When the leader was heard last.
+    /// When the last message from the leader arrived.
     pub(super) heard_at: Time,
-    /// When this server stands for election, unless it hears from a leader first.
+    /// When the election timer expires.
     pub(super) deadline: Time,
-    /// The answer that the leader is owed at the next drain.
+    /// The acknowledgement to send at the next drain.
     owed: Option<Owed>,
-    /// The last round of read confirmation that was answered.
+    /// The highest read confirmation round that was acknowledged.
     round_answered: u64,
-    /// Proposals on their way to the leader.
+    /// The proposals to forward to the leader at the next drain.
     pub(super) forward: Vec<Proposal>,
     pub(super) forward_bytes: usize,
 }
 
-/// One answer for all appends since the last drain.
+/// One combined acknowledgement for all appends since the last drain.
 #[derive(Clone, Copy, Debug, Default)]
 struct Owed {
     matched: Index,
     round: u64,
-    /// A heartbeat came, and the leader counts on an answer within an election timeout.
+    /// A heartbeat arrived, so the leader needs a response within an election timeout.
     heartbeat: bool,
 }
 
@@ -45,7 +47,7 @@ impl Follower {
 }
 
 impl<P: Protocol> Machine<P> {
-    /// The leader of this epoch spoke.
+    /// Records `from` as the leader of the current epoch and restarts the election timer.
     pub(super) fn hear_leader(&mut self, now: Time, from: NodeId) {
         if let Role::Candidate(_) = self.role {
             self.follow(now, self.epoch(), Some(from));
@@ -69,7 +71,7 @@ impl<P: Protocol> Machine<P> {
         }
     }
 
-    /// Entries from the leader, or a heartbeat (5.3).
+    /// Handles AppendEntries, which may be an empty heartbeat (5.3).
     pub(super) fn append(
         &mut self,
         from: NodeId,
@@ -78,7 +80,7 @@ impl<P: Protocol> Machine<P> {
         commit: Index,
         round: u64,
     ) {
-        // What the log no longer holds is committed, so it agrees.
+        // Compacted entries are committed, so they match the leader's.
         let begin = self.log.begin();
         if previous.index >= begin.index && !self.log.contains(previous) {
             let hint = self.log.last_at_or_below(previous);
@@ -122,7 +124,7 @@ impl<P: Protocol> Machine<P> {
         self.log.append(entry);
     }
 
-    /// Notes that the leader is to be told how far the logs match.
+    /// Merges a match index and round into the pending acknowledgement.
     pub(super) fn owe(&mut self, matched: Index, round: u64, heartbeat: bool) {
         if let Role::Follower(follower) = &mut self.role {
             let owed = follower.owed.get_or_insert_default();
@@ -132,17 +134,17 @@ impl<P: Protocol> Machine<P> {
         }
     }
 
-    /// The leader says how far the log is committed.
+    /// Advances the commit index if the local log contains the committed entry.
     pub(super) fn commit_told(&mut self, commit: LogId) {
         if self.log.contains(commit) {
             self.commit = self.commit.max(commit.index);
         }
     }
 
-    /// Gives the leader one answer for everything it sent since the last drain. What it says about
-    /// the log waits until the log is durable; what it says about who leads only waits until the
-    /// term is: a server that answered in a term must not wake up in an earlier one and let that
-    /// one's leader replace what it has answered for (figure 2: stable storage before responding).
+    /// Sends one acknowledgement for all appends since the last drain. The new match index waits
+    /// until the entries are durable. A heartbeat response waits only until the term is durable.
+    /// Otherwise the server could restart in an earlier term and let that term's leader overwrite
+    /// acknowledged entries (figure 2: stable storage before responding).
     pub(super) fn answer_leader(&mut self) {
         let Role::Follower(follower) = &mut self.role else { return };
         let Some(leader) = follower.leader else { return };
@@ -167,7 +169,7 @@ impl<P: Protocol> Machine<P> {
         self.send_durably(leader, reply(matched));
     }
 
-    /// Sends the leader what our clients proposed.
+    /// Forwards the queued proposals to the leader.
     pub(super) fn forward_proposals(&mut self) {
         let Role::Follower(follower) = &mut self.role else { return };
         if follower.forward.is_empty() {
@@ -186,7 +188,7 @@ impl<P: Protocol> Machine<P> {
         }
     }
 
-    /// The leader that these were meant for is gone, and they were never sent.
+    /// Rejects queued proposals that were never sent because the leader is gone.
     pub(super) fn refuse_forwarded(&mut self, proposals: Vec<Proposal>) {
         let reason = ProposeError::NoLeader;
         let refused =
@@ -195,7 +197,7 @@ impl<P: Protocol> Machine<P> {
     }
 }
 
-/// How many of the proposals fit into `bytes_max`, at least one.
+/// Returns how many proposals fit into `bytes_max`, but at least one.
 fn count_within(proposals: &[Proposal], bytes_max: usize) -> usize {
     let mut bytes = 0;
     let fits = |proposal: &&Proposal| {

@@ -1,23 +1,23 @@
+//! Leadership transfer (thesis, section 3.10).
+
 use althing_core::{Ballot, NodeId, Quorum as _, Time};
 
 use super::message::Body;
 use super::{Bug, Machine, Protocol, Role};
 use crate::{Output, TransferError, TransferOutcome};
 
-/// A leadership on its way to another server (thesis, section 3.10).
+/// A leadership transfer in progress.
 ///
-/// The leader takes no more proposals, sends the other what it lacks, and when the logs are equal
-/// asks it to stand for election at once: it asks nobody first whether it would be elected, and
-/// those who hear the leader well vote for it all the same. If that does not come about within an
-/// election timeout, the leader leads on as before; a request that arrives after that costs an
-/// election, and nothing else.
+/// The leader rejects proposals, brings the target up to date and then sends `TimeoutNow`. The
+/// target starts an election without a pre-vote, and voters ignore leader stickiness for it. After
+/// an election timeout the leader abandons the transfer and resumes. A `TimeoutNow` that arrives
+/// later only costs an election.
 #[derive(Clone, Debug)]
 pub(super) struct Handover {
     to: NodeId,
-    /// The epoch that is to end.
+    /// The epoch in which the transfer started.
     epoch: Ballot,
     deadline: Time,
-    /// Whether the other was asked to stand.
     asked: bool,
 }
 
@@ -56,8 +56,9 @@ impl<P: Protocol> Machine<P> {
         Ok(())
     }
 
-    /// Whether those whom a leader hears are enough to elect another. With majorities they always
-    /// are, or it would not lead; but fewer may be enough to write.
+    /// Returns whether the leader's active members can elect a successor. With majority quorums
+    /// they always can, or the leader would have stepped down. A smaller write quorum does not
+    /// guarantee it.
     pub(super) fn could_elect(&self, now: Time) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let patience = self.options.election_timeout;
@@ -69,14 +70,14 @@ impl<P: Protocol> Machine<P> {
         has_majorities || self.deciding.is_phase_one(&is_near)
     }
 
-    /// Whether the leadership is on its way to another server, so that nothing may be added to the
-    /// log that this one does not have.
+    /// Returns whether a transfer that started in the current epoch is in progress. The leader must
+    /// not append entries meanwhile.
     pub(super) fn is_handing_over(&self) -> bool {
         self.handover.as_ref().is_some_and(|handover| handover.epoch == self.epoch())
     }
 
-    /// Leader: asks the other to stand, once its log is as long as ours; with every heartbeat
-    /// again, for the request may get lost.
+    /// Sends `TimeoutNow` once the target has caught up. Repeats it with every heartbeat, because
+    /// it may be lost.
     pub(super) fn continue_handover(&mut self, heartbeat: bool) {
         let last = self.log.last().index;
         let blindly = self.has(Bug::HandsOverBlindly);
@@ -92,14 +93,14 @@ impl<P: Protocol> Machine<P> {
         }
     }
 
-    /// Time passed: it has taken too long.
+    /// Abandons the transfer if its deadline has passed.
     pub(super) fn give_up_handover(&mut self, now: Time) {
         if self.handover.as_ref().is_some_and(|handover| now >= handover.deadline) {
             self.end_handover(TransferOutcome::Abandoned);
         }
     }
 
-    /// Tells what came of it, once it is known who leads a later epoch.
+    /// Reports the transfer's outcome once the leader of a later epoch is known.
     pub(super) fn finish_handover(&mut self) {
         let Some(handover) = &self.handover else { return };
         if self.epoch() == handover.epoch {

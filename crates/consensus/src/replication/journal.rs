@@ -1,49 +1,51 @@
+//! Batches records into writes and tracks which of them are durable.
+
 use std::collections::VecDeque;
 
 use althing_core::{Acceptance, Ballot, Entry, Index, LogId, Op, Record, Time};
 
 use crate::Log;
 
-/// What this server writes, and how far it is durable.
+/// The pending and in-flight writes of this server, and its durable index.
 ///
 /// # Invariants
-/// - Records leave in the order in which they came: a promise before any entry of that
-///   epoch.
-/// - `durable` never covers an entry that a later write, not yet durable, first cut away.
+/// - Records are written in the order in which they were added, so a promise precedes all entries
+///   of its epoch.
+/// - `durable` never covers an entry that a pending or in-flight write truncates.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Journal {
     next: Op,
     pending: Vec<Record>,
     in_flight: VecDeque<Write>,
     durable: Index,
-    /// The last write that cut entries away; what was durable before it may be gone after it.
+    /// The last write that truncated the log. Earlier writes no longer advance `durable`.
     cut: Op,
-    /// The write that carries the current promise, or the last word about what is accepted under
-    /// it; `None` since the start.
+    /// The write with the current promise or the latest acceptance. `None` if there was none since
+    /// startup.
     promised: Option<Op>,
 }
 
-/// A write on its way.
+/// An in-flight write.
 #[derive(Clone, Copy, Debug)]
 struct Write {
     op: Op,
-    /// The log's last entry when it was issued.
+    /// The log's last entry when the write was issued.
     last: LogId,
     issued_at: Time,
 }
 
 impl Journal {
-    /// A journal that starts with a log that is durable up to `durable`.
+    /// Creates a journal for a log that is durable up to `durable`.
     pub(super) fn new(durable: Index) -> Self {
         Self { next: Op(1), durable, ..Self::default() }
     }
 
-    /// Our own log is durable up to here.
+    /// Returns the last index that is durable on the local disk.
     pub(super) const fn durable(&self) -> Index {
         self.durable
     }
 
-    /// The write that covers everything recorded so far; `None` when all of it is durable.
+    /// Returns the write that covers all records so far, or `None` if they are all durable.
     pub(crate) fn latest(&self) -> Option<Op> {
         if self.pending.is_empty() {
             self.in_flight.back().map(|write| write.op)
@@ -52,8 +54,8 @@ impl Journal {
         }
     }
 
-    /// The write after which the current promise, and what is accepted under it, are durable;
-    /// `None` if they are what the server started with.
+    /// Returns the write that makes the current promise and its acceptances durable, or `None` if
+    /// they have not changed since startup.
     pub(crate) const fn promised(&self) -> Option<Op> {
         self.promised
     }
@@ -72,8 +74,8 @@ impl Journal {
         self.pending.push(Record::Begin(begin));
     }
 
-    /// The log was replaced by a snapshot. Until the record that says so is written, a restart
-    /// finds the old log, which is known to be right up to `agreed` only.
+    /// Notes that a snapshot replaced the log. Until that record is durable, a restart finds the
+    /// old log, which is only known to be correct up to `agreed`.
     pub(super) fn replaced(&mut self, agreed: Index) {
         self.cut = self.next;
         self.durable = self.durable.min(agreed);
@@ -89,18 +91,18 @@ impl Journal {
         }
     }
 
-    /// The next entry appended replaces what stood from `from` on.
+    /// Notes that the next append overwrites the entries starting at `from`.
     pub(super) fn truncate_from(&mut self, from: Index) {
         self.cut = self.next;
         self.durable = self.durable.min(from.previous());
     }
 
-    /// Since when the disk owes an answer; `None` when it owes none.
+    /// Returns when the oldest in-flight write was issued, if there is one.
     pub(super) fn waits_since(&self) -> Option<Time> {
         self.in_flight.front().map(|write| write.issued_at)
     }
 
-    /// Takes what is to be written now.
+    /// Takes the pending records as the next write.
     pub(super) fn issue(&mut self, now: Time, log: &Log) -> Option<(Op, Vec<Record>)> {
         if self.pending.is_empty() {
             return None;
@@ -111,7 +113,7 @@ impl Journal {
         Some((op, std::mem::take(&mut self.pending)))
     }
 
-    /// Everything up to `op` is durable.
+    /// Advances the durable index after all writes up to `op` have completed.
     pub(super) fn persisted(&mut self, op: Op, log: &Log) {
         while let Some(done) = self.in_flight.pop_front_if(|write| write.op <= op) {
             if done.op >= self.cut && log.contains(done.last) {

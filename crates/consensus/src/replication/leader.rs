@@ -1,3 +1,5 @@
+//! The leader role: replicates entries, advances the commit index and serves reads.
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,47 +14,48 @@ use super::witness::Unaided;
 use super::{Bug, Machine, Protocol, Role};
 use crate::{Output, Proposal, ProposalId, ProposeError, ReadId};
 
-/// A server that leads.
+/// The state of a leader.
 #[derive(Clone, Debug)]
 pub(crate) struct Leader {
     pub(super) progress: BTreeMap<NodeId, Progress>,
     pub(super) reads: Reads,
-    /// The first entry of this leadership. Once it is committed, so is all that came before.
+    /// The index of this leader's no-op entry. Committing it commits all earlier entries.
     pub(super) opening: Index,
-    /// Bytes that this leadership appended and that are not committed yet.
+    /// The payload bytes that this leader has appended and not yet committed.
     uncommitted_bytes: usize,
     pub(super) heartbeat_at: Time,
     heartbeat_due: bool,
     pub(super) quorum_check_at: Time,
-    /// It has asked another to stand for election, who may be elected by those who are loyal to
-    /// this one: it reads by lease no more.
+    /// Set once `TimeoutNow` is sent. Followers may then vote for the target despite their lease
+    /// promises, so lease reads are unsafe.
     pub(super) is_lease_over: bool,
-    /// Its disk stood still, and it has offered the leadership to another.
+    /// The leader has already tried a leadership transfer during the current disk stall.
     pub(super) has_offered: bool,
-    /// The configuration in force is without this server.
+    /// The current configuration does not contain this server.
     pub(super) is_leaving: bool,
-    /// Those who are to be told that they were removed, once that is committed.
+    /// The peers to notify once their removal is committed.
     pub(super) farewells: Vec<NodeId>,
     pub(super) unaided: Unaided,
 }
 
 impl Leader {
-    /// How far each follower's log matches.
+    /// Returns each follower's match index.
     pub(super) fn matched(&self) -> impl Iterator<Item = (NodeId, Index)> {
         self.progress.iter().map(|(node, progress)| (*node, progress.matched))
     }
 }
 
 impl<P: Protocol> Machine<P> {
-    /// Elected (5.2). The opening entry makes everything before it committable (5.4.2, thesis 6.4).
+    /// Becomes the leader (5.2) and appends a no-op entry, which lets earlier entries commit
+    /// (5.4.2, thesis 6.4).
     ///
     /// # Panics
-    /// Its log holds an entry whose command it was not told.
+    /// The log contains an entry whose command is withheld.
     pub(crate) fn lead(&mut self, now: Time) {
         let last = self.log.last().index;
         let is_whole = |entry: &Entry| entry.payload != Payload::Withheld;
         let is_able = self.log.entries_from(self.log.begin().index.next()).all(is_whole);
-        assert!(is_able, "{} leads and cannot say what it proposes", self.id);
+        assert!(is_able, "{} became leader with withheld commands in its log", self.id);
         let peers = Arc::clone(&self.peers);
         self.role = Role::Leader(Leader {
             progress: peers.iter().map(|peer| (*peer, Progress::new(last, now))).collect(),
@@ -72,7 +75,7 @@ impl<P: Protocol> Machine<P> {
         self.append_payload(Payload::Noop);
     }
 
-    /// Time passed while leading.
+    /// Runs the leader's timers: quorum check, disk stall check and heartbeat.
     pub(super) fn lead_on(&mut self, now: Time) {
         self.check_quorum(now);
         self.check_disk(now);
@@ -83,8 +86,8 @@ impl<P: Protocol> Machine<P> {
         }
     }
 
-    /// A leader that has not heard from a majority for an election timeout steps down, so that its
-    /// clients can look elsewhere (thesis, section 6.2).
+    /// Steps down if no quorum has responded within an election timeout, so that clients can try
+    /// another node (thesis, section 6.2).
     fn check_quorum(&mut self, now: Time) {
         let patience = self.options.election_timeout;
         let own = self.id;
@@ -102,7 +105,7 @@ impl<P: Protocol> Machine<P> {
         }
     }
 
-    /// Appends a client's command, if there is room.
+    /// Appends a client's command, unless the leader is overloaded or about to step down.
     pub(super) fn append_command(&mut self, command: Arc<[u8]>) -> Result<Ballot, ProposeError> {
         if self.is_handing_over() {
             return Err(ProposeError::Transferring);
@@ -129,11 +132,12 @@ impl<P: Protocol> Machine<P> {
         id
     }
 
-    /// A follower's clients propose.
+    /// Handles proposals that a follower forwarded.
     pub(super) fn propose_forwarded(&mut self, from: NodeId, proposals: Vec<Proposal>) {
         if !matches!(self.role, Role::Leader(_)) {
-            // It led this epoch once, and if the message was repeated, it holds these proposals. So
-            // it must not refuse them; the next epoch's opening entry will tell.
+            // This node led the epoch earlier, and may have appended these proposals if the message
+            // is a duplicate. So it must not reject them. The next epoch's no-op entry settles
+            // their outcome.
             return;
         }
         let mut refused = Vec::new();
@@ -151,20 +155,19 @@ impl<P: Protocol> Machine<P> {
         }
     }
 
-    /// Leader: whether this proposal comes for the first time, and from a member; notes that it
-    /// has come.
+    /// Records a forwarded proposal's id. Returns whether it is new and comes from a member.
     fn takes(&mut self, from: NodeId, id: ProposalId) -> bool {
         let repeats = self.has(Bug::TakesRepeats);
         let Role::Leader(leader) = &mut self.role else { return false };
         leader.progress.get_mut(&from).is_some_and(|progress| progress.taken.take(id) || repeats)
     }
 
-    /// A follower's client reads.
+    /// Handles a ReadIndex request from a follower.
     pub(super) fn read_forwarded(&mut self, now: Time, from: NodeId, id: ReadId) {
         self.read_here(now, Some(from), id);
     }
 
-    /// Leader: somebody reads.
+    /// Starts a read on the leader. `from` is the requesting follower, or `None` for a local read.
     pub(super) fn read_here(&mut self, now: Time, from: Option<NodeId>, id: ReadId) {
         let has_lease = now < self.lease_until();
         let (early, loses) = (self.has(Bug::ReadsTooEarly), self.has(Bug::LosesReads));
@@ -183,7 +186,8 @@ impl<P: Protocol> Machine<P> {
 
     fn serve(&mut self, Read { from, id, index }: Read) {
         match from {
-            // It may not know yet that it keeps nothing that could be read. By then it does.
+            // The requester may not know yet that it is the witness and has no state. Raise the
+            // read index so that it learns this first.
             Some(from) if self.configurations.current().is_witness(from) => {
                 let index = index.max(self.configurations.index());
                 self.send(from, Body::ReadReply { id, index });
@@ -193,7 +197,7 @@ impl<P: Protocol> Machine<P> {
         }
     }
 
-    /// A follower answered.
+    /// Handles a follower's response to an append or a snapshot.
     pub(super) fn append_reply(
         &mut self,
         now: Time,
@@ -217,14 +221,15 @@ impl<P: Protocol> Machine<P> {
                         progress.next = progress.matched.next();
                         progress.state = State::Replicate(Window::default());
                     } else if matched >= transfer.snapshot().index {
-                        // It arrived, but the log has moved on meanwhile.
+                        // The follower installed the snapshot, but the log has since been compacted
+                        // further.
                         progress.state = State::Snapshot(Transfer::new(self.snapshot));
                     }
                 }
                 self.advance_commit();
             }
             AppendOutcome::Rejected { previous, hint } => {
-                // Where the hint is older than the log, the snapshot is all there is to send.
+                // A hint before the start of the log leads to a snapshot transfer.
                 let candidate = if hint.index < self.log.begin().index {
                     hint.index.next()
                 } else {
@@ -235,7 +240,8 @@ impl<P: Protocol> Machine<P> {
         }
     }
 
-    /// Commits what a quorum holds durably, if that is enough.
+    /// Advances the commit index to the highest index that is durable on a quorum, if the protocol
+    /// allows it.
     pub(super) fn advance_commit(&mut self) {
         if self.commit == self.log.last().index {
             return;
@@ -269,9 +275,9 @@ impl<P: Protocol> Machine<P> {
         self.commit = reached;
     }
 
-    /// Sends every follower what it lacks, within its window, and serves confirmed reads.
+    /// Sends each follower its missing entries, within its window, and serves confirmed reads.
     pub(super) fn replicate(&mut self, now: Time) {
-        // A single server is its own majority: nobody will answer, so look before speaking.
+        // A single voter gets no acknowledgements, so check the commit index here too.
         self.advance_commit();
         self.settle_members(now);
         let Role::Leader(leader) = &mut self.role else { return };
@@ -301,7 +307,7 @@ impl<P: Protocol> Machine<P> {
         }
     }
 
-    /// Sends entries up to `last`, or a probe; returns whether it did.
+    /// Sends entries up to `last`, or a probe. Returns whether it sent anything.
     fn send_entries(&mut self, peer: NodeId, last: Index, heartbeat: bool) -> bool {
         let options = &self.options;
         let is_witness = self.configurations.current().is_witness(peer);
@@ -352,12 +358,12 @@ impl<P: Protocol> Machine<P> {
         }
     }
 
-    /// A heartbeat, or the announcement of a round of read confirmation.
+    /// Sends an empty append, as a heartbeat or to start a read confirmation round.
     fn send_empty(&mut self, peer: NodeId) {
         let Role::Leader(leader) = &mut self.role else { return };
         let round = leader.reads.round();
         let Some(progress) = leader.progress.get_mut(&peer) else { return };
-        // During a transfer the logs do not meet anywhere yet but at their beginning.
+        // During a snapshot transfer, the logs are only known to match at index zero.
         let previous = match progress.state {
             State::Snapshot(_) => LogId::ZERO,
             State::Probe { .. } | State::Replicate(_) => {
@@ -369,7 +375,7 @@ impl<P: Protocol> Machine<P> {
         self.send(peer, body);
     }
 
-    /// Lets a follower know that the commit index moved, where nothing else told it.
+    /// Sends the commit index to a follower that has not received it with an append.
     fn tell_commit(&mut self, peer: NodeId) {
         let commit = self.commit;
         let Role::Leader(leader) = &mut self.role else { return };
@@ -401,7 +407,7 @@ impl<P: Protocol> Machine<P> {
         let round = if unconfirmed { u64::MAX } else { reached };
         let served: Vec<Read> = leader.reads.confirm(round).collect();
         served.into_iter().for_each(|read| self.serve(read));
-        // Reads that came meanwhile start their round at once.
+        // Start the next round immediately for reads that arrived meanwhile.
         self.announce_next_round();
     }
 
@@ -416,12 +422,12 @@ impl<P: Protocol> Machine<P> {
     }
 }
 
-/// As many entries as fit into `bytes_max`, at least one, and their size.
+/// Returns the entries that fit into `bytes_max`, but at least one, and their size.
 pub(crate) fn batch<'a>(
     entries: impl Iterator<Item = &'a Entry>,
     bytes_max: usize,
 ) -> (Vec<Entry>, usize) {
-    /// What an entry weighs besides its payload.
+    /// Approximate bytes per entry in addition to its payload.
     const OVERHEAD: usize = 32;
     let mut bytes = 0;
     let mut batch = Vec::new();

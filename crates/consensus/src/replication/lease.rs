@@ -1,37 +1,40 @@
+//! Lease reads (thesis, section 6.4.1; *Paxos Made Live*, section 5.2).
+
 use std::time::Duration;
 
 use althing_core::{Quorum as _, Time};
 
 use super::{Bug, Machine, Protocol, Role};
 
-/// A leader's lease to read (thesis, section 6.4.1; *Paxos Made Live*, section 5.2).
+/// The leader's read lease.
 ///
-/// A follower that answers a heartbeat adds how long it is **loyal** since it heard it: until then
-/// it stands for no election and helps nobody else to lead. As long as a quorum is loyal, nobody
-/// else leads, and nothing is committed elsewhere. Three things could still break that, and this is
-/// what holds them off:
-/// - a member dies and forgets that it was loyal: after a start it is loyal, to nobody in
-///   particular;
-/// - a member is asked to stand by the leader itself: from then on the leader has no lease;
-/// - clocks: the time is counted from when the heartbeat was *sent*, by a clock that may run slow,
-///   while the follower's runs fast, as far as both may drift.
+/// A follower's heartbeat response includes a **lease promise**: for a stated time after it
+/// received the heartbeat, the follower neither campaigns nor votes. While a quorum's promises
+/// last, no other leader can be elected and nothing is committed elsewhere. Three cases need care:
+/// - A member restarts and forgets its promise. So it does not vote for one promise period after
+///   startup.
+/// - The leader itself starts a leadership transfer. So it gives up its lease when it sends
+///   `TimeoutNow`.
+/// - Clocks drift. So the lease starts when the heartbeat was *sent*, and is shortened for a slow
+///   leader clock and a fast follower clock.
 impl<P: Protocol> Machine<P> {
-    /// Follower: a leader spoke.
+    /// Extends the follower's lease promise after a message from the leader.
     pub(super) fn be_loyal(&mut self, now: Time) {
         if self.options.lease_drift.is_some() {
-            // What it owes from an earlier run may be longer, and is not forgiven by a heartbeat.
+            // A promise from an earlier run may last longer, and must not be shortened.
             self.loyal_until = self.loyal_until.max(now + self.options.election_timeout);
         }
     }
 
-    /// What a follower says of its loyalty since it last heard its leader, in milliseconds.
+    /// Returns the length of the lease promise to report to the leader, in milliseconds. Zero if
+    /// lease reads are disabled.
     pub(super) fn no_vote_for(&self) -> u32 {
         let patience = self.options.election_timeout.as_millis();
         let keeps = self.options.lease_drift.is_some();
         if keeps { u32::try_from(patience).unwrap_or(u32::MAX) } else { 0 }
     }
 
-    /// Until when a leader knows, without asking, that nobody else leads; zero for everyone else.
+    /// Returns when the leader's lease expires. Zero if this server has no lease.
     pub(super) fn lease_until(&self) -> Time {
         let Some(drift) = self.options.lease_drift else { return Time::ZERO };
         let Role::Leader(leader) = &self.role else { return Time::ZERO };
@@ -53,10 +56,9 @@ impl<P: Protocol> Machine<P> {
     }
 }
 
-/// What a clock that loses `drift` millionths may show at most before one that gains as many shows
-/// `time`.
+/// Converts `time` on a clock that may run `drift` ppm fast into a safe duration on a clock that
+/// may run `drift` ppm slow.
 fn shortened(time: Duration, drift: u32) -> Duration {
-    /// One, counted in millionths.
     const MILLION: u32 = 1_000_000;
     let kept = u128::from(MILLION.saturating_sub(drift));
     let nanos = time.as_nanos() * kept / u128::from(MILLION + drift);
@@ -78,9 +80,9 @@ mod tests {
         let no_vote_for = Duration::from_secs(5);
         let configuration = Configuration::of([node(1), node(2), node(3)]);
         let restart = RecoveredState { configuration, no_vote_for, ..RecoveredState::default() };
-        // It keeps no leases any more.
+        // Lease reads are disabled in this run.
         let mut member = Raft::new(node(1), Options::default(), restart, 1, Time::ZERO);
-        assert!(member.wake_at() > Time::ZERO + no_vote_for, "nor does it stand for election");
+        assert!(member.wake_at() > Time::ZERO + no_vote_for, "it does not campaign either");
         let mut answers = |at| {
             let epoch = Ballot::unvoted(1);
             let body = Body::ElectionMessage(ElectionMessage::Vote {
@@ -107,7 +109,10 @@ mod tests {
         member.be_loyal(Time::ZERO + Duration::from_millis(1));
         assert_eq!(member.loyal_until, Time::ZERO + no_vote_for);
         member.lose_patience(Time::ZERO + no_vote_for / 2);
-        assert!(matches!(member.role, Role::Follower(_)), "it stands against whom it is loyal to");
+        assert!(
+            matches!(member.role, Role::Follower(_)),
+            "it campaigned despite its lease promise"
+        );
     }
 
     #[test]

@@ -1,35 +1,33 @@
-//! Who belongs to the group, and how that changes (thesis, chapter 4; paper, section 6).
+//! Membership changes by joint consensus (thesis, chapter 4; paper, section 6).
 //!
 //! # The rules
-//! A configuration is an entry of the log and holds from the moment it is appended, committed or
-//! not; with the entry it can be taken back. A change of voters goes through a **joint**
-//! configuration, in which elections and commitment need a quorum of the old voters and one of
-//! the new; once that entry is committed, the leader appends the new configuration alone. So any
-//! two configurations that can be in use at the same time have no disjoint quorums.
+//! A configuration is a log entry. It takes effect when it is appended, committed or not, and is
+//! rolled back if the entry is truncated. A change of voters goes through a **joint**
+//! configuration, in which elections and commits need a quorum of the old voters and a quorum of
+//! the new ones. Once that entry is committed, the leader appends the new configuration. So two
+//! configurations that can be in use at the same time never have disjoint quorums.
 //!
-//! There is no second mechanism for changes of one server at a time. It would save one round in
-//! the most common change and cost a second set of rules, whose one exception (two leaders may each
-//! add another server to the same configuration, found in 2015) is why the rule is kept here too
-//! that a leader changes nothing before an entry of its own term is committed. Where the voters
-//! stay the same (learners, cards), old and new quorums are the same, and one step is enough.
+//! Single-server changes have no separate mechanism. It would save one round in the common case but
+//! need a second set of rules. Its known bug (found in 2015: two leaders may each add a different
+//! server to the same configuration) is why a leader here also changes nothing until it has
+//! committed an entry of its own term. A change that keeps the same voters (learners, metadata)
+//! keeps the same quorums, and takes one step.
 //!
-//! At most one change is under way: the last configuration is committed before the next is
-//! appended.
+//! At most one change is in progress: a configuration is committed before the next is appended.
 //!
-//! # Those who leave
-//! A leader that is not in the new configuration still leads until that is committed, without
-//! counting itself; having taken nothing more into its log since, it leaves nothing undecided. It
-//! hands over to a voter whose log is as long, and steps down. If it dies before that, it may be
-//! the only one that holds the entry, and then nobody else can be elected: it stands for election
-//! though it does not count, and leads once more for as long as it takes to commit that entry.
+//! # Removed members
+//! A leader that removes itself keeps leading until the removal is committed, without counting
+//! itself. It accepts no proposals meanwhile, so it leaves no entry undecided. It then transfers
+//! leadership to an up-to-date voter and steps down. If it crashes earlier, it may have the only
+//! copy of the entry, and no other node can be elected. In that case it campaigns without counting
+//! its own vote, and leads until the entry is committed.
 //!
-//! A removed server that does not know of it hears nothing any more and would like to lead. It asks
-//! before it opens a term (pre-vote), and those whose leader lives do not even look at the question
-//! (check quorum makes sure that a leader they hear is one that a majority hears); if it were
-//! asked in the leader's absence, its log lacks what removed it. So it cannot disturb anybody, with
-//! one term even. But whoever knows that the removal is committed says so: `Removed`, once, and as
-//! the answer to every question. What is committed is for good, so that word is true whenever it
-//! arrives.
+//! A server that has not learned of its removal gets no heartbeats and starts a pre-vote. Nodes
+//! with a live leader ignore it (CheckQuorum ensures that such a leader still reaches a majority).
+//! Nodes without one refuse it, because its log lacks the removal. So it cannot raise any term.
+//! Once the removal is committed, the leader sends `Removed`, and any node that knows of it
+//! responds to the server's requests with `Removed`. A committed removal is permanent, so that
+//! message is valid whenever it arrives.
 
 use std::sync::Arc;
 
@@ -70,8 +68,8 @@ impl<P: Protocol> Machine<P> {
         Ok(self.configure(now, next))
     }
 
-    /// A learner may vote once its log is near the leader's: before that, the group would wait for
-    /// it as for one that is down. The measure is etcd's, nine tenths of the log.
+    /// Checks that each promoted learner has at least 90% of the log, as in etcd. A voter that is
+    /// far behind would delay commits like a failed one.
     fn require_near(&self, changes: &[Change]) -> Result<(), ReconfigureError> {
         let Role::Leader(leader) = &self.role else { return Ok(()) };
         let last = self.log.last().index;
@@ -86,7 +84,7 @@ impl<P: Protocol> Machine<P> {
         Ok(())
     }
 
-    /// Leader: appends a configuration, which holds from now on.
+    /// Appends a configuration on the leader. It takes effect immediately.
     fn configure(&mut self, now: Time, configuration: Configuration) -> LogId {
         let configuration = Arc::new(configuration);
         let id = self.append_payload(Payload::Configuration(Arc::clone(&configuration)));
@@ -108,7 +106,7 @@ impl<P: Protocol> Machine<P> {
         id
     }
 
-    /// Another configuration holds.
+    /// Updates the peer list and the quorum after the current configuration has changed.
     pub(super) fn configured(&mut self) {
         let current = self.configurations.current();
         let members = current.members().map(|(node, _)| node);
@@ -116,7 +114,6 @@ impl<P: Protocol> Machine<P> {
         self.deciding = self.deciding();
     }
 
-    /// By whose quorums everything is decided: the current configuration, if nothing is wrong.
     fn deciding(&self) -> Arc<Configuration> {
         let current = self.configurations.current();
         let members = || current.members().map(|(node, _)| node);
@@ -132,7 +129,8 @@ impl<P: Protocol> Machine<P> {
         Arc::clone(current)
     }
 
-    /// Leader: whatever follows from the last configuration's being committed.
+    /// Continues a membership change once the latest configuration is committed: leaves the joint
+    /// configuration, notifies removed peers, or steps down.
     pub(super) fn settle_members(&mut self, now: Time) {
         let current = self.configurations.current();
         if current.is_joint() {
@@ -156,7 +154,7 @@ impl<P: Protocol> Machine<P> {
         }
     }
 
-    /// Leader: our removal is committed, and nothing was appended after it.
+    /// Transfers leadership and steps down after this leader's own removal is committed.
     fn retire(&mut self, now: Time) {
         let last = self.log.last().index;
         let Role::Leader(leader) = &self.role else { return };
@@ -165,7 +163,8 @@ impl<P: Protocol> Machine<P> {
             let can_lead = current.voters().contains(**node) && !current.is_witness(**node);
             can_lead && progress.matched == last
         };
-        // All who are complete are equally so; a write quorum of the voters is.
+        // The removal is the last entry, so a write quorum of the voters is up to date. Any of them
+        // will do.
         let successor = leader.progress.iter().find(complete).map(|(node, _)| *node);
         if let Some(successor) = successor {
             self.send(successor, Body::TimeoutNow);
@@ -173,12 +172,12 @@ impl<P: Protocol> Machine<P> {
         self.follow(now, self.epoch(), None);
     }
 
-    /// Whether it is committed that this node was removed.
+    /// Returns whether the removal of `node` is known to be committed.
     pub(super) fn has_removed(&self, node: NodeId) -> bool {
         self.configurations.at(self.commit).is_some_and(|known| known.was_removed(node))
     }
 
-    /// Tells a node that was removed, if it asks for anything.
+    /// Responds to a request from a removed node with `Removed`. Ignores other messages.
     pub(super) fn answer_removed(&mut self, from: NodeId, body: &Body<P>) {
         match body {
             Body::Append { .. } | Body::Snapshot(_) | Body::Propose { .. } | Body::Read { .. } => {
@@ -197,13 +196,13 @@ impl<P: Protocol> Machine<P> {
         }
     }
 
-    /// Somebody who knows says that we were removed.
+    /// Handles a peer's notice that this server was removed.
     pub(super) fn learn_removal(&mut self, now: Time) {
         self.is_removed = true;
         self.follow(now, self.epoch(), None);
     }
 
-    /// Whether this server may stand for election.
+    /// Returns whether this server may start an election.
     pub(super) fn may_stand(&self) -> bool {
         let wrongly =
             self.has(Bug::LearnersStand) && self.configurations.current().contains(self.id);
@@ -211,10 +210,10 @@ impl<P: Protocol> Machine<P> {
         (self.is_voter() || wrongly) && is_able && !self.is_removed
     }
 
-    /// Whether this server votes, under either set of voters, or did under any configuration from
-    /// the last on that is known to be committed. The others may not have the entry that removes it
-    /// yet, and not be able to elect anyone else: its log is the longest. It does not count its own
-    /// vote then (thesis, section 4.2.2).
+    /// Returns whether this server is a voter in the current configuration, or was removed from the
+    /// voters by an entry that is not known to be committed. In the second case it may have the
+    /// longest log, and the others may be unable to elect any other node. It then campaigns without
+    /// counting its own vote (thesis, section 4.2.2).
     fn is_voter(&self) -> bool {
         let (id, current) = (self.id, self.configurations.current());
         let is_needed = || self.configurations.since(self.commit).any(|c| c.is_voter(id));
@@ -222,7 +221,7 @@ impl<P: Protocol> Machine<P> {
         current.is_voter(id) || (!current.contains(id) && !leaves && is_needed())
     }
 
-    /// The other servers whose votes count.
+    /// Returns all voters except this server.
     pub(crate) fn fellow_voters(&self) -> Vec<NodeId> {
         let voters = self.deciding.nodes();
         voters.into_iter().filter(|node| *node != self.id).collect()
@@ -241,13 +240,13 @@ impl<P: Protocol> Machine<P> {
         }
     }
 
-    /// Follower: an entry that came holds a configuration.
+    /// Activates a configuration entry received from another node.
     pub(super) fn configured_by(&mut self, index: Index, configuration: &Arc<Configuration>) {
         self.configurations.append(index, Arc::clone(configuration));
         self.configured();
     }
 
-    /// Follower: entries from `from` on are replaced.
+    /// Rolls back the configurations in truncated entries, starting at `from`.
     pub(super) fn configuration_taken_back(&mut self, from: Index) {
         if !self.has(Bug::KeepsConfiguration) && self.configurations.truncate_from(from) {
             self.configured();

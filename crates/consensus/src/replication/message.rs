@@ -1,3 +1,5 @@
+//! The replication messages that both protocols share.
+
 use std::fmt;
 
 use althing_core::{Ballot, Entry, Index, LogId};
@@ -5,24 +7,24 @@ use althing_core::{Ballot, Entry, Index, LogId};
 use super::Protocol;
 use crate::{Chunk, Proposal, ProposalId, ProposeError, ReadId};
 
-/// What one server says to another.
+/// A message between servers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Message<P: Protocol> {
     /// The sender's current epoch.
     pub epoch: Ballot,
-    /// What it says.
+    /// The message's type and content.
     pub body: Body<P>,
 }
 
-/// What the members say. Each message says who sends it to whom, and why.
+/// The message types, each documented with its sender and receiver.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Body<P: Protocol> {
-    /// Everyone → would-be candidate, whose question belongs to the protocol.
+    /// Voter → pre-candidate: the response to the protocol's pre-vote request.
     PreVoteReply {
-        /// Whether the sender would.
+        /// Whether the sender would support the candidate.
         granted: bool,
     },
-    /// Candidate ↔ everyone: how this protocol elects.
+    /// Candidate ↔ voter: a protocol-specific election message.
     ElectionMessage(P::ElectionMessage),
     /// Leader → follower: entries to append (AppendEntries, section 5.3 of the paper). Without
     /// entries it is a heartbeat or a probe.
@@ -33,80 +35,79 @@ pub enum Body<P: Protocol> {
         entries: Vec<Entry>,
         /// The leader's commit index.
         commit: Index,
-        /// The last round of read confirmation that was started; the answer repeats it.
+        /// The latest read confirmation round. The response echoes it.
         round: u64,
     },
-    /// Follower → leader: the answer to `Append`, and to the last chunk of a snapshot.
+    /// Follower → leader: the response to `Append`, and to the last chunk of a snapshot.
     AppendReply {
-        /// The greatest round seen in this epoch.
+        /// The highest read confirmation round being acknowledged.
         round: u64,
-        /// Since it heard of that round, the sender helps nobody else to lead for so many
-        /// milliseconds of its clock.
+        /// The lease promise: the sender does not vote for this many milliseconds of its clock
+        /// after it received `round`.
         no_vote_for: u32,
-        /// Whether the logs met.
+        /// The result of the consistency check.
         outcome: AppendOutcome,
     },
-    /// Leader → follower: this entry and all before it are committed. Needs no answer; a lost one
-    /// is made good by the next `Append`.
+    /// Leader → follower: advances the commit index. It has no response, because the next `Append`
+    /// makes up for a lost one.
     Commit {
         /// The last committed entry.
         commit: LogId,
     },
-    /// Leader → follower: a piece of the snapshot that replaces entries the leader has compacted
-    /// away (InstallSnapshot, section 7 of the paper).
+    /// Leader → follower: a chunk of the snapshot that replaces compacted entries (InstallSnapshot,
+    /// section 7 of the paper).
     Snapshot(Chunk),
-    /// Follower → leader: the next piece of that snapshot I need begins here.
+    /// Follower → leader: requests the next snapshot chunk.
     SnapshotReply {
-        /// The snapshot.
+        /// The last entry that the snapshot covers.
         snapshot: LogId,
-        /// In bytes; zero starts over.
+        /// The byte offset of the next chunk. Zero restarts the transfer.
         offset: u64,
     },
-    /// Leader → follower: your log is as long as mine, so stand for election now (TimeoutNow,
-    /// section 3.10 of the thesis).
+    /// Leader → up-to-date follower: start an election now (section 3.10 of the thesis).
     TimeoutNow,
-    /// Member → node: you were removed from the group; that is committed, and for good.
+    /// Member → removed node: the receiver's removal is committed and permanent.
     Removed,
-    /// Follower → leader: clients of mine want these in the log, under your leadership of this very
-    /// epoch. A leader of a later one never takes them.
+    /// Follower → leader: forwarded proposals, valid only in this epoch. A leader of a later epoch
+    /// drops them.
     Propose {
-        /// The commands, with the names that the sender knows them by.
+        /// The commands, with the sender's proposal ids.
         proposals: Vec<Proposal>,
     },
-    /// Leader → follower: these proposals of yours are not in the log and never will be.
+    /// Leader → follower: these forwarded proposals are not in the log and never will be.
     Refuse {
-        /// Which.
+        /// The rejected proposals.
         ids: Vec<ProposalId>,
-        /// Why.
+        /// The reason for the rejection.
         reason: ProposeError,
     },
-    /// Follower → leader: a client of mine wants to read (section 6.4 of the thesis).
+    /// Follower → leader: a ReadIndex request (section 6.4 of the thesis).
     Read {
-        /// The attempt.
+        /// The follower's id for this read.
         id: ReadId,
     },
-    /// Leader → follower: I still lead; wait until you have applied `index`.
+    /// Leader → follower: leadership is confirmed. Serve the read after applying `index`.
     ReadReply {
-        /// The attempt.
+        /// The id from the request.
         id: ReadId,
-        /// Where the reader must have come.
+        /// The read index.
         index: Index,
     },
 }
 
-/// How an `Append` was received.
+/// The result of an `Append` on a follower.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AppendOutcome {
-    /// The follower's log agrees with the leader's up to here, durably.
+    /// The follower's log durably matches the leader's up to `matched`.
     Accepted {
-        /// The last place at which they agree.
+        /// The follower's match index.
         matched: Index,
     },
-    /// The follower does not hold the entry before the ones sent.
+    /// The follower lacks the `previous` entry of the request.
     Rejected {
-        /// Where the entry that was missed would be; tells stale rejections from fresh ones.
+        /// The request's previous index, which lets the leader detect stale rejections.
         previous: Index,
-        /// The last entry of the follower's that the leader may hold.
+        /// The follower's last entry that may match the leader's log.
         hint: LogId,
     },
 }

@@ -1,12 +1,12 @@
-//! What Raft and Multi-Paxos have in common: a leader that brings its log to the others, through
-//! lost messages, full windows, snapshots and changes of members.
+//! Log replication shared by Raft and Multi-Paxos: retransmission, flow control, snapshots, reads
+//! and membership changes.
 //!
-//! A [`Machine`] is a member of a group, and a [`Protocol`] the rules by which leaderships begin
-//! and by which entries count as decided; [`crate::raft`] and [`crate::paxos`] say what those are.
+//! A [`Machine`] is one member of a group. Its [`Protocol`] supplies the election and commit rules;
+//! see [`crate::raft`] and [`crate::paxos`].
 //!
-//! Entries are named by the epoch under which they were first proposed, and whoever holds an entry
-//! holds every one before it as well, the same as all others who hold it: each message names the
-//! entry that comes right before those it carries, and a follower without that one takes none.
+//! An entry's id holds the ballot under which it was first proposed. Two logs that contain the same
+//! id are identical up to it (Log Matching). This holds because each append includes the id of the
+//! preceding entry, and a follower without that entry rejects the append.
 
 mod candidate;
 mod codec;
@@ -53,39 +53,40 @@ pub use options::{Bug, Options};
 pub use protocol::{ElectionMessage, Protocol};
 use snapshot::Receiving;
 
-/// A member of a group that replicates a log, by the rules of one protocol.
+/// The consensus state machine of one group member, generic over the protocol.
 ///
 /// # Invariants
-/// - `promise` (term and vote, or ballot) never falls; the epoch follows from it.
+/// - `promise` (term and vote, or ballot) never decreases, and determines the epoch.
 /// - `log.begin().index <= snapshot.index <= commit <= log.last().index`.
 /// - A leader's `promise` is to itself, and is durable.
-/// - `acceptances` covers no place beyond the log's last.
-/// - The configuration in force is the last one in the log, or where it begins.
+/// - `acceptances` covers no index past the end of the log.
+/// - The configuration in effect is the last one in the log, or else the one at its start.
 #[derive(Clone, Debug)]
 pub struct Machine<P: Protocol> {
     pub(crate) id: NodeId,
     pub(crate) configurations: Configurations,
-    /// Whose quorums decide: those of the configuration in force.
+    /// The configuration used for quorum checks. It is the current one unless a bug is planted.
     pub(crate) deciding: Arc<Configuration>,
     /// All other members.
     peers: Arc<[NodeId]>,
-    /// Somebody said that we were removed.
+    /// A peer has reported that this server was removed.
     is_removed: bool,
     pub(crate) options: Options,
     random: Random,
     pub(crate) promise: Ballot,
     pub(crate) log: Log,
-    /// Under which ballots its entries were accepted last, where those do not name them.
+    /// The ballots under which entries were accepted again (Multi-Paxos only).
     pub(crate) acceptances: Acceptances,
     pub(crate) journal: Journal,
     pub(crate) commit: Index,
     /// The last entry covered by a durable snapshot of the state machine.
     snapshot: LogId,
     receiving: Option<Receiving>,
-    /// It helps nobody to lead before this, unless its leader asks for it.
+    /// The end of the lease promise. Until then this server neither campaigns nor votes, except for
+    /// a leadership transfer.
     loyal_until: Time,
     pub(crate) role: Role<P>,
-    /// The leadership is, or was, to go to another server; what came of it is not told yet.
+    /// The leadership transfer whose outcome has not been reported yet.
     handover: Option<Handover>,
     outgoing: Vec<Output<Message<P>>>,
     told: Told,
@@ -99,7 +100,7 @@ pub(crate) enum Role<P: Protocol> {
     Leader(Leader),
 }
 
-/// What the driver was told last, so that it hears only of changes.
+/// The state last reported to the driver, so that only changes are reported.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Told {
     commit: Index,
@@ -109,12 +110,12 @@ struct Told {
 }
 
 impl<P: Protocol> Machine<P> {
-    /// The current epoch: term or ballot.
+    /// Returns the current epoch: the term in Raft, the ballot in Multi-Paxos.
     pub fn epoch(&self) -> Ballot {
         P::epoch(self.promise)
     }
 
-    /// The log that is held in memory.
+    /// Returns the in-memory log.
     pub const fn log(&self) -> &Log {
         &self.log
     }
@@ -131,12 +132,12 @@ impl<P: Protocol> Machine<P> {
         }
     }
 
-    /// Sends at once.
+    /// Sends a message without waiting for any write.
     pub(crate) fn send(&mut self, to: NodeId, body: Body<P>) {
         self.send_after(to, None, body);
     }
 
-    /// Sends once everything recorded so far is durable.
+    /// Sends a message once all records so far are durable.
     pub(crate) fn send_durably(&mut self, to: NodeId, body: Body<P>) {
         let after = if self.has(Bug::AcknowledgesEarly) { None } else { self.journal.latest() };
         self.send_after(to, after, body);
@@ -147,13 +148,13 @@ impl<P: Protocol> Machine<P> {
         self.outgoing.push(Output::Send(Gated::new(to, after, message)));
     }
 
-    /// A random moment between one and two election timeouts from now.
+    /// Returns a random time between one and two election timeouts from now.
     pub(crate) fn election_deadline(&mut self, now: Time) -> Time {
         let patience = self.options.election_timeout;
         now + self.random.duration(patience, patience * 2)
     }
 
-    /// Becomes a follower of `leader` in `epoch`, which is the current one or greater.
+    /// Becomes a follower of `leader` in `epoch`, which must not be below the current epoch.
     pub(crate) fn follow(&mut self, now: Time, epoch: Ballot, leader: Option<NodeId>) {
         assert!(epoch >= self.epoch(), "{epoch} is below {}", self.epoch());
         if epoch > self.epoch() {
@@ -162,7 +163,8 @@ impl<P: Protocol> Machine<P> {
                 self.journal.promise(self.promise);
             }
         }
-        // Only a leader's word or a granted vote buys more time, not a greater epoch alone.
+        // A higher epoch alone does not restart a follower's election timer. Only a leader's
+        // message or a granted vote does.
         let deadline = match &self.role {
             Role::Follower(follower) => follower.deadline,
             Role::Candidate(_) | Role::Leader(_) => self.election_deadline(now),
@@ -180,8 +182,9 @@ impl<P: Protocol> Machine<P> {
         }
     }
 
-    /// Whether this server has reason to believe that its leader lives: then nobody else should be
-    /// elected, and requests for votes are not even looked at (thesis, section 4.2.3).
+    /// Returns whether this server is the leader or has received a message from one within an
+    /// election timeout. If so, it ignores vote requests (leader stickiness, thesis, section
+    /// 4.2.3).
     fn follows_a_live_leader(&self, now: Time) -> bool {
         match &self.role {
             Role::Follower(follower) => {
@@ -189,12 +192,12 @@ impl<P: Protocol> Machine<P> {
                     && now.since(follower.heard_at) < self.options.election_timeout
             }
             Role::Candidate(_) => false,
-            // It would have stepped down.
+            // CheckQuorum makes a leader without a quorum step down.
             Role::Leader(_) => true,
         }
     }
 
-    /// Tells the sender of a message of an old epoch about the current one.
+    /// Rejects a request from an old epoch, so that its sender learns the current one.
     fn refuse_old_epoch(&mut self, from: NodeId, body: &Body<P>) {
         match body {
             Body::ElectionMessage(ask) => {
@@ -287,9 +290,9 @@ impl<P: Protocol> Replica for Machine<P> {
         if from == self.id {
             return;
         }
-        // Who is no member, as far as is known here, may well be one by now: a leader that was
-        // added lately, or a candidate that needs this very vote (thesis, section 4.1). But who was
-        // removed stays so.
+        // Accept messages from unknown nodes: the sender may be a recently added leader, or a
+        // candidate that needs this vote (thesis, section 4.1). Only removed nodes are refused,
+        // because removal is permanent.
         let Message { epoch, body } = message;
         if self.has_removed(from) {
             self.answer_removed(from, &body);
@@ -299,8 +302,8 @@ impl<P: Protocol> Replica for Machine<P> {
             self.learn_removal(now);
             return;
         }
-        // Whoever was handed a leadership need not ask whether it is time, unless somebody else has
-        // led since: what was handed over is gone then.
+        // A leadership transfer overrides leader stickiness, unless the request is stale because
+        // another epoch has started since.
         let is_late = epoch.round <= self.epoch().round && epoch != self.epoch();
         let disturbs = matches!(&body, Body::ElectionMessage(ask)
             if ask.disturbs() || is_late && ask.is_question());
@@ -417,7 +420,7 @@ impl<P: Protocol> Replica for Machine<P> {
 
     fn wake_at(&self) -> Time {
         let by_role = match &self.role {
-            // Who cannot lead only waits to find out that its leader is gone.
+            // A node that cannot campaign needs its timer only to detect a lost leader.
             Role::Follower(follower) if follower.leader.is_none() && !self.may_stand() => {
                 Time::NEVER
             }

@@ -1,143 +1,145 @@
+//! Timeouts, limits and planted bugs of a replica.
+
 use std::time::Duration;
 
-/// What a group's members must agree on more or less, and what bounds them.
+/// A replica's timeouts and limits. All members of a group should use similar values.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// A follower that hears nothing for this long, up to twice this long, stands for election.
-    /// Default 1 s; at least five times `heartbeat_interval`.
+    /// A follower starts an election after one to two times this long without a leader. Default 1
+    /// s. Should be at least five times `heartbeat_interval`.
     pub election_timeout: Duration,
-    /// A leader speaks at least this often. Default 100 ms.
+    /// The time between the leader's heartbeats. Default 100 ms.
     pub heartbeat_interval: Duration,
-    /// A message carries at most about this many bytes of entries, and at least one entry.
+    /// Approximate maximum bytes of entries per message. A message can always hold one entry.
     /// Default 1 MiB.
     pub append_bytes_max: usize,
-    /// A follower is sent at most this many messages ahead of its answers. Default 128.
+    /// Maximum unacknowledged append messages per follower. Default 128.
     pub window_messages: usize,
-    /// A follower is sent at most about this many bytes ahead of its answers. Default 8 MiB.
+    /// Approximate maximum unacknowledged bytes per follower. Default 8 MiB.
     pub window_bytes: usize,
-    /// A leader takes no proposal while it holds this many uncommitted bytes. Default 64 MiB.
+    /// The leader rejects proposals while it has this many uncommitted bytes. Default 64 MiB.
     pub uncommitted_bytes_max: usize,
-    /// Behind a snapshot the log keeps about this many bytes of entries for followers that are a
-    /// little late. Default 16 MiB.
+    /// Approximate bytes of entries that compaction keeps before a snapshot, for slow followers.
+    /// Default 16 MiB.
     pub keep_bytes: usize,
-    /// As long as a follower is being sent a snapshot, the log keeps up to about this many bytes of
-    /// entries that follow it. Default 512 MiB.
+    /// Approximate maximum bytes of entries that compaction keeps for a follower that is receiving
+    /// an older snapshot. Default 512 MiB.
     pub transfer_keep_bytes: usize,
-    /// Whether members keep what reads by lease need: the greatest drift of their clocks, in
-    /// millionths, that a leader counts on. Who was heard by a leader then helps nobody else to
-    /// lead for an election timeout, nor after a start, and a leader that a quorum heard lately
-    /// reads without asking. It is safe only as long as no clock of a member, while that member
-    /// lives, runs faster or slower than this. Default `None`: each read is confirmed by a quorum.
+    /// Enables lease reads. The value is the maximum clock drift of any member, in ppm. A member
+    /// then does not vote for an election timeout after a leader's message or after startup, and a
+    /// leader with recent acknowledgements from a quorum serves reads without a round trip. Reads
+    /// may be stale if a running member's clock drifts more than this. Default `None`: a quorum
+    /// confirms each read.
     pub lease_drift: Option<u32>,
-    /// A defect put in on purpose, to prove that the checkers find it. Without the crate's feature
-    /// `planted-bugs` it has no effect.
+    /// A deliberate bug that proves that the checkers can find it. It has no effect without the
+    /// `planted-bugs` feature.
     pub bug: Option<Bug>,
 }
 
-/// Defects that can be planted.
+/// The bugs that can be planted in a replica.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bug {
-    /// A vote is given but not written down.
+    /// A vote is granted but not persisted.
     ForgetsVote,
-    /// Entries of earlier terms are committed by counting copies.
+    /// Entries of earlier terms are committed by counting replicas.
     CommitsOldTerms,
-    /// The leader answers reads without asking whether it still leads.
+    /// The leader serves reads without confirming its leadership.
     ReadsUnconfirmed,
-    /// Who leads after somebody else answers no read.
+    /// Every leader after the first drops all reads.
     LosesReads,
-    /// Followers say that entries are durable before they are.
+    /// Messages that must wait for a write are sent before it is durable.
     AcknowledgesEarly,
-    /// A follower keeps its own entries where the leader has others.
+    /// A follower keeps entries that conflict with the leader's.
     KeepsConflicts,
-    /// Other voters take over in one step, without a joint configuration.
+    /// Voters are replaced in one step, without a joint configuration.
     SkipsJoint,
     /// A joint configuration is left before it is committed.
     LeavesJointEarly,
-    /// Members are changed by a leader that has not committed anything yet, and before the last
-    /// change is committed: the mistake of 2015.
+    /// A leader changes the membership before it has committed an entry, or before the previous
+    /// change is committed (the bug found in 2015).
     ChangesEarly,
-    /// A joint configuration is decided by its new voters alone.
+    /// A joint configuration needs only a quorum of the new voters.
     AsksNewVotersOnly,
-    /// Learners count.
+    /// Learners count towards quorums.
     CountsLearners,
-    /// A leader counts itself, though it is being removed.
+    /// A server counts itself towards quorums although it is not a voter.
     CountsItself,
-    /// An entry that is taken back leaves its configuration in force.
+    /// A truncated configuration entry stays in effect.
     KeepsConfiguration,
-    /// After a restart the configurations in the log are forgotten.
+    /// A restart ignores the configuration entries in the log.
     ForgetsConfiguration,
-    /// A snapshot that comes in brings no configuration with it.
+    /// The configuration in a received snapshot is ignored.
     InstallsOldConfiguration,
-    /// A leader goes on after its removal.
+    /// A leader keeps leading after its removal.
     StaysWhenRemoved,
-    /// A server that is being removed does not stand for election any more, though nobody else can
-    /// be elected.
+    /// A server that is being removed stops campaigning, although no other node can be elected.
     LeavesSilently,
-    /// A learner stands for election.
+    /// A learner starts elections.
     LearnersStand,
-    /// A leader hands over to a server whose log is behind, and it is voted for all the same.
+    /// Leadership is transferred to a server whose log is behind, and voters grant their votes
+    /// anyway.
     HandsOverBlindly,
-    /// A promise is given but not written down.
+    /// A promise is given but not persisted.
     ForgetsPromise,
-    /// A candidate does not write down the ballot that it opens.
+    /// A candidate does not persist its new ballot.
     ReusesBallot,
-    /// A promise says nothing of what was accepted.
+    /// A promise omits the accepted entries.
     TellsNothing,
-    /// Of the entries that were accepted at a place, that of the smallest ballot is proposed again.
+    /// Phase 1 recovers the entry with the lowest ballot instead of the highest.
     LowestBallotWins,
-    /// What is proposed again is not accepted under the greater ballot.
+    /// Entries that are proposed again keep their old accepted ballot.
     KeepsOldBallots,
-    /// After a restart the ballots under which entries were accepted are forgotten.
+    /// A restart forgets the ballots under which entries were accepted again.
     ForgetsAcceptances,
-    /// A candidate leads without the promises of the members whom it learned of.
+    /// A candidate becomes the leader without a quorum of the configuration that it recovered.
     IgnoresLearnedMembers,
-    /// A candidate leads with the promise of one other member.
+    /// A candidate becomes the leader with two votes, regardless of the group size.
     NeedsOnePromise,
-    /// A snapshot that comes in drops what was accepted behind it.
+    /// Installing a snapshot drops the accepted entries after it.
     DropsBehindSnapshot,
-    /// A lease counts from when the answer came, not from when the question was sent.
+    /// The lease starts when the response arrived instead of when the heartbeat was sent.
     LeaseFromAnswer,
-    /// A lease is as long as the others are loyal, whatever the clocks do.
+    /// The lease is not shortened for clock drift.
     LeaseIgnoresDrift,
-    /// A leader reads by lease though it has asked another to stand for election.
+    /// The leader keeps its lease after it has sent `TimeoutNow`.
     LeaseDuringHandover,
-    /// After a start a member helps whoever asks, though it told a leader that it would not.
+    /// A restart forgets the lease promise.
     ForgetsLoyalty,
-    /// A vote goes to whoever asks first, however much its log lacks.
+    /// A vote is granted without checking that the candidate's log is up to date.
     VotesBlindly,
-    /// A vote goes to everyone who asks for it.
+    /// A server votes for several candidates in one term.
     VotesTwice,
-    /// A follower commits as far as its leader did, whatever stands there in its own log.
+    /// A follower adopts the leader's commit index beyond the entries known to match.
     CommitsUnmatched,
-    /// A leader commits what it alone holds.
+    /// The leader commits entries that only it has.
     MiscountsQuorum,
-    /// A leader counts what it has not written yet.
+    /// The leader counts its own entries before they are durable.
     CountsUnwritten,
-    /// A new leader answers reads by the commit index of the time before it led.
+    /// A new leader serves reads without waiting for its no-op entry.
     ReadsTooEarly,
-    /// The answers to one round of confirmation count for the next: the mistake of etcd 3.5.
+    /// Acknowledgements of one read confirmation round count for the next (the bug in etcd 3.5).
     ReusesRounds,
-    /// A follower cuts its log at every append, also where it holds the same already.
+    /// A follower truncates its log on every append, even without a conflict.
     TruncatesAlways,
-    /// The messages of earlier epochs are taken for those of the present.
+    /// Messages from old epochs are processed as current ones.
     ObeysOldEpochs,
-    /// A follower answers in an epoch that it has not written down.
+    /// A follower responds before its new epoch is durable.
     AnswersUnpromised,
-    /// A forwarded proposal that comes twice is taken twice.
+    /// A duplicated forwarded proposal is appended twice.
     TakesRepeats,
-    /// A majority elects, though fewer than that can commit.
+    /// A majority elects a leader although the write quorum is smaller than a majority.
     ElectsByMajority,
-    /// The witness stands for election.
+    /// The witness starts elections.
     WitnessStands,
-    /// The witness is told entries that are not durable anywhere else.
+    /// The witness receives entries that are not durable on any other node.
     TellsWitnessAll,
-    /// The witness counts as though it held what it was never told.
+    /// The witness is counted for entries that it never received.
     CountsWitnessBlindly,
-    /// The witness votes for anybody: it has no commands to compare.
+    /// The witness votes without checking that the candidate's log is up to date.
     WitnessVotesBlindly,
-    /// An entry that is known by its name only is proposed again as one that says nothing.
+    /// A recovered entry with a withheld command is proposed again as a no-op.
     FillsWithheld,
-    /// A candidate leads with entries that it knows by their names only.
+    /// A candidate becomes the leader with withheld commands in its log.
     LeadsWithholding,
 }
 

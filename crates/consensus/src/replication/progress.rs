@@ -1,3 +1,5 @@
+//! The leader's replication state and flow control for each follower.
+
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -6,41 +8,41 @@ use althing_core::{Index, Time};
 use super::snapshot::Transfer;
 use super::taken::Taken;
 
-/// What a leader knows about one follower.
+/// The leader's view of one follower.
 ///
 /// # Invariants
 /// - `matched < next`, and `next` is at most one past the leader's last entry.
-/// - `matched` never falls.
+/// - `matched` never decreases.
 #[derive(Clone, Debug)]
 pub(super) struct Progress {
-    /// The follower's log agrees with the leader's up to here, durably.
+    /// The index up to which the follower's log durably matches the leader's.
     pub(super) matched: Index,
     /// The next entry to send.
     pub(super) next: Index,
     pub(super) state: State,
-    /// When it was heard last.
+    /// When the follower's last response arrived.
     pub(super) heard_at: Time,
-    /// The last round of read confirmation that it answered.
+    /// The highest read confirmation round that the follower acknowledged.
     pub(super) round: u64,
-    /// Since it heard of that round it is loyal for so long, by its clock.
+    /// The follower's lease promise, measured on its clock from when it received `round`.
     pub(super) no_vote_for: Duration,
-    /// The commit index that it was told last.
+    /// The last commit index sent to the follower.
     pub(super) commit_told: Index,
-    /// What its clients proposed.
+    /// The follower's recently forwarded proposals, for deduplication.
     pub(super) taken: Taken,
 }
 
-/// How a follower is being supplied.
+/// The replication mode for a follower.
 #[derive(Clone, Debug)]
 pub(super) enum State {
-    /// Where the logs meet is unknown: one empty append at a time finds out.
+    /// The match index is unknown. One empty append at a time searches for it.
     Probe {
-        /// Whether the probe at `next` is on its way.
+        /// Whether the probe at `next` is in flight.
         sent: bool,
     },
-    /// The logs met: entries are sent ahead of the answers, within a window.
+    /// The logs match. Entries are pipelined within a window.
     Replicate(Window),
-    /// What it needs was compacted away: it gets a snapshot.
+    /// The follower needs compacted entries, so it receives a snapshot.
     Snapshot(Transfer),
 }
 
@@ -58,12 +60,12 @@ impl Progress {
         }
     }
 
-    /// Whether it was heard no longer ago than that.
+    /// Returns whether the follower has responded within `timeout`.
     pub(super) fn is_near(&self, now: Time, patience: Duration) -> bool {
         now.since(self.heard_at) < patience
     }
 
-    /// The follower answered this round.
+    /// Records a response, with its read confirmation round and lease promise.
     pub(super) fn answer(&mut self, now: Time, round: u64, no_vote_for: Duration) {
         self.heard_at = now;
         if round >= self.round {
@@ -72,7 +74,7 @@ impl Progress {
         }
     }
 
-    /// The follower holds everything up to `matched`.
+    /// Records that the follower's log matches up to `matched`.
     pub(super) fn accept(&mut self, matched: Index) {
         self.matched = self.matched.max(matched);
         self.next = self.next.max(self.matched.next());
@@ -82,13 +84,14 @@ impl Progress {
                 self.next = self.matched.next();
                 self.state = State::Replicate(Window::default());
             }
-            // Heartbeats are answered during a transfer too; the leader decides when it is over.
+            // Heartbeats are also acknowledged during a snapshot transfer. The caller decides when
+            // it is complete.
             State::Snapshot(_) => {}
         }
     }
 
-    /// The follower lacks the entry at `previous`; `candidate` is the next guess. Returns whether
-    /// the rejection was fresh.
+    /// Handles a rejection of the append after `previous`, and probes at `candidate` next. Returns
+    /// false for a stale rejection.
     pub(super) fn reject(&mut self, previous: Index, candidate: Index) -> bool {
         let fresh = match &self.state {
             State::Probe { .. } => previous == self.next.previous(),
@@ -103,7 +106,7 @@ impl Progress {
     }
 }
 
-/// The messages that were sent ahead of their answers.
+/// The unacknowledged append messages: the last index and size of each.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Window {
     in_flight: VecDeque<(Index, usize)>,
@@ -111,18 +114,18 @@ pub(super) struct Window {
 }
 
 impl Window {
-    /// Whether one more message may be sent.
+    /// Returns whether another message may be sent.
     pub(super) fn has_room(&self, messages_max: usize, bytes_max: usize) -> bool {
         self.in_flight.len() < messages_max && self.bytes < bytes_max
     }
 
-    /// A message of `bytes` was sent that ends with the entry at `last`.
+    /// Records a sent message of `bytes` whose last entry is at `last`.
     pub(super) fn sent(&mut self, last: Index, bytes: usize) {
         self.in_flight.push_back((last, bytes));
         self.bytes += bytes;
     }
 
-    /// Everything up to `matched` was answered.
+    /// Frees the messages whose entries are all at or below `matched`.
     fn answered(&mut self, matched: Index) {
         while let Some((_, bytes)) = self.in_flight.pop_front_if(|(last, _)| *last <= matched) {
             self.bytes -= bytes;
@@ -151,7 +154,7 @@ mod tests {
     #[test]
     fn only_a_fresh_rejection_moves_the_probe() {
         let mut progress = Progress::new(Index(10), Time::ZERO);
-        assert!(!progress.reject(Index(7), Index(2)), "nothing was asked at 7");
+        assert!(!progress.reject(Index(7), Index(2)), "no probe was sent for 7");
         assert!(progress.reject(Index(10), Index(5)));
         assert_eq!(progress.next, Index(5));
         progress.accept(Index(4));

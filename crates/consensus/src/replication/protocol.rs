@@ -1,3 +1,5 @@
+//! The traits through which Raft and Multi-Paxos customize the shared replication.
+
 use std::fmt;
 
 use althing_core::codec::{DecodeError, Reader, Writer};
@@ -5,78 +7,77 @@ use althing_core::{Ballot, Index, NodeId, Op, Time};
 
 use super::{Body, Machine};
 
-/// What makes a protocol out of the replication that all have in common: how a leadership begins,
-/// and what it takes for an entry to be decided.
+/// The protocol-specific rules: how a leader is elected and when an entry is committed. The trait
+/// is sealed.
 ///
-/// An **epoch** is what messages are stamped with and what a leadership is named by: in Raft the
-/// term, in Multi-Paxos the ballot. A member that hears of a greater epoch enters it and never acts
-/// in a smaller one again.
+/// An **epoch** identifies a leadership and is part of every message: the term in Raft, the ballot
+/// in Multi-Paxos. A member that sees a higher epoch adopts it and never acts in a lower one again.
 pub trait Protocol: Clone + fmt::Debug + PartialEq + Eq + Send + Sync + Sized + 'static {
-    /// Names the protocol and the version of its encoding.
+    /// The protocol's name and encoding version.
     const NAME: &'static str;
-    /// How an epoch is abbreviated where messages are shown.
+    /// The letter that precedes the epoch when a message is displayed.
     const EPOCH: char;
 
-    /// What candidates and their electors say to each other.
+    /// The messages between candidates and voters.
     type ElectionMessage: ElectionMessage;
-    /// What a candidate that asked keeps until it leads.
+    /// The protocol-specific state of a candidate after the pre-vote.
     type Asking: Clone + fmt::Debug + Send + Sync;
 
-    /// The epoch of a member that promised this.
+    /// Returns the epoch that belongs to a promise.
     fn epoch(promise: Ballot) -> Ballot;
 
     /// Appends an epoch to `writer`.
     fn encode_epoch(epoch: Ballot, writer: &mut Writer<'_>);
 
-    /// Reads an epoch back.
+    /// Decodes an epoch.
     ///
     /// # Errors
-    /// The bytes are none.
+    /// The bytes are not a valid epoch.
     fn decode_epoch(reader: &mut Reader<'_>) -> Result<Ballot, DecodeError>;
 
-    /// Asks whether the receiver would help `machine` to lead the next epoch. It costs nobody an
-    /// epoch (section 9.6 of the thesis), and is answered by [`Body::PreVoteReply`].
+    /// Returns the pre-vote request, which raises no epoch (section 9.6 of the thesis). The
+    /// response is [`Body::PreVoteReply`].
     fn pre_vote(machine: &Machine<Self>) -> Self::ElectionMessage;
 
-    /// Opens an epoch and asks the others to lead it.
+    /// Starts a new epoch and requests votes for it.
     fn stand(machine: &mut Machine<Self>, now: Time, is_transfer: bool);
 
-    /// `from` says this in the current epoch.
+    /// Handles an election message of the current epoch.
     fn hear(machine: &mut Machine<Self>, now: Time, from: NodeId, ask: Self::ElectionMessage);
 
-    /// The candidate `machine` asked, and enough are in favour.
+    /// Called when the candidate has votes from an election quorum.
     fn elected(machine: &mut Machine<Self>, now: Time);
 
-    /// What the candidate `machine` wrote is durable up to `op`.
+    /// Called when the candidate's writes up to `op` are durable.
     fn persisted(machine: &mut Machine<Self>, now: Time, op: Op);
 
-    /// The log of the follower `machine` agrees with its leader's up to `matched`.
+    /// Called when the follower's log matches the leader's up to `matched`.
     fn agreed(machine: &mut Machine<Self>, matched: Index);
 
-    /// Whether the leader `machine` may call `reached` committed once a quorum holds it.
+    /// Returns whether the leader may commit `reached`, given that a quorum has it.
     fn is_decided(machine: &Machine<Self>, reached: Index) -> bool;
 }
 
-/// What candidates and their electors say to each other.
+/// A protocol's messages between candidates and voters.
 pub trait ElectionMessage:
     Clone + fmt::Debug + fmt::Display + PartialEq + Eq + Send + Sync + Sized + 'static
 {
-    /// Whether its sender wants to lead though nobody told it to: then a member that hears its
-    /// leader does not even listen.
+    /// Returns whether this requests a vote or pre-vote outside a leadership transfer. A member
+    /// with a live leader ignores such a message.
     fn disturbs(&self) -> bool;
 
-    /// Whether its sender waits for an answer.
+    /// Returns whether this requests a vote, a promise or a pre-vote.
     fn is_question(&self) -> bool;
 
-    /// What its sender is told if it comes from an epoch that is over.
+    /// Returns the response to send if this message is from an old epoch.
     fn refusal<P: Protocol<ElectionMessage = Self>>(&self) -> Option<Body<P>>;
 
-    /// Appends it to `writer`, its tag first.
+    /// Appends the tag and the content to `writer`.
     fn encode(&self, writer: &mut Writer<'_>);
 
-    /// Reads what comes after the tag.
+    /// Decodes the content that follows `tag`.
     ///
     /// # Errors
-    /// The tag or the bytes are not of this protocol.
+    /// The tag is unknown or the content is invalid.
     fn decode(tag: u8, reader: &mut Reader<'_>) -> Result<Self, DecodeError>;
 }

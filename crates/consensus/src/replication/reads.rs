@@ -1,3 +1,5 @@
+//! Linearizable reads with ReadIndex (thesis, section 6.4).
+
 use std::collections::VecDeque;
 use std::time::Duration;
 
@@ -5,55 +7,53 @@ use althing_core::{Index, NodeId, Time};
 
 use crate::ReadId;
 
-/// Reads that wait until the leader knows that it still leads (thesis, section 6.4).
+/// The reads that wait for the leader to confirm its leadership.
 ///
-/// The leader numbers its **rounds** of confirmation. A read that arrives joins the next round;
-/// every append carries the number of the last round that was started, followers repeat it, and
-/// when a majority has repeated the number, every read of that round is served: the leader led when
-/// they were asked. A round's number is never used for reads that came after it was first sent, so
-/// however often a message is repeated, no answer to an old one confirms a new read. One round is
-/// under way at a time; reads that arrive meanwhile share the next.
+/// The leader numbers its confirmation **rounds**. A new read joins the next round. Every append
+/// carries the number of the latest round, and followers echo it. Once a quorum has echoed the
+/// number, all reads of that round are served. A read never joins a round that was already sent, so
+/// a duplicated or delayed response cannot confirm a newer read. One round is in progress at a
+/// time, and reads that arrive meanwhile share the next one.
 ///
 /// # Invariants
-/// - Every read in `confirming` was asked before `round` was sent for the first time.
+/// - Every read in `confirming` arrived before `round` was first sent.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Reads {
     round: u64,
     confirming: VecDeque<Read>,
     arrived: VecDeque<Read>,
-    /// Rounds that were started with a heartbeat, and when: no message with the round or a later
-    /// one was sent before that.
+    /// The rounds that heartbeats started, with their start times. No message carried that round or
+    /// a later one before that time.
     begun: VecDeque<(u64, Time)>,
 }
 
-/// A read, and who asked.
+/// A pending read.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Read {
-    /// The follower whose client asked; `None` if it was our own.
+    /// The requesting follower, or `None` for a local read.
     pub(super) from: Option<NodeId>,
     pub(super) id: ReadId,
-    /// What was committed when it was asked.
+    /// The read index.
     pub(super) index: Index,
 }
 
 impl Reads {
-    /// Takes a read in. `index` covers everything that was committed before it was asked.
+    /// Queues a read. `index` covers all entries that were committed before it arrived.
     pub(super) fn ask(&mut self, from: Option<NodeId>, id: ReadId, index: Index) {
         self.arrived.push_back(Read { from, id, index });
     }
 
-    /// Whether no read waits.
     pub(super) fn is_empty(&self) -> bool {
         self.confirming.is_empty() && self.arrived.is_empty()
     }
 
-    /// The number of the last round that was started.
+    /// Returns the number of the latest round.
     pub(super) const fn round(&self) -> u64 {
         self.round
     }
 
-    /// Starts a round if reads wait and none is under way; returns whether it did, and then the
-    /// followers must hear of it.
+    /// Starts a round if reads are queued and no round is in progress. Returns whether it did, in
+    /// which case the caller must send the round to the followers.
     pub(super) fn start_round(&mut self) -> bool {
         if self.arrived.is_empty() || !self.confirming.is_empty() {
             return false;
@@ -63,8 +63,8 @@ impl Reads {
         true
     }
 
-    /// A heartbeat is due. It starts a round, unless one is under way, so that the answers tell
-    /// which heartbeat they answer.
+    /// Starts a round for a heartbeat unless one is in progress, so that responses can be matched
+    /// to the heartbeat's send time.
     pub(super) fn beat(&mut self, now: Time, patience: Duration) {
         if !self.confirming.is_empty() {
             return;
@@ -74,19 +74,20 @@ impl Reads {
         self.begun.push_back((self.round, now));
     }
 
-    /// A moment before which nobody had heard of `round`; `None` if that is too long ago to matter.
+    /// Returns a lower bound for when `round` was first sent, or `None` if the round is too old for
+    /// a lease.
     pub(super) fn begun_at(&self, round: u64) -> Option<Time> {
         let begun = self.begun.iter().rev().find(|(begun, _)| *begun <= round);
         begun.map(|(_, at)| *at)
     }
 
-    /// A majority has answered `round`: its reads are served.
+    /// Returns the reads to serve after a quorum has acknowledged `round`.
     pub(super) fn confirm(&mut self, round: u64) -> impl Iterator<Item = Read> {
         let count = if round >= self.round { self.confirming.len() } else { 0 };
         self.confirming.drain(..count)
     }
 
-    /// Leadership is over: the own reads that got no answer.
+    /// Returns the pending local reads, to be rejected when the leader steps down.
     pub(super) fn abandon(self) -> impl Iterator<Item = ReadId> {
         self.confirming
             .into_iter()
@@ -111,7 +112,7 @@ mod tests {
         let served: Vec<ReadId> = reads.confirm(1).map(|read| read.id).collect();
         assert_eq!(served, [ReadId(1)]);
         assert!(reads.start_round());
-        assert_eq!(reads.confirm(1).count(), 0, "the answer to round 1 says nothing of round 2");
+        assert_eq!(reads.confirm(1).count(), 0, "a response to round 1 does not confirm round 2");
         assert_eq!(reads.confirm(2).count(), 1);
     }
 }

@@ -1,3 +1,5 @@
+//! Log compaction, and sending and installing snapshots (section 7 of the paper).
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -8,8 +10,8 @@ use super::progress::State;
 use super::{Bug, Machine, Protocol, Role};
 use crate::{Chunk, ChunkOutcome, Output};
 
-/// A snapshot on its way to a follower: one chunk at a time, each asked for by the answer to the
-/// one before.
+/// A snapshot being sent to a follower. One chunk is in flight at a time, and its response requests
+/// the next.
 #[derive(Clone, Debug)]
 pub(super) struct Transfer {
     snapshot: LogId,
@@ -19,9 +21,9 @@ pub(super) struct Transfer {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    /// The chunk at `offset` is to be read.
+    /// The chunk at `offset` must be loaded.
     Wanted,
-    /// It is being read, or was sent, since then. What gets lost is asked for again.
+    /// The chunk was requested from disk or sent at this time. It is retried after a timeout.
     UnderWay(Time),
 }
 
@@ -35,30 +37,30 @@ impl Transfer {
     }
 }
 
-/// A snapshot that comes in.
+/// A snapshot being received.
 #[derive(Clone, Debug)]
 pub(super) struct Receiving {
     snapshot: LogId,
-    /// The next byte that is needed.
+    /// The offset of the next expected chunk.
     offset: u64,
-    /// The leader that sends it.
+    /// The sending leader.
     from: NodeId,
     storing: Option<Storing>,
 }
 
-/// A chunk that is being written to the disk.
+/// A chunk being written to disk.
 #[derive(Clone, Copy, Debug)]
 struct Storing {
-    /// Where the next one begins.
+    /// The offset of the following chunk.
     next: u64,
-    /// Whether there is none.
+    /// Whether this is the last chunk.
     last: bool,
 }
 
 impl<P: Protocol> Machine<P> {
-    /// Forgets entries that a snapshot covers, but for a tail that late followers may need, and for
-    /// what follows a snapshot that one of them is being sent: else the log would have moved past
-    /// it by the time it arrives, again and again.
+    /// Discards entries that the snapshot covers. Keeps a tail for slow followers, and the entries
+    /// after any snapshot that is being sent. Otherwise a follower could need a new snapshot every
+    /// time it has installed one.
     pub(super) fn compact(&mut self, now: Time) {
         let keep = self.options.keep_bytes;
         let tail = self.tail_within(self.snapshot.index, keep);
@@ -66,7 +68,7 @@ impl<P: Protocol> Machine<P> {
             self.compact_to(tail);
             return;
         };
-        // A transfer that takes too long has to start again all the same: memory is bounded.
+        // Memory is bounded, so a very slow transfer still has to restart.
         let kept_at_most = self.tail_within(self.snapshot.index, self.options.transfer_keep_bytes);
         self.compact_to(tail.min(lent.max(kept_at_most)));
     }
@@ -77,7 +79,8 @@ impl<P: Protocol> Machine<P> {
         self.acceptances.begin_after(self.log.begin().index);
     }
 
-    /// The first place after which there are no more than so many bytes of entries up to `end`.
+    /// Returns the lowest index such that the entries after it, up to `end`, total at most
+    /// `bytes_max` bytes.
     pub(crate) fn tail_within(&self, end: Index, bytes_max: usize) -> Index {
         let mut bytes = 0;
         let mut index = end;
@@ -91,7 +94,7 @@ impl<P: Protocol> Machine<P> {
         index
     }
 
-    /// Where the oldest snapshot ends that is on its way to a follower that is there.
+    /// Returns the lowest index of any snapshot being sent to an active follower.
     fn oldest_transfer(&self, now: Time) -> Option<Index> {
         let Role::Leader(leader) = &self.role else { return None };
         let patience = self.chunk_patience();
@@ -103,8 +106,9 @@ impl<P: Protocol> Machine<P> {
         ends.min()
     }
 
-    /// Leader: asks for the next chunk, if its time has come and somebody is there to take it. What
-    /// is asked for is kept, beside all the newer ones.
+    /// Requests the next chunk from the driver if one is due and the follower is active. An
+    /// inactive follower is skipped, because the driver keeps a requested snapshot on disk in
+    /// addition to newer ones.
     pub(super) fn continue_transfer(&mut self, now: Time, peer: NodeId) {
         let patience = self.chunk_patience();
         let Role::Leader(leader) = &mut self.role else { return };
@@ -127,7 +131,7 @@ impl<P: Protocol> Machine<P> {
         self.options.election_timeout * 2
     }
 
-    /// Leader: the chunk was read.
+    /// Sends a loaded chunk to the follower.
     pub(super) fn send_chunk(&mut self, now: Time, peer: NodeId, chunk: Option<Chunk>) {
         let newest = self.snapshot;
         let Role::Leader(leader) = &mut self.role else { return };
@@ -141,7 +145,8 @@ impl<P: Protocol> Machine<P> {
                 self.send(peer, Body::Snapshot(chunk));
             }
             Some(_) => {}
-            // It was replaced by a newer one. `UnderWay` keeps a missing newest from spinning.
+            // The snapshot is gone, so switch to the newest. If that one is missing too, `InFlight`
+            // prevents a busy loop.
             None => {
                 let stage =
                     if transfer.snapshot == newest { Stage::UnderWay(now) } else { Stage::Wanted };
@@ -150,8 +155,8 @@ impl<P: Protocol> Machine<P> {
         }
     }
 
-    /// Leader: the follower says where it wants to go on. Where it begins anew, the one it had may
-    /// be damaged: it gets the newest.
+    /// Handles a follower's request for the chunk at `offset`. A restart at zero switches to the
+    /// newest snapshot, because the previous one may be damaged.
     pub(super) fn snapshot_reply(&mut self, now: Time, from: NodeId, snapshot: LogId, offset: u64) {
         let newest = self.snapshot;
         let Role::Leader(leader) = &mut self.role else { return };
@@ -166,7 +171,7 @@ impl<P: Protocol> Machine<P> {
         }
     }
 
-    /// Follower: a chunk came.
+    /// Handles a snapshot chunk from the leader.
     pub(super) fn snapshot_chunk(&mut self, from: NodeId, chunk: Chunk) {
         if chunk.snapshot.index <= self.commit {
             self.owe(chunk.snapshot.index, 0, false);
@@ -190,7 +195,7 @@ impl<P: Protocol> Machine<P> {
         }
     }
 
-    /// Follower: a chunk was stored, or was not usable.
+    /// Handles the result of storing a received chunk.
     pub(super) fn store_chunk(&mut self, now: Time, snapshot: LogId, stored: ChunkOutcome) {
         let Some(receiving) = self.receiving.as_mut().filter(|r| r.snapshot == snapshot) else {
             return;
@@ -199,12 +204,13 @@ impl<P: Protocol> Machine<P> {
         let from = receiving.from;
         match stored {
             ChunkOutcome::Complete { configuration } => {
-                assert!(last, "{snapshot} is whole before its last piece");
+                assert!(last, "snapshot {snapshot} is complete before its last chunk");
                 self.receiving = None;
                 self.install(now, snapshot, configuration);
                 return;
             }
-            // The leader asks again in a while; to answer at once would only fail at once.
+            // Do not respond: the leader retries after a timeout, and an immediate retry would fail
+            // again.
             ChunkOutcome::Rejected => {
                 receiving.offset = 0;
                 return;
@@ -221,14 +227,14 @@ impl<P: Protocol> Machine<P> {
         }
     }
 
-    /// The state machine, and with it the log, go on from a snapshot that a leader sent (7).
+    /// Resets the log and the state machine to a received snapshot (7).
     fn install(&mut self, now: Time, snapshot: LogId, configuration: Arc<Configuration>) {
         let leads = matches!(self.role, Role::Leader(_));
         if snapshot.index <= self.commit || leads {
             return;
         }
-        // Whoever was asked to elect us answers about the log that we had: what it says that we
-        // hold alike, we may hold no more.
+        // Abandon a candidacy: the promises are relative to the old log, which this snapshot may
+        // replace.
         if matches!(self.role, Role::Candidate(_)) {
             self.follow(now, self.epoch(), None);
         }
@@ -266,8 +272,8 @@ mod tests {
     use crate::paxos::MultiPaxos;
     use crate::{RecoveredState, Replica as _};
 
-    /// In Multi-Paxos the others tell a candidate only what its log does not hold, as it was when
-    /// they were asked. Behind another log that may be what something else was chosen instead of.
+    /// In Multi-Paxos a promise contains only the entries that the candidate's log lacked at
+    /// `Prepare`. Combined with another log, they could contradict chosen entries.
     #[test]
     fn who_gets_another_log_no_longer_stands_for_election() {
         let node = |number| NodeId::new(number).expect("not zero");

@@ -1,25 +1,27 @@
+//! Moves leadership away from a node whose disk has stalled.
+
 use althing_core::Time;
 
 use super::{Machine, Protocol, Role};
 
 impl<P: Protocol> Machine<P> {
-    /// Whether the disk owes an answer for longer than a leader may be silent.
+    /// Returns whether a write has been in flight for an election timeout or longer.
     pub(super) fn disk_stalls(&self, now: Time) -> bool {
         let patience = self.options.election_timeout;
         self.journal.waits_since().is_some_and(|since| now.since(since) >= patience)
     }
 
-    /// A leader whose disk stands still can go on: it speaks, and what the others hold durably is
-    /// committed without it. But each of them is needed then, and what its disk is owed grows. So
-    /// it hands over to a voter whose disk got further, and if that does not come about, it steps
-    /// down. Where no disk got further, another leader would be no better off; and where too few
-    /// are there to elect one, there would be none.
+    /// Transfers leadership if the leader's disk has stalled. Such a leader can still commit
+    /// through its followers, but it tolerates one failure fewer and its pending writes pile up. It
+    /// tries one transfer to a voter whose disk is ahead, and steps down if that fails. It stays
+    /// the leader if no voter's disk is ahead, or if too few members are active to elect a
+    /// successor.
     pub(super) fn check_disk(&mut self, now: Time) {
         if self.is_handing_over() {
             return;
         }
         if !self.disk_stalls(now) {
-            // What came of an offer then says nothing of the next time.
+            // The next stall gets a new transfer attempt.
             if let Role::Leader(leader) = &mut self.role {
                 leader.has_offered = false;
             }
@@ -43,7 +45,7 @@ impl<P: Protocol> Machine<P> {
         if std::mem::replace(&mut leader.has_offered, true) {
             self.follow(now, self.epoch(), None);
         } else {
-            // The checks above are all that can be in its way.
+            // The checks above rule out every error.
             let _ = self.begin_handover(now, furthest);
         }
     }

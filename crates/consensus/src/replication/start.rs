@@ -1,3 +1,5 @@
+//! Creates a replica from its recovered state.
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,11 +12,12 @@ use super::{Bug, Machine, Options, Protocol, Role, Told};
 use crate::{Log, RecoveredState};
 
 impl<P: Protocol> Machine<P> {
-    /// A server that starts, or starts again with what it remembers. `seed` spreads election
-    /// timeouts and should differ between the members.
+    /// Creates a server from its durable state, which is empty on the first start except for the
+    /// initial configuration. `seed` randomizes election timeouts and should differ between
+    /// members.
     ///
     /// # Panics
-    /// `restart` contradicts itself.
+    /// `restart` is inconsistent.
     pub fn new(
         id: NodeId,
         options: Options,
@@ -29,8 +32,8 @@ impl<P: Protocol> Machine<P> {
         let told = if forgets { &[][..] } else { &entries[..] };
         let configurations = Configurations::new(begin.index, configuration, told.iter());
         let current = Arc::clone(configurations.current());
-        // Entries are written behind the promise of their term. A snapshot that a leader sent is
-        // written elsewhere, and may have outlived the promise that was made when it came.
+        // Entries are written after the promise of their term. But a received snapshot is stored
+        // separately, and may be durable although its promise was lost.
         let promise = promise.max(Ballot::unvoted(begin.ballot.round));
         let forgets =
             cfg!(feature = "planted-bugs") && options.bug == Some(Bug::ForgetsAcceptances);
@@ -42,9 +45,11 @@ impl<P: Protocol> Machine<P> {
             log.last().ballot.round
         );
         let mut random = Random::new(seed);
-        // Nothing is lost by asking early after a start: if a leader lives, stickiness protects it.
+        // The first election timeout is short. This is harmless, because leader stickiness protects
+        // a live leader.
         let patience = options.election_timeout;
-        // Which leader it told that it would be loyal is forgotten; it told none if there was none.
+        // Individual lease promises are not persisted, so assume one unless this server has never
+        // had a leader.
         let forgets = cfg!(feature = "planted-bugs") && options.bug == Some(Bug::ForgetsLoyalty);
         let was_led = (promise > Ballot::ZERO || log.last() > LogId::ZERO) && !forgets;
         let keeps_leases = was_led && options.lease_drift.is_some();

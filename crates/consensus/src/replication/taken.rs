@@ -1,13 +1,15 @@
+//! Deduplicates forwarded proposals on the leader.
+
 use std::collections::{BTreeSet, VecDeque};
 
 use crate::ProposalId;
 
-/// The proposals that a leader has had from one follower lately. A network may repeat a message; a
-/// command is appended once, and one that was refused stays refused.
+/// The ids of one follower's recently forwarded proposals. If the network duplicates a message, its
+/// commands are appended only once, and rejected ones stay rejected.
 ///
-/// Bounded: the last [`Taken::KEPT_MAX`] names are remembered, whatever their order, for a follower
-/// that restarts begins with other names. A message that is repeated later than that would be taken
-/// again; over connections that keep their order, as TCP does, none is repeated at all.
+/// The set keeps the last [`RecentProposals::KEPT_MAX`] ids in arrival order, because a restarted
+/// follower may use lower ids. A duplicate that arrives later than that is appended again. Ordered
+/// connections such as TCP produce no duplicates.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Taken {
     seen: BTreeSet<ProposalId>,
@@ -17,7 +19,7 @@ pub(super) struct Taken {
 impl Taken {
     const KEPT_MAX: usize = 1 << 14;
 
-    /// Notes `id`; returns whether it comes for the first time.
+    /// Records `id`. Returns whether it is new.
     pub(super) fn take(&mut self, id: ProposalId) -> bool {
         if !self.seen.insert(id) {
             return false;

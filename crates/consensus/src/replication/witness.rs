@@ -1,62 +1,64 @@
-//! The witness: a voter that holds the names of the entries, and not what they carry.
+//! The witness: a voter that stores entry ids but no commands.
 //!
-//! With it two full members survive the loss of either, for the price of a small third machine. It
-//! writes down what it is told, confirms it, and votes by the same rules as others; it never leads,
-//! and nobody can learn a command from it. What follows from that:
+//! With a small third machine as the witness, two full members tolerate the loss of either one. The
+//! witness persists and acknowledges entries and votes by the normal rules. It never leads and
+//! cannot supply commands. The consequences:
 //!
-//! - **An entry may be on one full disk.** With one of two full members away, a leader commits what
-//!   it holds together with the witness. If that leader dies then, the other cannot lead: under
-//!   Raft the witness refuses its vote to a shorter log; under Multi-Paxos its promise names an
-//!   entry that nobody there can say, and a candidate waits for somebody who can
-//!   (`paxos/phase_one.rs`, `learn`). The group stands still until that disk is back. Nothing that
-//!   was acknowledged is lost, unless the disk is.
-//! - **So the witness is told as little as possible.** As long as the full members get on without
-//!   it, it is told only what is committed already: then any of them may die, and another leads. It
-//!   is told more once they have not got on for an election timeout, until whoever was missed has
-//!   caught up; and in the first moments of a leadership, which would otherwise wait that long.
-//! - **What it holds is committed, or is by its holding it.** It is told an entry only when so many
-//!   full members hold it durably that its own copy is the last one needed. Otherwise it could hold
-//!   the name of an entry that was lost with its leader's power, and refuse everybody for it.
-//! - **There is one at most.** Of two, each could hold such a name, and neither know whether the
-//!   other makes it committed.
-//! - **That it is the witness is committed before it is told anything.** A member whose admission
-//!   was taken back may be added as a full one later, and must not hold names by then.
+//! - **A committed entry may be on only one full member.** While one of two full members is down,
+//!   the leader commits together with the witness. If the leader then crashes, the other full
+//!   member cannot be elected. In Raft the witness refuses to vote for a shorter log. In
+//!   Multi-Paxos its promise reports an entry without a command, and the candidate waits for a node
+//!   that has it (`paxos/phase_one.rs`, `finish_phase_one`). The group is unavailable until the
+//!   leader returns. Acknowledged writes are lost only if its disk is lost.
+//! - **So the witness receives as little as possible.** While the full members make progress alone,
+//!   it receives only committed entries, and any full member can fail safely. It receives
+//!   uncommitted entries after they have made no progress for an election timeout, until the
+//!   missing member has caught up. It also receives them at the start of a leadership, to avoid
+//!   that delay.
+//! - **Every entry on the witness is committed or completes a quorum.** It receives an entry only
+//!   when its copy is the last one needed. Otherwise it could hold the id of an entry that was lost
+//!   in the leader's power failure, and refuse every candidate.
+//! - **There is at most one witness.** Two could each hold such an id, without knowing whether the
+//!   other's copy makes it committed.
+//! - **It receives no entries until its role is committed.** A member whose addition was rolled
+//!   back may later be added as a full member, and must not have entries without commands.
 //!
-//! Everything else is as for others: it counts when a read is confirmed, in a lease, in joint
-//! configurations and in write quorums of any size. To a log that begins later than its own ends it
-//! is brought by the head of a snapshot, which names the place and the members, and holds no state.
+//! Otherwise the witness is a normal voter: it counts for read confirmation, leases, joint
+//! configurations and write quorums of any size. If it needs compacted entries, it receives only a
+//! snapshot's header, with the log id and configuration but no state.
 
 use althing_core::{Index, NodeId, Quorum as _, Time};
 
 use super::{Bug, Machine, Protocol, Role};
 
-/// A full member that lacks no more entries than this has caught up: the rest comes sooner than
-/// anybody would miss the witness.
+/// A full member that lags by at most this many entries counts as caught up.
 const NEAR: u64 = 1024;
 
-/// How the full members of a leader's group get on without the witness.
+/// The progress that the full members make without the witness.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Unaided {
-    /// What they alone have made committable.
+    /// The highest index that they can commit alone.
     reached: Index,
-    /// When they last got further, or had nothing to do; `None` if not yet under this leader.
+    /// When `reached` last advanced or was at the end of the log. `None` if that has not happened
+    /// under this leader.
     moved_at: Option<Time>,
 }
 
 impl<P: Protocol> Machine<P> {
-    /// Whether this server is the witness, by the last configuration that is known to be committed
-    /// or by any after it.
+    /// Returns whether this server is the witness in the last committed configuration or any later
+    /// one.
     pub(crate) fn is_witness(&self) -> bool {
         self.configurations.since(self.commit).any(|known| known.is_witness(self.id))
     }
 
-    /// Leader: up to where `peer` is told the log; `None` if it is told nothing yet.
+    /// Returns the last index that the leader may send to `peer`, or `None` if it may send nothing
+    /// yet.
     pub(super) fn told_up_to(&mut self, now: Time, peer: NodeId) -> Option<Index> {
         let current = self.configurations.current();
         if !current.is_witness(peer) || self.has(Bug::TellsWitnessAll) {
             return Some(self.log.last().index);
         }
-        // Only once it is committed that it is the witness does it get to vote.
+        // A witness becomes a voter only after its role is committed.
         let is_settled = |index| self.configurations.at(index).is_some_and(|c| c.is_witness(peer));
         if !current.is_voter(peer) && !is_settled(self.commit) {
             return None;
@@ -66,8 +68,8 @@ impl<P: Protocol> Machine<P> {
         Some(if is_needed { aided.max(self.commit) } else { self.commit })
     }
 
-    /// What a quorum holds durably if the witness holds nothing, and if it holds as much as any
-    /// other voter.
+    /// Returns the highest index that is durable on a quorum, first with an empty witness, then
+    /// with a witness that matches the most advanced other voter.
     fn reached_without_and_with(&self, witness: NodeId) -> (Index, Index) {
         let Role::Leader(leader) = &self.role else { return (Index::ZERO, Index::ZERO) };
         let held = |node| match leader.progress.get(&node) {
@@ -82,7 +84,7 @@ impl<P: Protocol> Machine<P> {
         (unaided.unwrap_or(Index::ZERO), aided.unwrap_or(Index::ZERO))
     }
 
-    /// Whether the full members do not get on by themselves.
+    /// Returns whether the full members alone are stalled or lag too far behind the commit index.
     fn needs_witness(&mut self, now: Time, reached: Index) -> bool {
         let (patience, last) = (self.options.election_timeout, self.log.last().index);
         let Role::Leader(leader) = &mut self.role else { return false };

@@ -1,24 +1,26 @@
+//! The commands of the golden scripts and their argument types.
+
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
 
 use althing_core::{Ballot, NodeId};
 
-/// What a script can ask for. Nodes are `n1`, `n2` ..., durations `100ms` or `2s`.
+/// A script command. Nodes are `n1`, `n2` and so on. Durations are `100ms` or `2s`.
 #[derive(goldenscript::Command)]
 pub(crate) enum Command {
-    /// Builds the cluster anew; everything before is gone. Sizes are in bytes.
-    /// Example: `cluster nodes=3 window_messages=2`
+    /// Replaces the cluster with a new one. Sizes are in bytes. Example: `cluster nodes=3
+    /// window_messages=2`
     Cluster {
         #[arg(key)]
         nodes: u64,
-        /// Nodes after those, which wait to be added.
+        /// The number of extra nodes that are not members yet.
         #[arg(key)]
         waiting: Option<u64>,
-        /// So many voters must hold an entry, instead of a majority.
+        /// The write quorum, instead of a majority.
         #[arg(key)]
         write_quorum: Option<u8>,
-        /// This one of them is the witness.
+        /// The node that is the witness.
         #[arg(key)]
         witness: Option<Node>,
         #[arg(key)]
@@ -33,30 +35,29 @@ pub(crate) enum Command {
         keep_bytes: Option<usize>,
         #[arg(key)]
         transfer_keep_bytes: Option<usize>,
-        /// Reads by lease, on clocks that drift by so many millionths.
+        /// Enables lease reads, with this clock drift in ppm.
         #[arg(key)]
         lease_drift: Option<u32>,
         #[arg(key)]
         chunk_bytes: Option<usize>,
     },
-    /// Gives a node a log, one ballot an entry, as if it had been through that.
-    /// Example: `plant n1 1/n1 1/n1 4/n2`
+    /// Restarts a node with a preset log, one ballot per entry. Example: `plant n1 1/n1 1/n1 4/n2`
     Plant(Node, Vec<Round>),
-    /// The disks make writes durable by themselves (`auto`, as at the beginning), or only when
-    /// `persist` says so (`manual`). Example: `disk manual n1`
+    /// Sets whether writes become durable immediately (`auto`, the default) or only on `persist`
+    /// (`manual`). Example: `disk manual n1`
     Disk(Mode, #[arg(optional)] Vec<Node>),
-    /// Makes what a node has written durable; only the first `count` writes, if given.
+    /// Completes a node's pending writes, or only the first `count`.
     Persist(Node, #[arg(key = "count")] Option<usize>),
-    /// Time passes, on these nodes or on all. Example: `tick 100ms n1 n2`
+    /// Advances the clocks of these nodes, or of all. Example: `tick 100ms n1 n2`
     Tick(Span, #[arg(optional)] Vec<Node>),
-    /// Time passes on one node until it wants to be woken.
+    /// Advances a node's clock to its next deadline.
     Timeout(Node),
-    /// Time passes on one node until a heartbeat is due.
+    /// Advances a node's clock by one heartbeat interval.
     Heartbeat(Node),
-    /// Lists the messages that are under way.
+    /// Lists the in-flight messages.
     Messages,
-    /// Delivers messages that are under way now, not those that follow.
-    /// Example: `deliver n2 from=n1 kind=Append count=1`
+    /// Delivers the in-flight messages, but not the responses to them. Example: `deliver n2 from=n1
+    /// kind=Append count=1`
     Deliver {
         to: Option<Node>,
         #[arg(key)]
@@ -68,11 +69,11 @@ pub(crate) enum Command {
         /// `newest` delivers the last one first.
         #[arg(key)]
         order: Option<Order>,
-        /// Every node gets all of its messages before it acts on any.
+        /// Each node receives all its messages before it is drained.
         #[arg(key, optional)]
         together: bool,
     },
-    /// Loses messages that are under way.
+    /// Drops in-flight messages.
     Drop {
         to: Option<Node>,
         #[arg(key)]
@@ -81,11 +82,11 @@ pub(crate) enum Command {
         kind: Option<String>,
         #[arg(key)]
         count: Option<usize>,
-        /// `newest` loses the last one first.
+        /// `newest` drops the last one first.
         #[arg(key)]
         order: Option<Order>,
     },
-    /// Sends messages that are under way a second time, behind all others.
+    /// Duplicates in-flight messages. The copies go to the end of the queue.
     Duplicate {
         to: Option<Node>,
         #[arg(key)]
@@ -95,37 +96,36 @@ pub(crate) enum Command {
         #[arg(key)]
         count: Option<usize>,
     },
-    /// Delivers until nothing is under way.
+    /// Delivers messages until none is in flight.
     Stabilize,
-    /// Parts these nodes from all others; among each other they still talk.
+    /// Partitions these nodes from all others. They can still reach each other.
     Isolate(Vec<Node>),
-    /// All nodes reach each other again.
+    /// Ends the partition.
     Heal,
-    /// A client of this node proposes. Example: `propose n1 x=1 y=2`
+    /// Proposes commands on this node. Example: `propose n1 x=1 y=2`
     Propose(Node, Vec<(String, String)>),
-    /// A client of this node reads.
+    /// Starts a linearizable read on this node.
     Read(Node),
-    /// A node is asked to change the members, all of it in one change. Steps are `add` (a voter),
-    /// `learner`, `witness`, `promote`, `remove` and `metadata`. Example: `change n1 add=n4
-    /// remove=n1`
+    /// Requests one atomic membership change. Steps are `add` (a voter), `learner`, `witness`,
+    /// `promote`, `remove` and `metadata`. Example: `change n1 add=n4 remove=n1`
     Change(Node, Vec<(String, Node)>),
-    /// A node is asked to hand its leadership over to another.
+    /// Requests a leadership transfer from the first node to the second.
     Transfer(Node, Node),
-    /// A node dies; what was not durable is gone.
+    /// Crashes a node, which loses its pending writes.
     Crash(Node),
-    /// A dead node starts again from what was durable.
+    /// Restarts a crashed node from its durable state.
     Restart(Node),
-    /// A node writes a snapshot of its state, which is durable at once.
+    /// Takes a snapshot on a node. It is durable immediately.
     Snapshot(Node),
-    /// Shows logs: those in memory, and those on the disk of dead nodes.
+    /// Shows the logs: in memory, or on disk for crashed nodes.
     Log(#[arg(optional)] Vec<Node>),
-    /// Shows what nodes are.
+    /// Shows the nodes' status.
     Status(#[arg(optional)] Vec<Node>),
     /// Shows the state machines.
     State(#[arg(optional)] Vec<Node>),
 }
 
-/// A node's name.
+/// A node argument, such as `n1`.
 #[derive(Clone, Copy)]
 pub(crate) struct Node(pub(crate) NodeId);
 
@@ -138,7 +138,7 @@ impl FromStr for Node {
     }
 }
 
-/// A leadership: `4/n2`.
+/// A ballot argument, such as `4/n2`.
 #[derive(Clone, Copy)]
 pub(crate) struct Round(pub(crate) Ballot);
 
@@ -153,7 +153,7 @@ impl FromStr for Round {
     }
 }
 
-/// How long.
+/// A duration argument, such as `100ms`.
 #[derive(Clone, Copy)]
 pub(crate) struct Span(pub(crate) Duration);
 
@@ -209,7 +209,7 @@ impl FromStr for Order {
     }
 }
 
-/// The script is wrong.
+/// Error: a script argument cannot be parsed.
 #[derive(Debug)]
 pub(crate) struct Invalid {
     what: &'static str,

@@ -1,13 +1,14 @@
+//! A simulated disk at the level of records.
+
 use std::collections::VecDeque;
 use std::time::Duration;
 
 use althing_consensus::RecoveredState;
 use althing_core::{Acceptances, Ballot, Configuration, Entry, LogId, Op, Record};
 
-/// A node's disk: what was issued and may be lost, and what is durable.
+/// A node's disk: its pending writes and its durable state.
 ///
-/// Records become durable whole and in order. What a torn write leaves is the log store's matter,
-/// not the protocol's.
+/// Records become durable atomically and in order. Torn writes are tested in the storage crate.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Disk {
     issued: VecDeque<(Op, Vec<Record>)>,
@@ -18,7 +19,7 @@ pub(super) struct Disk {
     snapshot: Option<Snapshot>,
 }
 
-/// The state machine up to an entry, durable.
+/// A durable snapshot of the state machine.
 #[derive(Clone, Debug)]
 pub(super) struct Snapshot {
     pub(super) id: LogId,
@@ -27,7 +28,7 @@ pub(super) struct Snapshot {
 }
 
 impl Disk {
-    /// A disk that holds this log, and the promise that goes with it.
+    /// Creates a disk with this log and a matching promise.
     pub(super) fn holding(entries: Vec<Entry>) -> Self {
         let round = entries.last().map_or(0, |entry| entry.id.ballot.round);
         Self { promise: Ballot::unvoted(round), entries, ..Self::default() }
@@ -37,7 +38,7 @@ impl Disk {
         self.issued.push_back((op, records));
     }
 
-    /// Makes the first `count` writes durable; returns the last of them.
+    /// Makes the first `count` pending writes durable. Returns the last of them.
     pub(super) fn persist(&mut self, count: usize) -> Option<Op> {
         let count = count.min(self.issued.len());
         let writes: Vec<(Op, Vec<Record>)> = self.issued.drain(..count).collect();
@@ -48,7 +49,7 @@ impl Disk {
         last
     }
 
-    /// Whether writes are under way.
+    /// Returns whether writes are pending.
     pub(super) fn is_busy(&self) -> bool {
         !self.issued.is_empty()
     }
@@ -61,14 +62,14 @@ impl Disk {
         self.snapshot.as_ref()
     }
 
-    /// What was only issued is gone.
+    /// Discards the pending writes.
     pub(super) fn crash(&mut self) {
         self.issued.clear();
     }
 
-    /// What a replica finds when it starts again. The newest snapshot is where its log begins, also
-    /// if the record that says so was not written any more. Without one, the members are those of
-    /// the beginning.
+    /// Returns the state that a restarted replica finds. The log starts at the newest snapshot,
+    /// even if its `Begin` record was lost. Without a snapshot the configuration is the initial
+    /// one.
     pub(super) fn restart(&mut self, founding: &Configuration) -> RecoveredState {
         if let Some(id) = self.snapshot.as_ref().map(|snapshot| snapshot.id)
             && id.index > self.begin.index
@@ -113,7 +114,7 @@ impl Disk {
             }
             Record::Accept(acceptance) => {
                 let last = self.entries.last().map_or(self.begin, |entry| entry.id);
-                assert!(acceptance.through <= last.index, "an acceptance of what is not there");
+                assert!(acceptance.through <= last.index, "an acceptance past the end of the log");
                 assert!(acceptance.ballot <= self.promise, "an acceptance before its promise");
                 self.acceptances.accept(acceptance);
             }

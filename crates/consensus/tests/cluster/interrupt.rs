@@ -1,6 +1,6 @@
-//! A change of members, a snapshot on its way and a transfer of the leadership, struck at every
-//! message: whatever is lost or dies at whichever moment, the group must serve again, whole, with
-//! the members from before or those from after, and with nothing lost.
+//! Injects a fault at every message of a membership change, a snapshot transfer and a leadership
+//! transfer. The group must always recover, with the old or the new configuration and without
+//! losing committed entries.
 
 use std::time::Duration;
 
@@ -9,25 +9,24 @@ use althing_consensus::raft::RaftRules;
 
 use super::*;
 
-/// What is being done when the blow falls.
+/// The operation that the fault interrupts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Work {
-    /// The leader goes, another node comes: a joint configuration, and a leader that retires.
+    /// Replaces the leader with a new node, through a joint configuration.
     ReplaceLeader,
-    /// A follower goes, another node comes.
+    /// Replaces a follower with a new node.
     ReplaceFollower,
-    /// The leader goes, and of two voters one is left.
+    /// Removes the leader from a group of two voters.
     LeaveOne,
-    /// A learner becomes a voter.
+    /// Promotes a learner.
     Promote,
-    /// The leader hands over to a follower that lags behind.
+    /// Transfers leadership to a lagging follower.
     HandOver,
-    /// A follower comes back that lacks what the log does not hold any more: it is sent a snapshot,
-    /// in pieces.
+    /// Sends a snapshot in chunks to a restarted follower that needs compacted entries.
     CatchUp,
 }
 
-/// What befalls a message, and those around it.
+/// The fault injected at one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Blow {
     Loses,
@@ -36,7 +35,7 @@ enum Blow {
     KillsReceiver,
     CutsOffSender,
     CutsOffReceiver,
-    /// All nodes die at once.
+    /// All nodes crash simultaneously.
     KillsAll,
 }
 
@@ -58,7 +57,7 @@ const BLOWS: [Blow; 7] = [
     Blow::KillsAll,
 ];
 
-/// How many heartbeats the group has to serve again: ten election timeouts.
+/// Maximum heartbeat intervals until the group must have recovered: ten election timeouts.
 const ROUNDS_MAX: usize = 100;
 
 fn node(number: u64) -> NodeId {
@@ -66,7 +65,8 @@ fn node(number: u64) -> NodeId {
 }
 
 impl<P: Protocol> Cluster<P> {
-    /// Three nodes, or two, and one that waits. n1 leads, and the work is begun.
+    /// Returns a cluster of two or three members and one extra node, in which the leader n1 has
+    /// started the operation.
     fn at_work(work: Work, bug: Option<Bug>) -> Self {
         let mut cluster = Self { bug, ..Self::default() };
         let nodes = if work == Work::LeaveOne { 2 } else { 3 };
@@ -146,8 +146,8 @@ impl<P: Protocol> Cluster<P> {
         self.deliver(vec![flight]);
     }
 
-    /// Delivers everything, oldest first, and strikes the message with this number. Returns how
-    /// many there were.
+    /// Delivers all messages in order, and injects the fault at the given message number. Returns
+    /// the number of messages.
     fn work_on(&mut self, blow: Option<(Blow, usize)>) -> usize {
         for count in 0..DELIVERIES_MAX {
             if self.network.flying().is_empty() {
@@ -161,11 +161,11 @@ impl<P: Protocol> Cluster<P> {
                 }
             }
         }
-        panic!("the messages do not come to an end");
+        panic!("the cluster never stabilizes");
     }
 
-    /// What is done is done. Whoever can be missing stays away first for as long as the others
-    /// need to go on without it; then everybody is back.
+    /// Lets the group run with the fault for a while, then restarts all nodes, heals the network
+    /// and waits for recovery.
     fn recover(&mut self) {
         self.pass_time(30);
         let options = self.options.clone();
@@ -182,10 +182,10 @@ impl<P: Protocol> Cluster<P> {
         }
     }
 
-    /// One heartbeat after the other, and what follows.
+    /// Advances time by `rounds` heartbeat intervals and delivers all messages.
     fn pass_time(&mut self, rounds: usize) {
         for _ in 0..rounds {
-            // Not all clocks run at the same speed, or all would stand for election at once.
+            // Clocks run at different speeds, so that nodes do not campaign simultaneously.
             let step =
                 |member: &Member<P>| member.now() + Duration::from_millis(100 + member.id.number());
             self.tick(&[], step).expect("all are there");
@@ -193,7 +193,7 @@ impl<P: Protocol> Cluster<P> {
         }
     }
 
-    /// Why the group does not serve yet.
+    /// Returns why the group has not recovered yet, if it has not.
     fn flaw(&self) -> Option<String> {
         let statuses = || self.members.values().filter_map(|m| Some((m.id, m.status()?)));
         let leaders: Vec<_> =
@@ -211,7 +211,8 @@ impl<P: Protocol> Cluster<P> {
         late.map(|(id, status)| format!("{id} is late: {status:?}"))
     }
 
-    /// The members, and what the state machines of all of them hold after one more command.
+    /// Commits one more command. Returns the configuration and the state, which must be equal on
+    /// all members.
     fn serve(&mut self) -> (Configuration, String) {
         let mut statuses = self.members.values().filter_map(|m| Some((m.id, m.status()?)));
         let (leader, status) =
@@ -228,7 +229,7 @@ impl<P: Protocol> Cluster<P> {
         (members, state)
     }
 
-    /// The last committed configuration.
+    /// Returns the last committed configuration.
     fn chosen_members(&self) -> Option<String> {
         self.chosen.values().rev().find_map(|entry| match &entry.payload {
             Payload::Configuration(configuration) => Some(configuration.to_string()),
@@ -237,7 +238,7 @@ impl<P: Protocol> Cluster<P> {
     }
 }
 
-/// Strikes every message of every work in every way. Returns how often.
+/// Injects every fault at every message of every operation. Returns the number of cases.
 fn strike_everywhere<P: Protocol>(bug: Option<Bug>) -> usize {
     let mut strikes = 0;
     for work in WORKS {
@@ -248,10 +249,14 @@ fn strike_everywhere<P: Protocol>(bug: Option<Bug>) -> usize {
         let done = before.chosen_members();
         if work == Work::CatchUp {
             let status = before.members[&node(3)].status().expect("it lives");
-            assert!(status.begin.index > Index::ZERO, "it goes on from a snapshot");
+            assert!(status.begin.index > Index::ZERO, "the follower installed a snapshot");
         }
         let keeps_members = matches!(work, Work::HandOver | Work::CatchUp);
-        assert_eq!(begun == done, keeps_members, "{work:?} does what it should");
+        assert_eq!(
+            begun == done,
+            keeps_members,
+            "{work:?} has the expected effect on the configuration"
+        );
         for (blow, number) in BLOWS.iter().flat_map(|blow| (0..count).map(move |n| (*blow, n))) {
             let mut cluster = Cluster::<P>::at_work(work, bug);
             cluster.work_on(Some((blow, number)));
@@ -261,13 +266,13 @@ fn strike_everywhere<P: Protocol>(bug: Option<Bug>) -> usize {
             let what = format!("{work:?}, message {number} {blow:?}: {members} [{state}]");
             let leave_joint = cluster.chosen_members();
             assert!(leave_joint == begun || leave_joint == done, "{what}");
-            assert!(!decided || leave_joint == done, "what was decided is done: {what}");
+            assert!(!decided || leave_joint == done, "a committed change completes: {what}");
             if keeps_members {
                 let lost = cluster
                     .chosen
                     .values()
                     .any(|entry| entry.payload == Payload::Command(b"x=1"[..].into()));
-                assert_eq!(lost, state.contains("x=1"), "what was committed is there: {what}");
+                assert_eq!(lost, state.contains("x=1"), "a committed command is applied: {what}");
             }
             strikes += 1;
         }
@@ -278,7 +283,7 @@ fn strike_everywhere<P: Protocol>(bug: Option<Bug>) -> usize {
 #[test]
 fn whatever_interrupts_a_change_or_a_snapshot_or_a_transfer_the_group_serves_again() {
     for strikes in [strike_everywhere::<RaftRules>(None), strike_everywhere::<PaxosRules>(None)] {
-        println!("{strikes} strikes");
+        println!("{strikes} cases");
         assert!(strikes > 600, "only {strikes}: there is nothing to interrupt");
     }
 }
@@ -288,12 +293,13 @@ fn whatever_interrupts_a_change_or_a_snapshot_or_a_transfer_the_group_serves_aga
 fn an_interruption_tells_of_members_that_are_forgotten_or_stay_or_leave_too_early() {
     let told = |strike: fn(Option<Bug>) -> usize, bug| {
         let found = std::panic::catch_unwind(|| strike(Some(bug)));
-        assert!(found.is_err(), "{bug:?} got through");
+        assert!(found.is_err(), "{bug:?} was not detected");
     };
     for bug in [Bug::ForgetsConfiguration, Bug::StaysWhenRemoved] {
         told(strike_everywhere::<RaftRules>, bug);
         told(strike_everywhere::<PaxosRules>, bug);
     }
-    // Whoever leads under Multi-Paxos learns what only one holds, so none of these blows tells.
+    // A Multi-Paxos leader recovers entries that only one node has, so these faults do not expose
+    // this bug there.
     told(strike_everywhere::<RaftRules>, Bug::LeavesSilently);
 }

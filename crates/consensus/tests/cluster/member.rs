@@ -1,3 +1,5 @@
+//! One node of the test cluster, and the driver for its replica.
+
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -13,28 +15,28 @@ use super::disk::{Disk, Snapshot};
 use super::network::Flight;
 use super::state::{State, command};
 
-/// How often a node may be drained before it must be quiet.
+/// Maximum drains per input before the node must be idle.
 const DRAINS_MAX: usize = 100;
 
-/// The members as of every snapshot that was taken. In a server a snapshot's file says so; here it
-/// travels beside the pieces, so that scripts show only those of the state.
+/// The configuration of every snapshot taken. A real server stores it in the snapshot file. Here it
+/// is shared separately, so that scripts show only chunks of the state.
 pub(super) type Heads = Arc<Mutex<BTreeMap<LogId, Configuration>>>;
 
-/// One node: a machine, its disk, its clock and its state machine.
+/// One node: a replica with its disk, clock and state machine.
 #[derive(Clone)]
 pub(super) struct Member<P: Protocol> {
     pub(super) id: NodeId,
-    /// The members that it knows without a log: none, if it waits to be added.
+    /// The initial configuration. Empty if the node waits to be added.
     founding: Configuration,
     heads: Heads,
-    /// `None` while the node is dead.
+    /// `None` while the node is crashed.
     machine: Option<Machine<P>>,
     outbox: Outbox<Message<P>>,
     pub(super) disk: Disk,
     pub(super) mode: Mode,
     now: Time,
     state: State,
-    /// A snapshot that comes in.
+    /// The bytes of the snapshot being received.
     incoming: Vec<u8>,
     chunk_bytes: usize,
     /// Reads that wait for the state machine.
@@ -43,7 +45,7 @@ pub(super) struct Member<P: Protocol> {
     requests: u64,
 }
 
-/// What became of an input.
+/// The effects of an input: script output, sent messages and committed entries.
 pub(super) struct Happened<P: Protocol> {
     pub(super) lines: String,
     pub(super) sent: Vec<Flight<P>>,
@@ -87,7 +89,7 @@ impl<P: Protocol> Member<P> {
         }
     }
 
-    /// Starts from what is durable.
+    /// Starts the replica from its durable state.
     pub(super) fn start(&mut self, options: &Options) {
         let restart = self.disk.restart(&self.founding);
         self.state = match self.disk.snapshot() {
@@ -113,7 +115,7 @@ impl<P: Protocol> Member<P> {
         self.heads.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Everything that decides what the node does next.
+    /// Returns the node's full state as text, for comparing states in the model checker.
     pub(super) fn dump(&self) -> String {
         format!("{:?} {:?} {:?}", self.machine, self.outbox, self.disk)
     }
@@ -130,7 +132,7 @@ impl<P: Protocol> Member<P> {
         &self.state
     }
 
-    /// The entries in memory; those on the disk, if the node is dead.
+    /// Returns the in-memory log, or the log on disk if the node is crashed.
     pub(super) fn entries(&mut self) -> (LogId, Vec<Entry>) {
         match &self.machine {
             Some(machine) => {
@@ -165,7 +167,7 @@ impl<P: Protocol> Member<P> {
         })
     }
 
-    /// A client proposes several commands at once.
+    /// Proposes several commands before one drain.
     pub(super) fn propose(&mut self, commands: &[String]) -> Happened<P> {
         let mut answers = Happened::default();
         for command in commands {
@@ -255,7 +257,7 @@ impl<P: Protocol> Member<P> {
         self.drain(Happened::default())
     }
 
-    /// Does everything that the machine wants done, until it wants nothing more.
+    /// Executes the replica's outputs until it has no more.
     fn drain(&mut self, mut happened: Happened<P>) -> Happened<P> {
         for _ in 0..DRAINS_MAX {
             let Some(machine) = &mut self.machine else { return happened };
@@ -270,11 +272,11 @@ impl<P: Protocol> Member<P> {
             }
             self.hand_over(&mut happened);
         }
-        panic!("{} never comes to rest", self.id);
+        panic!("{} never becomes idle", self.id);
     }
 
     fn show_role(&mut self, happened: &mut Happened<P>) {
-        let status = self.status().expect("only a living node is drained");
+        let status = self.status().expect("only a running node is drained");
         let now = shown(&status);
         if self.shown.replace(now) != Some(now) {
             happened.say(show_role(self.id, &status));
@@ -343,7 +345,7 @@ impl<P: Protocol> Member<P> {
         self.hand_over(happened);
     }
 
-    /// Gives the network what may be sent.
+    /// Moves the released messages from the outbox to the network.
     fn hand_over(&mut self, happened: &mut Happened<P>) {
         let from = self.id;
         while let Some((to, message)) = self.outbox.pop() {
@@ -355,7 +357,7 @@ impl<P: Protocol> Member<P> {
 
     fn commit(&mut self, to: Index, happened: &mut Happened<P>) {
         let Some(machine) = &self.machine else { return };
-        // Where a disk is fast, more may be committed by now; that is told next.
+        // With an instant disk, more may be committed by now. The next drain reports that.
         let entries = machine.committed(self.state.at.index, usize::MAX);
         let entries: Vec<Entry> =
             entries.take_while(|entry| entry.id.index <= to).cloned().collect();
@@ -416,7 +418,7 @@ const fn shown(status: &Status) -> (Role, u64, Option<NodeId>) {
     (status.role, status.promise.round, status.leader)
 }
 
-/// `n1@3 follower of n2`.
+/// Formats a role, such as `n1@3 follower of n2`.
 pub(super) fn show_role(me: NodeId, status: &Status) -> String {
     let Status { role, promise, leader, .. } = status;
     let of = match leader {
@@ -426,7 +428,7 @@ pub(super) fn show_role(me: NodeId, status: &Status) -> String {
     format!("{me}@{} {role}{of}", promise.round)
 }
 
-/// `1@1/n1 x=1, 2@1/n1 y=2`.
+/// Formats entries, such as `1@1/n1 x=1, 2@1/n1 y=2`.
 pub(super) fn show_entries(entries: &[Entry]) -> String {
     let shown = entries.iter().map(|entry| format!("{} {}", entry.id, command(&entry.payload)));
     shown.collect::<Vec<_>>().join(", ")

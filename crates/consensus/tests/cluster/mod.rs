@@ -1,22 +1,22 @@
-//! A cluster that a script drives by hand: nothing happens but what the script says.
+//! A test cluster that only does what a script commands.
 //!
-//! Clocks, disks and the network are explicit. Each node has its own clock, which stands still
-//! until it is told to move; messages lie in the network until they are delivered, lost or sent
-//! twice; a write is durable at once, or only when the script says so.
+//! Clocks, disks and the network are explicit. Each node's clock advances only on command. Messages
+//! stay in flight until they are delivered, dropped or duplicated. Writes become durable
+//! immediately or on command.
 //!
-//! What is shown:
-//! - `n1@3 follower of n2`: what a node has become, in term 3;
-//! - `n1@3 → n2 Vote last=4@2/n1`: a message set out, in term 3; entry 4 is of leader n1's term 2;
-//! - `n1 holds → n2 ... after op5`: a message waits until write 5 is durable;
-//! - `n1 write op5 promise 3/n1; append 5@3/n1 x=1`: a write was issued, `n1 durable op5`: it is
-//!   safe (said only where the script decides about it);
-//! - `n1 commit 5: 5@3/n1 x=1`: entries were committed and applied;
-//! - `n1 read 7 gives [x=1]`: a read was answered;
-//! - `n1 members by 9: n1 n2 => n1 n2 n4 +n5 -n3`: entry 9 says that the voters n1 and n2 are being
-//!   replaced by three, that n5 is a learner, and that n3 was removed.
+//! The output:
+//! - `n1@3 follower of n2`: a node's new role, in term 3.
+//! - `n1@3 → n2 Vote last=4@2/n1`: a message sent in term 3. Entry 4 is from term 2, led by n1.
+//! - `n1 holds → n2 ... after op5`: a message waits until write 5 is durable.
+//! - `n1 write op5 promise 3/n1; append 5@3/n1 x=1`: a write was issued.
+//! - `n1 durable op5`: the write is durable (shown only for manual disks).
+//! - `n1 commit 5: 5@3/n1 x=1`: entries were committed and applied.
+//! - `n1 read 7 gives [x=1]`: a read was served.
+//! - `n1 members by 9: n1 n2 => n1 n2 n4 +n5 -n3`: entry 9 is a joint configuration from the voters
+//!   n1 and n2 to three voters. n5 is a learner, and n3 was removed.
 //!
-//! After every command it is checked that no term has two leaders, and that no two nodes commit
-//! different entries at one index.
+//! After every command the cluster checks that no term has two leaders, and that no two nodes
+//! commit different entries at one index.
 
 mod command;
 mod disk;
@@ -40,19 +40,19 @@ use disk::Disk;
 use member::{Happened, Heads, Member, show_entries, show_role};
 use network::{Flight, Network, Selection};
 
-/// How many messages `stabilize` delivers before it gives up.
+/// Maximum number of messages that `stabilize` delivers.
 const DELIVERIES_MAX: usize = 10_000;
 
-/// The cluster that a script talks to.
+/// The cluster that a script controls.
 #[derive(Clone)]
 pub(crate) struct Cluster<P: Protocol> {
     members: BTreeMap<NodeId, Member<P>>,
     network: Network<P>,
     options: Options,
     bug: Option<Bug>,
-    /// Who led each epoch.
+    /// The leader of each epoch.
     leaders: BTreeMap<Ballot, NodeId>,
-    /// What was committed, by anyone.
+    /// The entries that any node has committed.
     chosen: BTreeMap<Index, Entry>,
 }
 
@@ -70,7 +70,7 @@ impl<P: Protocol> Default for Cluster<P> {
 }
 
 impl<P: Protocol> Cluster<P> {
-    /// A cluster whose machines are wrong on purpose.
+    /// Creates a cluster whose replicas have a planted bug.
     #[cfg(feature = "planted-bugs")]
     pub(crate) fn with_bug(bug: Bug) -> Self {
         Self { bug: Some(bug), ..Self::default() }
@@ -121,7 +121,7 @@ impl<P: Protocol> Cluster<P> {
         Ok(String::new())
     }
 
-    /// Takes note of what a node did, checks it, and sends on what it sent.
+    /// Checks the safety invariants after a node's step, and puts its messages on the network.
     fn settle(&mut self, happened: Happened<P>) -> String {
         let Happened { mut lines, sent, committed } = happened;
         for entry in committed {
@@ -165,7 +165,7 @@ impl<P: Protocol> Cluster<P> {
         lines
     }
 
-    /// Delivers messages so that each node sees all of its own before it acts.
+    /// Delivers messages so that each node receives all of its messages before it is drained.
     fn deliver_together(&mut self, flights: Vec<Flight<P>>) -> String {
         let mut lines = String::new();
         let mut arrived: BTreeMap<NodeId, Vec<Flight<P>>> = BTreeMap::new();
@@ -190,7 +190,7 @@ impl<P: Protocol> Cluster<P> {
             }
             lines.push_str(&self.deliver(next));
         }
-        Err("the messages do not come to an end".to_owned())
+        Err("the cluster never stabilizes".to_owned())
     }
 
     fn tick(
@@ -208,7 +208,7 @@ impl<P: Protocol> Cluster<P> {
         Ok(lines)
     }
 
-    /// These nodes, or all.
+    /// Returns the given nodes, or all nodes if none is given.
     fn named(&self, nodes: &[Node]) -> Vec<NodeId> {
         if nodes.is_empty() {
             self.members.keys().copied().collect()
@@ -230,7 +230,7 @@ impl<P: Protocol> Cluster<P> {
         Ok(lines)
     }
 
-    /// Carries out a command that changes nothing.
+    /// Executes a read-only command.
     fn look(&mut self, command: &Command) -> Result<String, String> {
         match command {
             Command::Messages => {
@@ -248,7 +248,7 @@ impl<P: Protocol> Cluster<P> {
                 let state = member.state();
                 format!("{} state after {} [{state}]", member.id, state.at)
             }),
-            _ => unreachable!("asked only of these commands"),
+            _ => unreachable!("not a read-only command"),
         }
     }
 
@@ -358,7 +358,7 @@ impl<P: Protocol> goldenscript::Runner for Cluster<P> {
     }
 }
 
-/// So many nodes, all of which vote.
+/// Returns an initial configuration with this number of voters.
 fn founding(nodes: u64) -> Configuration {
     Configuration::of((1..=nodes).filter_map(NodeId::new))
 }
@@ -371,8 +371,8 @@ fn change((step, Node(node)): &(String, Node)) -> Result<Change, String> {
         "witness" => Change::AddWitness { node, metadata },
         "promote" => Change::Promote { node },
         "remove" => Change::Remove { node },
-        "card" => Change::SetMetadata { node, metadata },
-        _ => return Err(format!("{step:?} is no step of a change")),
+        "metadata" => Change::SetMetadata { node, metadata },
+        _ => return Err(format!("unknown membership change step {step:?}")),
     })
 }
 
@@ -389,7 +389,7 @@ fn options(command: &Command, bug: Option<Bug>) -> (Options, usize) {
         ..
     } = command
     else {
-        unreachable!("asked only of this command")
+        unreachable!("not a cluster command")
     };
     let default = Options::default();
     let options = Options {
@@ -424,11 +424,11 @@ fn selection(command: &Command) -> Selection {
             count: *count,
             order: Order::Oldest,
         },
-        _ => unreachable!("asked only of these commands"),
+        _ => unreachable!("not a command that selects messages"),
     }
 }
 
-/// `n1@2 leader last=5@2/n1 durable=4 commit=4 matched=[n2:4 n3:5]`.
+/// Formats a status, such as `n1@2 leader last=5@2/n1 durable=4 commit=4 matched=[n2:4 n3:5]`.
 fn describe<P: Protocol>(member: &Member<P>) -> String {
     let Some(status) = member.status() else { return format!("{} is dead", member.id) };
     let mut text = show_role(member.id, &status);

@@ -1,6 +1,5 @@
-//! Every order in which things can happen to a small group, as far as there is time to try them:
-//! which message comes next, who loses patience, whose disk answers, who dies. What is not
-//! delivered is lost.
+//! Model checks of a small group: explores the orders of message deliveries, timeouts, disk writes
+//! and crashes, up to a state limit. An undelivered message counts as lost.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -13,23 +12,23 @@ use stateright::{Checker, CheckerBuilder, HasDiscoveries, Model, Property, Unifo
 
 use super::*;
 
-/// What may happen to a group, and how often.
+/// The group size and the budget for each kind of event.
 #[derive(Clone, Copy, Debug)]
 struct Plan {
     nodes: u64,
-    /// How often each of the first nodes loses patience.
+    /// The number of timeouts for each of the first nodes.
     timeouts: &'static [usize],
     proposals: usize,
-    /// How many messages come a second time.
+    /// The number of duplicated messages.
     repeats: usize,
-    /// How often somebody dies, and starts again at once.
+    /// The number of crashes, each followed by an immediate restart.
     deaths: usize,
-    /// Whose writes are durable only when the model says so.
+    /// The node whose writes complete only as explicit steps.
     slow: Option<u64>,
     bug: Option<Bug>,
 }
 
-/// A group at one moment, and what has been used up of the plan.
+/// One state of the model: the cluster and the remaining budget.
 #[derive(Clone)]
 struct Moment<P: Protocol> {
     cluster: Cluster<P>,
@@ -37,24 +36,24 @@ struct Moment<P: Protocol> {
     proposals: usize,
     repeats: usize,
     deaths: usize,
-    /// An invariant was broken on the way here.
+    /// An invariant was violated on the path to this state.
     is_broken: bool,
 }
 
-/// What can happen next.
+/// A transition of the model.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Step {
-    /// This message arrives, counted from the oldest under way.
+    /// Delivers the in-flight message at this position, oldest first.
     Deliver(usize),
-    /// This message arrives, and stays under way.
+    /// Delivers a copy of this message, and keeps it in flight.
     Repeat(usize),
-    /// This node has heard nothing for as long as it is patient, or is to speak.
+    /// Fires this node's election or heartbeat timer.
     Timeout(NodeId),
-    /// A client proposes at this node, which leads.
+    /// Proposes a command on this leader.
     Propose(NodeId),
-    /// This node's disk finishes one write.
+    /// Completes one write on this node's disk.
     Persist(NodeId),
-    /// This node dies, and starts again from what was durable.
+    /// Crashes this node and restarts it from its durable state.
     Restart(NodeId),
 }
 
@@ -139,7 +138,7 @@ impl<P: Protocol> Moment<P> {
 }
 
 impl<P: Protocol> Moment<P> {
-    /// Two ways to one moment need not both be followed on.
+    /// Returns a key that is equal for equivalent states, so each is explored once.
     fn name(&self) -> impl Hash + PartialEq {
         let mut flying: Vec<String> =
             self.cluster.network.flying().iter().map(ToString::to_string).collect();
@@ -192,7 +191,7 @@ impl<P: Protocol> Model for Group<P> {
 
     fn next_state(&self, moment: &Moment<P>, step: Step) -> Option<Moment<P>> {
         let mut next = moment.clone();
-        // The cluster checks itself at every step, and the machines have assertions of their own.
+        // The cluster's invariant checks and the replicas' assertions both panic.
         let taken = catch_unwind(AssertUnwindSafe(|| next.take(step)));
         next.is_broken |= taken.is_err();
         Some(next)
@@ -206,7 +205,7 @@ impl<P: Protocol> Model for Group<P> {
     }
 }
 
-/// So many moments are looked at by default; a soak looks at a hundred times as many.
+/// Returns the maximum number of states to explore. A soak test explores 100 times as many.
 fn moments(usual: usize) -> usize {
     if std::env::var_os("ALTHING_SOAK").is_some() { usual * 100 } else { usual }
 }
@@ -214,18 +213,18 @@ fn moments(usual: usize) -> usize {
 const SAFE: &str = "no invariant is broken";
 const LED: &str = "an epoch has a leader";
 
-/// Goes through the first moments in every order. Returns how many there were.
+/// Explores up to `most` states breadth first. Returns the number of unique states.
 fn explore<P: Protocol>(plan: Plan, most: usize) -> usize {
     let checker = Group::<P>::checker_of(plan).target_state_count(most);
     let checker = checker.finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
     let found: Vec<_> = checker.discoveries().into_keys().collect();
     assert!(!found.contains(&SAFE), "{plan:?}");
-    assert!(found.contains(&LED), "nobody ever led: {plan:?}");
+    assert!(found.contains(&LED), "no leader was ever elected: {plan:?}");
     checker.unique_state_count()
 }
 
-/// Follows orders drawn at random to their end, from a seed, until `most` moments were seen or an
-/// invariant is broken. Returns how many there were, and whether one is.
+/// Follows seeded random paths until `most` states were seen or an invariant is violated. Returns
+/// the number of states and whether there was a violation.
 fn walk<P: Protocol>(plan: Plan, most: usize) -> (usize, bool) {
     let checker = Group::<P>::checker_of(plan).target_state_count(most);
     let checker = checker.finish_when(HasDiscoveries::AnyFailures);
@@ -234,7 +233,7 @@ fn walk<P: Protocol>(plan: Plan, most: usize) -> (usize, bool) {
     (checker.state_count(), is_broken)
 }
 
-/// Two would-be leaders, and a voter with a slow disk; one of the three may die.
+/// Two candidates, a voter with a slow disk, and one crash.
 const ELECTION: Plan = Plan {
     nodes: 3,
     timeouts: &[1, 1],
@@ -244,16 +243,16 @@ const ELECTION: Plan = Plan {
     slow: Some(3),
     bug: None,
 };
-/// A leader and its successor, what clients propose to them, and a message that comes twice.
+/// Two successive leaders, two proposals and one duplicated message.
 const LOG: Plan = Plan { proposals: 2, repeats: 1, deaths: 0, slow: None, ..ELECTION };
-/// Each leads, some again, and one dies.
+/// Repeated elections on all nodes, and one crash.
 const TURNS: Plan = Plan { timeouts: &[2, 2, 1], repeats: 0, deaths: 1, ..LOG };
 
 fn nothing_breaks<P: Protocol>() {
     for plan in [ELECTION, LOG, TURNS] {
         let explored = explore::<P>(plan, moments(60_000));
         let (walked, is_broken) = walk::<P>(plan, moments(60_000));
-        println!("{}: {explored} moments in every order, {walked} at random: {plan:?}", P::NAME);
+        println!("{}: {explored} states breadth first, {walked} at random: {plan:?}", P::NAME);
         assert!(!is_broken, "{plan:?}");
     }
 }
@@ -268,11 +267,11 @@ fn nothing_breaks_multi_paxos_in_whatever_order_things_happen() {
     nothing_breaks::<PaxosRules>();
 }
 
-/// Most of them lie too deep for going through everything.
+/// Uses random paths, because most bugs are too deep for an exhaustive search.
 #[cfg(feature = "planted-bugs")]
 fn is_found<P: Protocol>(bug: Bug, plan: Plan) {
     let (walked, is_broken) = walk::<P>(Plan { bug: Some(bug), ..plan }, 1_000_000);
-    println!("{}: {bug:?} is found after {walked} moments", P::NAME);
+    println!("{}: {bug:?} is found after {walked} states", P::NAME);
     assert!(is_broken, "{bug:?} is not found");
 }
 

@@ -1,3 +1,5 @@
+//! A simulated network that delivers messages only on command.
+
 use std::collections::BTreeSet;
 use std::fmt;
 
@@ -6,15 +8,15 @@ use althing_core::NodeId;
 
 use super::command::Order;
 
-/// Messages under way, which arrive only when the script says so.
+/// The in-flight messages and the current partition.
 #[derive(Clone)]
 pub(super) struct Network<P: Protocol> {
     flying: Vec<Flight<P>>,
-    /// Parted from all others.
+    /// The nodes that are partitioned from all others.
     isolated: BTreeSet<NodeId>,
 }
 
-/// A message under way.
+/// An in-flight message.
 #[derive(Clone)]
 pub(super) struct Flight<P: Protocol> {
     pub(super) from: NodeId,
@@ -29,7 +31,7 @@ impl<P: Protocol> fmt::Display for Flight<P> {
     }
 }
 
-/// Which messages a command means.
+/// A filter for the messages that a command applies to.
 #[derive(Default)]
 pub(super) struct Selection {
     pub(super) to: Option<NodeId>,
@@ -57,7 +59,7 @@ impl<P: Protocol> Default for Network<P> {
 }
 
 impl<P: Protocol> Network<P> {
-    /// Takes a message in; `false` if no way leads to its destination.
+    /// Queues a message. Returns false if a partition drops it.
     pub(super) fn send(&mut self, flight: Flight<P>) -> bool {
         let reaches = self.reaches(flight.from, flight.to);
         if reaches {
@@ -78,7 +80,7 @@ impl<P: Protocol> Network<P> {
         &self.flying
     }
 
-    /// Takes the selected messages out, in the order asked for.
+    /// Removes and returns the selected messages, in the selected order.
     pub(super) fn take(&mut self, selection: &Selection) -> Vec<Flight<P>> {
         let mut chosen: Vec<usize> =
             (0..self.flying.len()).filter(|at| selection.contains(&self.flying[*at])).collect();
@@ -95,12 +97,12 @@ impl<P: Protocol> Network<P> {
         taken
     }
 
-    /// Takes one message out, counted from the oldest.
+    /// Removes and returns the message at this position, oldest first.
     pub(super) fn take_at(&mut self, at: usize) -> Flight<P> {
         self.flying.remove(at)
     }
 
-    /// Sends the selected messages a second time.
+    /// Duplicates the selected messages.
     pub(super) fn duplicate(&mut self, selection: &Selection) -> Vec<Flight<P>> {
         let chosen = self.flying.iter().filter(|flight| selection.contains(flight));
         let copies: Vec<Flight<P>> =

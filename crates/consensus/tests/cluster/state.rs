@@ -1,9 +1,11 @@
+//! The key-value state machine of the test cluster.
+
 use std::collections::BTreeMap;
 use std::fmt;
 
 use althing_core::{Entry, Index, LogId, Payload};
 
-/// The state machine behind the log: names and values.
+/// A map that applies `name=value` commands.
 #[derive(Clone, Default, PartialEq, Eq)]
 pub(super) struct State {
     values: BTreeMap<String, String>,
@@ -22,7 +24,7 @@ impl State {
         }
     }
 
-    /// The whole state as bytes, for a snapshot.
+    /// Serializes the state for a snapshot.
     pub(super) fn bytes(&self) -> Vec<u8> {
         self.to_string().into_bytes()
     }
@@ -49,7 +51,7 @@ impl fmt::Display for State {
     }
 }
 
-/// What an entry carries, as a script shows it.
+/// Formats a payload for script output.
 pub(super) fn command(payload: &Payload) -> String {
     match payload {
         Payload::Noop => "opening".to_owned(),

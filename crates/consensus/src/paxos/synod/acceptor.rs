@@ -1,37 +1,38 @@
+//! The acceptor role of single-decree Paxos.
+
 use althing_core::Ballot;
 
 use super::{Accept, Accepted, Prepare, Promise, Unwritten};
 
-/// Remembers what it promised and what it accepted.
+/// A Paxos acceptor: the highest promised ballot and the last accepted proposal.
 ///
-/// A copy of it is what must be on disk before it answers; an acceptor that lost it must not take
-/// part again under its old name, since its promises were somebody's quorum.
+/// Its state must be durable before it responds. An acceptor that has lost its state must not
+/// rejoin under its old id, because quorums may depend on its promises.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Acceptor<V> {
     promised: Ballot,
     accepted: Option<Accept<V>>,
 }
 
-/// The request's ballot is below one that was promised.
+/// Error: the request's ballot is below the promised one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Refused {
-    /// The ballot that was refused.
+    /// The request's ballot.
     pub ballot: Ballot,
-    /// The ballot that stands in its way.
+    /// The higher ballot that was promised.
     pub promised: Ballot,
 }
 
 impl<V> Default for Acceptor<V> {
-    /// One that has promised and accepted nothing.
     fn default() -> Self {
         Self { promised: Ballot::ZERO, accepted: None }
     }
 }
 
 impl<V: Clone> Acceptor<V> {
-    /// Phase 1(b): promises to accept nothing below the ballot, unless a greater one was promised.
+    /// Phase 1(b): promises to accept no lower ballot, unless a higher ballot was promised.
     ///
-    /// The same ballot again is answered again: the first answer may have been lost.
+    /// A repeated request gets another response, because the first may have been lost.
     ///
     /// # Errors
     /// A greater ballot was promised.
@@ -49,7 +50,7 @@ impl<V: Clone> Acceptor<V> {
     /// # Errors
     /// A greater ballot was promised.
     pub fn accept(&mut self, accept: Accept<V>) -> Result<Unwritten<Self, Accepted<V>>, Refused> {
-        // Who accepts a ballot has seen it: nothing below may follow.
+        // Accepting a ballot implies promising it.
         self.promise(accept.ballot)?;
         let accepted = Accepted { ballot: accept.ballot, value: accept.value.clone() };
         self.accepted = Some(accept);
@@ -64,12 +65,12 @@ impl<V: Clone> Acceptor<V> {
         Ok(())
     }
 
-    /// The greatest ballot that it promised.
+    /// Returns the highest promised ballot.
     pub const fn promised(&self) -> Ballot {
         self.promised
     }
 
-    /// What it accepted last.
+    /// Returns the last accepted proposal.
     pub const fn accepted(&self) -> Option<&Accept<V>> {
         self.accepted.as_ref()
     }

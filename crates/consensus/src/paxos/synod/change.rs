@@ -1,19 +1,21 @@
+//! Change functions, which compute the value that a proposer proposes.
+
 use core::convert::Infallible;
 
-/// What a proposer makes of the value that may have been chosen before.
+/// Computes the value to propose from the value that may already be chosen.
 pub trait Change<V> {
-    /// Why it makes nothing of it.
+    /// The error if the change does not apply.
     type Refusal;
 
-    /// The value to propose, after `current` or after nothing.
+    /// Returns the value to propose. `current` is `None` if no value can have been chosen.
     ///
     /// # Errors
     /// The change does not apply to `current`; nothing is proposed.
     fn apply(&self, current: Option<&V>) -> Result<V, Self::Refusal>;
 }
 
-/// The paper's proposal: what may have been chosen before stays, and this value is for the case
-/// that nothing was (P2c).
+/// The classic Paxos proposal: keeps a value that may already be chosen, and otherwise proposes
+/// this one (P2c).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Decide<V>(pub V);
 

@@ -1,14 +1,16 @@
+//! The learner role of single-decree Paxos.
+
 use std::collections::BTreeMap;
 
 use althing_core::{Ballot, NodeId, Quorum};
 
 use super::Accepted;
 
-/// Learns which values were chosen: those that a phase-two quorum accepted under one ballot.
+/// Learns the chosen values: those that a phase 2 quorum accepted under one ballot.
 ///
-/// It counts the last acceptance of each acceptor and no more: an acceptor that has gone on to a
-/// greater ballot helps to choose that one. What was chosen is proposed again under every later
-/// ballot, so that nothing is missed for good; and memory stays bounded by the group.
+/// The learner keeps only each acceptor's latest acceptance, so its memory is bounded by the group
+/// size. It may miss that an earlier ballot was chosen, but every later ballot builds on that
+/// value.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Learner<V, Q> {
     quorum: Q,
@@ -17,14 +19,15 @@ pub struct Learner<V, Q> {
 }
 
 impl<V: Clone, Q: Quorum> Learner<V, Q> {
-    /// A learner that has heard nothing yet.
+    /// Creates a learner that has received no acceptances.
     pub const fn new(quorum: Q) -> Self {
         Self { quorum, latest: BTreeMap::new(), learned: Ballot::ZERO }
     }
 
-    /// An acceptor accepted; the value if with that it was chosen. Each ballot is told once.
+    /// Records an acceptance. Returns the value if this completes a quorum, at most once per
+    /// ballot.
     ///
-    /// Messages may be lost, repeated and reordered; who is not in the group does not count.
+    /// Messages may be lost, duplicated and reordered. Messages from non-members are ignored.
     pub fn accepted(&mut self, from: NodeId, accepted: Accepted<V>) -> Option<V> {
         let ballot = accepted.ballot;
         let is_newer = self.latest.get(&from).is_none_or(|latest| latest.ballot < ballot);

@@ -1,22 +1,22 @@
-//! Single-decree Paxos: a group agrees on one value, whoever fails and whatever is lost.
+//! Single-decree Paxos: a group agrees on one value despite crashes and message loss.
 //!
-//! Three machines, one for each role of the paper: a [`Proposer`] asks, [`Acceptor`]s remember, a
-//! [`Learner`] counts. One process may play all three. Where the rules of the paper are:
+//! There is one state machine for each role of the paper: [`Proposer`], [`Acceptor`] and
+//! [`Learner`]. One process may play all three.
 //!
-//! | rule | place |
+//! | rule | implemented in |
 //! |---|---|
 //! | ballots are distinct (section 2.2) | [`Proposer::prepare`], and [`Ballot`] itself |
-//! | P1a: accept unless a greater ballot was promised | [`Acceptor::accept`] |
-//! | phase 1(b): promise, and tell the greatest that was accepted | [`Acceptor::prepare`] |
-//! | P2c: propose the value of the greatest that a quorum told of | [`Proposer::promised`] |
+//! | P1a: accept unless a higher ballot was promised | [`Acceptor::accept`] |
+//! | phase 1(b): promise, and report the highest accepted proposal | [`Acceptor::prepare`] |
+//! | P2c: propose the value of the highest reported proposal | [`Proposer::promised`] |
 //! | chosen: a quorum accepted the same ballot | [`Learner::accepted`] |
-//! | what was promised and accepted survives (section 2.5) | [`Unwritten`] |
+//! | promises and acceptances are durable (section 2.5) | [`Unwritten`] |
 //!
-//! Two things are ours. A refusal is told with the ballot that stands in the way, so that the
-//! proposer can go past it at once (the paper permits it in section 2.2). And what is proposed is a
-//! [`Change`] of what a quorum may have chosen before: [`Decide`] leaves that alone, which is the
-//! paper; any other change makes the group a register that changes its value without a log (Denis
-//! Rystsov, *CASPaxos: Replicated State Machines without logs*, 2018), as [`register`] uses it.
+//! There are two additions. First, a rejection includes the promised ballot, so the proposer can
+//! skip past it (section 2.2 of the paper permits this). Second, a proposal is a [`Change`] of the
+//! value that may already be chosen. [`Decide`] keeps that value, as in the paper. Other changes
+//! turn the group into a mutable [`register`] without a log (Denis Rystsov, *CASPaxos: Replicated
+//! State Machines without logs*, 2018).
 //!
 //! ```
 //! use althing_consensus::paxos::synod::{Acceptor, Decide, Learner, Proposer};
@@ -28,18 +28,18 @@
 //! let mut proposer = Proposer::new(a, group.clone(), 0);
 //! let mut learner = Learner::new(group);
 //!
-//! // Phase one. Each answer may leave once what it depends on is on disk.
+//! // Phase one. Each response is sent once the state that it depends on is durable.
 //! let prepare = proposer.prepare(Decide("blue")).written();
 //! let mut accept = None;
 //! for (node, acceptor) in &mut acceptors {
-//!     let promise = acceptor.prepare(prepare).expect("nobody else asks").written();
-//!     accept = accept.or(proposer.promised(*node, promise).expect("it decides"));
+//!     let promise = acceptor.prepare(prepare).expect("no competing ballot").written();
+//!     accept = accept.or(proposer.promised(*node, promise).expect("Decide never fails"));
 //! }
 //! // Phase two.
 //! let accept = accept.expect("all promised");
 //! let mut chosen = None;
 //! for (node, acceptor) in &mut acceptors {
-//!     let accepted = acceptor.accept(accept.clone()).expect("nobody else asks").written();
+//!     let accepted = acceptor.accept(accept.clone()).expect("no competing ballot").written();
 //!     chosen = chosen.or(learner.accepted(*node, accepted));
 //! }
 //! assert_eq!(chosen, Some("blue"));
@@ -60,33 +60,33 @@ pub use althing_core::Unwritten;
 
 use althing_core::Ballot;
 
-/// Phase 1(a): "promise to accept nothing below this ballot, and tell what you have accepted".
+/// Phase 1(a): requests a promise for this ballot and the last accepted proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Prepare(pub Ballot);
 
-/// Phase 1(b): the answer to a [`Prepare`].
+/// Phase 1(b): the response to a [`Prepare`].
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Promise<V> {
-    /// The ballot that was asked for.
+    /// The promised ballot.
     pub ballot: Ballot,
-    /// What the acceptor had accepted, if anything.
+    /// The acceptor's last accepted proposal, if any.
     pub accepted: Option<Accept<V>>,
 }
 
-/// Phase 2(a): "accept this value under this ballot". It is also what an acceptor remembers.
+/// Phase 2(a): a proposal. An acceptor also stores its accepted proposal in this form.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Accept<V> {
-    /// The ballot.
+    /// The proposal number.
     pub ballot: Ballot,
-    /// The value.
+    /// The proposed value.
     pub value: V,
 }
 
-/// Phase 2(b): the answer to an [`Accept`], to its proposer and to every learner.
+/// Phase 2(b): the response to an [`Accept`], sent to its proposer and to all learners.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Accepted<V> {
-    /// The ballot under which it was accepted.
+    /// The ballot of the accepted proposal.
     pub ballot: Ballot,
-    /// The value.
+    /// The accepted value.
     pub value: V,
 }

@@ -1,13 +1,15 @@
+//! The proposer role of single-decree Paxos.
+
 use std::collections::BTreeMap;
 
 use althing_core::{Ballot, NodeId, Quorum};
 
 use super::{Accept, Change, Prepare, Promise, Refused, Unwritten};
 
-/// Proposes a change of the group's value: one attempt at a time, each under a greater ballot.
+/// Proposes changes to the group's value, one attempt at a time, each under a higher ballot.
 ///
-/// Two proposers can refuse each other for ever; waiting for a random time after a refusal is the
-/// caller's affair, since a machine has no clock.
+/// Two proposers can preempt each other indefinitely. The caller must back off for a random time
+/// after a rejection.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Proposer<V, Q, C> {
     node: NodeId,
@@ -17,7 +19,7 @@ pub struct Proposer<V, Q, C> {
     bug: Option<Bug>,
 }
 
-/// Phase one of an attempt; in phase two there is nothing to remember but what was sent.
+/// The phase 1 state of an attempt. Phase 2 needs no state.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 struct Attempt<V, C> {
     ballot: Ballot,
@@ -25,36 +27,36 @@ struct Attempt<V, C> {
     promises: BTreeMap<NodeId, Option<Accept<V>>>,
 }
 
-/// Defects that can be planted, to prove that a checker finds them. Without the crate's feature
-/// `planted-bugs` they have no effect.
+/// Deliberate bugs that prove that a checker can find them. They have no effect without the
+/// `planted-bugs` feature.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Bug {
-    /// Proposes its own value whatever was accepted before (against P2c).
+    /// Ignores the accepted values (violates P2c).
     IgnoresAccepted,
-    /// Takes the value of the least ballot that was told, not of the greatest (against P2c).
+    /// Takes the value of the lowest reported ballot (violates P2c).
     TakesLeast,
-    /// Goes to phase two before a quorum has promised.
+    /// Starts phase 2 before a quorum has promised.
     CountsNoQuorum,
-    /// Counts promises for an earlier ballot of its own.
+    /// Counts promises for its earlier ballots.
     MixesBallots,
 }
 
 impl<V: Clone, Q: Quorum, C: Change<V>> Proposer<V, Q, C> {
-    /// A proposer of this node. `round` is that of the last ballot that it wrote, 0 if there was
-    /// none: a ballot must never be used for two values, not even across a restart.
+    /// Creates a proposer. `round` is the last round that it persisted, or 0. A ballot must never
+    /// be used for two values, even across a restart.
     pub const fn new(node: NodeId, quorum: Q, round: u64) -> Self {
         Self { node, quorum, round, attempt: None, bug: None }
     }
 
-    /// The same one, with a defect.
+    /// Returns this proposer with a planted bug.
     #[must_use]
     pub const fn with_bug(mut self, bug: Bug) -> Self {
         self.bug = Some(bug);
         self
     }
 
-    /// Phase 1(a): begins an attempt, and gives up an earlier one. The request goes to every
-    /// acceptor, once the round is durable.
+    /// Phase 1(a): starts an attempt and abandons any earlier one. Send the request to all
+    /// acceptors once the round is durable.
     pub fn prepare(&mut self, change: C) -> Unwritten<u64, Prepare> {
         self.round += 1;
         let ballot = Ballot::new(self.round, self.node);
@@ -66,15 +68,15 @@ impl<V: Clone, Q: Quorum, C: Change<V>> Proposer<V, Q, C> {
         Unwritten::new(self.round, Prepare(ballot))
     }
 
-    /// An acceptor promised. With a phase-one quorum of promises this gives phase 2(a): the request
-    /// for every acceptor, once for each attempt.
+    /// Records a promise. Once per attempt, when a phase 1 quorum has promised, returns the phase
+    /// 2(a) request to send to all acceptors.
     ///
-    /// P2c: if any of the quorum had accepted something, the change starts from the value of the
-    /// greatest ballot among those, since that is what may have been chosen.
+    /// P2c: the change is applied to the reported value with the highest ballot, because that value
+    /// may have been chosen.
     ///
     /// # Errors
-    /// The change does not apply to that value. The attempt is over; what may have been chosen
-    /// before may still not be (see [`register`](super::register)).
+    /// The change does not apply to that value, and the attempt ends. The value may still not be
+    /// chosen (see [`register`](super::register)).
     pub fn promised(
         &mut self,
         from: NodeId,
@@ -93,7 +95,7 @@ impl<V: Clone, Q: Quorum, C: Change<V>> Proposer<V, Q, C> {
         let Some(Attempt { ballot, change, promises }) = self.attempt.take() else {
             return Ok(None);
         };
-        // Who is not in the group is not asked, but may answer: its word counts for nothing.
+        // Ignore promises from non-members.
         let group = self.quorum.nodes();
         let told = promises.into_iter().filter(|(node, _)| group.contains(node));
         let told = told.filter_map(|(_, accepted)| accepted);
@@ -108,7 +110,7 @@ impl<V: Clone, Q: Quorum, C: Change<V>> Proposer<V, Q, C> {
         Ok(Some(Accept { ballot, value }))
     }
 
-    /// An acceptor refused. The next attempt's ballot will be above what stood in the way.
+    /// Records a rejection. The next attempt uses a ballot above the promised one.
     pub fn refused(&mut self, refused: Refused) {
         self.round = self.round.max(refused.promised.round);
         if self.attempt.as_ref().is_some_and(|attempt| attempt.ballot == refused.ballot) {

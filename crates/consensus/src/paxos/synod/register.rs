@@ -1,19 +1,18 @@
-//! A register without a log: compare and set, by changes of one synod's value (CASPaxos).
+//! CASPaxos: a compare-and-set register without a log.
 //!
-//! Every operation, a read among them, is one attempt of a [`Proposer`](super::Proposer) with one
-//! of these changes. An operation took effect when a [`Learner`](super::Learner) says that its
-//! ballot was chosen; one whose attempt broke off may take effect later or never. A comparison that
-//! did not hold is told of a value that may not have been chosen yet: whoever answers a client with
-//! it first proposes [`Operation::Read`], which chooses what it read.
+//! Every operation, including a read, is one attempt of a [`Proposer`](super::Proposer). It has
+//! taken effect when a [`Learner`](super::Learner) reports its ballot as chosen. An interrupted
+//! attempt may take effect later or never. A failed comparison reports a value that may not be
+//! chosen yet, so propose [`Operation::Read`] before you return that value to a client.
 
 use super::Change;
 
-/// A value with the number of times that it was set, so that the same value twice is not the same.
+/// A value with a version number, which prevents the ABA problem.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Versioned<T> {
-    /// Grows by one with every set; 0 is a register that was never set.
+    /// Increases by one with every write. 0 if the register was never set.
     pub version: u64,
-    /// What was set; `None` in a register that was never set or was cleared.
+    /// The value, or `None` if the register was never set or was cleared.
     pub value: Option<T>,
 }
 
@@ -23,26 +22,26 @@ impl<T> Default for Versioned<T> {
     }
 }
 
-/// What is done with the register.
+/// An operation on the register.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub enum Operation<T> {
-    /// Leaves it as it is, and so chooses again what was there: a linearizable read.
+    /// A linearizable read: chooses the current value again.
     Read,
-    /// Sets it whatever was there; `None` clears it.
+    /// Sets the value unconditionally. `None` clears it.
     Set(Option<T>),
-    /// Sets it if it was set so many times.
+    /// Sets the value if the version matches.
     CompareAndSet {
-        /// The version that must be there.
+        /// The expected version.
         version: u64,
-        /// What to set; `None` clears it.
+        /// The new value. `None` clears the register.
         value: Option<T>,
     },
 }
 
-/// The comparison did not hold.
+/// Error: the register's version is not the expected one.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Mismatch<T> {
-    /// What was there instead.
+    /// The actual version and value.
     pub found: Versioned<T>,
 }
 
