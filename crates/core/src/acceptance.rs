@@ -92,7 +92,7 @@ mod tests {
 
     /// Compares with a model that stores one ballot per entry.
     #[test]
-    fn it_says_what_a_list_of_all_entries_would_say() {
+    fn acceptances_match_a_per_entry_model() {
         let mut random = Random::new(5);
         for _ in 0..500 {
             let mut acceptances = Acceptances::default();
@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_is_accepted_at_least_under_the_ballot_that_names_it() {
+    fn the_accepted_ballot_is_at_least_the_proposed_one() {
         let through = Index(4);
         let acceptances = Acceptances::new([Acceptance { ballot: ballot(2), through }]);
         assert_eq!(acceptances.ballot_at(Index(4), ballot(1)), ballot(2));

@@ -65,7 +65,7 @@ impl Writer<'_> {
 
 /// Maximum decoded index, round or term. A larger value means corruption, and the limit keeps
 /// arithmetic from overflowing.
-const COUNT_MAX: u64 = 1 << 62;
+const COUNTER_MAX: u64 = 1 << 62;
 
 /// Reads values from the front of a slice. Every method fails instead of reading past the end.
 pub struct Reader<'a>(&'a [u8]);
@@ -178,7 +178,7 @@ impl<'a> Reader<'a> {
     /// The input is too short, or the value exceeds 2^62.
     pub fn count(&mut self) -> Result<u64, DecodeError> {
         match self.u64()? {
-            count if count <= COUNT_MAX => Ok(count),
+            count if count <= COUNTER_MAX => Ok(count),
             _ => Err(DecodeError::Invalid { what: "an index or term is out of range" }),
         }
     }

@@ -148,13 +148,13 @@ impl Configuration {
     /// The node is not a voter, or is the only one.
     #[must_use]
     pub fn with_witness(self, witness: Option<NodeId>) -> Self {
-        let founded = Self { witness, ..self };
-        let fits = witness.is_none_or(|witness| founded.voters.contains(witness));
+        let initial = Self { witness, ..self };
+        let fits = witness.is_none_or(|witness| initial.voters.contains(witness));
         assert!(
-            fits && founded.has_full_voter(&founded.voters),
+            fits && initial.has_full_voter(&initial.voters),
             "{witness:?} cannot be the witness"
         );
-        founded
+        initial
     }
 
     /// Creates an initial configuration of these voters, with empty metadata.
@@ -253,11 +253,11 @@ impl Configuration {
         {
             return Err(InvalidChange::NotALearner(witness));
         }
-        let going = self.voters.nodes().into_iter().filter(|node| !voters.contains(node)).count();
+        let leaving = self.voters.nodes().into_iter().filter(|node| !voters.contains(node)).count();
         if next.members.len() > Self::MEMBERS_MAX {
             return Err(InvalidChange::TooManyMembers);
         }
-        if next.removed.len() + going > Self::REMOVED_MAX {
+        if next.removed.len() + leaving > Self::REMOVED_MAX {
             return Err(InvalidChange::TooManyRemoved);
         }
         let voters = Voters::new(voters, self.voters.wanted_write_quorum());
@@ -383,28 +383,28 @@ impl Configuration {
     /// # Errors
     /// The input is too short, exceeds a limit, or is not a valid configuration.
     pub fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
-        const JUMBLED: DecodeError = DecodeError::Invalid { what: "malformed configuration" };
+        const MALFORMED: DecodeError = DecodeError::Invalid { what: "malformed configuration" };
         let flags = reader.u8()?;
         if flags > 3 {
-            return Err(JUMBLED);
+            return Err(MALFORMED);
         }
         let is_joint = flags & 1 != 0;
         let write_quorum = match flags & 2 != 0 {
-            true => Some(NonZero::new(reader.u8()?).ok_or(JUMBLED)?),
+            true => Some(NonZero::new(reader.u8()?).ok_or(MALFORMED)?),
             false => None,
         };
-        let count = bounded(reader, Self::MEMBERS_MAX)?;
+        let count = read_length(reader, Self::MEMBERS_MAX)?;
         let (mut voters, mut outgoing) = (BTreeSet::new(), BTreeSet::new());
         let mut members = BTreeMap::new();
         let mut witness = None;
         for _ in 0..count {
-            let node = node_after(reader, members.keys().next_back().copied())?;
+            let node = read_next_node(reader, members.keys().next_back().copied())?;
             let flags = reader.u8()?;
             if flags > 7 || (flags & 2 != 0 && !is_joint) {
-                return Err(JUMBLED);
+                return Err(MALFORMED);
             }
             if flags & 4 != 0 && witness.replace(node).is_some() {
-                return Err(JUMBLED);
+                return Err(MALFORMED);
             }
             if flags & 1 != 0 {
                 voters.insert(node);
@@ -414,12 +414,12 @@ impl Configuration {
             }
             members.insert(node, reader.bytes(Self::METADATA_SIZE_MAX)?.into());
         }
-        let count = bounded(reader, Self::REMOVED_MAX)?;
+        let count = read_length(reader, Self::REMOVED_MAX)?;
         let mut removed = BTreeSet::new();
         for _ in 0..count {
-            let node = node_after(reader, removed.last().copied())?;
+            let node = read_next_node(reader, removed.last().copied())?;
             if members.contains_key(&node) {
-                return Err(JUMBLED);
+                return Err(MALFORMED);
             }
             removed.insert(node);
         }
@@ -490,13 +490,13 @@ impl fmt::Display for Configuration {
     }
 }
 
-fn bounded(reader: &mut Reader<'_>, max: usize) -> Result<usize, DecodeError> {
+fn read_length(reader: &mut Reader<'_>, max: usize) -> Result<usize, DecodeError> {
     let length = reader.u32()? as usize;
     if length > max { Err(DecodeError::TooLong { length, max }) } else { Ok(length) }
 }
 
 /// Reads a node id, which must be greater than `last`.
-fn node_after(reader: &mut Reader<'_>, last: Option<NodeId>) -> Result<NodeId, DecodeError> {
+fn read_next_node(reader: &mut Reader<'_>, last: Option<NodeId>) -> Result<NodeId, DecodeError> {
     match NodeId::new(reader.u64()?) {
         Some(node) if last.is_none_or(|last| last < node) => Ok(node),
         _ => Err(DecodeError::Invalid { what: "member ids are not in ascending order" }),
@@ -544,7 +544,7 @@ mod tests {
     }
 
     #[test]
-    fn other_voters_need_a_joint_step_and_the_same_voters_none() {
+    fn only_a_change_of_voters_needs_a_joint_step() {
         for (changes, first, then) in [
             (&[add_voter(4)][..], "n1 n2 n3 => n1 n2 n3 n4", "n1 n2 n3 n4"),
             (&[remove(1)], "n1 n2 n3 => n2 n3", "n2 n3 -n1"),
@@ -555,16 +555,16 @@ mod tests {
             (&[add_voter(4), remove(4)], "n1 n2 n3 -n4", "n1 n2 n3 -n4"),
             (&[set_metadata(2, 9)], "n1 n2 n3", "n1 n2 n3"),
         ] {
-            let changed = of([1, 2, 3]).changed(changes).expect("it fits");
+            let changed = of([1, 2, 3]).changed(changes).expect("a valid change");
             assert_eq!(changed.to_string(), first);
             assert_eq!(changed.leave_joint().to_string(), then);
         }
     }
 
     #[test]
-    fn what_does_not_fit_is_refused_by_name() {
+    fn invalid_changes_return_the_matching_error() {
         let before = of([1, 2, 3]).changed(&[add_learner(4), add_learner(5), remove(5)]);
-        let before = before.expect("it fits");
+        let before = before.expect("a valid change");
         for (changes, why) in [
             (&[][..], InvalidChange::Nothing),
             (&[add_voter(1)], InvalidChange::AlreadyMember(node(1))),
@@ -588,9 +588,9 @@ mod tests {
     #[test]
     fn there_is_one_witness_and_it_joins_and_leaves_like_others() {
         let pair = of([1, 2]);
-        let with = pair.changed(&[add_witness(3)]).expect("it fits");
+        let with = pair.changed(&[add_witness(3)]).expect("a valid change");
         assert_eq!(with.to_string(), "n1 n2 +n3 witness=n3");
-        let votes = with.changed(&[promote(3)]).expect("it fits").leave_joint();
+        let votes = with.changed(&[promote(3)]).expect("a valid change").leave_joint();
         assert_eq!(votes.to_string(), "n1 n2 n3 witness=n3");
         for (before, changes, why) in [
             (&pair, &[add_witness(3), promote(3)][..], InvalidChange::NotALearner(node(3))),
@@ -600,14 +600,14 @@ mod tests {
         ] {
             assert_eq!(before.changed(changes), Err(why), "{before}: {changes:?}");
         }
-        let without = votes.changed(&[remove(3)]).expect("it fits");
+        let without = votes.changed(&[remove(3)]).expect("a valid change");
         assert!(without.is_witness(node(3)), "it counts among the outgoing voters");
         assert_eq!(without.leave_joint().to_string(), "n1 n2 -n3");
         assert_eq!(with.changed(&[remove(3)]).map(|next| next.witness()), Ok(None));
     }
 
     #[test]
-    fn no_two_configurations_that_follow_one_another_decide_apart() {
+    fn consecutive_configurations_have_no_disjoint_quorums() {
         // Try every change of voters among five nodes, with every write quorum. Consecutive
         // configurations must have no disjoint quorums.
         let sets = || (1..32_u64).map(|mask| (1..=5).filter(move |n| mask >> (n - 1) & 1 == 1));
@@ -615,9 +615,9 @@ mod tests {
         for (write, (before, after)) in
             (0..=5).flat_map(|write| pairs().map(move |pair| (NonZero::new(write), pair)))
         {
-            let going = before.clone().filter(|node| !after.clone().any(|n| n == *node));
-            let coming = after.clone().filter(|node| !before.clone().any(|n| n == *node));
-            let changes: Vec<Change> = going.map(remove).chain(coming.map(add_voter)).collect();
+            let leaving = before.clone().filter(|node| !after.clone().any(|n| n == *node));
+            let joining = after.clone().filter(|node| !before.clone().any(|n| n == *node));
+            let changes: Vec<Change> = leaving.map(remove).chain(joining.map(add_voter)).collect();
             let before = of(before).with_write_quorum(write);
             let Ok(joint) = before.changed(&changes) else { continue };
             for (one, other) in [(before, &joint), (joint.leave_joint(), &joint)] {
@@ -634,16 +634,16 @@ mod tests {
     }
 
     #[test]
-    fn a_configuration_from_before_there_were_wishes_is_read() {
+    fn the_encoding_without_a_write_quorum_is_decoded() {
         let bytes = [&[0, 1, 0, 0, 0][..], &7_u64.to_le_bytes(), &[1, 0, 0, 0, 0], &[0; 4]];
         let decoded = Configuration::decode(&mut Reader::new(&bytes.concat()));
         assert_eq!(decoded, Ok(of([7])));
     }
 
     #[test]
-    fn what_both_sets_reached_is_the_lesser_of_the_two() {
+    fn a_joint_quorum_reaches_the_minimum_of_both_sets() {
         let joint = of([1, 2, 3]).changed(&[remove(1), remove(2), add_voter(4), add_voter(5)]);
-        let joint = joint.expect("it fits");
+        let joint = joint.expect("a valid change");
         let mut random = Random::new(1);
         for _ in 0..1_000 {
             let values: Vec<u64> = (0..6).map(|_| random.below(6)).collect();
@@ -654,17 +654,17 @@ mod tests {
     }
 
     #[test]
-    fn a_configuration_comes_back_as_it_went_and_no_prefix_or_damage_passes_for_another() {
+    fn configurations_round_trip_and_the_encoding_is_canonical() {
         let plain = of([1, 2, 3]).changed(&[add_learner(9), set_metadata(2, 40), add_learner(7)]);
-        let plain = plain.and_then(|c| c.changed(&[remove(7)])).expect("it fits");
-        let joint = plain.changed(&[remove(1), add_voter(4)]).expect("it fits");
-        let wishful = of([1, 2, 3, 4, 5]).with_write_quorum(NonZero::new(2));
-        let wishful_joint = wishful.changed(&[remove(1)]).expect("it fits");
-        assert_eq!(wishful_joint.to_string(), "n1 n2 n3 n4 n5 => n2 n3 n4 n5 write=2");
-        let witness = plain.changed(&[add_witness(11)]).expect("it fits");
-        let witness = witness.changed(&[promote(11)]).expect("it fits");
+        let plain = plain.and_then(|c| c.changed(&[remove(7)])).expect("a valid change");
+        let joint = plain.changed(&[remove(1), add_voter(4)]).expect("a valid change");
+        let flexible = of([1, 2, 3, 4, 5]).with_write_quorum(NonZero::new(2));
+        let flexible_joint = flexible.changed(&[remove(1)]).expect("a valid change");
+        assert_eq!(flexible_joint.to_string(), "n1 n2 n3 n4 n5 => n2 n3 n4 n5 write=2");
+        let witness = plain.changed(&[add_witness(11)]).expect("a valid change");
+        let witness = witness.changed(&[promote(11)]).expect("a valid change");
         let mut random = Random::new(1);
-        for configuration in [plain, joint, wishful, wishful_joint, witness] {
+        for configuration in [plain, joint, flexible, flexible_joint, witness] {
             let mut bytes = Vec::new();
             configuration.encode(&mut Writer(&mut bytes));
             let mut reader = Reader::new(&bytes);

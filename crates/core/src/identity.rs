@@ -62,7 +62,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_member_is_called_what_every_tool_calls_it() {
+    fn node_ids_are_displayed_like_etcd_member_ids() {
         let shown = |number| NodeId::new(number).expect("not zero").to_string();
         assert_eq!(shown(12), "n12");
         assert_eq!(shown(0x8e9e_05c5_2164_694d), "8e9e05c52164694d");

@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn any_two_majorities_meet() {
+    fn any_two_majorities_intersect() {
         for size in 1..=7 {
             let majority = Majority::new((1..=size).map(node));
             let quorums: Vec<u64> =
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn whoever_elects_meets_whoever_writes_and_whoever_elects() {
+    fn election_quorums_intersect_all_quorums() {
         for size in 1..=7_u8 {
             for write in (0..=9).map(NonZero::new) {
                 let voters = Voters::new((1..=size.into()).map(node), write);
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn fewer_writers_take_more_electors() {
+    fn a_smaller_write_quorum_needs_a_larger_election_quorum() {
         let sizes = |size, write| {
             let voters = Voters::new((1..=size).map(node), NonZero::new(write));
             (voters.write_quorum(), voters.election_quorum())
@@ -240,7 +240,7 @@ mod tests {
     }
 
     #[test]
-    fn nobody_is_no_quorum() {
+    fn an_empty_group_has_no_quorum() {
         assert_eq!(Majority::default().reached(|_| 7), None);
         assert!(!Majority::default().is_phase_one(&|_| true));
         assert_eq!(Voters::default().reached(|_| 7), None);

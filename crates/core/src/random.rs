@@ -68,7 +68,7 @@ mod tests {
     }
 
     #[test]
-    fn chances_come_true_about_as_often_as_they_should() {
+    fn chance_matches_its_probability() {
         let mut random = Random::new(7);
         let hits = (0..100_000).filter(|_| random.chance(0.25)).count();
         assert!((24_000..26_000).contains(&hits), "{hits} of 100000 at 0.25");

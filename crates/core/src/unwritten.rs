@@ -8,13 +8,13 @@
 #[must_use = "persist the state, then send the response"]
 pub struct Unwritten<S, A> {
     state: S,
-    answer: A,
+    response: A,
 }
 
 impl<S, A> Unwritten<S, A> {
     /// Pairs a response with the state that it depends on.
-    pub const fn new(state: S, answer: A) -> Self {
-        Self { state, answer }
+    pub const fn new(state: S, response: A) -> Self {
+        Self { state, response }
     }
 
     /// Returns the state to persist. It replaces the previously persisted state.
@@ -24,6 +24,6 @@ impl<S, A> Unwritten<S, A> {
 
     /// Returns the response. Call this only after the state is durable.
     pub fn written(self) -> A {
-        self.answer
+        self.response
     }
 }
