@@ -21,7 +21,7 @@ pub(crate) const HEADER_SIZE: usize = 32;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Kind {
     /// The first frame of a segment.
-    Head,
+    SegmentHeader,
     /// One part of a commit's encoded records. Most commits have a single part.
     Records {
         /// This is the commit's first part.
@@ -39,7 +39,7 @@ pub(crate) enum Kind {
 impl Kind {
     const fn bytes(self) -> [u8; 4] {
         match self {
-            Self::Head => [1, 0, 0, 0],
+            Self::SegmentHeader => [1, 0, 0, 0],
             Self::Records { first, last } => [2, first as u8 | (last as u8) << 1, 0, 0],
             Self::Purge => [3, 0, 0, 0],
             Self::Mark => [4, 0, 0, 0],
@@ -48,7 +48,7 @@ impl Kind {
 
     fn from_bytes(bytes: &[u8]) -> Option<Self> {
         Some(match bytes {
-            [1, 0, 0, 0] => Self::Head,
+            [1, 0, 0, 0] => Self::SegmentHeader,
             [2, flags @ 0..=3, 0, 0] => {
                 Self::Records { first: flags & 1 == 1, last: flags & 2 == 2 }
             }
@@ -71,7 +71,7 @@ pub(crate) struct Frame<'a> {
 }
 
 /// Returns the size of a frame with this body size, including header and padding.
-pub(crate) const fn framed(body_size: usize) -> usize {
+pub(crate) const fn frame_size(body_size: usize) -> usize {
     (HEADER_SIZE + body_size).next_multiple_of(BLOCK)
 }
 
@@ -84,7 +84,7 @@ pub(crate) fn start(buffer: &mut Vec<u8>) {
 /// Fills in the header and the padding around the body that was appended after [`start`].
 pub(crate) fn seal(buffer: &mut Vec<u8>, kind: Kind, salt: u64, sequence: u64) {
     let body_size = buffer.len() - HEADER_SIZE;
-    let size = framed(body_size);
+    let size = frame_size(body_size);
     assert!(size <= FRAME_SIZE_MAX, "the caller splits what does not fit");
     buffer.resize(size, 0);
     let length = u32::try_from(body_size).expect("a frame is limited far below 4 GiB");
@@ -113,7 +113,7 @@ pub(crate) fn open(bytes: &[u8]) -> Option<Frame<'_>> {
     if body_size > FRAME_SIZE_MAX - HEADER_SIZE {
         return None;
     }
-    let size = framed(body_size);
+    let size = frame_size(body_size);
     let frame = bytes.get(..size)?;
     if crc32c::crc32c(&frame[4..]) != checksum && !has(Bug::TakesTorn) {
         return None;

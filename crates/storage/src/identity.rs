@@ -3,7 +3,7 @@
 use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_core::{ClusterId, Disk, DiskError, NodeId};
 
-use crate::{OpenError, note};
+use crate::{OpenError, atomic_file};
 
 pub(crate) const FILE: &str = "identity";
 
@@ -27,24 +27,24 @@ pub struct Identity {
 
 /// How far the initialization of a folder has progressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Stage {
+pub(crate) enum InitStage {
     /// The identity is written. The log may not exist yet, and nothing was committed.
     Claimed,
     /// The log was created. From now on, a missing log means data loss.
-    Founded,
+    Initialized,
 }
 
 /// The content of the identity file.
-pub(crate) struct Found {
+pub(crate) struct IdentityFile {
     pub(crate) identity: Identity,
-    pub(crate) stage: Stage,
+    pub(crate) stage: InitStage,
     /// The folder has an older format version than this build writes.
     pub(crate) is_old: bool,
 }
 
 /// Reads the identity file, if it exists.
-pub(crate) fn load<D: Disk>(disk: &D) -> Result<Option<Found>, OpenError> {
-    let Some(bytes) = note::read(disk, FILE, SIZE_MAX)? else { return Ok(None) };
+pub(crate) fn load<D: Disk>(disk: &D) -> Result<Option<IdentityFile>, OpenError> {
+    let Some(bytes) = atomic_file::read(disk, FILE, SIZE_MAX)? else { return Ok(None) };
     let damaged = |why| OpenError::Damaged { file: FILE.into(), offset: 0, why };
     let mut reader = Reader::new(&bytes);
     let version = version(&mut reader).map_err(|_| damaged("malformed content"))?;
@@ -53,20 +53,24 @@ pub(crate) fn load<D: Disk>(disk: &D) -> Result<Option<Found>, OpenError> {
         return Err(OpenError::NewerFormat { file: FILE.into(), found: version, supported });
     }
     let (identity, stage) = decode(&mut reader).map_err(|_| damaged("malformed content"))?;
-    Ok(Some(Found { identity, stage, is_old: version < FORMAT_VERSION }))
+    Ok(Some(IdentityFile { identity, stage, is_old: version < FORMAT_VERSION }))
 }
 
 /// Writes the identity file atomically and durably.
-pub(crate) fn save<D: Disk>(disk: &D, identity: &Identity, stage: Stage) -> Result<(), DiskError> {
+pub(crate) fn save<D: Disk>(
+    disk: &D,
+    identity: &Identity,
+    stage: InitStage,
+) -> Result<(), DiskError> {
     assert!(identity.protocol.len() <= PROTOCOL_SIZE_MAX, "the protocol name is too long");
     let mut bytes = MAGIC.to_vec();
     let mut writer = Writer(&mut bytes);
     writer.u32(FORMAT_VERSION);
-    writer.bool(stage == Stage::Founded);
+    writer.bool(stage == InitStage::Initialized);
     writer.u64(identity.cluster.0);
     writer.u64(identity.node.number());
     writer.bytes(identity.protocol.as_bytes());
-    note::write(disk, FILE, bytes)
+    atomic_file::write(disk, FILE, bytes)
 }
 
 /// Checks that the folder belongs to the expected cluster, node and protocol.
@@ -92,8 +96,8 @@ fn version(reader: &mut Reader<'_>) -> Result<u32, DecodeError> {
     reader.u32()
 }
 
-fn decode(reader: &mut Reader<'_>) -> Result<(Identity, Stage), DecodeError> {
-    let stage = if reader.bool()? { Stage::Founded } else { Stage::Claimed };
+fn decode(reader: &mut Reader<'_>) -> Result<(Identity, InitStage), DecodeError> {
+    let stage = if reader.bool()? { InitStage::Initialized } else { InitStage::Claimed };
     let cluster = ClusterId(reader.u64()?);
     let node =
         NodeId::new(reader.u64()?).ok_or(DecodeError::Invalid { what: "node id is zero" })?;

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use althing_core::{Disk, DiskError};
 
-use crate::{OpenError, Store, note};
+use crate::{OpenError, Store, atomic_file};
 
 const FILE: &str = "loyalty";
 
@@ -15,7 +15,7 @@ impl Store {
     /// # Errors
     /// The file is damaged, or the disk failed.
     pub fn lease_promise<D: Disk>(disk: &D) -> Result<Duration, OpenError> {
-        let millis = note::read_number(disk, FILE)?.unwrap_or_default();
+        let millis = atomic_file::read_number(disk, FILE)?.unwrap_or_default();
         Ok(Duration::from_millis(millis))
     }
 
@@ -27,6 +27,6 @@ impl Store {
     pub fn save_lease_promise<D: Disk>(disk: &D, no_vote_for: Duration) -> Result<(), DiskError> {
         // Round up, because keeping a promise too long is safe.
         let millis = u64::try_from(no_vote_for.as_nanos().div_ceil(1_000_000)).unwrap_or(u64::MAX);
-        note::write_number(disk, FILE, millis)
+        atomic_file::write_number(disk, FILE, millis)
     }
 }

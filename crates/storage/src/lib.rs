@@ -19,36 +19,36 @@
 //! The crate starts no thread, reads no clock, caches no entries and repairs nothing. A damaged
 //! node is rebuilt from its peers.
 
+mod atomic_file;
 mod error;
 mod frame;
-mod head;
-mod holdings;
 mod identity;
-mod loyalty;
-mod note;
-mod origin;
-mod outline;
+mod lease_promise;
+mod log_index;
+mod peer_positions;
 pub mod planted;
+mod preallocated;
 #[cfg(feature = "real-disk")]
 mod real_disk;
 mod recovery;
 mod replay;
+mod restored_from;
 mod scan;
+mod segment_header;
 mod snapshot;
-mod spare;
 mod store;
 mod transfer;
 mod wal;
 
 pub use error::{OpenError, SnapshotError, WalError};
 pub use frame::FRAME_SIZE_MAX;
-pub use holdings::PeerPositions;
 pub use identity::Identity;
+pub use peer_positions::PeerPositions;
+pub use preallocated::{Spare, SpareMaker};
 #[cfg(feature = "real-disk")]
 pub use real_disk::{RealDisk, RealFile};
 pub use recovery::{Recovered, TornTail};
 pub use snapshot::{SnapshotReader, SnapshotStore, SnapshotWriter};
-pub use spare::{Spare, SpareMaker};
 pub use store::{Opened, Options, Store};
 pub use transfer::{Chunk, ReceiveOutcome};
 pub use wal::{COMMIT_SIZE_MAX, Wal};

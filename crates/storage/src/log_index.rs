@@ -8,7 +8,7 @@ use althing_core::{Ballot, Entry, Index, LogId, Record};
 /// **Invariants**: `runs` is sorted by index. The first run starts right after `begin`. `runs` is
 /// empty exactly if `last` equals `begin.index`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Outline {
+pub(crate) struct LogIndex {
     promise: Ballot,
     begin: LogId,
     /// The first index and the ballot of each run of entries with the same ballot.
@@ -16,14 +16,14 @@ pub(crate) struct Outline {
     last: Index,
 }
 
-impl Outline {
+impl LogIndex {
     /// Creates the metadata of a log with `entries`, which follow `begin`.
     pub(crate) fn new(promise: Ballot, begin: LogId, entries: &[Entry]) -> Self {
-        let mut outline = Self { promise, begin, runs: Vec::new(), last: begin.index };
+        let mut log_index = Self { promise, begin, runs: Vec::new(), last: begin.index };
         if !entries.is_empty() {
-            outline.append(entries);
+            log_index.append(entries);
         }
-        outline
+        log_index
     }
 
     pub(crate) const fn promise(&self) -> Ballot {
@@ -74,7 +74,7 @@ impl Outline {
     }
 
     /// Returns whether the log has an entry with this id, counting `begin`.
-    pub(crate) fn holds(&self, id: LogId) -> bool {
+    pub(crate) fn contains(&self, id: LogId) -> bool {
         if id.index <= self.begin.index {
             return id == self.begin;
         }
@@ -103,7 +103,7 @@ impl Outline {
 
     fn begin_after(&mut self, id: LogId) -> bool {
         assert!(id.index >= self.begin.index, "the log begins at {}, not {id}", self.begin);
-        let kept = self.holds(id);
+        let kept = self.contains(id);
         if kept {
             let next = id.index.next();
             let covered = self.runs.iter().rposition(|(from, _)| *from <= next).unwrap_or(0);
@@ -139,10 +139,10 @@ mod tests {
     }
 
     #[test]
-    fn it_knows_what_a_list_of_all_entries_would_know() {
+    fn the_index_matches_a_per_entry_model() {
         let mut random = Random::new(11);
         for _ in 0..200 {
-            let mut outline = Outline::new(Ballot::ZERO, LogId::ZERO, &[]);
+            let mut log_index = LogIndex::new(Ballot::ZERO, LogId::ZERO, &[]);
             let mut begin = LogId::ZERO;
             let mut list: Vec<LogId> = Vec::new();
             for _ in 0..30 {
@@ -154,7 +154,7 @@ mod tests {
                     let new = entries(first, &rounds);
                     list.truncate((first - begin.index.0 - 1) as usize);
                     list.extend(new.iter().map(|entry| entry.id));
-                    outline.record(&Record::Append(new));
+                    log_index.record(&Record::Append(new));
                 } else {
                     let to =
                         id(begin.index.0 + random.below(last - begin.index.0 + 3), random.below(3));
@@ -165,14 +165,14 @@ mod tests {
                         list.clear();
                     }
                     begin = to;
-                    assert_eq!(outline.record(&Record::Begin(to)), kept);
+                    assert_eq!(log_index.record(&Record::Begin(to)), kept);
                 }
-                assert_eq!(outline.last().0, begin.index.0 + list.len() as u64);
-                for index in 0..outline.last().0 + 3 {
+                assert_eq!(log_index.last().0, begin.index.0 + list.len() as u64);
+                for index in 0..log_index.last().0 + 3 {
                     for round in 0..3 {
                         let probe = id(index, round);
                         let held = probe == begin || list.contains(&probe);
-                        assert_eq!(outline.holds(probe), held, "{probe} in {begin} {list:?}");
+                        assert_eq!(log_index.contains(probe), held, "{probe} in {begin} {list:?}");
                     }
                 }
             }
@@ -182,7 +182,7 @@ mod tests {
     #[test]
     #[should_panic(expected = "an append at 3")]
     fn a_gap_is_a_bug() {
-        let mut outline = Outline::new(Ballot::ZERO, LogId::ZERO, &[]);
-        outline.record(&Record::Append(entries(3, &[1])));
+        let mut log_index = LogIndex::new(Ballot::ZERO, LogId::ZERO, &[]);
+        log_index.record(&Record::Append(entries(3, &[1])));
     }
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_core::{Disk, DiskError, Index, NodeId};
 
-use crate::{OpenError, Store, note};
+use crate::{OpenError, Store, atomic_file};
 
 const FILE: &str = "holdings";
 
@@ -28,11 +28,11 @@ impl PeerPositions {
     pub fn record(&mut self, member: NodeId, held: Index) -> bool {
         let known = self.0.get(&member).copied();
         let has_room = known.is_some() || self.0.len() < Self::MEMBERS_MAX;
-        let is_news = held > known.unwrap_or_default() && has_room;
-        if is_news {
+        let has_advanced = held > known.unwrap_or_default() && has_room;
+        if has_advanced {
             self.0.insert(member, held);
         }
-        is_news
+        has_advanced
     }
 
     /// Returns the recorded position of `member` if it is beyond `last`, the end of its current
@@ -66,7 +66,7 @@ impl Store {
     /// The file is damaged, or the disk failed.
     pub fn peer_positions<D: Disk>(disk: &D) -> Result<PeerPositions, OpenError> {
         let size_max = size_of::<u32>() + 2 * size_of::<u64>() * PeerPositions::MEMBERS_MAX;
-        let Some(bytes) = note::read(disk, FILE, size_max)? else {
+        let Some(bytes) = atomic_file::read(disk, FILE, size_max)? else {
             return Ok(PeerPositions::default());
         };
         let why = "malformed content";
@@ -89,7 +89,7 @@ impl Store {
             writer.u64(member.number());
             writer.index(*held);
         }
-        note::write(disk, FILE, bytes)
+        atomic_file::write(disk, FILE, bytes)
     }
 }
 
@@ -98,7 +98,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn who_ends_before_what_it_held_has_forgotten() {
+    fn a_shorter_log_is_detected_as_a_rollback() {
         let [some, other] = [1, 2].map(|number| NodeId::new(number).expect("not zero"));
         let mut peer_positions = PeerPositions::default();
         assert!(!peer_positions.record(some, Index::ZERO), "index zero is not recorded");

@@ -2,11 +2,11 @@
 
 use althing_core::{Disk, DiskError, DiskFile};
 
-use crate::head::number_after;
+use crate::segment_header::parse_hex_suffix;
 
 /// Bytes of zeros written per sync, so that a commit on another thread never waits for a whole
 /// segment.
-const PIECE: usize = 256 << 10;
+const ZERO_FILL_STEP: usize = 256 << 10;
 
 /// A preallocated or recycled file that will become a log segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,7 +20,7 @@ impl Spare {
     }
 
     pub(crate) fn number(name: &str) -> Option<u64> {
-        number_after("spare-", name)
+        parse_hex_suffix("spare-", name)
     }
 }
 
@@ -56,7 +56,7 @@ impl<D: Disk> SpareMaker<D> {
 
 /// Overwrites the first `size` bytes with zeros and syncs them.
 pub(crate) fn write_zeros<F: DiskFile>(file: &mut F, size: u64) -> Result<(), DiskError> {
-    let zeros = vec![0; PIECE.min(usize::try_from(size).unwrap_or(PIECE))];
+    let zeros = vec![0; ZERO_FILL_STEP.min(usize::try_from(size).unwrap_or(ZERO_FILL_STEP))];
     let mut offset = 0;
     while offset < size {
         let piece =

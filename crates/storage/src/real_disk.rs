@@ -67,8 +67,8 @@ impl RealDisk {
     }
 
     /// Moves a file to another folder on the same file system. The target must not exist.
-    pub(crate) fn hand_over(&self, name: &str, to: &Self) -> Result<(), DiskError> {
-        let (old, new) = (self.place("move", name)?, to.place("move", name)?);
+    pub(crate) fn move_to(&self, name: &str, to: &Self) -> Result<(), DiskError> {
+        let (old, new) = (self.file_path("move", name)?, to.file_path("move", name)?);
         std::fs::rename(old, new).map_err(|error| disk_error("move", name, &error))
     }
 
@@ -77,7 +77,7 @@ impl RealDisk {
         &self.0.path
     }
 
-    fn place(&self, operation: &'static str, name: &str) -> Result<PathBuf, DiskError> {
+    fn file_path(&self, operation: &'static str, name: &str) -> Result<PathBuf, DiskError> {
         let is_plain = !name.is_empty()
             && !name.starts_with('.')
             && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte));
@@ -111,7 +111,7 @@ impl Disk for RealDisk {
     }
 
     fn create(&self, name: &str, length: u64) -> Result<RealFile, DiskError> {
-        let path = self.place("create", name)?;
+        let path = self.file_path("create", name)?;
         let mut options = OpenOptions::new();
         options.read(true).write(true).create(true).truncate(true).mode(FILE_MODE);
         let file = options.open(path).map_err(|error| disk_error("create", name, &error))?;
@@ -120,7 +120,7 @@ impl Disk for RealDisk {
     }
 
     fn open(&self, name: &str) -> Result<RealFile, DiskError> {
-        let path = self.place("open", name)?;
+        let path = self.file_path("open", name)?;
         let file = OpenOptions::new()
             .read(true)
             .write(true)
@@ -130,12 +130,12 @@ impl Disk for RealDisk {
     }
 
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
-        let (old, new) = (self.place("rename", from)?, self.place("rename", to)?);
+        let (old, new) = (self.file_path("rename", from)?, self.file_path("rename", to)?);
         std::fs::rename(old, new).map_err(|error| disk_error("rename", from, &error))
     }
 
     fn remove(&self, name: &str) -> Result<(), DiskError> {
-        let path = self.place("remove", name)?;
+        let path = self.file_path("remove", name)?;
         std::fs::remove_file(path).map_err(|error| disk_error("remove", name, &error))
     }
 
@@ -245,7 +245,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_folder_is_held_on_a_full_disk_too() {
+    fn a_folder_can_be_locked_on_a_full_disk() {
         let folder = tempfile::tempdir().expect("a temporary folder");
         std::os::unix::fs::symlink("/dev/full", folder.path().join(LOCK_FILE)).expect("it is new");
         let disk = RealDisk::open(folder.path()).expect("nothing need be written");
@@ -253,7 +253,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_disk_is_told_from_a_failed_one() {
+    fn a_full_disk_has_its_own_error_kind() {
         let file = OpenOptions::new().write(true).open("/dev/full").expect("Linux has it");
         let mut file = RealFile { file, name: "log".into() };
         let error = file.write_at(0, b"x").expect_err("it is always full");

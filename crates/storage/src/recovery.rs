@@ -6,10 +6,10 @@ use althing_core::{Acceptances, Ballot, Disk, DiskFile, Entry, Index, LogId};
 
 use crate::OpenError;
 use crate::frame::{BLOCK, Kind};
-use crate::head::SegmentNumber;
 use crate::planted::{Bug, has};
 use crate::replay::{Replay, Replayed};
-use crate::scan::Scan;
+use crate::scan::SegmentScan;
+use crate::segment_header::SegmentNumber;
 
 /// The state recovered from the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -37,23 +37,23 @@ pub struct TornTail {
 
 /// The metadata of a log segment.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Retired {
+pub(crate) struct SegmentInfo {
     pub(crate) number: SegmentNumber,
     /// The file size, in bytes.
     pub(crate) size: u64,
     /// The highest index in any commit that ends in this segment.
-    pub(crate) reach: Index,
+    pub(crate) max_index: Index,
     /// A commit starts in this segment and ends in a later one, so both are needed equally long.
-    pub(crate) spills: bool,
+    pub(crate) has_unfinished_commit: bool,
 }
 
 /// The state that the log needs to resume writing.
 pub(crate) struct Recovery<F> {
     pub(crate) recovered: Recovered,
     /// The segments before the current one, oldest first.
-    pub(crate) retired: VecDeque<Retired>,
+    pub(crate) sealed_segments: VecDeque<SegmentInfo>,
     /// The segment being written.
-    pub(crate) current: Retired,
+    pub(crate) current: SegmentInfo,
     pub(crate) file: F,
     pub(crate) salt: u64,
     pub(crate) offset: u64,
@@ -61,17 +61,17 @@ pub(crate) struct Recovery<F> {
     /// The last frame is now durable, and needs a `Mark` frame to prove it.
     pub(crate) needs_mark: bool,
     /// Purged segments whose files still exist after a crash.
-    pub(crate) leftovers: Vec<SegmentNumber>,
+    pub(crate) purged_files: Vec<SegmentNumber>,
 }
 
 /// Replays the log and truncates a torn tail.
 pub(crate) fn recover<D: Disk>(disk: &D) -> Result<Recovery<D::File>, OpenError> {
     let names = disk.list()?;
     let mut numbers: Vec<SegmentNumber> =
-        names.iter().filter_map(|name| SegmentNumber::of_file(name)).collect();
+        names.iter().filter_map(|name| SegmentNumber::from_file_name(name)).collect();
     numbers.sort_unstable();
     let newest = *numbers.last().ok_or_else(|| missing(SegmentNumber::FIRST))?;
-    let last = Scan::read(disk, newest)?;
+    let last = SegmentScan::read(disk, newest)?;
     if !has(Bug::CutsDamage) {
         last.check_nothing_follows()?;
     }
@@ -85,30 +85,31 @@ pub(crate) fn recover<D: Disk>(disk: &D) -> Result<Recovery<D::File>, OpenError>
         expected = expected.next();
     }
 
-    let mut history = History::new();
+    let mut history = SegmentReplay::new();
     for number in &needed[..needed.len() - 1] {
-        history.segment(&Scan::read(disk, *number)?)?;
+        history.segment(&SegmentScan::read(disk, *number)?)?;
     }
     history.segment(&last)?;
-    let (replay, mut retired, pending) = (history.replay, history.retired, history.pending);
-    let current = retired.pop_back().expect("the newest segment was just replayed");
+    let (replay, mut sealed_segments, pending) =
+        (history.replay, history.sealed_segments, history.pending);
+    let current = sealed_segments.pop_back().expect("the newest segment was just replayed");
     let replay = replay.expect("the newest segment was just replayed");
     let Replayed { promise, begin, entries, acceptances } = replay
         .finish()
         .map_err(|why| OpenError::Damaged { file: needed[0].file(), offset: 0, why })?;
     let torn = last.torn().map(|offset| TornTail { file: last.file.clone(), offset });
     let mut file = disk.open(&last.file)?;
-    settle(&mut file, &last)?;
+    sync_tail(&mut file, &last)?;
     Ok(Recovery {
         recovered: Recovered { promise, begin, entries, acceptances, torn: pending.or(torn) },
-        retired,
+        sealed_segments,
         current,
         file,
         salt: last.salt,
         offset: last.end as u64,
         sequence: last.next_sequence(),
-        needs_mark: last.places.last().is_some_and(|place| place.kind != Kind::Mark),
-        leftovers: numbers,
+        needs_mark: last.frames.last().is_some_and(|position| position.kind != Kind::Mark),
+        purged_files: numbers,
     })
 }
 
@@ -117,15 +118,15 @@ fn missing(number: SegmentNumber) -> OpenError {
 }
 
 /// Returns the oldest needed segment according to the newest segment's header and purge frames.
-fn oldest_needed(last: &Scan) -> Result<SegmentNumber, OpenError> {
-    let mut oldest = last.head.oldest;
-    for place in last.places.iter().filter(|place| place.kind == Kind::Purge) {
+fn oldest_needed(last: &SegmentScan) -> Result<SegmentNumber, OpenError> {
+    let mut oldest = last.header.oldest;
+    for position in last.frames.iter().filter(|position| position.kind == Kind::Purge) {
         let number =
-            last.body(place).try_into().map(|bytes| SegmentNumber(u64::from_le_bytes(bytes)));
+            last.body(position).try_into().map(|bytes| SegmentNumber(u64::from_le_bytes(bytes)));
         match number {
-            Ok(number) if number >= oldest && number <= last.head.number => oldest = number,
+            Ok(number) if number >= oldest && number <= last.header.number => oldest = number,
             _ => {
-                let offset = place.offset as u64;
+                let offset = position.offset as u64;
                 let why = "a purge frame names an invalid oldest segment";
                 return Err(OpenError::Damaged { file: last.file.clone(), offset, why });
             }
@@ -140,7 +141,7 @@ fn oldest_needed(last: &Scan) -> Result<SegmentNumber, OpenError> {
 /// failed. So it is rewritten unchanged and synced. The first block of a torn frame is zeroed. The
 /// rest of that frame can never be read as valid: no frame with its sequence number is expected
 /// there, and later frames overwrite it in order.
-fn settle<F: DiskFile>(file: &mut F, last: &Scan) -> Result<(), OpenError> {
+fn sync_tail<F: DiskFile>(file: &mut F, last: &SegmentScan) -> Result<(), OpenError> {
     if has(Bug::SkipsSettling) {
         return Ok(());
     }
@@ -155,51 +156,53 @@ fn settle<F: DiskFile>(file: &mut F, last: &Scan) -> Result<(), OpenError> {
 }
 
 /// The state accumulated while segments are replayed in order.
-struct History {
+struct SegmentReplay {
     replay: Option<Replay>,
-    retired: VecDeque<Retired>,
+    sealed_segments: VecDeque<SegmentInfo>,
     /// The previous segment's file name and end offset, and the next expected sequence number.
     before: Option<(String, u64, u64)>,
     /// The start of the commit that is still incomplete.
     pending: Option<TornTail>,
 }
 
-impl History {
+impl SegmentReplay {
     const fn new() -> Self {
-        Self { replay: None, retired: VecDeque::new(), before: None, pending: None }
+        Self { replay: None, sealed_segments: VecDeque::new(), before: None, pending: None }
     }
 
-    fn segment(&mut self, scan: &Scan) -> Result<(), OpenError> {
+    fn segment(&mut self, scan: &SegmentScan) -> Result<(), OpenError> {
         if let Some((file, offset, expected)) = self.before.take()
             && scan.sequence != expected
         {
             let why = "invalid frame, although a later segment exists";
             return Err(OpenError::Damaged { file, offset, why });
         }
-        let replay = self.replay.get_or_insert_with(|| Replay::new(&scan.head));
+        let replay = self.replay.get_or_insert_with(|| Replay::new(&scan.header));
         let damaged = |offset: usize, why| {
             let (file, offset) = (scan.file.clone(), offset as u64);
             OpenError::Damaged { file, offset, why }
         };
-        if !replay.agrees_with(&scan.head) {
+        if !replay.matches_header(&scan.header) {
             return Err(damaged(0, "the segment header contradicts the preceding segments"));
         }
-        for place in &scan.places {
-            if matches!(place.kind, Kind::Records { first: true, .. }) {
-                let (file, offset) = (scan.file.clone(), place.offset as u64);
+        for position in &scan.frames {
+            if matches!(position.kind, Kind::Records { first: true, .. }) {
+                let (file, offset) = (scan.file.clone(), position.offset as u64);
                 self.pending = Some(TornTail { file, offset });
             }
-            replay.frame(place.kind, scan.body(place)).map_err(|why| damaged(place.offset, why))?;
+            replay
+                .frame(position.kind, scan.body(position))
+                .map_err(|why| damaged(position.offset, why))?;
             if !replay.is_pending() {
                 self.pending = None;
             }
         }
         self.before = Some((scan.file.clone(), scan.end as u64, scan.next_sequence()));
-        self.retired.push_back(Retired {
-            number: scan.head.number,
-            size: scan.head.size,
-            reach: replay.take_reach(),
-            spills: replay.is_pending(),
+        self.sealed_segments.push_back(SegmentInfo {
+            number: scan.header.number,
+            size: scan.header.size,
+            max_index: replay.take_max_index(),
+            has_unfinished_commit: replay.is_pending(),
         });
         Ok(())
     }

@@ -4,8 +4,8 @@ use althing_core::codec::Reader;
 use althing_core::{Acceptance, Acceptances, Ballot, Entry, Index, LogId, Record};
 
 use crate::frame::Kind;
-use crate::head::Head;
 use crate::planted::{Bug, has};
+use crate::segment_header::SegmentHeader;
 use crate::wal::COMMIT_SIZE_MAX;
 
 /// The state after all frames were replayed.
@@ -30,20 +30,20 @@ pub(crate) struct Replay {
     /// The parts of an incomplete multi-frame commit.
     pending: Option<Vec<u8>>,
     /// The highest index appended or accepted since `take_max_index` was last called.
-    reach: Index,
+    max_index: Index,
 }
 
 impl Replay {
     /// Starts from the state in the header of the oldest needed segment.
-    pub(crate) fn new(head: &Head) -> Self {
+    pub(crate) fn new(header: &SegmentHeader) -> Self {
         Self {
-            promise: head.promise,
-            begin: head.begin,
-            first: head.last.next(),
+            promise: header.promise,
+            begin: header.begin,
+            first: header.last.next(),
             entries: Vec::new(),
             acceptances: Acceptances::default(),
             pending: None,
-            reach: Index::ZERO,
+            max_index: Index::ZERO,
         }
     }
 
@@ -53,13 +53,13 @@ impl Replay {
     }
 
     /// Returns the highest index appended or accepted since the last call.
-    pub(crate) fn take_reach(&mut self) -> Index {
-        std::mem::take(&mut self.reach)
+    pub(crate) fn take_max_index(&mut self) -> Index {
+        std::mem::take(&mut self.max_index)
     }
 
     /// Returns whether a later segment's header matches the state replayed so far.
-    pub(crate) fn agrees_with(&self, head: &Head) -> bool {
-        self.promise == head.promise && self.begin == head.begin && self.last() == head.last
+    pub(crate) fn matches_header(&self, header: &SegmentHeader) -> bool {
+        self.promise == header.promise && self.begin == header.begin && self.last() == header.last
     }
 
     /// Applies the next frame.
@@ -136,7 +136,7 @@ impl Replay {
         }
         self.entries.extend(entries);
         self.acceptances.truncate_from(first);
-        self.reach = self.reach.max(self.last());
+        self.max_index = self.max_index.max(self.last());
         Ok(())
     }
 
@@ -148,7 +148,7 @@ impl Replay {
             return Err("an acceptance has a higher ballot than the current promise");
         }
         self.acceptances.accept(acceptance);
-        self.reach = self.reach.max(acceptance.through);
+        self.max_index = self.max_index.max(acceptance.through);
         Ok(())
     }
 
@@ -176,7 +176,7 @@ impl Replay {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::head::SegmentNumber;
+    use crate::segment_header::SegmentNumber;
     use althing_core::codec::Writer;
     use althing_core::{NodeId, Payload};
 
@@ -188,7 +188,7 @@ mod tests {
 
     /// Returns a replay of a log from 10 to 20 whose entries were all in purged segments.
     fn replay() -> Replay {
-        Replay::new(&Head {
+        Replay::new(&SegmentHeader {
             number: SegmentNumber(3),
             size: 8192,
             oldest: SegmentNumber(3),
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_follow_is_refused() {
+    fn inconsistent_records_are_rejected() {
         let mut promise = Vec::new();
         Record::Promise(Ballot::ZERO).encode(&mut Writer(&mut promise));
         let part = Kind::Records { first: false, last: true };

@@ -2,7 +2,7 @@
 
 use althing_core::{Disk, DiskError};
 
-use crate::{OpenError, Store, note};
+use crate::{OpenError, Store, atomic_file};
 
 pub(crate) const FILE: &str = "origin";
 
@@ -13,7 +13,7 @@ impl Store {
     /// # Errors
     /// The file is damaged, or the disk failed.
     pub fn restored_from<D: Disk>(disk: &D) -> Result<Option<u64>, OpenError> {
-        note::read_number(disk, FILE)
+        atomic_file::read_number(disk, FILE)
     }
 
     /// Stores the id of the source backup durably. Call this first in a restore: without it, the
@@ -22,6 +22,6 @@ impl Store {
     /// # Errors
     /// No space is left, or the disk failed.
     pub fn save_restored_from<D: Disk>(disk: &D, backup: u64) -> Result<(), DiskError> {
-        note::write_number(disk, FILE, backup)
+        atomic_file::write_number(disk, FILE, backup)
     }
 }

@@ -6,17 +6,17 @@ use althing_core::{Disk, DiskFile};
 
 use crate::OpenError;
 use crate::frame::{self, BLOCK, Kind};
-use crate::head::{FORMAT_VERSION, Head, HeadFault, SegmentNumber};
+use crate::segment_header::{FORMAT_VERSION, SegmentHeader, SegmentHeaderError, SegmentNumber};
 
 /// Maximum segment size, in bytes.
 pub(crate) const SEGMENT_SIZE_MAX: u64 = 1 << 30;
 
 /// A segment read into memory: its header and its consecutive valid frames.
-pub(crate) struct Scan {
+pub(crate) struct SegmentScan {
     pub(crate) file: String,
-    pub(crate) head: Head,
+    pub(crate) header: SegmentHeader,
     pub(crate) salt: u64,
-    pub(crate) places: Vec<Place>,
+    pub(crate) frames: Vec<FramePosition>,
     /// The offset after the last valid frame.
     pub(crate) end: usize,
     /// The sequence number of the header frame. Later frames count up from it.
@@ -25,13 +25,13 @@ pub(crate) struct Scan {
 }
 
 /// The position of a frame in its segment.
-pub(crate) struct Place {
+pub(crate) struct FramePosition {
     pub(crate) kind: Kind,
     pub(crate) offset: usize,
     body: Range<usize>,
 }
 
-impl Scan {
+impl SegmentScan {
     /// Reads a whole segment and validates its header.
     pub(crate) fn read<D: Disk>(disk: &D, number: SegmentNumber) -> Result<Self, OpenError> {
         let name = number.file();
@@ -41,48 +41,48 @@ impl Scan {
         let length = file.read_at(0, &mut block)?;
         let frame = frame::open(&block[..length])
             .ok_or_else(|| damaged("the segment header is truncated or has a wrong checksum"))?;
-        if frame.kind != Kind::Head {
+        if frame.kind != Kind::SegmentHeader {
             return Err(damaged("the first frame is not a segment header"));
         }
-        let head = Head::decode(frame.body).map_err(|fault| match fault {
-            HeadFault::Version(found) if found > FORMAT_VERSION => {
+        let header = SegmentHeader::decode(frame.body).map_err(|fault| match fault {
+            SegmentHeaderError::Version(found) if found > FORMAT_VERSION => {
                 let supported = FORMAT_VERSION;
                 OpenError::NewerFormat { file: number.file(), found, supported }
             }
-            HeadFault::Version(_) | HeadFault::Malformed => {
+            SegmentHeaderError::Version(_) | SegmentHeaderError::Malformed => {
                 damaged("the segment header is malformed")
             }
         })?;
-        if head.number != number || head.oldest > number {
+        if header.number != number || header.oldest > number {
             return Err(damaged("the segment header belongs to another segment"));
         }
-        if head.size > SEGMENT_SIZE_MAX || file.length()? != head.size {
+        if header.size > SEGMENT_SIZE_MAX || file.length()? != header.size {
             return Err(damaged("the file length differs from the length in the segment header"));
         }
-        let mut bytes = vec![0; usize::try_from(head.size).expect("a segment is at most 1 GiB")];
+        let mut bytes = vec![0; usize::try_from(header.size).expect("a segment is at most 1 GiB")];
         let read = file.read_at(0, &mut bytes)?;
         bytes.truncate(read);
         let (salt, sequence) = (frame.salt, frame.sequence);
         let mut scan =
-            Self { file: name, head, salt, places: Vec::new(), end: BLOCK, sequence, bytes };
+            Self { file: name, header, salt, frames: Vec::new(), end: BLOCK, sequence, bytes };
         scan.find_frames();
         Ok(scan)
     }
 
     /// Returns the body of a frame.
-    pub(crate) fn body(&self, place: &Place) -> &[u8] {
-        &self.bytes[place.body.clone()]
+    pub(crate) fn body(&self, position: &FramePosition) -> &[u8] {
+        &self.bytes[position.body.clone()]
     }
 
     /// Returns the offset and bytes of the last frame after the header.
     pub(crate) fn last_frame(&self) -> Option<(u64, &[u8])> {
-        let offset = self.places.last()?.offset;
+        let offset = self.frames.last()?.offset;
         Some((offset as u64, &self.bytes[offset..self.end]))
     }
 
     /// Returns the sequence number of the next frame.
     pub(crate) fn next_sequence(&self) -> u64 {
-        self.sequence + 1 + self.places.len() as u64
+        self.sequence + 1 + self.frames.len() as u64
     }
 
     /// Returns the offset of a partially written frame after the last valid one, if there is one.
@@ -112,13 +112,13 @@ impl Scan {
     fn find_frames(&mut self) {
         while let Some(frame) = frame::open(&self.bytes[self.end..]) {
             let is_next = frame.salt == self.salt && frame.sequence == self.next_sequence();
-            if !is_next || frame.kind == Kind::Head {
+            if !is_next || frame.kind == Kind::SegmentHeader {
                 break;
             }
             let start = self.end + frame::HEADER_SIZE;
             let (kind, offset, size) = (frame.kind, self.end, frame.size);
             let body = start..start + frame.body.len();
-            self.places.push(Place { kind, offset, body });
+            self.frames.push(FramePosition { kind, offset, body });
             self.end += size;
         }
     }

@@ -24,8 +24,8 @@ impl SegmentNumber {
     }
 
     /// Parses a segment's file name.
-    pub(crate) fn of_file(name: &str) -> Option<Self> {
-        number_after("log-", name).map(Self)
+    pub(crate) fn from_file_name(name: &str) -> Option<Self> {
+        parse_hex_suffix("log-", name).map(Self)
     }
 
     /// Returns the segment's salt, which differs from that of all other segments with this seed.
@@ -36,17 +36,17 @@ impl SegmentNumber {
 }
 
 /// Parses a name that consists of `prefix` and sixteen lower-case hexadecimal digits.
-pub(crate) fn number_after(prefix: &str, name: &str) -> Option<u64> {
+pub(crate) fn parse_hex_suffix(prefix: &str, name: &str) -> Option<u64> {
     let digits = name.strip_prefix(prefix)?;
-    let is_ours = digits.len() == 16
+    let is_valid = digits.len() == 16
         && digits.bytes().all(|digit| matches!(digit, b'0'..=b'9' | b'a'..=b'f'));
-    if is_ours { u64::from_str_radix(digits, 16).ok() } else { None }
+    if is_valid { u64::from_str_radix(digits, 16).ok() } else { None }
 }
 
 /// The first frame of a segment. It repeats the state from the earlier segments, so they can be
 /// deleted once their entries are no longer needed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Head {
+pub(crate) struct SegmentHeader {
     pub(crate) number: SegmentNumber,
     /// The file length in bytes, for detecting a truncated file.
     pub(crate) size: u64,
@@ -58,7 +58,7 @@ pub(crate) struct Head {
     pub(crate) last: Index,
 }
 
-impl Head {
+impl SegmentHeader {
     pub(crate) fn encode(&self, writer: &mut Writer<'_>) {
         writer.u32(FORMAT_VERSION);
         writer.u64(self.number.0);
@@ -70,13 +70,13 @@ impl Head {
     }
 
     /// Decodes the header, if its format version is supported.
-    pub(crate) fn decode(body: &[u8]) -> Result<Self, HeadFault> {
+    pub(crate) fn decode(body: &[u8]) -> Result<Self, SegmentHeaderError> {
         let mut reader = Reader::new(body);
         let version = reader.u32()?;
         if !(1..=FORMAT_VERSION).contains(&version) {
-            return Err(HeadFault::Version(version));
+            return Err(SegmentHeaderError::Version(version));
         }
-        let head = Self {
+        let header = Self {
             number: SegmentNumber(reader.u64()?),
             size: reader.u64()?,
             oldest: SegmentNumber(reader.u64()?),
@@ -85,20 +85,20 @@ impl Head {
             last: reader.index()?,
         };
         reader.finish()?;
-        Ok(head)
+        Ok(header)
     }
 }
 
 /// Why a segment header cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum HeadFault {
+pub(crate) enum SegmentHeaderError {
     /// The format version is not supported.
     Version(u32),
     /// The encoding is invalid.
     Malformed,
 }
 
-impl From<DecodeError> for HeadFault {
+impl From<DecodeError> for SegmentHeaderError {
     fn from(_: DecodeError) -> Self {
         Self::Malformed
     }
@@ -109,11 +109,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_our_names_are_segments() {
-        assert_eq!(SegmentNumber::of_file("log-00000000000000ff"), Some(SegmentNumber(255)));
+    fn only_exact_segment_names_are_parsed() {
+        assert_eq!(SegmentNumber::from_file_name("log-00000000000000ff"), Some(SegmentNumber(255)));
         assert_eq!(SegmentNumber(255).file(), "log-00000000000000ff");
         for name in ["log-ff", "log-00000000000000FF", "log-+0000000000000ff", "spare-1", "lock"] {
-            assert_eq!(SegmentNumber::of_file(name), None, "{name}");
+            assert_eq!(SegmentNumber::from_file_name(name), None, "{name}");
         }
     }
 

@@ -8,8 +8,8 @@ use althing_core::{
 };
 
 use crate::SnapshotError;
-use crate::head::number_after;
 use crate::planted::{Bug, has};
+use crate::segment_header::parse_hex_suffix;
 use crate::transfer::Receiving;
 
 /// Maximum content of one block, in bytes.
@@ -64,7 +64,7 @@ impl<D: Disk + Clone> SnapshotStore<D> {
         id: LogId,
         configuration: &Configuration,
     ) -> Result<SnapshotWriter<D>, SnapshotError> {
-        let name = format!("{PARTIAL}written-{}", file_of(id));
+        let name = format!("{PARTIAL}written-{}", snapshot_file_name(id));
         let file = self.disk.create(&name, 0)?;
         let header = header(id, configuration);
         let mut buffer = Vec::with_capacity(BLOCK_HEADER_SIZE + BLOCK_SIZE);
@@ -91,7 +91,7 @@ impl<D: Disk + Clone> SnapshotStore<D> {
     /// # Errors
     /// The snapshot does not exist, its header is damaged, or the disk failed.
     pub fn read(&self, id: LogId) -> Result<SnapshotReader<D::File>, SnapshotError> {
-        let name = file_of(id);
+        let name = snapshot_file_name(id);
         SnapshotReader::open(self.find(id)?, name, id)
     }
 
@@ -120,23 +120,23 @@ impl<D: Disk + Clone> SnapshotStore<D> {
         self.remove(|other| older.index < other.index && other.index < newer.index)
     }
 
-    fn remove(&self, goes: impl Fn(&LogId) -> bool) -> Result<(), SnapshotError> {
-        for id in self.ids()?.into_iter().filter(goes) {
-            self.disk.remove(&file_of(id))?;
+    fn remove(&self, should_remove: impl Fn(&LogId) -> bool) -> Result<(), SnapshotError> {
+        for id in self.ids()?.into_iter().filter(should_remove) {
+            self.disk.remove(&snapshot_file_name(id))?;
         }
         Ok(())
     }
 
     /// Opens the file of the snapshot `id`.
     pub(crate) fn find(&self, id: LogId) -> Result<D::File, SnapshotError> {
-        self.disk.open(&file_of(id)).map_err(|error| match error.kind {
+        self.disk.open(&snapshot_file_name(id)).map_err(|error| match error.kind {
             DiskErrorKind::NotFound => SnapshotError::Missing(id),
             _ => error.into(),
         })
     }
 
     fn ids(&self) -> Result<Vec<LogId>, SnapshotError> {
-        Ok(self.disk.list()?.iter().filter_map(|name| id_of_file(name)).collect())
+        Ok(self.disk.list()?.iter().filter_map(|name| parse_snapshot_file_name(name)).collect())
     }
 }
 
@@ -179,12 +179,12 @@ impl<D: Disk> SnapshotWriter<D> {
     /// The disk failed or is full. Further writes fail, and the snapshot is discarded.
     pub fn write(&mut self, mut bytes: &[u8]) -> Result<(), SnapshotError> {
         while !bytes.is_empty() {
-            let room = BLOCK_HEADER_SIZE + BLOCK_SIZE - self.buffer.len();
-            let (now, rest) = bytes.split_at(room.min(bytes.len()));
+            let free_bytes = BLOCK_HEADER_SIZE + BLOCK_SIZE - self.buffer.len();
+            let (now, rest) = bytes.split_at(free_bytes.min(bytes.len()));
             self.buffer.extend_from_slice(now);
             bytes = rest;
             if self.buffer.len() == BLOCK_HEADER_SIZE + BLOCK_SIZE {
-                self.guarded(Self::flush)?;
+                self.poison_on_error(Self::flush)?;
             }
         }
         Ok(())
@@ -195,7 +195,7 @@ impl<D: Disk> SnapshotWriter<D> {
     /// # Errors
     /// The disk failed or is full, now or in an earlier call.
     pub fn finish(mut self) -> Result<(), SnapshotError> {
-        self.guarded(|writer| {
+        self.poison_on_error(|writer| {
             if writer.buffer.len() > BLOCK_HEADER_SIZE {
                 writer.flush()?;
             }
@@ -204,14 +204,14 @@ impl<D: Disk> SnapshotWriter<D> {
             if !has(Bug::SkipsSnapshotSync) {
                 writer.file.sync()?;
             }
-            writer.disk.rename(&writer.name, &file_of(writer.id))?;
+            writer.disk.rename(&writer.name, &snapshot_file_name(writer.id))?;
             // The file is complete and renamed, so keep it even if the directory sync fails.
             writer.state = WriterState::Finished;
             if has(Bug::SkipsNameSync) { Ok(()) } else { writer.disk.sync_names() }
         })
     }
 
-    fn guarded(
+    fn poison_on_error(
         &mut self,
         act: impl FnOnce(&mut Self) -> Result<(), DiskError>,
     ) -> Result<(), SnapshotError> {
@@ -343,15 +343,15 @@ impl<F: DiskFile> SnapshotReader<F> {
 }
 
 /// Returns the file name of the snapshot `id`.
-pub(crate) fn file_of(id: LogId) -> String {
+pub(crate) fn snapshot_file_name(id: LogId) -> String {
     let node = id.ballot.node.map_or(0, NodeId::number);
     format!("snapshot-{:016x}-{:016x}-{node:016x}", id.index.0, id.ballot.round)
 }
 
 /// Parses a snapshot's file name.
-pub(crate) fn id_of_file(name: &str) -> Option<LogId> {
+pub(crate) fn parse_snapshot_file_name(name: &str) -> Option<LogId> {
     let mut parts = name.strip_prefix("snapshot-")?.split('-');
-    let mut number = || number_after("", parts.next()?);
+    let mut number = || parse_hex_suffix("", parts.next()?);
     let (index, round, node) = (Index(number()?), number()?, number()?);
     let id = LogId::new(Ballot { round, node: NodeId::new(node) }, index);
     parts.next().is_none().then_some(id)
@@ -362,8 +362,8 @@ pub(crate) fn is_partial(name: &str) -> bool {
 }
 
 /// Returns the temporary file name for a snapshot being received.
-pub(crate) fn receiving_file_of(id: LogId) -> String {
-    format!("{PARTIAL}received-{}", file_of(id))
+pub(crate) fn receiving_file_name(id: LogId) -> String {
+    format!("{PARTIAL}received-{}", snapshot_file_name(id))
 }
 
 fn header(id: LogId, configuration: &Configuration) -> Vec<u8> {
@@ -440,6 +440,6 @@ pub(crate) fn trailer(seed: u32, total: u64, count: u64) -> [u8; TRAILER_SIZE] {
 /// Returns a block's checksum, which ties its content to its file and position. The length is
 /// covered implicitly, because extra or missing bytes change the checksum.
 fn checksum(seed: u32, count: u64, content: &[u8]) -> u32 {
-    let place = crc32c::crc32c_append(seed, &count.to_le_bytes());
-    crc32c::crc32c_append(place, content)
+    let position = crc32c::crc32c_append(seed, &count.to_le_bytes());
+    crc32c::crc32c_append(position, content)
 }

@@ -9,15 +9,15 @@ use althing_core::{Disk, LogId, Record};
 #[cfg(feature = "real-disk")]
 use crate::RealDisk;
 use crate::frame::BLOCK;
-use crate::head::SegmentNumber;
-use crate::identity::{self, Found, Stage};
-#[cfg(feature = "real-disk")]
-use crate::origin;
+use crate::identity::{self, IdentityFile, InitStage};
 use crate::planted::{Bug, has};
+use crate::preallocated::Spare;
 use crate::recovery::recover;
+#[cfg(feature = "real-disk")]
+use crate::restored_from;
 use crate::scan::SEGMENT_SIZE_MAX;
-use crate::snapshot::{file_of, id_of_file, is_partial};
-use crate::spare::Spare;
+use crate::segment_header::SegmentNumber;
+use crate::snapshot::{is_partial, parse_snapshot_file_name, snapshot_file_name};
 use crate::{Identity, OpenError, Recovered, SnapshotStore, Wal, WalError};
 
 /// The file sizes of a store.
@@ -111,12 +111,12 @@ impl Store {
         let stage = claim(&disk, &identity)?;
         let snapshots = SnapshotStore::open(disk.clone())?;
         let (mut wal, mut recovered) = match stage {
-            Stage::Claimed => {
+            InitStage::Claimed => {
                 let wal = Wal::create(disk.clone(), options, seed)?;
-                identity::save(&disk, &identity, Stage::Founded)?;
+                identity::save(&disk, &identity, InitStage::Initialized)?;
                 (wal, Recovered::default())
             }
-            Stage::Founded => {
+            InitStage::Initialized => {
                 // A previous process may have crashed before it synced the directory.
                 disk.sync_names()?;
                 let recovery = recover(&disk)?;
@@ -125,7 +125,7 @@ impl Store {
         };
         let snapshot = newest(&disk)?;
         reconcile(&mut wal, &mut recovered, snapshot)?;
-        let is_new = stage == Stage::Claimed;
+        let is_new = stage == InitStage::Claimed;
         Ok(Opened { wal, snapshots, recovered, snapshot, identity, is_new })
     }
 }
@@ -135,7 +135,7 @@ impl Store {
     /// Returns whether `name` is the identity file, the restore marker, a segment, a spare or a
     /// snapshot.
     pub fn is_store_file(name: &str) -> bool {
-        holds_memory(name) || [identity::FILE, origin::FILE].contains(&name)
+        is_data_file(name) || [identity::FILE, restored_from::FILE].contains(&name)
     }
 
     /// Moves all files of a store to an empty folder on the same file system. The identity file
@@ -148,7 +148,7 @@ impl Store {
             from.list()?.into_iter().partition(|name| name == identity::FILE);
         for names in [first, last] {
             for name in names {
-                from.hand_over(&name, to)?;
+                from.move_to(&name, to)?;
             }
             to.sync_names()?;
         }
@@ -157,32 +157,35 @@ impl Store {
 }
 
 /// Returns whether `name` is a segment, a spare or a snapshot.
-fn holds_memory(name: &str) -> bool {
-    SegmentNumber::of_file(name).is_some()
+fn is_data_file(name: &str) -> bool {
+    SegmentNumber::from_file_name(name).is_some()
         || Spare::number(name).is_some()
-        || id_of_file(name).is_some()
+        || parse_snapshot_file_name(name).is_some()
         || is_partial(name)
 }
 
 /// Checks the folder's identity, or writes it if the folder is new.
-fn claim<D: Disk>(disk: &D, identity: &Identity) -> Result<Stage, OpenError> {
-    if let Some(Found { identity: found, stage, is_old }) = identity::load(disk)? {
+fn claim<D: Disk>(disk: &D, identity: &Identity) -> Result<InitStage, OpenError> {
+    if let Some(IdentityFile { identity: found, stage, is_old }) = identity::load(disk)? {
         identity::check(found, identity)?;
         if is_old {
             identity::save(disk, identity, stage)?;
         }
         return Ok(stage);
     }
-    if let Some(file) = disk.list()?.into_iter().find(|name| holds_memory(name)) {
+    if let Some(file) = disk.list()?.into_iter().find(|name| is_data_file(name)) {
         return Err(OpenError::NoIdentity { file });
     }
-    identity::save(disk, identity, Stage::Claimed)?;
-    Ok(Stage::Claimed)
+    identity::save(disk, identity, InitStage::Claimed)?;
+    Ok(InitStage::Claimed)
 }
 
 fn newest<D: Disk>(disk: &D) -> Result<Option<LogId>, OpenError> {
     let ids = disk.list()?;
-    Ok(ids.iter().filter_map(|name| id_of_file(name)).max_by_key(|id| (id.index, id.ballot)))
+    Ok(ids
+        .iter()
+        .filter_map(|name| parse_snapshot_file_name(name))
+        .max_by_key(|id| (id.index, id.ballot)))
 }
 
 /// Makes the log consistent with the newest snapshot.
@@ -200,9 +203,9 @@ fn reconcile<D: Disk>(
             return Ok(());
         }
         let why = "the snapshot that the log starts from is missing";
-        return Err(OpenError::Damaged { file: file_of(begin), offset: 0, why });
+        return Err(OpenError::Damaged { file: snapshot_file_name(begin), offset: 0, why });
     };
-    if wal.holds(id) || has(Bug::SkipsReconciling) {
+    if wal.contains(id) || has(Bug::SkipsReconciling) {
         return Ok(());
     }
     wal.commit(&[Record::Begin(id)]).map_err(|error| match error {

@@ -3,7 +3,7 @@
 use althing_core::{Disk, DiskError, DiskFile, LogId};
 
 use crate::planted::{Bug, has};
-use crate::snapshot::{SYNC_EVERY, file_of, read_header, receiving_file_of, trailer};
+use crate::snapshot::{SYNC_EVERY, read_header, receiving_file_name, snapshot_file_name, trailer};
 use crate::{SnapshotError, SnapshotReader, SnapshotStore};
 
 /// A byte range of a snapshot file, for sending to a peer.
@@ -87,7 +87,7 @@ impl<D: Disk + Clone> SnapshotStore<D> {
     ) -> Result<ReceiveOutcome, SnapshotError> {
         if offset == 0 {
             self.abandon()?;
-            let file = self.disk.create(&receiving_file_of(id), 0)?;
+            let file = self.disk.create(&receiving_file_name(id), 0)?;
             self.receiving = Some(Receiving { id, file, offset: 0, synced: 0 });
         }
         let Some(receiving) = self.receiving.as_mut().filter(|receiving| receiving.id == id) else {
@@ -111,19 +111,19 @@ impl<D: Disk + Clone> SnapshotStore<D> {
     /// Aborts the transfer in progress, if any, and removes its file.
     fn abandon(&mut self) -> Result<(), DiskError> {
         match self.receiving.take() {
-            Some(receiving) => self.disk.remove(&receiving_file_of(receiving.id)),
+            Some(receiving) => self.disk.remove(&receiving_file_name(receiving.id)),
             None => Ok(()),
         }
     }
 
     /// Verifies the received file and renames it to its final name.
     fn complete(&mut self, id: LogId) -> Result<(), SnapshotError> {
-        let name = receiving_file_of(id);
+        let name = receiving_file_name(id);
         check(self.disk.open(&name)?, id).map_err(|error| match error {
             SnapshotError::Damaged { offset, why, .. } => SnapshotError::Rejected { offset, why },
             error => error,
         })?;
-        self.disk.rename(&name, &file_of(id))?;
+        self.disk.rename(&name, &snapshot_file_name(id))?;
         self.receiving = None;
         if !has(Bug::SkipsReceivedNameSync) {
             self.disk.sync_names()?;
@@ -149,7 +149,7 @@ fn check<F: DiskFile>(file: F, id: LogId) -> Result<(), SnapshotError> {
     if has(Bug::AcceptsAnySnapshot) {
         return Ok(());
     }
-    let mut reader = SnapshotReader::open(file, receiving_file_of(id), id)?;
+    let mut reader = SnapshotReader::open(file, receiving_file_name(id), id)?;
     while reader.next_block()?.is_some() {}
     Ok(())
 }

@@ -7,11 +7,11 @@ use althing_core::codec::Writer;
 use althing_core::{Ballot, Disk, DiskError, DiskFile, Index, LogId, Record};
 
 use crate::frame::{self, BLOCK, FRAME_SIZE_MAX, HEADER_SIZE, Kind};
-use crate::head::{Head, SegmentNumber};
-use crate::outline::Outline;
+use crate::log_index::LogIndex;
 use crate::planted::{Bug, has};
-use crate::recovery::{Recovered, Recovery, Retired};
-use crate::spare::{Spare, SpareMaker, write_zeros};
+use crate::preallocated::{Spare, SpareMaker, write_zeros};
+use crate::recovery::{Recovered, Recovery, SegmentInfo};
+use crate::segment_header::{SegmentHeader, SegmentNumber};
 use crate::{Options, WalError};
 
 /// Maximum encoded size of one commit's records, in bytes.
@@ -31,8 +31,8 @@ pub struct Wal<D: Disk> {
     options: Options,
     seed: u64,
     /// The segments before the current one, oldest first.
-    retired: VecDeque<Retired>,
-    current: Retired,
+    sealed_segments: VecDeque<SegmentInfo>,
+    current: SegmentInfo,
     file: D::File,
     salt: u64,
     /// The offset of the next frame in the current segment.
@@ -42,9 +42,9 @@ pub struct Wal<D: Disk> {
     spares: Vec<Spare>,
     next_spare: u64,
     /// The log's metadata, including the commit in progress.
-    outline: Outline,
+    log_index: LogIndex,
     /// The state for the next segment header, as of the last completed commit.
-    restated: Restated,
+    header_state: HeaderState,
     buffer: Vec<u8>,
     /// Scratch buffer for multi-frame commits and control frames.
     frame: Vec<u8>,
@@ -53,15 +53,15 @@ pub struct Wal<D: Disk> {
 
 /// The log state that a segment header repeats.
 #[derive(Clone, Copy, Debug)]
-struct Restated {
+struct HeaderState {
     promise: Ballot,
     begin: LogId,
     last: Index,
 }
 
-impl Restated {
-    const fn of(outline: &Outline) -> Self {
-        Self { promise: outline.promise(), begin: outline.begin(), last: outline.last() }
+impl HeaderState {
+    const fn of(log_index: &LogIndex) -> Self {
+        Self { promise: log_index.promise(), begin: log_index.begin(), last: log_index.last() }
     }
 }
 
@@ -80,10 +80,10 @@ impl<D: Disk> Wal<D> {
         if records.is_empty() && !self.is_poisoned {
             return Ok(());
         }
-        self.guarded(|wal| {
+        self.poison_on_error(|wal| {
             frame::start(&mut wal.buffer);
             for record in records {
-                let kept = wal.outline.record(record);
+                let kept = wal.log_index.record(record);
                 let mut writer = Writer(&mut wal.buffer);
                 record.encode(&mut writer);
                 if matches!(record, Record::Begin(_)) {
@@ -92,14 +92,14 @@ impl<D: Disk> Wal<D> {
             }
             wal.write_body()?;
             for record in records {
-                let reach = match record {
+                let max_index = match record {
                     Record::Append(entries) => entries.last().map(|entry| entry.id.index),
                     Record::Accept(acceptance) => Some(acceptance.through),
                     Record::Promise(_) | Record::Begin(_) => None,
                 };
-                wal.current.reach = wal.current.reach.max(reach.unwrap_or_default());
+                wal.current.max_index = wal.current.max_index.max(max_index.unwrap_or_default());
             }
-            wal.restated = Restated::of(&wal.outline);
+            wal.header_state = HeaderState::of(&wal.log_index);
             wal.buffer.shrink_to(FRAME_SIZE_MAX);
             Ok(())
         })
@@ -114,19 +114,19 @@ impl<D: Disk> Wal<D> {
     /// # Panics
     /// No `Begin` record at or after `id` was committed, so the entries are still needed.
     pub fn purge_before(&mut self, id: LogId) -> Result<(), WalError> {
-        let begin = self.restated.begin;
+        let begin = self.header_state.begin;
         assert!(id.index <= begin.index, "a purge up to {id} of a log that begins at {begin}");
-        self.guarded(|wal| {
-            let count = wal.droppable(id);
+        self.poison_on_error(|wal| {
+            let count = wal.purgeable_count(id);
             if count == 0 {
                 return Ok(());
             }
             let oldest =
-                wal.retired.get(count).map_or(wal.current.number, |segment| segment.number);
+                wal.sealed_segments.get(count).map_or(wal.current.number, |segment| segment.number);
             // Record the purge first, so that recovery recognizes files that reappear after a power
             // loss.
-            wal.write_small(Kind::Purge, &oldest.0.to_le_bytes())?;
-            for segment in wal.retired.drain(..count).collect::<Vec<_>>() {
+            wal.write_control_frame(Kind::Purge, &oldest.0.to_le_bytes())?;
+            for segment in wal.sealed_segments.drain(..count).collect::<Vec<_>>() {
                 wal.recycle(segment.number, segment.size)?;
             }
             Ok(())
@@ -139,7 +139,7 @@ impl<D: Disk> Wal<D> {
     /// # Errors
     /// As [`Self::commit`]. Earlier commits remain durable.
     pub fn close(mut self) -> Result<(), WalError> {
-        self.guarded(|wal| wal.write_small(Kind::Mark, &[]))
+        self.poison_on_error(|wal| wal.write_control_frame(Kind::Mark, &[]))
     }
 
     /// Returns whether the caller should create a spare for the next rotation.
@@ -162,7 +162,7 @@ impl<D: Disk> Wal<D> {
     /// # Errors
     /// Deleting the surplus spare failed, or an earlier call failed.
     pub fn offer_spare(&mut self, spare: Spare) -> Result<(), WalError> {
-        self.guarded(|wal| {
+        self.poison_on_error(|wal| {
             if wal.spares.len() < SPARES_MAX {
                 wal.spares.push(spare);
                 return Ok(());
@@ -174,33 +174,38 @@ impl<D: Disk> Wal<D> {
     /// Creates an empty log, and removes any existing segments and spares.
     pub(crate) fn create(disk: D, options: Options, seed: u64) -> Result<Self, DiskError> {
         for name in disk.list()? {
-            if SegmentNumber::of_file(&name).is_some() || Spare::number(&name).is_some() {
+            if SegmentNumber::from_file_name(&name).is_some() || Spare::number(&name).is_some() {
                 disk.remove(&name)?;
             }
         }
         let number = SegmentNumber::FIRST;
         let size = options.first_segment_size.min(options.segment_size);
-        let outline = Outline::new(Ballot::ZERO, LogId::ZERO, &[]);
-        let restated = Restated::of(&outline);
+        let log_index = LogIndex::new(Ballot::ZERO, LogId::ZERO, &[]);
+        let header_state = HeaderState::of(&log_index);
         let spare = Spare { name: Spare::name(0) };
         write_zeros(&mut disk.create(&spare.name, size)?, size)?;
         let mut frame = Vec::new();
-        let head = restated.head(number, size, number);
-        let file = enter(&disk, &spare, &head, number.salt(seed), 1, &mut frame)?;
+        let header = header_state.header(number, size, number);
+        let file = activate_segment(&disk, &spare, &header, number.salt(seed), 1, &mut frame)?;
         Ok(Self {
             disk,
             options,
             seed,
-            retired: VecDeque::new(),
-            current: Retired { number, size, reach: Index::ZERO, spills: false },
+            sealed_segments: VecDeque::new(),
+            current: SegmentInfo {
+                number,
+                size,
+                max_index: Index::ZERO,
+                has_unfinished_commit: false,
+            },
             file,
             salt: number.salt(seed),
             offset: BLOCK as u64,
             sequence: 2,
             spares: Vec::new(),
             next_spare: 1,
-            outline,
-            restated,
+            log_index,
+            header_state,
             buffer: Vec::new(),
             frame,
             is_poisoned: false,
@@ -216,22 +221,22 @@ impl<D: Disk> Wal<D> {
     ) -> Result<(Self, Recovered), DiskError> {
         let Recovery {
             recovered,
-            retired,
+            sealed_segments,
             current,
             file,
             salt,
             offset,
             sequence,
             needs_mark,
-            leftovers,
+            purged_files,
         } = recovery;
-        let outline = Outline::new(recovered.promise, recovered.begin, &recovered.entries);
-        let restated = Restated::of(&outline);
+        let log_index = LogIndex::new(recovered.promise, recovered.begin, &recovered.entries);
+        let header_state = HeaderState::of(&log_index);
         let mut wal = Self {
             disk,
             options,
             seed,
-            retired,
+            sealed_segments,
             current,
             file,
             salt,
@@ -239,29 +244,29 @@ impl<D: Disk> Wal<D> {
             sequence,
             spares: Vec::new(),
             next_spare: 0,
-            outline,
-            restated,
+            log_index,
+            header_state,
             buffer: Vec::new(),
             frame: Vec::new(),
             is_poisoned: false,
         };
         wal.find_spares()?;
-        for number in leftovers {
+        for number in purged_files {
             let size = wal.disk.open(&number.file())?.length()?;
             wal.recycle(number, size)?;
         }
         if needs_mark {
-            wal.write_small(Kind::Mark, &[])?;
+            wal.write_control_frame(Kind::Mark, &[])?;
         }
         Ok((wal, recovered))
     }
 
     /// Returns whether the log has an entry with this id, counting its start.
-    pub(crate) fn holds(&self, id: LogId) -> bool {
-        self.outline.holds(id)
+    pub(crate) fn contains(&self, id: LogId) -> bool {
+        self.log_index.contains(id)
     }
 
-    fn guarded(
+    fn poison_on_error(
         &mut self,
         act: impl FnOnce(&mut Self) -> Result<(), DiskError>,
     ) -> Result<(), WalError> {
@@ -279,10 +284,10 @@ impl<D: Disk> Wal<D> {
     fn write_body(&mut self) -> Result<(), DiskError> {
         let body_size = self.buffer.len() - HEADER_SIZE;
         assert!(body_size <= COMMIT_SIZE_MAX, "a commit of {body_size} bytes is too large");
-        if frame::framed(body_size) as u64 > self.room() {
+        if frame::frame_size(body_size) as u64 > self.free_bytes() {
             self.rotate()?;
         }
-        if frame::framed(body_size) <= FRAME_SIZE_MAX.min(room_in_frames(self.room())) {
+        if frame::frame_size(body_size) <= FRAME_SIZE_MAX.min(frame_size_limit(self.free_bytes())) {
             let kind = Kind::Records { first: true, last: true };
             frame::seal(&mut self.buffer, kind, self.salt, self.sequence);
             let buffer = std::mem::take(&mut self.buffer);
@@ -292,11 +297,11 @@ impl<D: Disk> Wal<D> {
         }
         let mut from = HEADER_SIZE;
         while from < self.buffer.len() {
-            if self.room() == 0 {
-                self.current.spills = true;
+            if self.free_bytes() == 0 {
+                self.current.has_unfinished_commit = true;
                 self.rotate()?;
             }
-            let space = FRAME_SIZE_MAX.min(room_in_frames(self.room())) - HEADER_SIZE;
+            let space = FRAME_SIZE_MAX.min(frame_size_limit(self.free_bytes())) - HEADER_SIZE;
             let to = self.buffer.len().min(from + space);
             let kind = Kind::Records { first: from == HEADER_SIZE, last: to == self.buffer.len() };
             let mut part = std::mem::take(&mut self.frame);
@@ -310,8 +315,8 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Writes a frame that fits into one block.
-    fn write_small(&mut self, kind: Kind, body: &[u8]) -> Result<(), DiskError> {
-        if self.room() == 0 {
+    fn write_control_frame(&mut self, kind: Kind, body: &[u8]) -> Result<(), DiskError> {
+        if self.free_bytes() == 0 {
             self.rotate()?;
         }
         let mut frame = std::mem::take(&mut self.frame);
@@ -322,7 +327,7 @@ impl<D: Disk> Wal<D> {
     }
 
     fn write_frame(&mut self, frame: &[u8]) -> Result<(), DiskError> {
-        assert!(frame.len() as u64 <= self.room(), "a frame stays within its segment");
+        assert!(frame.len() as u64 <= self.free_bytes(), "a frame stays within its segment");
         self.file.write_at(self.offset, frame)?;
         let synced = if has(Bug::SkipsSync) { Ok(()) } else { self.file.sync() };
         synced.or_else(|error| if has(Bug::IgnoresFailedSync) { Ok(()) } else { Err(error) })?;
@@ -332,7 +337,7 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Returns the free bytes in the current segment.
-    const fn room(&self) -> u64 {
+    const fn free_bytes(&self) -> u64 {
         self.current.size - self.offset
     }
 
@@ -351,15 +356,18 @@ impl<D: Disk> Wal<D> {
             }
         };
         let number = self.current.number.next();
-        let oldest = self.retired.front().map_or(self.current.number, |segment| segment.number);
-        let mut head = self.restated.head(number, size, oldest);
+        let oldest =
+            self.sealed_segments.front().map_or(self.current.number, |segment| segment.number);
+        let mut header = self.header_state.header(number, size, oldest);
         if has(Bug::ForgetsPromise) {
-            head.promise = Ballot::ZERO;
+            header.promise = Ballot::ZERO;
         }
         let salt = number.salt(self.seed);
-        self.file = enter(&self.disk, &spare, &head, salt, self.sequence, &mut self.frame)?;
-        let new = Retired { number, size, reach: Index::ZERO, spills: false };
-        self.retired.push_back(std::mem::replace(&mut self.current, new));
+        self.file =
+            activate_segment(&self.disk, &spare, &header, salt, self.sequence, &mut self.frame)?;
+        let new =
+            SegmentInfo { number, size, max_index: Index::ZERO, has_unfinished_commit: false };
+        self.sealed_segments.push_back(std::mem::replace(&mut self.current, new));
         self.salt = salt;
         self.offset = BLOCK as u64;
         self.sequence += 1;
@@ -367,11 +375,13 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Returns how many of the oldest segments have no entry after `id`.
-    fn droppable(&self, id: LogId) -> usize {
-        let is_done = |segment: &&Retired| segment.reach <= id.index || has(Bug::PurgesTooMuch);
-        let done = self.retired.iter().take_while(is_done).count();
+    fn purgeable_count(&self, id: LogId) -> usize {
+        let is_done =
+            |segment: &&SegmentInfo| segment.max_index <= id.index || has(Bug::PurgesTooMuch);
+        let done = self.sealed_segments.iter().take_while(is_done).count();
         // The segments of a multi-segment commit are dropped together.
-        let is_cut = |count: &usize| *count == 0 || !self.retired[count - 1].spills;
+        let is_cut =
+            |count: &usize| *count == 0 || !self.sealed_segments[count - 1].has_unfinished_commit;
         (0..=done).rev().find(is_cut).unwrap_or(0)
     }
 
@@ -411,42 +421,47 @@ impl<D: Disk> fmt::Debug for Wal<D> {
             .field("segment", &self.current.number.0)
             .field("offset", &self.offset)
             .field("sequence", &self.sequence)
-            .field("begin", &self.restated.begin)
-            .field("last", &self.restated.last)
+            .field("begin", &self.header_state.begin)
+            .field("last", &self.header_state.last)
             .field("is_poisoned", &self.is_poisoned)
             .finish_non_exhaustive()
     }
 }
 
-impl Restated {
-    const fn head(&self, number: SegmentNumber, size: u64, oldest: SegmentNumber) -> Head {
+impl HeaderState {
+    const fn header(
+        &self,
+        number: SegmentNumber,
+        size: u64,
+        oldest: SegmentNumber,
+    ) -> SegmentHeader {
         let Self { promise, begin, last } = *self;
-        Head { number, size, oldest, promise, begin, last }
+        SegmentHeader { number, size, oldest, promise, begin, last }
     }
 }
 
 /// Converts the free bytes of a segment to `usize`, falling back to the maximum frame size.
-fn room_in_frames(room: u64) -> usize {
-    usize::try_from(room).unwrap_or(FRAME_SIZE_MAX)
+fn frame_size_limit(free_bytes: u64) -> usize {
+    usize::try_from(free_bytes).unwrap_or(FRAME_SIZE_MAX)
 }
 
 /// Turns a spare into a segment. The header is synced before the rename, and the rename before any
 /// other write. So every segment file has a header.
-fn enter<D: Disk>(
+fn activate_segment<D: Disk>(
     disk: &D,
     spare: &Spare,
-    head: &Head,
+    header: &SegmentHeader,
     salt: u64,
     sequence: u64,
     buffer: &mut Vec<u8>,
 ) -> Result<D::File, DiskError> {
     frame::start(buffer);
-    head.encode(&mut Writer(buffer));
-    frame::seal(buffer, Kind::Head, salt, sequence);
+    header.encode(&mut Writer(buffer));
+    frame::seal(buffer, Kind::SegmentHeader, salt, sequence);
     let mut file = disk.open(&spare.name)?;
     file.write_at(0, buffer)?;
     file.sync()?;
-    let name = head.number.file();
+    let name = header.number.file();
     disk.rename(&spare.name, &name)?;
     disk.sync_names()?;
     disk.open(&name)

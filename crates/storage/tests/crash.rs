@@ -20,7 +20,7 @@ enum Step {
 
 /// Returns a random workload with rotation, recycling, overwrites, multi-segment commits, and
 /// written and received snapshots.
-fn life(seed: u64, length: usize) -> Vec<Step> {
+fn workload(seed: u64, length: usize) -> Vec<Step> {
     let mut random = Random::new(seed);
     let mut model = Model::default();
     let mut steps = Vec::new();
@@ -77,9 +77,9 @@ fn life(seed: u64, length: usize) -> Vec<Step> {
 
 /// Returns the bytes of a snapshot file, as a peer would send them.
 fn snapshot_bytes(from: &SnapshotStore<MemoryDisk>, id: LogId) -> Vec<u8> {
-    let mut writer = from.write(id, &members()).expect("there is room");
-    writer.write(&[7; 3000]).expect("there is room");
-    writer.finish().expect("there is room");
+    let mut writer = from.write(id, &members()).expect("the disk has space");
+    writer.write(&[7; 3000]).expect("the disk has space");
+    writer.finish().expect("the disk has space");
     from.read_chunk(id, 0, usize::MAX).expect("it was just written").bytes
 }
 
@@ -100,7 +100,7 @@ fn run(store: &mut Opened<MemoryDisk>, steps: &[Step], states: &mut Vec<Model>) 
                 writer.write(&[7; 3000]).map_err(|_| ())?;
                 writer.finish().map_err(|_| ())?;
                 states.push(now.with(&[Record::Begin(*id)]));
-                tell(store, *id)?;
+                compact_log(store, *id)?;
             }
             Step::Receive(id) => {
                 states.push(now.with(&[Record::Begin(*id)]));
@@ -111,7 +111,7 @@ fn run(store: &mut Opened<MemoryDisk>, steps: &[Step], states: &mut Vec<Model>) 
                 assert_eq!(outcome.map_err(|_| ())?, ReceiveOutcome::Accepted { next: middle });
                 let outcome = store.snapshots.receive_chunk(*id, middle, other, true);
                 assert_eq!(outcome.map_err(|_| ())?, ReceiveOutcome::Complete);
-                tell(store, *id)?;
+                compact_log(store, *id)?;
             }
             Step::MakeSpare => {
                 if store.wal.wants_spare() {
@@ -125,20 +125,20 @@ fn run(store: &mut Opened<MemoryDisk>, steps: &[Step], states: &mut Vec<Model>) 
     Ok(())
 }
 
-fn tell(store: &mut Opened<MemoryDisk>, id: LogId) -> Result<(), ()> {
+fn compact_log(store: &mut Opened<MemoryDisk>, id: LogId) -> Result<(), ()> {
     store.wal.commit(&[Record::Begin(id)]).map_err(|_| ())?;
     store.wal.purge_before(id).map_err(|_| ())?;
     store.snapshots.remove_older_than(id).map_err(|_| ())
 }
 
 /// Checks that the store recovers to one of `states` and accepts new commits.
-fn check(disk: &MemoryDisk, states: &[Model], seed: u64, story: &dyn Fn() -> String) {
-    let mut opened = open(disk, seed).unwrap_or_else(|error| panic!("{}: {error}", story()));
+fn check(disk: &MemoryDisk, states: &[Model], seed: u64, context: &dyn Fn() -> String) {
+    let mut opened = open(disk, seed).unwrap_or_else(|error| panic!("{}: {error}", context()));
     let found = Model::of(&opened.recovered);
     assert!(
         states.contains(&found),
         "{}: found {:?} {:?} up to {}, wanted one of {:?}",
-        story(),
+        context(),
         found.promise,
         found.begin,
         found.last(),
@@ -146,16 +146,16 @@ fn check(disk: &MemoryDisk, states: &[Model], seed: u64, story: &dyn Fn() -> Str
     );
     let round = found.promise.round.max(found.begin.ballot.round) + 1;
     let next = [Record::Append(entries(found.last().0 + 1, 1, round, 5000))];
-    opened.wal.commit(&next).unwrap_or_else(|error| panic!("{}: {error}", story()));
+    opened.wal.commit(&next).unwrap_or_else(|error| panic!("{}: {error}", context()));
     let again = open(&disk.restart(Survival::Nothing), seed + 1)
-        .unwrap_or_else(|error| panic!("{}, a second time: {error}", story()));
-    assert_eq!(Model::of(&again.recovered), found.with(&next), "{}, a second time", story());
-    assert_eq!(again.recovered.torn, None, "{}, a second time", story());
+        .unwrap_or_else(|error| panic!("{}, a second time: {error}", context()));
+    assert_eq!(Model::of(&again.recovered), found.with(&next), "{}, a second time", context());
+    assert_eq!(again.recovered.torn, None, "{}, a second time", context());
 }
 
 /// Runs a workload once for each disk call, with the fault injected at that call.
-fn fail_everywhere(life_seed: u64, fault: Fault, survivals: &[Survival]) {
-    let steps = life(life_seed, 30);
+fn fail_everywhere(workload_seed: u64, fault: Fault, survivals: &[Survival]) {
+    let steps = workload(workload_seed, 30);
     let whole = MemoryDisk::default();
     let mut states = vec![Model::default()];
     let mut opened = open(&whole, 1).expect("a new disk");
@@ -164,15 +164,16 @@ fn fail_everywhere(life_seed: u64, fault: Fault, survivals: &[Survival]) {
     assert!(calls > 100, "the workload makes only {calls} calls");
     for call in 0..calls {
         let disk = MemoryDisk::default();
-        disk.plan(call, fault);
+        disk.inject(call, fault);
         let mut states = vec![Model::default()];
         if let Ok(mut opened) = open(&disk, 1) {
             let _ = run(&mut opened, &steps, &mut states);
         }
         for (number, survival) in survivals.iter().enumerate() {
             let after = disk.restart(*survival);
-            let story = || format!("workload {life_seed}, {fault:?} at call {call}, {survival:?}");
-            check(&after, &states, 100 + number as u64, &story);
+            let context =
+                || format!("workload {workload_seed}, {fault:?} at call {call}, {survival:?}");
+            check(&after, &states, 100 + number as u64, &context);
         }
     }
 }
@@ -212,22 +213,22 @@ fn a_failed_call_loses_nothing_acknowledged_whether_or_not_the_power_goes() {
 #[test]
 fn a_power_loss_at_any_call_of_opening_loses_nothing_acknowledged() {
     for seed in 50..60 {
-        let steps = life(seed, 30);
+        let steps = workload(seed, 30);
         let disk = MemoryDisk::default();
-        disk.plan(40 + seed, Fault::PowerLoss);
+        disk.inject(40 + seed, Fault::PowerLoss);
         let mut states = vec![Model::default()];
         let mut opened = open(&disk, 1).expect("it fails later");
-        run(&mut opened, &steps, &mut states).expect_err("the power goes");
+        run(&mut opened, &steps, &mut states).expect_err("the power fails");
         for first in [Survival::Process, Survival::Some(seed), Survival::Everything] {
             let whole = disk.restart(first);
             open(&whole, 2).expect("nothing is damaged");
             for call in 0..whole.calls() {
                 for second in [Survival::Nothing, Survival::Some(call), Survival::Some(call + 1)] {
                     let disk = disk.restart(first);
-                    disk.plan(call, Fault::PowerLoss);
-                    open(&disk, 2).expect_err("the power goes");
-                    let story = || format!("workload {seed}, {first:?}, call {call}, {second:?}");
-                    check(&disk.restart(second), &states, 3, &story);
+                    disk.inject(call, Fault::PowerLoss);
+                    open(&disk, 2).expect_err("the power fails");
+                    let context = || format!("workload {seed}, {first:?}, call {call}, {second:?}");
+                    check(&disk.restart(second), &states, 3, &context);
                 }
             }
         }
@@ -238,7 +239,7 @@ fn a_power_loss_at_any_call_of_opening_loses_nothing_acknowledged() {
 fn a_frame_whose_sync_failed_is_durable_once_it_was_recovered() {
     let disk = MemoryDisk::default();
     let mut opened = open(&disk, 1).expect("a new disk");
-    disk.plan(1, Fault::Failure);
+    disk.inject(1, Fault::Failure);
     let records = [Record::Append(entries(1, 1, 1, 100))];
     assert!(matches!(opened.wal.commit(&records), Err(WalError::Disk(_))));
     // The restarted process finds the frame in the page cache.
@@ -257,7 +258,7 @@ fn a_last_frame_torn_at_any_byte_is_cut() {
     // The first commit fills the first segment, so the second goes to a new one with space left.
     let kept = [Record::Append(entries(1, 2, 1, 6000)), Record::Append(entries(3, 2, 1, 100))];
     for record in kept.chunks(1) {
-        opened.wal.commit(record).expect("there is room");
+        opened.wal.commit(record).expect("the disk has space");
     }
     let before = Model::default().with(&kept);
     let torn = [Record::Append(entries(5, 2, 1, 4500))];
@@ -268,8 +269,8 @@ fn a_last_frame_torn_at_any_byte_is_cut() {
         // Bytes before the tear are written, and bytes after it keep their old value.
         let disk = disk.restart(Survival::Nothing);
         let mut opened = open(&disk, 2).expect("nothing is damaged");
-        disk.plan(0, Fault::TornWrite(byte));
-        opened.wal.commit(&torn).expect_err("the power goes");
+        disk.inject(0, Fault::TornWrite(byte));
+        opened.wal.commit(&torn).expect_err("the power fails");
         let disk = disk.restart(Survival::Everything);
         let opened = open(&disk, 3).unwrap_or_else(|error| panic!("byte {byte}: {error}"));
         let found = Model::of(&opened.recovered);
@@ -288,7 +289,7 @@ fn a_last_frame_torn_at_any_byte_is_cut() {
 fn after_an_error_nothing_is_committed() {
     let disk = MemoryDisk::default();
     let mut opened = open(&disk, 1).expect("a new disk");
-    disk.plan(1, Fault::Failure);
+    disk.inject(1, Fault::Failure);
     let records = [Record::Append(entries(1, 1, 1, 100))];
     assert!(matches!(opened.wal.commit(&records), Err(WalError::Disk(_))));
     let calls = disk.calls();
@@ -306,7 +307,7 @@ fn a_commit_is_one_write_and_one_sync() {
     let calls = disk.calls();
     let records =
         [Record::Promise(Ballot::new(1, common::node(1))), Record::Append(entries(1, 20, 1, 200))];
-    opened.wal.commit(&records).expect("there is room");
+    opened.wal.commit(&records).expect("the disk has space");
     assert_eq!(disk.calls() - calls, 2);
 }
 
@@ -317,7 +318,7 @@ fn segments_are_recycled_and_spares_are_few() {
     let mut model = Model::default();
     for index in 1..=200 {
         let records = [Record::Append(entries(index, 1, 1, 6000))];
-        opened.wal.commit(&records).expect("there is room");
+        opened.wal.commit(&records).expect("the disk has space");
         model = model.with(&records);
         if index % 20 == 0 {
             opened
@@ -326,9 +327,9 @@ fn segments_are_recycled_and_spares_are_few() {
                 .and_then(|writer| writer.finish())
                 .expect("room");
             let begin = [Record::Begin(id(index - 5, 1))];
-            opened.wal.commit(&begin).expect("there is room");
+            opened.wal.commit(&begin).expect("the disk has space");
             model = model.with(&begin);
-            opened.wal.purge_before(id(index - 5, 1)).expect("there is room");
+            opened.wal.purge_before(id(index - 5, 1)).expect("the disk has space");
             opened.snapshots.remove_older_than(id(index, 1)).expect("nothing fails");
             assert!(!opened.wal.wants_spare());
         }
@@ -342,12 +343,12 @@ fn segments_are_recycled_and_spares_are_few() {
 }
 
 #[test]
-fn a_store_that_was_never_made_whole_is_made_anew() {
+fn an_interrupted_initialization_is_repeated() {
     let whole = MemoryDisk::default();
     open(&whole, 1).expect("a new disk");
     for call in 0..whole.calls() {
         let disk = MemoryDisk::default();
-        disk.plan(call, Fault::PowerLoss);
+        disk.inject(call, Fault::PowerLoss);
         match open(&disk, 1) {
             Err(OpenError::Disk(_)) => {}
             other => panic!("call {call}: {other:?}"),

@@ -7,7 +7,7 @@ use althing_storage::{Identity, OpenError, SnapshotError, Store};
 use common::{MemoryDisk, Model, SMALL, Survival, entries, id, identity, members, open};
 
 /// Returns a disk with a log of several segments, and the log's expected state.
-fn written() -> (MemoryDisk, Model) {
+fn multi_segment_log() -> (MemoryDisk, Model) {
     let disk = MemoryDisk::default();
     let mut opened = open(&disk, 1).expect("a new disk");
     let mut records = vec![Record::Promise(Ballot::new(1, common::node(1)))];
@@ -15,7 +15,7 @@ fn written() -> (MemoryDisk, Model) {
         (1..=14).map(|index| Record::Append(entries(index, 1, 1, 100 + index as usize * 400))),
     );
     for record in records.chunks(1) {
-        opened.wal.commit(record).expect("there is room");
+        opened.wal.commit(record).expect("the disk has space");
     }
     (disk.restart(Survival::Nothing), Model::default().with(&records))
 }
@@ -36,7 +36,7 @@ fn frames(bytes: &[u8]) -> Vec<usize> {
 
 #[test]
 fn every_flipped_bit_of_a_frame_that_is_followed_by_another_is_damage() {
-    let (disk, _) = written();
+    let (disk, _) = multi_segment_log();
     let names = segments(&disk);
     assert!(names.len() >= 3, "{names:?}");
     let mut random = Random::new(5);
@@ -51,10 +51,10 @@ fn every_flipped_bit_of_a_frame_that_is_followed_by_another_is_damage() {
         let end = if is_newest { last } else { last + last_size.next_multiple_of(4096) };
         assert!(end > 4096, "{name} has a frame");
         for byte in 0..end {
-            let mut harmed = bytes.clone();
-            harmed[byte] ^= 1 << random.below(8);
+            let mut corrupted = bytes.clone();
+            corrupted[byte] ^= 1 << random.below(8);
             let disk = disk.restart(Survival::Nothing);
-            disk.put(name, harmed);
+            disk.put(name, corrupted);
             match open(&disk, 2) {
                 Err(OpenError::Damaged { file, offset, .. }) => {
                     let frame = starts.iter().rev().find(|start| **start <= byte);
@@ -68,8 +68,8 @@ fn every_flipped_bit_of_a_frame_that_is_followed_by_another_is_damage() {
 }
 
 #[test]
-fn a_frame_that_was_only_begun_shows_that_the_one_before_it_was_durable() {
-    let (disk, _) = written();
+fn a_partial_frame_proves_that_its_predecessor_was_durable() {
+    let (disk, _) = multi_segment_log();
     let name = segments(&disk).pop().expect("there is a segment");
     let mut bytes = disk.bytes(&name);
     let starts = frames(&bytes);
@@ -77,43 +77,43 @@ fn a_frame_that_was_only_begun_shows_that_the_one_before_it_was_durable() {
     // One sector of the last frame reached the disk, and the frame before it is lost.
     bytes[last + 512..].fill(0);
     bytes[before..last].fill(0);
-    let harmed = disk.restart(Survival::Nothing);
-    harmed.put(&name, bytes);
-    let error = open(&harmed, 9).expect_err("something durable is missing");
+    let corrupted = disk.restart(Survival::Nothing);
+    corrupted.put(&name, bytes);
+    let error = open(&corrupted, 9).expect_err("something durable is missing");
     let OpenError::Damaged { offset, .. } = error else { panic!("{error}") };
     assert_eq!(offset, before as u64);
 }
 
 #[test]
 fn a_log_that_was_closed_or_opened_again_guards_its_last_record_too() {
-    let harm = |disk: &MemoryDisk, offset: usize| {
+    let corrupt = |disk: &MemoryDisk, offset: usize| {
         let name = segments(disk).pop().expect("there is a segment");
         let mut bytes = disk.bytes(&name);
         let salt = bytes[8..16].to_vec();
         assert_eq!(bytes[offset + 8..offset + 16], salt, "a frame is there");
         bytes[offset + 40] ^= 1;
-        let harmed = disk.restart(Survival::Nothing);
-        harmed.put(&name, bytes);
-        open(&harmed, 9).map(|opened| opened.recovered.torn.is_some())
+        let corrupted = disk.restart(Survival::Nothing);
+        corrupted.put(&name, bytes);
+        open(&corrupted, 9).map(|opened| opened.recovered.torn.is_some())
     };
     let records = [Record::Append(entries(1, 1, 1, 100))];
     let disk = MemoryDisk::default();
     let mut opened = open(&disk, 1).expect("a new disk");
-    opened.wal.commit(&records).expect("there is room");
-    assert_eq!(harm(&disk, 4096), Ok(true), "it may never have been acknowledged");
-    opened.wal.close().expect("there is room");
-    assert!(matches!(harm(&disk, 4096), Err(OpenError::Damaged { offset: 4096, .. })));
+    opened.wal.commit(&records).expect("the disk has space");
+    assert_eq!(corrupt(&disk, 4096), Ok(true), "it may never have been acknowledged");
+    opened.wal.close().expect("the disk has space");
+    assert!(matches!(corrupt(&disk, 4096), Err(OpenError::Damaged { offset: 4096, .. })));
 
     let disk = MemoryDisk::default();
     let mut opened = open(&disk, 1).expect("a new disk");
-    opened.wal.commit(&records).expect("there is room");
+    opened.wal.commit(&records).expect("the disk has space");
     open(&disk, 2).expect("nothing is damaged");
-    assert!(matches!(harm(&disk, 4096), Err(OpenError::Damaged { offset: 4096, .. })));
+    assert!(matches!(corrupt(&disk, 4096), Err(OpenError::Damaged { offset: 4096, .. })));
 }
 
 #[test]
-fn the_message_names_the_file_the_place_and_the_way_out() {
-    let (disk, _) = written();
+fn the_error_names_the_file_the_offset_and_the_remedy() {
+    let (disk, _) = multi_segment_log();
     let name = segments(&disk)[0].clone();
     let mut bytes = disk.bytes(&name);
     bytes[4096 + 40] ^= 1;
@@ -126,10 +126,10 @@ fn the_message_names_the_file_the_place_and_the_way_out() {
 
 #[test]
 fn a_missing_or_shortened_segment_is_damage() {
-    let (disk, _) = written();
+    let (disk, _) = multi_segment_log();
     for name in segments(&disk) {
         let lost = disk.restart(Survival::Nothing);
-        lost.remove(&name).expect("it is there");
+        lost.remove(&name).expect("the file exists");
         let is_newest = segments(&disk).last() == Some(&name);
         match open(&lost, 2) {
             Err(OpenError::Damaged { file, .. }) => assert_eq!(file, name),
@@ -151,9 +151,9 @@ fn a_missing_or_shortened_segment_is_damage() {
 
 #[test]
 fn a_log_that_is_gone_as_a_whole_is_damage() {
-    let (disk, _) = written();
+    let (disk, _) = multi_segment_log();
     for name in segments(&disk) {
-        disk.remove(&name).expect("it is there");
+        disk.remove(&name).expect("the file exists");
     }
     assert!(matches!(open(&disk, 2), Err(OpenError::Damaged { .. })));
 }
@@ -164,14 +164,14 @@ fn client_data_that_looks_like_a_frame_is_data() {
     let mut opened = open(&disk, 1).expect("a new disk");
     let mut model = Model::default();
     // Store real frames of this log as commands, at varying offsets.
-    let stolen = disk.bytes(&segments(&disk)[0]);
+    let real_frames = disk.bytes(&segments(&disk)[0]);
     for index in 1..=20 {
         let mut entries = entries(index, 1, 1, 0);
         let shift = (index as usize * 211) % 4096;
-        let content = [&vec![0; shift][..], &stolen[..8192]].concat();
+        let content = [&vec![0; shift][..], &real_frames[..8192]].concat();
         entries[0].payload = althing_core::Payload::Command(content.into());
         let record = [Record::Append(entries)];
-        opened.wal.commit(&record).expect("there is room");
+        opened.wal.commit(&record).expect("the disk has space");
         model = model.with(&record);
     }
     let found = open(&disk.restart(Survival::Nothing), 2).expect("nothing is damaged");
@@ -180,7 +180,7 @@ fn client_data_that_looks_like_a_frame_is_data() {
 
 #[test]
 fn garbage_is_refused_without_a_panic() {
-    let (disk, model) = written();
+    let (disk, model) = multi_segment_log();
     let names = segments(&disk);
     let mut random = Random::new(9);
     for round in 0..2000 {
@@ -205,12 +205,12 @@ fn garbage_is_refused_without_a_panic() {
 }
 
 #[test]
-fn a_folder_of_someone_else_is_refused() {
-    let (disk, _) = written();
+fn a_folder_with_another_identity_is_refused() {
+    let (disk, _) = multi_segment_log();
     let other = |change: fn(&mut Identity)| {
         let mut wanted = identity();
         change(&mut wanted);
-        Store::open(disk.clone(), wanted, SMALL, 2).expect_err("it is not theirs").to_string()
+        Store::open(disk.clone(), wanted, SMALL, 2).expect_err("the identity differs").to_string()
     };
     let cases = [
         (other(|wanted| wanted.cluster = ClusterId(0xb2)), ["a1", "b2"]),
@@ -224,19 +224,19 @@ fn a_folder_of_someone_else_is_refused() {
 
 #[test]
 fn every_flipped_bit_of_the_identity_is_damage() {
-    let (disk, _) = written();
+    let (disk, _) = multi_segment_log();
     let bytes = disk.bytes("identity");
     for bit in 0..bytes.len() * 8 {
-        let mut harmed = bytes.clone();
-        harmed[bit / 8] ^= 1 << (bit % 8);
-        disk.put("identity", harmed);
+        let mut corrupted = bytes.clone();
+        corrupted[bit / 8] ^= 1 << (bit % 8);
+        disk.put("identity", corrupted);
         assert!(matches!(open(&disk, 2), Err(OpenError::Damaged { .. })), "bit {bit}");
     }
 }
 
 #[test]
-fn a_newer_format_is_said_to_be_newer() {
-    let (disk, _) = written();
+fn a_newer_format_is_reported_as_such() {
+    let (disk, _) = multi_segment_log();
     let mut bytes = disk.bytes("identity");
     bytes[8] = 9;
     let body = bytes.len() - 4;
@@ -249,14 +249,14 @@ fn a_newer_format_is_said_to_be_newer() {
 
 #[test]
 fn a_folder_with_a_log_and_no_identity_is_refused() {
-    let (disk, _) = written();
-    disk.remove("identity").expect("it is there");
+    let (disk, _) = multi_segment_log();
+    disk.remove("identity").expect("the file exists");
     assert!(matches!(open(&disk, 2), Err(OpenError::NoIdentity { .. })));
 }
 
 #[test]
-fn a_folder_of_the_first_format_is_read_and_then_is_of_this_one() {
-    let (disk, expected) = written();
+fn a_version_1_folder_is_read_and_upgraded() {
+    let (disk, expected) = multi_segment_log();
     let first = |bytes: &mut Vec<u8>, version: usize, body: std::ops::Range<usize>, sum: usize| {
         assert!(bytes[version] >= 3, "the version is at another offset");
         bytes[version] = 1;
@@ -300,16 +300,16 @@ fn a_folder_of_the_first_format_is_read_and_then_is_of_this_one() {
 
 #[test]
 fn a_log_that_begins_after_a_missing_snapshot_is_damage() {
-    let (disk, _) = written();
+    let (disk, _) = multi_segment_log();
     let mut opened = open(&disk, 2).expect("nothing is damaged");
     opened
         .snapshots
         .write(id(5, 1), &members())
         .and_then(|writer| writer.finish())
-        .expect("there is room");
-    opened.wal.commit(&[Record::Begin(id(5, 1))]).expect("there is room");
+        .expect("the disk has space");
+    opened.wal.commit(&[Record::Begin(id(5, 1))]).expect("the disk has space");
     let name = "snapshot-0000000000000005-0000000000000001-0000000000000001";
-    disk.remove(name).expect("it is there");
+    disk.remove(name).expect("the file exists");
     match open(&disk, 3) {
         Err(OpenError::Damaged { file, .. }) => assert_eq!(file, name),
         other => panic!("{other:?}"),
@@ -320,15 +320,15 @@ fn a_log_that_begins_after_a_missing_snapshot_is_damage() {
 fn every_flipped_bit_of_a_snapshot_and_every_shortening_is_noticed() {
     let disk = MemoryDisk::default();
     let store = open(&disk, 1).expect("a new disk").snapshots;
-    let mut writer = store.write(id(5, 1), &members()).expect("there is room");
+    let mut writer = store.write(id(5, 1), &members()).expect("the disk has space");
     let content: Vec<u8> = (0..140_000).map(|byte| (byte / 1000) as u8).collect();
-    writer.write(&content).expect("there is room");
-    writer.finish().expect("there is room");
+    writer.write(&content).expect("the disk has space");
+    writer.finish().expect("the disk has space");
     let name = "snapshot-0000000000000005-0000000000000001-0000000000000001";
     let bytes = disk.bytes(name);
     let mut random = Random::new(3);
-    let check = |harmed: Vec<u8>, what: &dyn Fn() -> String| {
-        disk.put(name, harmed);
+    let check = |corrupted: Vec<u8>, what: &dyn Fn() -> String| {
+        disk.put(name, corrupted);
         let found = store.read(id(5, 1)).and_then(|mut reader| {
             while reader.next_block()?.is_some() {}
             Ok(())
@@ -337,9 +337,9 @@ fn every_flipped_bit_of_a_snapshot_and_every_shortening_is_noticed() {
     };
     let ends = (0..300).chain(65_000..66_000).chain(bytes.len() - 300..bytes.len());
     for byte in ends {
-        let mut harmed = bytes.clone();
-        harmed[byte] ^= 1 << random.below(8);
-        check(harmed, &|| format!("byte {byte}"));
+        let mut corrupted = bytes.clone();
+        corrupted[byte] ^= 1 << random.below(8);
+        check(corrupted, &|| format!("byte {byte}"));
         check(bytes[..byte].to_vec(), &|| format!("cut at {byte}"));
     }
     check([&bytes[..], &[0]].concat(), &|| "a byte more".into());

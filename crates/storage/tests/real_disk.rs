@@ -31,24 +31,24 @@ fn open(disk: &RealDisk, seed: u64) -> Opened<RealDisk> {
 #[test]
 fn a_log_is_found_again_after_rotations_and_a_snapshot() {
     let folder = tempfile::tempdir().expect("there is a temporary folder");
-    let disk = RealDisk::open(folder.path()).expect("nobody holds it");
+    let disk = RealDisk::open(folder.path()).expect("the folder is not locked");
     let mut opened = open(&disk, 1);
     assert!(opened.is_new);
     for index in 1..=100 {
         if opened.wal.wants_spare() {
             let maker = opened.wal.spare_maker();
             let made = std::thread::spawn(move || maker.make()).join().expect("no panic");
-            opened.wal.offer_spare(made.expect("there is room")).expect("nothing failed");
+            opened.wal.offer_spare(made.expect("the disk has space")).expect("nothing failed");
         }
-        opened.wal.commit(&[append(index, 3000)]).expect("there is room");
+        opened.wal.commit(&[append(index, 3000)]).expect("the disk has space");
     }
     let mut writer = opened
         .snapshots
         .write(id(60), &Configuration::of(id(60).ballot.node))
-        .expect("there is room");
-    writer.write(&[1; 100_000]).expect("there is room");
-    writer.finish().expect("there is room");
-    opened.wal.commit(&[Record::Begin(id(60))]).expect("there is room");
+        .expect("the disk has space");
+    writer.write(&[1; 100_000]).expect("the disk has space");
+    writer.finish().expect("the disk has space");
+    opened.wal.commit(&[Record::Begin(id(60))]).expect("the disk has space");
     opened.wal.purge_before(id(60)).expect("nothing failed");
     drop(opened);
 
@@ -57,7 +57,7 @@ fn a_log_is_found_again_after_rotations_and_a_snapshot() {
     assert_eq!(opened.snapshot, Some(id(60)));
     assert_eq!(opened.recovered.begin, id(60));
     assert_eq!(opened.recovered.entries.len(), 40);
-    let mut reader = opened.snapshots.read(id(60)).expect("it is there");
+    let mut reader = opened.snapshots.read(id(60)).expect("the file exists");
     let mut total = 0;
     while let Some(block) = reader.next_block().expect("nothing is damaged") {
         total += block.len();
@@ -66,16 +66,17 @@ fn a_log_is_found_again_after_rotations_and_a_snapshot() {
 }
 
 #[test]
-fn what_was_promised_to_a_leader_is_remembered_and_damage_is_told() {
+fn the_lease_promise_is_persisted_and_damage_is_reported() {
     let folder = tempfile::tempdir().expect("there is a temporary folder");
-    let disk = RealDisk::open(folder.path()).expect("nobody holds it");
+    let disk = RealDisk::open(folder.path()).expect("the folder is not locked");
     assert_eq!(Store::lease_promise(&disk), Ok(Duration::ZERO));
     for (promised, kept) in [(1_500_000, 2), (10_000_000_000, 10_000), (0, 0)] {
-        Store::save_lease_promise(&disk, Duration::from_nanos(promised)).expect("there is room");
+        Store::save_lease_promise(&disk, Duration::from_nanos(promised))
+            .expect("the disk has space");
         assert_eq!(Store::lease_promise(&disk), Ok(Duration::from_millis(kept)));
     }
     let path = folder.path().join("loyalty");
-    let bytes = std::fs::read(&path).expect("it is there");
+    let bytes = std::fs::read(&path).expect("the file exists");
     for at in 0..bytes.len() {
         let mut damaged = bytes.clone();
         damaged[at] ^= 4;
@@ -90,27 +91,27 @@ fn what_was_promised_to_a_leader_is_remembered_and_damage_is_told() {
 }
 
 #[test]
-fn what_others_hold_is_remembered_and_damage_is_told() {
+fn peer_positions_are_persisted_and_damage_is_reported() {
     let folder = tempfile::tempdir().expect("there is a temporary folder");
-    let disk = RealDisk::open(folder.path()).expect("nobody holds it");
+    let disk = RealDisk::open(folder.path()).expect("the folder is not locked");
     let mut peer_positions = PeerPositions::default();
     assert_eq!(Store::peer_positions(&disk), Ok(peer_positions.clone()));
     for member in 1..=300 {
         peer_positions.record(NodeId::new(member).expect("not zero"), Index(member * 10));
-        Store::save_peer_positions(&disk, &peer_positions).expect("there is room");
+        Store::save_peer_positions(&disk, &peer_positions).expect("the disk has space");
         assert_eq!(Store::peer_positions(&disk), Ok(peer_positions.clone()));
     }
     let path = folder.path().join("holdings");
-    let bytes = std::fs::read(&path).expect("it is there");
+    let bytes = std::fs::read(&path).expect("the file exists");
     std::fs::write(&path, &bytes[1..]).expect("writable");
     assert!(matches!(Store::peer_positions(&disk), Err(OpenError::Damaged { .. })));
 }
 
 #[test]
-fn a_folder_is_held_by_one_and_private() {
+fn a_folder_is_locked_and_private() {
     let folder = tempfile::tempdir().expect("there is a temporary folder");
     let path = folder.path().join("data").join("node");
-    let disk = RealDisk::open(&path).expect("nobody holds it");
+    let disk = RealDisk::open(&path).expect("the folder is not locked");
     let clone = disk.clone();
     drop(disk);
     let folder = clone.path().display().to_string();
@@ -118,13 +119,14 @@ fn a_folder_is_held_by_one_and_private() {
     assert_eq!(error, OpenError::InUse { folder, process: Some(std::process::id()) });
     assert!(error.to_string().contains(&std::process::id().to_string()));
     open(&clone, 1);
-    let mode = |path| std::fs::metadata(path).expect("it is there").permissions().mode() & 0o777;
+    let mode =
+        |path| std::fs::metadata(path).expect("the file exists").permissions().mode() & 0o777;
     assert_eq!(mode(path.clone()), 0o700);
     for name in clone.list().expect("it can be read") {
         assert_eq!(mode(path.join(&name)), 0o600, "{name}");
     }
     drop(clone);
-    RealDisk::open(&path).expect("nobody holds it any more");
+    RealDisk::open(&path).expect("the folder is not locked");
 }
 
 /// Helper that the next test runs in a child process and kills. Does nothing without the
@@ -132,13 +134,13 @@ fn a_folder_is_held_by_one_and_private() {
 #[test]
 fn hold_a_folder() {
     let Some(path) = std::env::var_os("ALTHING_TEST_FOLDER") else { return };
-    let _disk = RealDisk::open(path).expect("nobody holds it");
+    let _disk = RealDisk::open(path).expect("the folder is not locked");
     println!("holding");
     std::io::stdin().read_line(&mut String::new()).expect("the test keeps it open");
 }
 
 #[test]
-fn another_process_is_kept_out_until_the_holder_dies() {
+fn another_process_is_locked_out_until_the_holder_exits() {
     use std::io::{BufRead as _, BufReader};
     let folder = tempfile::tempdir().expect("there is a temporary folder");
     let mut holder = Command::new(std::env::current_exe().expect("this is a program"))
@@ -161,10 +163,11 @@ fn another_process_is_kept_out_until_the_holder_dies() {
 fn a_file_reserves_its_space_and_reads_as_zeros() {
     use std::os::unix::fs::MetadataExt as _;
     let folder = tempfile::tempdir().expect("there is a temporary folder");
-    let disk = RealDisk::open(folder.path()).expect("nobody holds it");
-    let mut file = disk.create("some-file", 1 << 20).expect("there is room");
+    let disk = RealDisk::open(folder.path()).expect("the folder is not locked");
+    let mut file = disk.create("some-file", 1 << 20).expect("the disk has space");
     assert_eq!(file.length(), Ok(1 << 20));
-    let blocks = std::fs::metadata(folder.path().join("some-file")).expect("it is there").blocks();
+    let blocks =
+        std::fs::metadata(folder.path().join("some-file")).expect("the file exists").blocks();
     assert!(blocks * 512 >= 1 << 20, "{blocks} blocks");
     let mut buffer = [1; 10];
     assert_eq!(file.read_at((1 << 20) - 4, &mut buffer), Ok(4));
@@ -178,7 +181,7 @@ fn a_file_reserves_its_space_and_reads_as_zeros() {
 #[test]
 fn only_plain_names_are_files() {
     let folder = tempfile::tempdir().expect("there is a temporary folder");
-    let disk = RealDisk::open(folder.path()).expect("nobody holds it");
+    let disk = RealDisk::open(folder.path()).expect("the folder is not locked");
     for name in ["", ".", "..", "../x", "a/b", "lock", ".hidden", "a\0b"] {
         assert!(disk.create(name, 0).is_err(), "{name:?}");
         assert!(disk.remove(name).is_err(), "{name:?}");

@@ -11,11 +11,11 @@ fn content(size: usize) -> Vec<u8> {
 }
 
 fn write(store: &SnapshotStore<MemoryDisk>, id: LogId, content: &[u8]) {
-    let mut writer = store.write(id, &members()).expect("there is room");
+    let mut writer = store.write(id, &members()).expect("the disk has space");
     for piece in content.chunks(1000) {
-        writer.write(piece).expect("there is room");
+        writer.write(piece).expect("the disk has space");
     }
-    writer.finish().expect("there is room");
+    writer.finish().expect("the disk has space");
 }
 
 fn read(store: &SnapshotStore<MemoryDisk>, id: LogId) -> Result<Vec<u8>, SnapshotError> {
@@ -29,7 +29,7 @@ fn read(store: &SnapshotStore<MemoryDisk>, id: LogId) -> Result<Vec<u8>, Snapsho
 }
 
 #[test]
-fn what_was_written_is_read() {
+fn snapshots_round_trip() {
     let disk = MemoryDisk::default();
     let store = open(&disk, 1).expect("a new disk").snapshots;
     for (index, size) in [0, 1, 65_535, 65_536, 65_537, 300_000, 3 << 20].into_iter().enumerate() {
@@ -54,8 +54,8 @@ fn an_unfinished_snapshot_leaves_nothing() {
     let disk = MemoryDisk::default();
     let store = open(&disk, 1).expect("a new disk").snapshots;
     let names = disk.list();
-    let mut writer = store.write(id(5, 1), &members()).expect("there is room");
-    writer.write(&content(100_000)).expect("there is room");
+    let mut writer = store.write(id(5, 1), &members()).expect("the disk has space");
+    writer.write(&content(100_000)).expect("the disk has space");
     assert_ne!(disk.list(), names);
     let crashed = disk.restart(Survival::Everything);
     drop(writer);
@@ -73,7 +73,7 @@ fn a_snapshot_that_could_not_be_written_never_appears() {
         let disk = MemoryDisk::default();
         let store = open(&disk, 1).expect("a new disk").snapshots;
         let names = disk.list();
-        disk.plan(call, fault);
+        disk.inject(call, fault);
         let written = store.write(id(5, 1), &members()).and_then(|mut writer| {
             // A caller that ignores the first error must not get a snapshot with a gap.
             let _ = writer.write(&content(200_000));
@@ -96,7 +96,7 @@ fn a_snapshot_travels_in_chunks_of_any_size() {
         let mut to = open(&disk, 1).expect("a new disk").snapshots;
         let mut offset = 0;
         loop {
-            let chunk = from.read_chunk(id(9, 2), offset, size).expect("it is there");
+            let chunk = from.read_chunk(id(9, 2), offset, size).expect("the file exists");
             let outcome = to.receive_chunk(id(9, 2), offset, &chunk.bytes, chunk.last);
             offset += chunk.bytes.len() as u64;
             if chunk.last {
@@ -115,7 +115,7 @@ fn a_snapshot_travels_in_chunks_of_any_size() {
 fn chunks_out_of_order_change_nothing() {
     let from = open(&MemoryDisk::default(), 1).expect("a new disk").snapshots;
     write(&from, id(9, 2), &content(5_000));
-    let bytes = from.read_chunk(id(9, 2), 0, usize::MAX).expect("it is there").bytes;
+    let bytes = from.read_chunk(id(9, 2), 0, usize::MAX).expect("the file exists").bytes;
     let mut to = open(&MemoryDisk::default(), 1).expect("a new disk").snapshots;
     let due = |expected| Ok(ReceiveOutcome::OutOfOrder { expected });
     assert_eq!(to.receive_chunk(id(9, 2), 1000, &bytes[1000..], true), due(0));
@@ -130,10 +130,10 @@ fn chunks_out_of_order_change_nothing() {
 }
 
 #[test]
-fn what_is_not_the_snapshot_it_claims_to_be_is_rejected() {
+fn an_invalid_received_snapshot_is_rejected() {
     let from = open(&MemoryDisk::default(), 1).expect("a new disk").snapshots;
     write(&from, id(9, 2), &content(5_000));
-    let bytes = from.read_chunk(id(9, 2), 0, usize::MAX).expect("it is there").bytes;
+    let bytes = from.read_chunk(id(9, 2), 0, usize::MAX).expect("the file exists").bytes;
     let mut flipped = bytes.clone();
     flipped[100] ^= 1;
     let cases = [
@@ -154,7 +154,7 @@ fn what_is_not_the_snapshot_it_claims_to_be_is_rejected() {
 }
 
 #[test]
-fn a_log_meets_a_newer_snapshot() {
+fn the_log_is_reconciled_with_a_newer_snapshot() {
     // The log has entries 1 to 6 of round 1. Each case gives a snapshot id and the expected log
     // after reconciliation.
     let cases = [
@@ -165,7 +165,7 @@ fn a_log_meets_a_newer_snapshot() {
     for (what, snapshot, begin, count) in cases {
         let disk = MemoryDisk::default();
         let mut opened = open(&disk, 1).expect("a new disk");
-        opened.wal.commit(&[Record::Append(entries(1, 6, 1, 10))]).expect("there is room");
+        opened.wal.commit(&[Record::Append(entries(1, 6, 1, 10))]).expect("the disk has space");
         write(&opened.snapshots, snapshot, b"state");
         for _ in 0..2 {
             let disk = disk.restart(Survival::Nothing);

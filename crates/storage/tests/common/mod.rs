@@ -71,7 +71,7 @@ pub(crate) struct MemoryFile {
 
 impl MemoryDisk {
     /// Injects the fault after `call` more mutating calls.
-    pub(crate) fn plan(&self, call: u64, fault: Fault) {
+    pub(crate) fn inject(&self, call: u64, fault: Fault) {
         let mut state = self.0.borrow_mut();
         state.fault = Some((state.calls + call, fault));
     }
@@ -115,7 +115,7 @@ impl MemoryDisk {
             }
             let now = match (survival, &mut random) {
                 (Survival::Everything, _) => file.now.clone(),
-                (_, Some(random)) => file.survivor(random),
+                (_, Some(random)) => file.after_power_loss(random),
                 _ => file.durable.clone(),
             };
             files.push(Bytes { durable: now.clone(), now, dirty: BTreeSet::new() });
@@ -177,7 +177,7 @@ impl MemoryDisk {
 }
 
 impl Bytes {
-    fn survivor(&self, random: &mut Random) -> Vec<u8> {
+    fn after_power_loss(&self, random: &mut Random) -> Vec<u8> {
         let long = random.chance(0.5);
         let length = if long { self.now.len() } else { self.durable.len() };
         let mut bytes = self.durable.clone();
