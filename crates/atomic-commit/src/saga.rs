@@ -109,7 +109,7 @@ pub struct Saga {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Progress {
     /// Not known to be done. The step may be in flight if all its dependencies are done.
-    Open,
+    Pending,
     Done,
     Undone,
 }
@@ -117,26 +117,28 @@ enum Progress {
 impl Saga {
     /// Creates a saga with no step done.
     pub fn new(plan: Plan) -> Self {
-        Self { steps: vec![Progress::Open; plan.steps()], plan, is_forward: true }
+        Self { steps: vec![Progress::Pending; plan.steps()], plan, is_forward: true }
     }
 
     /// Returns the calls to make now. They may run concurrently.
     pub fn due(&self) -> Vec<Call> {
         let steps = 0..self.steps.len();
         if self.is_forward {
-            let is_due = |step: &usize| self.steps[*step] == Progress::Open && self.is_open(*step);
+            let is_due = |step: &usize| {
+                self.steps[*step] == Progress::Pending && self.are_dependencies_done(*step)
+            };
             steps.filter(is_due).map(Call::Do).collect()
         } else {
-            steps.filter(|step| self.is_to_undo(*step)).map(Call::Undo).collect()
+            steps.filter(|step| self.is_ready_to_undo(*step)).map(Call::Undo).collect()
         }
     }
 
     /// Records a response. Returns whether the state changed, in which case the response must be
     /// persisted.
-    pub fn answered(&mut self, call: Call, answer: Response) -> bool {
+    pub fn answered(&mut self, call: Call, response: Response) -> bool {
         let before = self.clone();
-        match (call, answer) {
-            (Call::Do(step), _) if self.steps[step] != Progress::Open => {}
+        match (call, response) {
+            (Call::Do(step), _) if self.steps[step] != Progress::Pending => {}
             // After rollback has started, a late success changes nothing: the step is compensated
             // anyway.
             (Call::Do(step), Response::Done) if self.is_forward => {
@@ -144,7 +146,7 @@ impl Saga {
             }
             (Call::Do(_), Response::Done) => {}
             (Call::Do(_), Response::Refused) => self.is_forward = false,
-            (Call::Undo(step), Response::Done) if self.is_to_undo(step) => {
+            (Call::Undo(step), Response::Done) if self.is_ready_to_undo(step) => {
                 self.steps[step] = Progress::Undone;
             }
             (Call::Undo(_), _) => {}
@@ -169,7 +171,7 @@ impl Saga {
     }
 
     /// Returns whether all dependencies of the step are done.
-    fn is_open(&self, step: usize) -> bool {
+    fn are_dependencies_done(&self, step: usize) -> bool {
         self.plan.0[step].iter().all(|before| self.steps[*before] == Progress::Done)
     }
 
@@ -177,16 +179,17 @@ impl Saga {
     fn has_effect(&self, step: usize) -> bool {
         match self.steps[step] {
             Progress::Done => true,
-            Progress::Open => self.is_open(step) && !has(Bug::SkipsUnknown),
+            Progress::Pending => self.are_dependencies_done(step) && !has(Bug::SkipsUnknown),
             Progress::Undone => false,
         }
     }
 
     /// Returns whether the step needs compensation and no step that depends on it does.
-    fn is_to_undo(&self, step: usize) -> bool {
-        let is_built_on =
+    fn is_ready_to_undo(&self, step: usize) -> bool {
+        let is_pending_dependent =
             |later: usize| self.plan.0[later].contains(&step) && self.has_effect(later);
-        let is_free = !(0..self.steps.len()).any(is_built_on) || has(Bug::CompensatesForwards);
+        let is_free =
+            !(0..self.steps.len()).any(is_pending_dependent) || has(Bug::CompensatesForwards);
         !self.is_forward && self.has_effect(step) && is_free
     }
 }

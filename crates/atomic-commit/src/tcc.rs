@@ -21,7 +21,7 @@ pub enum Call {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Tcc {
     /// Whether each participant has acknowledged the decision.
-    is_settled: Vec<bool>,
+    is_acknowledged: Vec<bool>,
     decision: Option<Decision>,
 }
 
@@ -32,8 +32,8 @@ impl Tcc {
         if self.decision.is_some() {
             return None;
         }
-        self.is_settled.push(false);
-        Some(self.is_settled.len() - 1)
+        self.is_acknowledged.push(false);
+        Some(self.is_acknowledged.len() - 1)
     }
 
     /// Sets the decision unless there is one, and returns the effective decision. The caller must
@@ -50,7 +50,11 @@ impl Tcc {
     /// Returns the calls to make now. They may run concurrently.
     pub fn due(&self) -> Vec<Call> {
         let Some(decision) = self.decision else { return Vec::new() };
-        let open = self.is_settled.iter().enumerate().filter(|(_, is_settled)| !**is_settled);
+        let open = self
+            .is_acknowledged
+            .iter()
+            .enumerate()
+            .filter(|(_, is_acknowledged)| !**is_acknowledged);
         let call = |(number, _)| match decision {
             Decision::Commit => Call::Confirm(number),
             Decision::Abort => Call::Cancel(number),
@@ -64,12 +68,13 @@ impl Tcc {
             return false;
         }
         let (Call::Confirm(number) | Call::Cancel(number)) = call;
-        self.is_settled[number] = true;
+        self.is_acknowledged[number] = true;
         true
     }
 
     /// Returns whether all participants have acknowledged the decision.
     pub fn is_over(&self) -> bool {
-        self.decision.is_some() && self.is_settled.iter().all(|is_settled| *is_settled)
+        self.decision.is_some()
+            && self.is_acknowledged.iter().all(|is_acknowledged| *is_acknowledged)
     }
 }

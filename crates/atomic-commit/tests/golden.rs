@@ -23,134 +23,134 @@ fn parse(name: &str) -> Result<NodeId, Box<dyn Error>> {
 }
 
 /// Returns the message's name without its arguments.
-fn word(message: &impl Display) -> String {
+fn name(message: &impl Display) -> String {
     message.to_string().split('(').next().unwrap_or_default().to_owned()
 }
 
 /// The script operations, independent of the protocol.
-trait Play {
-    fn deliver(&mut self, wanted: &Wanted, told: &mut String);
-    fn lose(&mut self, wanted: &Wanted);
-    fn time_up(&mut self, node: NodeId, told: &mut String);
+trait Simulation {
+    fn deliver(&mut self, filter: &Filter, output: &mut String);
+    fn lose(&mut self, filter: &Filter);
+    fn time_out(&mut self, node: NodeId, output: &mut String);
     fn crash(&mut self, node: NodeId);
-    fn start(&mut self, node: NodeId, told: &mut String);
+    fn start(&mut self, node: NodeId, output: &mut String);
 }
 
 /// Selects messages by sender, receiver and name.
 #[derive(Default)]
-struct Wanted {
+struct Filter {
     from: Option<NodeId>,
     to: Option<NodeId>,
     kind: Option<String>,
 }
 
 /// The parties of one protocol and their in-flight messages.
-struct Cast<P: Party> {
+struct Parties<P: Party> {
     parties: BTreeMap<NodeId, P>,
     disks: BTreeMap<NodeId, P::Record>,
-    away: BTreeSet<NodeId>,
+    crashed: BTreeSet<NodeId>,
     decided: BTreeSet<(NodeId, Decision)>,
-    flying: Vec<(NodeId, NodeId, P::Message)>,
+    in_flight: Vec<(NodeId, NodeId, P::Message)>,
 }
 
-impl<P> Cast<P>
+impl<P> Parties<P>
 where
     P: Party,
     P::Record: Clone,
     P::Message: Display,
 {
-    fn begin(parties: Vec<(NodeId, P)>, told: &mut String) -> Self {
-        let mut all_parties = Self {
+    fn begin(parties: Vec<(NodeId, P)>, output: &mut String) -> Self {
+        let mut group = Self {
             parties: parties.into_iter().collect(),
             disks: BTreeMap::new(),
-            away: BTreeSet::new(),
+            crashed: BTreeSet::new(),
             decided: BTreeSet::new(),
-            flying: Vec::new(),
+            in_flight: Vec::new(),
         };
-        for node in all_parties.parties.keys().copied().collect::<Vec<_>>() {
-            all_parties.act(node, P::begin, told);
+        for node in group.parties.keys().copied().collect::<Vec<_>>() {
+            group.act(node, P::begin, output);
         }
-        all_parties
+        group
     }
 
-    fn act(&mut self, node: NodeId, act: impl FnOnce(&mut P) -> Step<P>, told: &mut String) {
+    fn act(&mut self, node: NodeId, act: impl FnOnce(&mut P) -> Step<P>, output: &mut String) {
         let Some(party) = self.parties.get_mut(&node) else { return };
         let step = act(party);
         if let Some(record) = step.state().clone() {
-            writeln!(told, "{node} writes").expect("a string takes it");
+            writeln!(output, "{node} writes").expect("writing to a String");
             self.disks.insert(node, record);
         }
         for (to, message) in step.written() {
-            writeln!(told, "{node} → {to} {message}").expect("a string takes it");
-            self.flying.push((node, to, message));
+            writeln!(output, "{node} → {to} {message}").expect("writing to a String");
+            self.in_flight.push((node, to, message));
         }
-        self.tell_decision(node, told);
+        self.print_decision(node, output);
     }
 
-    fn tell_decision(&mut self, node: NodeId, told: &mut String) {
+    fn print_decision(&mut self, node: NodeId, output: &mut String) {
         let Some(decision) = self.parties[&node].decision() else { return };
         if self.decided.insert((node, decision)) {
-            writeln!(told, "{node} decides: {decision}").expect("a string takes it");
+            writeln!(output, "{node} decides: {decision}").expect("writing to a String");
         }
     }
 
-    fn take(&mut self, wanted: &Wanted) -> Vec<(NodeId, NodeId, P::Message)> {
+    fn take(&mut self, filter: &Filter) -> Vec<(NodeId, NodeId, P::Message)> {
         let fits = |(from, to, message): &(NodeId, NodeId, P::Message)| {
-            wanted.from.is_none_or(|node| node == *from)
-                && wanted.to.is_none_or(|node| node == *to)
-                && wanted.kind.as_deref().is_none_or(|kind| word(message) == kind)
+            filter.from.is_none_or(|node| node == *from)
+                && filter.to.is_none_or(|node| node == *to)
+                && filter.kind.as_deref().is_none_or(|kind| name(message) == kind)
         };
-        let (taken, kept) = std::mem::take(&mut self.flying).into_iter().partition(fits);
-        self.flying = kept;
+        let (taken, kept) = std::mem::take(&mut self.in_flight).into_iter().partition(fits);
+        self.in_flight = kept;
         taken
     }
 }
 
-impl<P> Play for Cast<P>
+impl<P> Simulation for Parties<P>
 where
     P: Party,
     P::Record: Clone,
     P::Message: Display,
 {
-    fn deliver(&mut self, wanted: &Wanted, told: &mut String) {
-        for (from, to, message) in self.take(wanted) {
-            if !self.away.contains(&to) {
-                self.act(to, |party| party.receive(from, message), told);
+    fn deliver(&mut self, filter: &Filter, output: &mut String) {
+        for (from, to, message) in self.take(filter) {
+            if !self.crashed.contains(&to) {
+                self.act(to, |party| party.receive(from, message), output);
             }
         }
     }
 
-    fn lose(&mut self, wanted: &Wanted) {
-        self.take(wanted);
+    fn lose(&mut self, filter: &Filter) {
+        self.take(filter);
     }
 
-    fn time_up(&mut self, node: NodeId, told: &mut String) {
-        self.act(node, P::time_out, told);
+    fn time_out(&mut self, node: NodeId, output: &mut String) {
+        self.act(node, P::time_out, output);
     }
 
     fn crash(&mut self, node: NodeId) {
-        self.away.insert(node);
+        self.crashed.insert(node);
     }
 
-    fn start(&mut self, node: NodeId, told: &mut String) {
-        self.away.remove(&node);
+    fn start(&mut self, node: NodeId, output: &mut String) {
+        self.crashed.remove(&node);
         let disk = self.disks.get(&node).cloned();
         let Some(party) = self.parties.get_mut(&node) else { return };
         *party = party.restart(disk);
-        self.tell_decision(node, told);
+        self.print_decision(node, output);
     }
 }
 
 #[derive(Default)]
-struct Stage(Option<Box<dyn Play>>);
+struct Scenario(Option<Box<dyn Simulation>>);
 
-impl Stage {
-    fn begin(&mut self, protocol: &str, votes: &str, told: &mut String) -> Result<(), String> {
-        let vote = |word| match word {
+impl Scenario {
+    fn begin(&mut self, protocol: &str, votes: &str, output: &mut String) -> Result<(), String> {
+        let vote = |name| match name {
             "yes" => Ok(Vote::Yes),
             "no" => Ok(Vote::No),
             "read-only" => Ok(Vote::ReadOnly),
-            _ => Err(format!("invalid vote `{word}`")),
+            _ => Err(format!("invalid vote `{name}`")),
         };
         let votes: Vec<Vote> = votes.split(' ').map(vote).collect::<Result<_, _>>()?;
         let votes: Vec<(NodeId, Vote)> = (1..).map(node).zip(votes).collect();
@@ -161,31 +161,34 @@ impl Stage {
                 |(me, is_able)| (me, Site::new(me, group.clone(), node(1), termination, is_able));
             able().map(site).collect()
         };
-        let play: Box<dyn Play> = match protocol {
+        let simulation: Box<dyn Simulation> = match protocol {
             "two-phase" | "last-agent" => {
                 let is_last = protocol == "last-agent";
-                Box::new(Cast::begin(two_phase::Role::all_parties(node(10), &votes, is_last), told))
+                Box::new(Parties::begin(
+                    two_phase::Role::all_parties(node(10), &votes, is_last),
+                    output,
+                ))
             }
-            "three-phase" => Box::new(Cast::begin(sites(Termination::Reachable), told)),
-            "quorum" => Box::new(Cast::begin(sites(Termination::Quorum), told)),
+            "three-phase" => Box::new(Parties::begin(sites(Termination::Reachable), output)),
+            "quorum" => Box::new(Parties::begin(sites(Termination::Quorum), output)),
             "paxos" => {
                 let (leaders, acceptors) = ([10, 11].map(node), [21, 22, 23].map(node));
                 let votes: Vec<(NodeId, bool)> = able().collect();
-                Box::new(Cast::begin(
+                Box::new(Parties::begin(
                     paxos_commit::Role::all_parties(&leaders, &acceptors, &votes),
-                    told,
+                    output,
                 ))
             }
             _ => return Err(format!("unknown protocol `{protocol}`")),
         };
-        self.0 = Some(play);
+        self.0 = Some(simulation);
         Ok(())
     }
 }
 
 /// The script commands.
 #[derive(goldenscript::Command)]
-enum Order {
+enum Command {
     /// Starts a transaction with these votes. Example: `begin two-phase "yes no"`
     Begin(String, String),
     /// Delivers the matching in-flight messages.
@@ -214,50 +217,52 @@ enum Order {
     Start(String),
 }
 
-impl goldenscript::Runner for Stage {
-    type Command = Order;
+impl goldenscript::Runner for Scenario {
+    type Command = Command;
 
     fn run(
         &mut self,
-        order: &Order,
+        command: &Command,
         _context: &goldenscript::Context,
     ) -> Result<String, Box<dyn Error>> {
-        let mut told = String::new();
-        if let Order::Begin(protocol, votes) = order {
-            self.begin(protocol, votes, &mut told)?;
-            return Ok(told);
+        let mut output = String::new();
+        if let Command::Begin(protocol, votes) = command {
+            self.begin(protocol, votes, &mut output)?;
+            return Ok(output);
         }
-        let play = self.0.as_mut().ok_or("no transaction has started")?;
-        let wanted = |from: &Option<String>, to: &Option<String>, kind: &Option<String>| {
+        let simulation = self.0.as_mut().ok_or("no transaction has started")?;
+        let filter = |from: &Option<String>, to: &Option<String>, kind: &Option<String>| {
             let parse = |name: &Option<String>| name.as_deref().map(parse).transpose();
-            Ok::<_, Box<dyn Error>>(Wanted {
+            Ok::<_, Box<dyn Error>>(Filter {
                 from: parse(from)?,
                 to: parse(to)?,
                 kind: kind.clone(),
             })
         };
-        match order {
-            Order::Begin(..) => {}
-            Order::Deliver { from, to, kind } => play.deliver(&wanted(from, to, kind)?, &mut told),
-            Order::Lose { from, to, kind } => play.lose(&wanted(from, to, kind)?),
-            Order::Time(node) => play.time_up(parse(node)?, &mut told),
-            Order::Crash(node) => play.crash(parse(node)?),
-            Order::Start(node) => play.start(parse(node)?, &mut told),
+        match command {
+            Command::Begin(..) => {}
+            Command::Deliver { from, to, kind } => {
+                simulation.deliver(&filter(from, to, kind)?, &mut output)
+            }
+            Command::Lose { from, to, kind } => simulation.lose(&filter(from, to, kind)?),
+            Command::Time(node) => simulation.time_out(parse(node)?, &mut output),
+            Command::Crash(node) => simulation.crash(parse(node)?),
+            Command::Start(node) => simulation.start(parse(node)?, &mut output),
         }
-        Ok(told)
+        Ok(output)
     }
 }
 
 fn scripts() -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts");
-    let listing = std::fs::read_dir(folder).expect("the scripts lie beside this file");
+    let listing = std::fs::read_dir(folder).expect("the script folder exists");
     listing.map(|file| file.expect("a readable folder").path()).collect()
 }
 
 #[test]
-fn every_script_still_says_what_it_said() {
+fn scripts_match_their_golden_output() {
     for path in scripts() {
-        goldenscript::run(&mut Stage::default(), &path)
+        goldenscript::run(&mut Scenario::default(), &path)
             .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     }
     assert!(scripts().len() > 10);
@@ -266,7 +271,7 @@ fn every_script_still_says_what_it_said() {
 /// These bugs are too rare for random simulation, so scripts must detect them.
 #[cfg(feature = "planted-bugs")]
 #[test]
-fn a_bug_changes_what_a_script_says() {
+fn scripts_detect_planted_bugs() {
     use althing_atomic_commit::planted::{Bug, plant};
 
     let bugs = [
@@ -277,15 +282,15 @@ fn a_bug_changes_what_a_script_says() {
         Bug::ReusesBallot,
     ];
     for bug in bugs {
-        let told = scripts().into_iter().filter(|path| {
+        let output = scripts().into_iter().filter(|path| {
             let script = std::fs::read_to_string(path).expect("a readable script");
             plant(Some(bug));
-            let output = goldenscript::generate(&mut Stage::default(), &script);
+            let output = goldenscript::generate(&mut Scenario::default(), &script);
             plant(None);
             output.ok().as_ref() != Some(&script)
         });
-        let told: Vec<PathBuf> = told.collect();
-        println!("{bug:?} is detected by {told:?}");
-        assert!(!told.is_empty(), "no script detects {bug:?}");
+        let output: Vec<PathBuf> = output.collect();
+        println!("{bug:?} is detected by {output:?}");
+        assert!(!output.is_empty(), "no script detects {bug:?}");
     }
 }

@@ -13,9 +13,9 @@ use stateright::{Checker, HasDiscoveries, Model, Property};
 
 /// The faults that the parties must tolerate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Climate {
+enum FaultModel {
     /// Messages may be lost, delayed or duplicated, and crashed parties restart.
-    Hostile,
+    Unreliable,
     /// Messages arrive exactly once, crashed parties stay down, and timeouts fire only if no
     /// message is in flight (perfect failure detection).
     FailStop,
@@ -25,7 +25,7 @@ struct Transaction<P> {
     parties: Vec<(NodeId, P)>,
     /// Whether all participants can commit.
     is_possible: bool,
-    climate: Climate,
+    fault_model: FaultModel,
     crashes_max: usize,
     time_outs_max: usize,
 }
@@ -98,7 +98,7 @@ where
         let deliver =
             |(from, to, message): &(_, _, P::Message)| Action::Deliver(*from, *to, message.clone());
         actions.extend(sent.map(deliver));
-        let is_silent = self.climate == Climate::Hostile || actions.is_empty();
+        let is_silent = self.fault_model == FaultModel::Unreliable || actions.is_empty();
         if state.time_outs < self.time_outs_max && is_silent {
             let waiting = state.parties.iter().filter(|(_, party)| party.is_waiting());
             actions.extend(waiting.map(|(node, _)| Action::TimeOut(*node)));
@@ -112,7 +112,7 @@ where
         let mut state = last.clone();
         match action {
             Action::Deliver(from, to, message) => {
-                if self.climate == Climate::FailStop {
+                if self.fault_model == FaultModel::FailStop {
                     state.sent.remove(&(from, to, message.clone()));
                 }
                 let step = state.parties.get_mut(&to)?.receive(from, message);
@@ -126,7 +126,7 @@ where
             Action::Crash(node) => {
                 state.crashes += 1;
                 let party = state.parties.remove(&node)?;
-                if self.climate == Climate::Hostile {
+                if self.fault_model == FaultModel::Unreliable {
                     let disk = state.disks.get(&node).cloned();
                     state.parties.insert(node, party.restart(disk));
                 }
@@ -158,8 +158,8 @@ where
 
 impl<P> Transaction<P> {
     const fn new(parties: Vec<(NodeId, P)>, is_possible: bool) -> Self {
-        let climate = Climate::Hostile;
-        Self { parties, is_possible, climate, crashes_max: 2, time_outs_max: 3 }
+        let fault_model = FaultModel::Unreliable;
+        Self { parties, is_possible, fault_model, crashes_max: 2, time_outs_max: 3 }
     }
 }
 
@@ -174,15 +174,15 @@ fn states_max() -> usize {
 
 /// The order in which states are explored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Way {
+enum Search {
     /// Shortest paths first.
-    Near,
+    BreadthFirst,
     /// Each path to its end. Rare states may not be reached.
-    Far,
+    DepthFirst,
 }
 
 /// Returns the properties that were violated or never reached.
-fn explore<P>(name: &str, transaction: Transaction<P>, way: Way) -> Vec<&'static str>
+fn explore<P>(name: &str, transaction: Transaction<P>, search: Search) -> Vec<&'static str>
 where
     P: Party + Clone + Debug + Eq + Hash + Send + Sync + 'static,
     P::Record: Clone + Debug + Eq + Hash + Send + Sync + 'static,
@@ -190,13 +190,13 @@ where
 {
     let checker = transaction.checker().target_state_count(states_max());
     let checker = checker.finish_when(HasDiscoveries::AnyFailures);
-    let (found, states, properties) = match way {
-        Way::Near => report(&checker.spawn_bfs().join()),
-        Way::Far => report(&checker.spawn_dfs().join()),
+    let (found, states, properties) = match search {
+        Search::BreadthFirst => report(&checker.spawn_bfs().join()),
+        Search::DepthFirst => report(&checker.spawn_dfs().join()),
     };
     println!("{name}: {states} states");
     let is_broken = |name: &&str| match name.starts_with("reached") {
-        true => way == Way::Near && !found.contains(name),
+        true => search == Search::BreadthFirst && !found.contains(name),
         false => found.contains(name),
     };
     properties.into_iter().filter(is_broken).collect()
@@ -219,7 +219,8 @@ fn two_phase_commit_is_atomic_whatever_happens() {
             let votes = [(node(2), Vote::Yes), (node(3), second)];
             let parties = two_phase::Role::all_parties(node(1), &votes, has_last_agent);
             let name = format!("two phases, yes and {second}, last agent: {has_last_agent}");
-            let found = explore(&name, Transaction::new(parties, second != Vote::No), Way::Near);
+            let found =
+                explore(&name, Transaction::new(parties, second != Vote::No), Search::BreadthFirst);
             assert_eq!(found, [""; 0], "{name}");
         }
     }
@@ -237,21 +238,25 @@ fn sites(termination: Termination, votes: [bool; 3]) -> Vec<(NodeId, Site)> {
 fn three_phase_commit_by_quorum_is_atomic_whatever_happens() {
     for last in [true, false] {
         let parties = sites(Termination::Quorum, [true, true, last]);
-        let found = explore("three phases, by quorum", Transaction::new(parties, last), Way::Near);
+        let found = explore(
+            "three phases, by quorum",
+            Transaction::new(parties, last),
+            Search::BreadthFirst,
+        );
         assert_eq!(found, [""; 0]);
     }
 }
 
 /// Skeen's protocol is atomic under its fail-stop assumption, and only then.
 #[test]
-fn three_phase_commit_without_quorum_is_atomic_only_where_silence_is_death() {
+fn three_phase_commit_without_quorum_is_atomic_only_under_fail_stop() {
     let parties = || sites(Termination::Reachable, [true; 3]);
     let mut transaction = Transaction::new(parties(), true);
-    transaction.climate = Climate::FailStop;
+    transaction.fault_model = FaultModel::FailStop;
     transaction.time_outs_max = 6;
-    assert_eq!(explore("three phases, fail-stop", transaction, Way::Near), [""; 0]);
+    assert_eq!(explore("three phases, fail-stop", transaction, Search::BreadthFirst), [""; 0]);
     let transaction = Transaction::new(parties(), true);
-    let found = explore("three phases, unreliable network", transaction, Way::Near);
+    let found = explore("three phases, unreliable network", transaction, Search::BreadthFirst);
     assert!(found.contains(&"all decisions agree and are final"), "{found:?}");
 }
 
@@ -259,11 +264,17 @@ fn three_phase_commit_without_quorum_is_atomic_only_where_silence_is_death() {
 fn paxos_commit_is_atomic_whatever_happens() {
     for second in [true, false] {
         let votes = [(node(1), true), (node(2), second)];
-        for (acceptors, way) in [(&[11][..], Way::Near), (&[11, 12, 13], Way::Far)] {
+        for (acceptors, search) in
+            [(&[11][..], Search::BreadthFirst), (&[11, 12, 13], Search::DepthFirst)]
+        {
             let acceptors: Vec<NodeId> = acceptors.iter().copied().map(node).collect();
             let parties = paxos_commit::Role::all_parties(&[21, 22].map(node), &acceptors, &votes);
             let name = format!("Paxos Commit, acceptors: {}", acceptors.len());
-            assert_eq!(explore(&name, Transaction::new(parties, second), way), [""; 0], "{name}");
+            assert_eq!(
+                explore(&name, Transaction::new(parties, second), search),
+                [""; 0],
+                "{name}"
+            );
         }
     }
 }

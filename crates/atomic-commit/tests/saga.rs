@@ -18,7 +18,7 @@ struct Service {
 }
 
 impl Service {
-    fn ask(&mut self, call: Call) -> Response {
+    fn handle(&mut self, call: Call) -> Response {
         match call {
             Call::Do(_) if self.refuses => return Response::Refused,
             // An action that arrives after its compensation has no effect.
@@ -49,7 +49,7 @@ fn cases() -> impl Strategy<Value = Case> {
 }
 
 /// Runs one saga. Returns its outcome, or a description of the violation.
-fn live(case: &Case) -> Result<Outcome, String> {
+fn run(case: &Case) -> Result<Outcome, String> {
     let mut random = Random::new(case.seed ^ 1);
     let service = |refuses: &bool| Service { refuses: *refuses, ..Service::default() };
     let mut services: Vec<Service> = case.refuses.iter().map(service).collect();
@@ -75,7 +75,7 @@ fn live(case: &Case) -> Result<Outcome, String> {
         if matches!(call, Call::Undo(_)) && later.into_iter().any(|later| services[later].is_done) {
             return Err(format!("{call:?} while a dependent step is not compensated"));
         }
-        let answer = services[step].ask(call);
+        let answer = services[step].handle(call);
         if random.chance(0.7) && saga.answered(call, answer) {
             written.push((call, answer));
         }
@@ -99,15 +99,16 @@ proptest! {
     })]
 
     #[test]
-    fn all_of_it_is_done_or_none(case in cases()) {
-        let ending = live(&case).map_err(TestCaseError::fail)?;
+    fn a_saga_completes_or_is_fully_compensated(case in cases()) {
+        let ending = run(&case).map_err(TestCaseError::fail)?;
         prop_assert_eq!(ending == Outcome::Undone, case.refuses.contains(&true));
     }
 }
 
 #[test]
-fn steps_are_done_at_once_where_they_can_be() {
-    let mut saga = Saga::new(Plan::new(vec![[].into(), [].into(), [0, 1].into()]).expect("sound"));
+fn independent_steps_run_concurrently() {
+    let mut saga =
+        Saga::new(Plan::new(vec![[].into(), [].into(), [0, 1].into()]).expect("a valid plan"));
     assert_eq!(saga.due(), [Call::Do(0), Call::Do(1)]);
     assert!(saga.answered(Call::Do(0), Response::Done));
     assert!(!saga.answered(Call::Do(0), Response::Done), "a duplicate response changes nothing");
@@ -121,17 +122,17 @@ fn steps_are_done_at_once_where_they_can_be() {
 }
 
 #[test]
-fn what_is_complete_is_not_cancelled() {
+fn a_completed_saga_cannot_be_cancelled() {
     let mut saga = Saga::new(Plan::parallel(1));
     saga.answered(Call::Do(0), Response::Done);
     assert!(!saga.cancel());
     assert_eq!(saga.ending(), Some(Outcome::Completed));
     assert!(Plan::new(vec![[0].into()]).is_err(), "a step cannot wait for itself");
-    assert_eq!(Plan::in_order(2), Plan::new(vec![[].into(), [0].into()]).expect("sound"));
+    assert_eq!(Plan::in_order(2), Plan::new(vec![[].into(), [0].into()]).expect("a valid plan"));
 }
 
 #[test]
-fn reservations_are_all_used_or_all_let_go() {
+fn reservations_are_all_confirmed_or_all_cancelled() {
     for (decision, expected) in [
         (Decision::Commit, [tcc::Call::Confirm(0), tcc::Call::Confirm(1)]),
         (Decision::Abort, [tcc::Call::Cancel(0), tcc::Call::Cancel(1)]),
@@ -162,9 +163,9 @@ fn every_planted_bug_is_found() {
         let found = (0..3_000).find_map(|_| {
             let case = cases().new_tree(&mut runner).expect("there are cases").current();
             plant(Some(bug));
-            let lived = live(&case);
+            let result = run(&case);
             plant(None);
-            lived.err()
+            result.err()
         });
         println!("{bug:?}: {}", found.expect("the bug is detected"));
     }

@@ -26,12 +26,12 @@ impl Acceptor {
     }
 
     /// Returns a step that persists the current state and then responds.
-    fn remember(&self, to: Option<NodeId>, answer: Message) -> Step<Self> {
-        let answer = to.map(|to| (to, answer)).into_iter().collect();
+    fn persist_and_reply(&self, to: Option<NodeId>, response: Message) -> Step<Self> {
+        let response = to.map(|to| (to, response)).into_iter().collect();
         if has(Bug::AcceptorForgets) {
-            return send(answer);
+            return send(response);
         }
-        write(Record::Acceptor(self.promised, self.accepted.clone()), answer)
+        write(Record::Acceptor(self.promised, self.accepted.clone()), response)
     }
 
     fn refuse(&self, leader: Option<NodeId>) -> Step<Self> {
@@ -45,7 +45,7 @@ impl Acceptor {
         }
         self.promised = self.promised.max(ballot);
         self.accepted.extend(votes.iter().map(|(node, is_yes)| (*node, (ballot, *is_yes))));
-        self.remember(leader, Message::Accepted(ballot, votes))
+        self.persist_and_reply(leader, Message::Accepted(ballot, votes))
     }
 }
 
@@ -61,7 +61,7 @@ impl Party for Acceptor {
         match message {
             Message::Inquire(ballot) if ballot >= self.promised => {
                 self.promised = ballot;
-                self.remember(Some(from), Message::Promise(ballot, self.accepted.clone()))
+                self.persist_and_reply(Some(from), Message::Promise(ballot, self.accepted.clone()))
             }
             Message::Inquire(_) => self.refuse(Some(from)),
             Message::Accept(ballot, votes) => self.accept(ballot, votes),

@@ -65,9 +65,9 @@ impl Leader {
     /// Starts phase 2(a) after a majority has promised. Proposes, for each participant, the vote
     /// that may have been chosen, or no if there is none.
     fn propose(&mut self) -> Step<Self> {
-        let told = self.promises.take().unwrap_or_default();
+        let reported = self.promises.take().unwrap_or_default();
         let vote = |participant: &NodeId| {
-            let found = told.values().filter_map(|votes| votes.get(participant));
+            let found = reported.values().filter_map(|votes| votes.get(participant));
             let found = if has(Bug::TakesOldest) { found.min() } else { found.max() };
             found.map_or_else(|| has(Bug::ProposesYes), |(_, is_yes)| *is_yes)
         };
@@ -108,10 +108,10 @@ impl Leader {
         } else {
             return send(Vec::new());
         };
-        self.tell()
+        self.send_decision()
     }
 
-    fn tell(&self) -> Step<Self> {
+    fn send_decision(&self) -> Step<Self> {
         let decide = self.decision.map(Message::Decide);
         send(decide.map_or_else(Vec::new, |decide| to_all(&self.participants, &decide)))
     }
@@ -122,8 +122,8 @@ impl Party for Leader {
     type Message = Message;
 
     fn begin(&mut self) -> Step<Self> {
-        let asked = if self.is_first { &*self.participants } else { &[] };
-        send(to_all(asked, &Message::Prepare))
+        let recipients = if self.is_first { &*self.participants } else { &[] };
+        send(to_all(recipients, &Message::Prepare))
     }
 
     fn receive(&mut self, from: NodeId, message: Message) -> Step<Self> {

@@ -61,7 +61,7 @@ pub enum Record {
     /// The participant has voted yes.
     Prepared,
     /// The participant has applied the decision.
-    Over(Decision),
+    Decided(Decision),
     /// The acceptor's promise and accepted votes.
     Acceptor(Ballot, BTreeMap<NodeId, (Ballot, bool)>),
     /// The last round that the leader used.

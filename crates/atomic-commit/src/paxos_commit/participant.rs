@@ -12,7 +12,7 @@ pub struct Participant {
     me: NodeId,
     leaders: Vec<NodeId>,
     acceptors: Vec<NodeId>,
-    is_able: bool,
+    can_commit: bool,
     state: State,
 }
 
@@ -20,14 +20,14 @@ pub struct Participant {
 enum State {
     Working,
     Prepared,
-    Over(Decision),
+    Decided(Decision),
 }
 
 impl Participant {
     /// Creates a participant that has done its work and votes yes if `can_commit`.
-    pub fn new(me: NodeId, leaders: &[NodeId], acceptors: &[NodeId], is_able: bool) -> Self {
+    pub fn new(me: NodeId, leaders: &[NodeId], acceptors: &[NodeId], can_commit: bool) -> Self {
         let (leaders, acceptors) = (leaders.to_vec(), acceptors.to_vec());
-        Self { me, leaders, acceptors, is_able, state: State::Working }
+        Self { me, leaders, acceptors, can_commit, state: State::Working }
     }
 
     /// Returns the phase 2(a) messages of ballot 0. Only this participant uses that ballot, so
@@ -38,20 +38,20 @@ impl Participant {
 
     fn prepare(&mut self) -> Step<Self> {
         match self.state {
-            State::Working if self.is_able => {
+            State::Working if self.can_commit => {
                 self.state = State::Prepared;
                 write(Record::Prepared, self.vote(true))
             }
-            State::Working | State::Over(Decision::Abort) => self.abort(),
+            State::Working | State::Decided(Decision::Abort) => self.abort(),
             State::Prepared => send(self.vote(true)),
-            State::Over(Decision::Commit) => send(Vec::new()),
+            State::Decided(Decision::Commit) => send(Vec::new()),
         }
     }
 
     /// Aborts unilaterally. This is safe because commit requires this participant's yes vote.
     fn abort(&mut self) -> Step<Self> {
-        self.state = State::Over(Decision::Abort);
-        write(Record::Over(Decision::Abort), self.vote(false))
+        self.state = State::Decided(Decision::Abort);
+        write(Record::Decided(Decision::Abort), self.vote(false))
     }
 }
 
@@ -68,8 +68,8 @@ impl Party for Participant {
             (Message::Prepare, _) => self.prepare(),
             (Message::Decide(Decision::Abort), State::Working) => self.abort(),
             (Message::Decide(decision), State::Prepared) => {
-                self.state = State::Over(decision);
-                write(Record::Over(decision), Vec::new())
+                self.state = State::Decided(decision);
+                write(Record::Decided(decision), Vec::new())
             }
             _ => send(Vec::new()),
         }
@@ -83,12 +83,12 @@ impl Party for Participant {
                 messages.extend(to_all(&self.leaders, &Message::Ask));
                 send(messages)
             }
-            State::Over(_) => send(Vec::new()),
+            State::Decided(_) => send(Vec::new()),
         }
     }
 
     fn decision(&self) -> Option<Decision> {
-        let State::Over(decision) = self.state else { return None };
+        let State::Decided(decision) = self.state else { return None };
         Some(decision)
     }
 
@@ -96,8 +96,8 @@ impl Party for Participant {
     fn restart(&self, record: Option<Record>) -> Self {
         let state = match record {
             Some(Record::Prepared) => State::Prepared,
-            Some(Record::Over(decision)) => State::Over(decision),
-            _ => State::Over(Decision::Abort),
+            Some(Record::Decided(decision)) => State::Decided(decision),
+            _ => State::Decided(Decision::Abort),
         };
         Self { state, ..self.clone() }
     }

@@ -43,19 +43,19 @@ pub enum State {
     /// The site knows that an abort is being attempted (quorum termination only).
     PreAborted,
     /// c or a: the site has committed or aborted.
-    Over(Decision),
+    Decided(Decision),
 }
 
 /// A site's durable state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Standing {
+pub struct SiteRecord {
     /// The protocol state.
     pub state: State,
     /// The ballot of the latest known coordinator. Requests from earlier ones are ignored.
-    pub elected: Ballot,
+    pub last_elected: Ballot,
     /// The ballot under which the site last entered [`State::PreCommitted`] or
     /// [`State::PreAborted`].
-    pub attempted: Ballot,
+    pub last_attempt: Ballot,
 }
 
 /// The messages of three-phase commit.
@@ -68,7 +68,7 @@ pub enum Message {
     /// New coordinator → site: requests the site's state.
     Inquire(Ballot),
     /// Site → new coordinator: the response to `Inquire`.
-    Tell(Ballot, Standing),
+    Report(Ballot, SiteRecord),
     /// Coordinator → site: pre-commit or pre-abort.
     Attempt(Ballot, Decision),
     /// Site → coordinator: acknowledges an `Attempt`.
@@ -84,7 +84,7 @@ impl fmt::Display for State {
             Self::Waiting => f.write_str("waiting"),
             Self::PreCommitted => f.write_str("pre-committed"),
             Self::PreAborted => f.write_str("pre-aborted"),
-            Self::Over(decision) => decision.fmt(f),
+            Self::Decided(decision) => decision.fmt(f),
         }
     }
 }
@@ -96,7 +96,9 @@ impl fmt::Display for Message {
             Self::Vote(true) => f.write_str("Vote(yes)"),
             Self::Vote(false) => f.write_str("Vote(no)"),
             Self::Inquire(ballot) => write!(f, "Inquire({ballot})"),
-            Self::Tell(ballot, Standing { state, .. }) => write!(f, "Report({ballot}, {state})"),
+            Self::Report(ballot, SiteRecord { state, .. }) => {
+                write!(f, "Report({ballot}, {state})")
+            }
             Self::Attempt(ballot, Decision::Commit) => write!(f, "PreCommit({ballot})"),
             Self::Attempt(ballot, Decision::Abort) => write!(f, "PreAbort({ballot})"),
             Self::Ready(ballot) => write!(f, "Ready({ballot})"),

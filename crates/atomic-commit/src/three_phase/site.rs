@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use althing_core::{Ballot, Majority, NodeId, Quorum as _};
 
-use super::termination::Finding;
-use super::{Message, Standing, State, Termination};
+use super::termination::NextAction;
+use super::{Message, SiteRecord, State, Termination};
 use crate::party::{send, write};
 use crate::planted::{Bug, has};
 use crate::{Decision, Party, Step};
@@ -16,18 +16,18 @@ pub struct Site {
     me: NodeId,
     sites: Majority,
     termination: Termination,
-    is_able: bool,
-    standing: Standing,
-    lead: Option<Lead>,
+    can_commit: bool,
+    durable: SiteRecord,
+    coordinating: Option<CoordinatorPhase>,
 }
 
 /// The phase of a site that acts as the coordinator.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
-enum Lead {
+enum CoordinatorPhase {
     /// Collects votes. Holds the sites that voted yes.
     Votes(BTreeSet<NodeId>),
     /// Collects the sites' states after a takeover.
-    Inquiry(BTreeMap<NodeId, Standing>),
+    Inquiry(BTreeMap<NodeId, SiteRecord>),
     /// Runs the pre-commit or pre-abort round. Holds the sites that acknowledged it.
     Attempt(Decision, BTreeSet<NodeId>),
 }
@@ -40,16 +40,17 @@ impl Site {
         sites: Majority,
         coordinator: NodeId,
         termination: Termination,
-        is_able: bool,
+        can_commit: bool,
     ) -> Self {
-        let elected = Ballot::new(1, coordinator);
-        let standing = Standing { state: State::Working, elected, attempted: Ballot::ZERO };
-        Self { me, sites, termination, is_able, standing, lead: None }
+        let last_elected = Ballot::new(1, coordinator);
+        let durable =
+            SiteRecord { state: State::Working, last_elected, last_attempt: Ballot::ZERO };
+        Self { me, sites, termination, can_commit, durable, coordinating: None }
     }
 
     /// Returns the site's durable state.
-    pub const fn standing(&self) -> Standing {
-        self.standing
+    pub const fn durable(&self) -> SiteRecord {
+        self.durable
     }
 
     fn to_others(&self, message: Message) -> Vec<(NodeId, Message)> {
@@ -58,17 +59,17 @@ impl Site {
     }
 
     fn vote(&mut self) -> bool {
-        if self.standing.state == State::Working {
-            self.standing.state =
-                if self.is_able { State::Waiting } else { State::Over(Decision::Abort) };
+        if self.durable.state == State::Working {
+            self.durable.state =
+                if self.can_commit { State::Waiting } else { State::Decided(Decision::Abort) };
         }
-        self.standing.state != State::Over(Decision::Abort)
+        self.durable.state != State::Decided(Decision::Abort)
     }
 
     fn decide(&mut self, decision: Decision) -> Step<Self> {
-        self.standing.state = State::Over(decision);
-        self.lead = None;
-        write(self.standing, self.to_others(Message::Decide(decision)))
+        self.durable.state = State::Decided(decision);
+        self.coordinating = None;
+        write(self.durable, self.to_others(Message::Decide(decision)))
     }
 
     /// Starts the pre-commit or pre-abort round.
@@ -76,42 +77,44 @@ impl Site {
         if self.sites.nodes() == [self.me] {
             return self.decide(decision);
         }
-        self.prepare_for(self.standing.elected, decision);
-        self.lead = Some(Lead::Attempt(decision, [self.me].into()));
-        write(self.standing, self.to_others(Message::Attempt(self.standing.elected, decision)))
+        self.prepare_for(self.durable.last_elected, decision);
+        self.coordinating = Some(CoordinatorPhase::Attempt(decision, [self.me].into()));
+        write(self.durable, self.to_others(Message::Attempt(self.durable.last_elected, decision)))
     }
 
     const fn prepare_for(&mut self, ballot: Ballot, decision: Decision) {
-        self.standing.state = match decision {
+        self.durable.state = match decision {
             Decision::Commit => State::PreCommitted,
             Decision::Abort => State::PreAborted,
         };
-        self.standing.attempted = ballot;
-        self.standing.elected = ballot;
+        self.durable.last_attempt = ballot;
+        self.durable.last_elected = ballot;
     }
 
     /// Becomes the coordinator, with a ballot above all known ones.
     fn take_over(&mut self) -> Step<Self> {
-        self.standing.elected = Ballot::new(self.standing.elected.round + 1, self.me);
-        self.lead = Some(Lead::Inquiry([(self.me, self.standing)].into()));
-        write(self.standing, self.to_others(Message::Inquire(self.standing.elected)))
+        self.durable.last_elected = Ballot::new(self.durable.last_elected.round + 1, self.me);
+        self.coordinating = Some(CoordinatorPhase::Inquiry([(self.me, self.durable)].into()));
+        write(self.durable, self.to_others(Message::Inquire(self.durable.last_elected)))
     }
 
-    fn conclude(&mut self, found: &BTreeMap<NodeId, Standing>) -> Step<Self> {
-        match self.termination.judge(&self.sites, found) {
-            Finding::Decided(decision) => self.decide(decision),
-            Finding::Attempt(decision) => self.attempt(decision),
-            Finding::Blocked => self.take_over(),
+    fn conclude(&mut self, reports: &BTreeMap<NodeId, SiteRecord>) -> Step<Self> {
+        match self.termination.next_action(&self.sites, reports) {
+            NextAction::Decided(decision) => self.decide(decision),
+            NextAction::Attempt(decision) => self.attempt(decision),
+            NextAction::Blocked => self.take_over(),
         }
     }
 
     fn count_vote(&mut self, from: NodeId, is_yes: bool) -> Step<Self> {
-        let Some(Lead::Votes(able)) = &mut self.lead else { return send(Vec::new()) };
+        let Some(CoordinatorPhase::Votes(prepared)) = &mut self.coordinating else {
+            return send(Vec::new());
+        };
         if !is_yes {
             return self.decide(Decision::Abort);
         }
-        able.insert(from);
-        let is_all = self.sites.nodes().iter().all(|node| able.contains(node));
+        prepared.insert(from);
+        let is_all = self.sites.nodes().iter().all(|node| prepared.contains(node));
         if is_all || has(Bug::PreCommitsEarly) {
             return self.attempt(Decision::Commit);
         }
@@ -119,8 +122,10 @@ impl Site {
     }
 
     fn count_ready(&mut self, from: NodeId, ballot: Ballot) -> Step<Self> {
-        let Some(Lead::Attempt(decision, ready)) = &mut self.lead else { return send(Vec::new()) };
-        if ballot != self.standing.elected {
+        let Some(CoordinatorPhase::Attempt(decision, ready)) = &mut self.coordinating else {
+            return send(Vec::new());
+        };
+        if ballot != self.durable.last_elected {
             return send(Vec::new());
         }
         ready.insert(from);
@@ -132,23 +137,23 @@ impl Site {
     /// Returns whether to follow the coordinator with this ballot, and stops coordinating if so.
     /// Without quorums a site follows every coordinator, because a missing response counts as a
     /// crash.
-    fn follows(&mut self, ballot: Ballot) -> bool {
-        let follows = self.termination == Termination::Reachable
-            || ballot >= self.standing.elected
+    fn accept_coordinator(&mut self, ballot: Ballot) -> bool {
+        let accept_coordinator = self.termination == Termination::Reachable
+            || ballot >= self.durable.last_elected
             || has(Bug::ObeysFormerLeader);
-        if follows {
-            self.lead = None;
+        if accept_coordinator {
+            self.coordinating = None;
         }
-        follows
+        accept_coordinator
     }
 }
 
 impl Party for Site {
-    type Record = Standing;
+    type Record = SiteRecord;
     type Message = Message;
 
     fn begin(&mut self) -> Step<Self> {
-        if self.standing.elected.node != Some(self.me) {
+        if self.durable.last_elected.node != Some(self.me) {
             return send(Vec::new());
         }
         if !self.vote() {
@@ -157,60 +162,66 @@ impl Party for Site {
         if self.sites.nodes() == [self.me] {
             return self.decide(Decision::Commit);
         }
-        self.lead = Some(Lead::Votes([self.me].into()));
-        write(self.standing, self.to_others(Message::Prepare))
+        self.coordinating = Some(CoordinatorPhase::Votes([self.me].into()));
+        write(self.durable, self.to_others(Message::Prepare))
     }
 
     fn receive(&mut self, from: NodeId, message: Message) -> Step<Self> {
-        if let (State::Over(decision), false) =
-            (self.standing.state, matches!(message, Message::Decide(_)))
+        if let (State::Decided(decision), false) =
+            (self.durable.state, matches!(message, Message::Decide(_)))
         {
             // The sender does not know the decision yet.
             return send(vec![(from, Message::Decide(decision))]);
         }
         match message {
-            Message::Prepare if self.standing.state == State::Working => {
+            Message::Prepare if self.durable.state == State::Working => {
                 let is_yes = self.vote();
-                write(self.standing, vec![(from, Message::Vote(is_yes))])
+                write(self.durable, vec![(from, Message::Vote(is_yes))])
             }
             Message::Vote(is_yes) => self.count_vote(from, is_yes),
-            Message::Inquire(ballot) if self.follows(ballot) => {
-                self.standing.elected = ballot;
-                write(self.standing, vec![(from, Message::Tell(ballot, self.standing))])
+            Message::Inquire(ballot) if self.accept_coordinator(ballot) => {
+                self.durable.last_elected = ballot;
+                write(self.durable, vec![(from, Message::Report(ballot, self.durable))])
             }
-            Message::Tell(ballot, standing) if ballot == self.standing.elected => {
-                let Some(Lead::Inquiry(found)) = &mut self.lead else { return send(Vec::new()) };
-                found.insert(from, standing);
-                if found.len() < self.sites.nodes().len() {
+            Message::Report(ballot, durable) if ballot == self.durable.last_elected => {
+                let Some(CoordinatorPhase::Inquiry(reports)) = &mut self.coordinating else {
+                    return send(Vec::new());
+                };
+                reports.insert(from, durable);
+                if reports.len() < self.sites.nodes().len() {
                     return send(Vec::new());
                 }
-                let found = found.clone();
-                self.conclude(&found)
+                let reports = reports.clone();
+                self.conclude(&reports)
             }
-            Message::Attempt(ballot, decision) if self.follows(ballot) => {
+            Message::Attempt(ballot, decision) if self.accept_coordinator(ballot) => {
                 self.prepare_for(ballot, decision);
-                write(self.standing, vec![(from, Message::Ready(ballot))])
+                write(self.durable, vec![(from, Message::Ready(ballot))])
             }
             Message::Ready(ballot) => self.count_ready(from, ballot),
-            Message::Decide(decision) if !matches!(self.standing.state, State::Over(_)) => {
-                self.standing.state = State::Over(decision);
-                self.lead = None;
-                write(self.standing, Vec::new())
+            Message::Decide(decision) if !matches!(self.durable.state, State::Decided(_)) => {
+                self.durable.state = State::Decided(decision);
+                self.coordinating = None;
+                write(self.durable, Vec::new())
             }
             _ => send(Vec::new()),
         }
     }
 
     fn time_out(&mut self) -> Step<Self> {
-        match (self.standing.state, &self.lead) {
-            (State::Over(_), _) => send(Vec::new()),
-            (State::Working, _) | (_, Some(Lead::Votes(_))) => self.decide(Decision::Abort),
-            (_, Some(Lead::Inquiry(found))) => {
-                let found = found.clone();
-                self.conclude(&found)
+        match (self.durable.state, &self.coordinating) {
+            (State::Decided(_), _) => send(Vec::new()),
+            (State::Working, _) | (_, Some(CoordinatorPhase::Votes(_))) => {
+                self.decide(Decision::Abort)
+            }
+            (_, Some(CoordinatorPhase::Inquiry(reports))) => {
+                let reports = reports.clone();
+                self.conclude(&reports)
             }
             // Sites that have not acknowledged are presumed to have crashed.
-            (_, Some(Lead::Attempt(decision, _))) if self.termination == Termination::Reachable => {
+            (_, Some(CoordinatorPhase::Attempt(decision, _)))
+                if self.termination == Termination::Reachable =>
+            {
                 let decision = *decision;
                 self.decide(decision)
             }
@@ -219,17 +230,17 @@ impl Party for Site {
     }
 
     fn decision(&self) -> Option<Decision> {
-        let State::Over(decision) = self.standing.state else { return None };
+        let State::Decided(decision) = self.durable.state else { return None };
         Some(decision)
     }
 
-    fn restart(&self, record: Option<Standing>) -> Self {
+    fn restart(&self, record: Option<SiteRecord>) -> Self {
         // A site that crashes before it votes loses its work and aborts.
-        let lost = Standing { state: State::Over(Decision::Abort), ..self.standing };
-        let mut standing = record.unwrap_or(lost);
+        let lost = SiteRecord { state: State::Decided(Decision::Abort), ..self.durable };
+        let mut durable = record.unwrap_or(lost);
         if has(Bug::ForgetsLeader) {
-            standing.elected = Ballot::ZERO;
+            durable.last_elected = Ballot::ZERO;
         }
-        Self { standing, lead: None, ..self.clone() }
+        Self { durable, coordinating: None, ..self.clone() }
     }
 }

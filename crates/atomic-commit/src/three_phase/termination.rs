@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use althing_core::{Majority, NodeId, Quorum as _};
 
-use super::{Standing, State};
+use super::{SiteRecord, State};
 use crate::Decision;
 use crate::planted::{Bug, has};
 
@@ -19,7 +19,7 @@ pub enum Termination {
 
 /// A new coordinator's next action, derived from the sites' states.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Finding {
+pub(super) enum NextAction {
     /// The decision is final.
     Decided(Decision),
     /// No site can have decided otherwise. Run a pre-commit or pre-abort round for this decision.
@@ -38,33 +38,37 @@ impl Termination {
     }
 
     /// Applies the rules T1 to T4, or those of E3PC.
-    pub(super) fn judge(self, sites: &Majority, found: &BTreeMap<NodeId, Standing>) -> Finding {
-        let states = || found.values().map(|standing| standing.state);
+    pub(super) fn next_action(
+        self,
+        sites: &Majority,
+        reports: &BTreeMap<NodeId, SiteRecord>,
+    ) -> NextAction {
+        let states = || reports.values().map(|durable| durable.state);
         for decision in [Decision::Abort, Decision::Commit] {
-            if states().any(|state| state == State::Over(decision)) {
-                return Finding::Decided(decision);
+            if states().any(|state| state == State::Decided(decision)) {
+                return NextAction::Decided(decision);
             }
         }
         match self {
             // T3: if no site is pre-committed, none has committed and none will.
             Self::Reachable if states().all(|state| state != State::PreCommitted) => {
-                Finding::Decided(Decision::Abort)
+                NextAction::Decided(Decision::Abort)
             }
             // T4: a site is pre-committed, so commit after another pre-commit round.
-            Self::Reachable => Finding::Attempt(Decision::Commit),
-            Self::Quorum if !self.is_enough(sites, &|node| found.contains_key(&node)) => {
-                Finding::Blocked
+            Self::Reachable => NextAction::Attempt(Decision::Commit),
+            Self::Quorum if !self.is_enough(sites, &|node| reports.contains_key(&node)) => {
+                NextAction::Blocked
             }
-            Self::Quorum => Finding::Attempt(last_attempt(found)),
+            Self::Quorum => NextAction::Attempt(last_attempt(reports)),
         }
     }
 }
 
 /// Returns the decision of the latest attempt, which is the only one that may have become final.
 /// All sites that saw one attempt agree on its decision.
-fn last_attempt(found: &BTreeMap<NodeId, Standing>) -> Decision {
-    let last = found.values().map(|standing| standing.attempted).max().unwrap_or_default();
-    let counts = |it: &&Standing| it.attempted == last || has(Bug::IgnoresAttempts);
-    let is_commit = found.values().filter(counts).any(|it| it.state == State::PreCommitted);
+fn last_attempt(reports: &BTreeMap<NodeId, SiteRecord>) -> Decision {
+    let last = reports.values().map(|durable| durable.last_attempt).max().unwrap_or_default();
+    let counts = |it: &&SiteRecord| it.last_attempt == last || has(Bug::IgnoresAttempts);
+    let is_commit = reports.values().filter(counts).any(|it| it.state == State::PreCommitted);
     if is_commit { Decision::Commit } else { Decision::Abort }
 }

@@ -23,19 +23,19 @@ pub struct Coordinator {
 enum Phase {
     Voting {
         /// Participants that have not voted.
-        silent: BTreeSet<NodeId>,
+        awaiting: BTreeSet<NodeId>,
         /// Participants that voted yes.
-        able: BTreeSet<NodeId>,
+        prepared: BTreeSet<NodeId>,
     },
     /// Waiting for the last agent's decision.
     Delegated {
-        able: BTreeSet<NodeId>,
+        prepared: BTreeSet<NodeId>,
     },
     /// Committed, and waiting for acknowledgements.
     Committing {
-        unconfirmed: BTreeSet<NodeId>,
+        unacknowledged: BTreeSet<NodeId>,
     },
-    Over(Decision),
+    Decided(Decision),
     /// Restarted without a record: queries get the presumed abort.
     Forgotten,
 }
@@ -46,44 +46,48 @@ impl Coordinator {
     pub fn new(participants: impl IntoIterator<Item = NodeId>, last: Option<NodeId>) -> Self {
         let mut others: BTreeSet<NodeId> = participants.into_iter().collect();
         let last = last.filter(|last| others.remove(last));
-        let phase = Phase::Voting { silent: others.clone(), able: BTreeSet::new() };
+        let phase = Phase::Voting { awaiting: others.clone(), prepared: BTreeSet::new() };
         Self { others, last, phase }
     }
 
     /// Ends the voting phase after all participants voted and none voted no.
-    fn conclude(&mut self, able: BTreeSet<NodeId>) -> Step<Self> {
+    fn conclude(&mut self, prepared: BTreeSet<NodeId>) -> Step<Self> {
         if let Some(last) = self.last {
-            self.phase = Phase::Delegated { able };
+            self.phase = Phase::Delegated { prepared };
             return send(vec![(last, Message::Delegate)]);
         }
-        if able.is_empty() {
+        if prepared.is_empty() {
             // All participants are read-only, so there is nothing to send or persist.
-            self.phase = Phase::Over(Decision::Commit);
+            self.phase = Phase::Decided(Decision::Commit);
             return send(Vec::new());
         }
-        let step = self.commit(able.clone());
-        if has(Bug::TellsUnwritten) { step } else { write(Record::Commit(able), step.written()) }
+        let step = self.commit(prepared.clone());
+        if has(Bug::TellsUnwritten) {
+            step
+        } else {
+            write(Record::Commit(prepared), step.written())
+        }
     }
 
-    fn commit(&mut self, able: BTreeSet<NodeId>) -> Step<Self> {
-        let messages = to_all(&able, &Message::Decide(Decision::Commit));
-        self.phase = if able.is_empty() {
-            Phase::Over(Decision::Commit)
+    fn commit(&mut self, prepared: BTreeSet<NodeId>) -> Step<Self> {
+        let messages = to_all(&prepared, &Message::Decide(Decision::Commit));
+        self.phase = if prepared.is_empty() {
+            Phase::Decided(Decision::Commit)
         } else {
-            Phase::Committing { unconfirmed: able }
+            Phase::Committing { unacknowledged: prepared }
         };
         send(messages)
     }
 
     /// Notifies the participants that may have voted yes. No acknowledgement is needed: a
     /// participant that misses the message queries and gets the presumed abort.
-    fn abort<'a>(&mut self, concerned: impl IntoIterator<Item = &'a NodeId>) -> Step<Self> {
-        self.phase = Phase::Over(Decision::Abort);
-        send(to_all(concerned, &Message::Decide(Decision::Abort)))
+    fn abort<'a>(&mut self, to_notify: impl IntoIterator<Item = &'a NodeId>) -> Step<Self> {
+        self.phase = Phase::Decided(Decision::Abort);
+        send(to_all(to_notify, &Message::Decide(Decision::Abort)))
     }
 
     /// Returns the decision to report to a query, or `None` while undecided.
-    fn presumption(&self) -> Option<Decision> {
+    fn decision_to_report(&self) -> Option<Decision> {
         match self.phase {
             Phase::Forgotten if has(Bug::PresumesCommit) => Some(Decision::Commit),
             Phase::Forgotten => Some(Decision::Abort),
@@ -92,32 +96,32 @@ impl Coordinator {
     }
 
     fn count(&mut self, from: NodeId, vote: Vote) -> Step<Self> {
-        let Phase::Voting { silent, able } = &mut self.phase else {
+        let Phase::Voting { awaiting, prepared } = &mut self.phase else {
             // The vote is late. A participant that prepared for an aborted transaction must roll
             // back.
-            let is_late = vote == Vote::Yes && self.presumption() == Some(Decision::Abort);
-            let answer = is_late.then_some((from, Message::Decide(Decision::Abort)));
-            return send(answer.into_iter().collect());
+            let is_late = vote == Vote::Yes && self.decision_to_report() == Some(Decision::Abort);
+            let response = is_late.then_some((from, Message::Decide(Decision::Abort)));
+            return send(response.into_iter().collect());
         };
-        if !silent.remove(&from) {
+        if !awaiting.remove(&from) {
             return send(Vec::new());
         }
         match vote {
-            Vote::Yes => _ = able.insert(from),
+            Vote::Yes => _ = prepared.insert(from),
             Vote::ReadOnly => {}
             Vote::No => {
-                let concerned: BTreeSet<NodeId> = able.union(silent).copied().collect();
-                return self.abort(&concerned);
+                let to_notify: BTreeSet<NodeId> = prepared.union(awaiting).copied().collect();
+                return self.abort(&to_notify);
             }
         }
-        let is_enough = silent.is_empty()
-            || has(Bug::CommitsOnMajority) && silent.len() <= able.len()
+        let is_enough = awaiting.is_empty()
+            || has(Bug::CommitsOnMajority) && awaiting.len() <= prepared.len()
             || has(Bug::DelegatesEarly) && self.last.is_some();
         if !is_enough {
             return send(Vec::new());
         }
-        let able = mem::take(able);
-        self.conclude(able)
+        let prepared = mem::take(prepared);
+        self.conclude(prepared)
     }
 }
 
@@ -135,24 +139,27 @@ impl Party for Coordinator {
     fn receive(&mut self, from: NodeId, message: Message) -> Step<Self> {
         match (message, &mut self.phase) {
             (Message::Vote(vote), _) => return self.count(from, vote),
-            (Message::Decide(decision), Phase::Delegated { able }) if self.last == Some(from) => {
-                let able = mem::take(able);
+            (Message::Decide(decision), Phase::Delegated { prepared })
+                if self.last == Some(from) =>
+            {
+                let prepared = mem::take(prepared);
                 // The last agent persists the decision. A restarted coordinator queries it again.
                 return match decision {
-                    Decision::Commit => self.commit(able),
-                    Decision::Abort => self.abort(&able),
+                    Decision::Commit => self.commit(prepared),
+                    Decision::Abort => self.abort(&prepared),
                 };
             }
-            (Message::Done, Phase::Committing { unconfirmed }) => {
-                unconfirmed.remove(&from);
-                if unconfirmed.is_empty() || has(Bug::ForgetsEarly) {
-                    self.phase = Phase::Over(Decision::Commit);
+            (Message::Done, Phase::Committing { unacknowledged }) => {
+                unacknowledged.remove(&from);
+                if unacknowledged.is_empty() || has(Bug::ForgetsEarly) {
+                    self.phase = Phase::Decided(Decision::Commit);
                     return write(Record::End, Vec::new());
                 }
             }
             (Message::Ask, _) => {
-                let answer = self.presumption().map(|decision| (from, Message::Decide(decision)));
-                return send(answer.into_iter().collect());
+                let response =
+                    self.decision_to_report().map(|decision| (from, Message::Decide(decision)));
+                return send(response.into_iter().collect());
             }
             _ => {}
         }
@@ -162,23 +169,23 @@ impl Party for Coordinator {
     /// Treats missing votes as no, and resends unacknowledged commits.
     fn time_out(&mut self) -> Step<Self> {
         match &mut self.phase {
-            Phase::Voting { silent, able } if has(Bug::CommitsOnTimeOut) => {
-                let all = able.union(silent).copied().collect();
+            Phase::Voting { awaiting, prepared } if has(Bug::CommitsOnTimeOut) => {
+                let all = prepared.union(awaiting).copied().collect();
                 self.conclude(all)
             }
-            Phase::Voting { silent, able } => {
-                let concerned: BTreeSet<NodeId> = able.union(silent).copied().collect();
-                self.abort(&concerned)
+            Phase::Voting { awaiting, prepared } => {
+                let to_notify: BTreeSet<NodeId> = prepared.union(awaiting).copied().collect();
+                self.abort(&to_notify)
             }
-            Phase::Delegated { able } if has(Bug::PresumesLastAgent) => {
-                let able = mem::take(able);
-                self.abort(&able)
+            Phase::Delegated { prepared } if has(Bug::PresumesLastAgent) => {
+                let prepared = mem::take(prepared);
+                self.abort(&prepared)
             }
             Phase::Delegated { .. } => send(to_all(&self.last, &Message::Ask)),
-            Phase::Committing { unconfirmed } => {
-                send(to_all(&*unconfirmed, &Message::Decide(Decision::Commit)))
+            Phase::Committing { unacknowledged } => {
+                send(to_all(&*unacknowledged, &Message::Decide(Decision::Commit)))
             }
-            Phase::Over(_) | Phase::Forgotten => send(Vec::new()),
+            Phase::Decided(_) | Phase::Forgotten => send(Vec::new()),
         }
     }
 
@@ -186,20 +193,20 @@ impl Party for Coordinator {
         match self.phase {
             Phase::Voting { .. } | Phase::Delegated { .. } | Phase::Forgotten => None,
             Phase::Committing { .. } => Some(Decision::Commit),
-            Phase::Over(decision) => Some(decision),
+            Phase::Decided(decision) => Some(decision),
         }
     }
 
     fn is_waiting(&self) -> bool {
-        !matches!(self.phase, Phase::Over(_) | Phase::Forgotten)
+        !matches!(self.phase, Phase::Decided(_) | Phase::Forgotten)
     }
 
     fn restart(&self, record: Option<Record>) -> Self {
         let phase = match record {
-            Some(Record::Commit(unconfirmed)) => Phase::Committing { unconfirmed },
+            Some(Record::Commit(unacknowledged)) => Phase::Committing { unacknowledged },
             // The last agent may have decided already. Participants that did not vote yes ignore
             // the decision.
-            _ if self.last.is_some() => Phase::Delegated { able: self.others.clone() },
+            _ if self.last.is_some() => Phase::Delegated { prepared: self.others.clone() },
             _ => Phase::Forgotten,
         };
         Self { phase, ..self.clone() }

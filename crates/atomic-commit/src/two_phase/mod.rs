@@ -62,7 +62,7 @@ pub enum Record {
     /// The participant has voted yes.
     Prepared,
     /// The participant has applied the decision.
-    Over(Decision),
+    Decided(Decision),
 }
 
 impl fmt::Display for Message {
@@ -96,11 +96,11 @@ impl Role {
         has_last_agent: bool,
     ) -> Vec<(NodeId, Self)> {
         let last = votes.last().filter(|_| has_last_agent).map(|(node, _)| *node);
-        let asks = Coordinator::new(votes.iter().map(|(node, _)| *node), last);
+        let initiator = Coordinator::new(votes.iter().map(|(node, _)| *node), last);
         let votes = votes
             .iter()
             .map(|(node, vote)| (*node, Self::Participant(Participant::new(coordinator, *vote))));
-        std::iter::once((coordinator, Self::Coordinator(asks))).chain(votes).collect()
+        std::iter::once((coordinator, Self::Coordinator(initiator))).chain(votes).collect()
     }
 }
 

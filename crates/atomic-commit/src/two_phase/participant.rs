@@ -20,10 +20,10 @@ enum State {
     /// Has not voted, and can still abort unilaterally.
     Working,
     /// Voted read-only and takes no further part.
-    Left,
+    ReadOnly,
     /// In doubt: voted yes and waits for the decision.
     Prepared,
-    Over(Decision),
+    Decided(Decision),
 }
 
 impl Participant {
@@ -32,7 +32,7 @@ impl Participant {
         Self { coordinator, vote, state: State::Working }
     }
 
-    fn answer(&self, message: Message) -> Vec<(NodeId, Message)> {
+    fn response(&self, message: Message) -> Vec<(NodeId, Message)> {
         vec![(self.coordinator, message)]
     }
 
@@ -40,70 +40,70 @@ impl Participant {
         if self.state == State::Working {
             self.state = match self.vote {
                 Vote::Yes => State::Prepared,
-                Vote::ReadOnly => State::Left,
-                Vote::No => State::Over(Decision::Abort),
+                Vote::ReadOnly => State::ReadOnly,
+                Vote::No => State::Decided(Decision::Abort),
             };
             if self.state == State::Prepared && !has(Bug::VotesUnwritten) {
-                return write(Record::Prepared, self.answer(Message::Vote(Vote::Yes)));
+                return write(Record::Prepared, self.response(Message::Vote(Vote::Yes)));
             }
         }
         // A repeated `Prepare` gets the same vote, because the first response may have been lost.
         match self.state {
-            State::Prepared => send(self.answer(Message::Vote(Vote::Yes))),
-            State::Left => send(self.answer(Message::Vote(Vote::ReadOnly))),
-            State::Over(Decision::Abort) => send(self.answer(Message::Vote(Vote::No))),
-            State::Working | State::Over(Decision::Commit) => send(Vec::new()),
+            State::Prepared => send(self.response(Message::Vote(Vote::Yes))),
+            State::ReadOnly => send(self.response(Message::Vote(Vote::ReadOnly))),
+            State::Decided(Decision::Abort) => send(self.response(Message::Vote(Vote::No))),
+            State::Working | State::Decided(Decision::Commit) => send(Vec::new()),
         }
     }
 
     /// Decides the transaction as the last agent.
     fn decide(&mut self) -> Step<Self> {
-        let is_able = self.state == State::Working && self.vote != Vote::No;
-        if is_able {
-            self.state = State::Over(Decision::Commit);
-            let answer = self.answer(Message::Decide(Decision::Commit));
-            return write(Record::Over(Decision::Commit), answer);
+        let can_commit = self.state == State::Working && self.vote != Vote::No;
+        if can_commit {
+            self.state = State::Decided(Decision::Commit);
+            let response = self.response(Message::Decide(Decision::Commit));
+            return write(Record::Decided(Decision::Commit), response);
         }
         if self.state == State::Working {
-            self.state = State::Over(Decision::Abort);
+            self.state = State::Decided(Decision::Abort);
         }
-        self.tell()
+        self.send_decision()
     }
 
     /// Reports the local outcome. A participant that reports "not committed" must never commit
     /// later.
-    fn tell(&mut self) -> Step<Self> {
+    fn send_decision(&mut self) -> Step<Self> {
         if self.state == State::Working {
             if has(Bug::AnswersUnfenced) {
-                return send(self.answer(Message::Decide(Decision::Abort)));
+                return send(self.response(Message::Decide(Decision::Abort)));
             }
-            self.state = State::Over(Decision::Abort);
+            self.state = State::Decided(Decision::Abort);
         }
-        let State::Over(decision) = self.state else { return send(Vec::new()) };
-        send(self.answer(Message::Decide(decision)))
+        let State::Decided(decision) = self.state else { return send(Vec::new()) };
+        send(self.response(Message::Decide(decision)))
     }
 
-    fn obey(&mut self, decision: Decision) -> Step<Self> {
+    fn apply_decision(&mut self, decision: Decision) -> Step<Self> {
         match (self.state, decision) {
-            (State::Prepared, _) => self.state = State::Over(decision),
+            (State::Prepared, _) => self.state = State::Decided(decision),
             (State::Working, Decision::Abort) => {
-                self.state = State::Over(Decision::Abort);
+                self.state = State::Decided(Decision::Abort);
                 return send(Vec::new());
             }
             // A repeated commit, or a commit of a read-only participant, only needs an
             // acknowledgement.
-            (State::Over(Decision::Commit), Decision::Commit) => {
-                return send(self.answer(Message::Done));
+            (State::Decided(Decision::Commit), Decision::Commit) => {
+                return send(self.response(Message::Done));
             }
             (_, Decision::Commit) if self.vote == Vote::ReadOnly => {
-                return send(self.answer(Message::Done));
+                return send(self.response(Message::Done));
             }
             _ => return send(Vec::new()),
         }
         match decision {
-            Decision::Commit if has(Bug::ConfirmsUnwritten) => send(self.answer(Message::Done)),
-            Decision::Commit => write(Record::Over(decision), self.answer(Message::Done)),
-            Decision::Abort => write(Record::Over(decision), Vec::new()),
+            Decision::Commit if has(Bug::ConfirmsUnwritten) => send(self.response(Message::Done)),
+            Decision::Commit => write(Record::Decided(decision), self.response(Message::Done)),
+            Decision::Abort => write(Record::Decided(decision), Vec::new()),
         }
     }
 }
@@ -123,8 +123,8 @@ impl Party for Participant {
         match message {
             Message::Prepare => self.prepare(),
             Message::Delegate => self.decide(),
-            Message::Ask => self.tell(),
-            Message::Decide(decision) => self.obey(decision),
+            Message::Ask => self.send_decision(),
+            Message::Decide(decision) => self.apply_decision(decision),
             Message::Vote(_) | Message::Done => send(Vec::new()),
         }
     }
@@ -132,15 +132,15 @@ impl Party for Participant {
     /// Aborts if the participant has not voted. Queries the coordinator if it is in doubt.
     fn time_out(&mut self) -> Step<Self> {
         match self.state {
-            State::Working => self.state = State::Over(Decision::Abort),
+            State::Working => self.state = State::Decided(Decision::Abort),
             State::Prepared if has(Bug::AbortsInDoubt) => {
-                self.state = State::Over(Decision::Abort);
+                self.state = State::Decided(Decision::Abort);
             }
             State::Prepared if has(Bug::CommitsInDoubt) => {
-                self.state = State::Over(Decision::Commit);
+                self.state = State::Decided(Decision::Commit);
             }
-            State::Prepared => return send(self.answer(Message::Ask)),
-            State::Left | State::Over(_) => {}
+            State::Prepared => return send(self.response(Message::Ask)),
+            State::ReadOnly | State::Decided(_) => {}
         }
         send(Vec::new())
     }
@@ -148,7 +148,7 @@ impl Party for Participant {
     /// Returns `None` for a read-only participant, which does not learn the outcome.
     fn decision(&self) -> Option<Decision> {
         match self.state {
-            State::Over(decision) if self.vote != Vote::ReadOnly => Some(decision),
+            State::Decided(decision) if self.vote != Vote::ReadOnly => Some(decision),
             _ => None,
         }
     }
@@ -161,8 +161,8 @@ impl Party for Participant {
     fn restart(&self, record: Option<Record>) -> Self {
         let state = match record {
             Some(Record::Prepared) => State::Prepared,
-            Some(Record::Over(decision)) => State::Over(decision),
-            _ => State::Over(Decision::Abort),
+            Some(Record::Decided(decision)) => State::Decided(decision),
+            _ => State::Decided(Decision::Abort),
         };
         Self { state, ..self.clone() }
     }
