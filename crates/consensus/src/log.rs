@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn the_back_up_point_is_the_last_entry_not_after_and_not_above() {
+    fn backtracking_finds_the_last_entry_within_index_and_ballot() {
         let log = log(id(2, 3), &[2, 4, 4, 7]); // 4@2 5@4 6@4 7@7
         for (asked, expected) in [
             (id(9, 9), id(7, 7)),
@@ -183,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_ballot_did_not_propose_ends_where_its_entries_begin() {
+    fn last_below_finds_the_last_entry_of_a_lower_ballot() {
         let mut log = log(id(2, 3), &[2, 4, 4, 7]); // 4@2 5@4 6@4 7@7
         for (round, index, expected) in
             [(7, 9, 6), (7, 5, 5), (8, 9, 7), (4, 7, 4), (2, 7, 3), (7, 1, 3)]
@@ -201,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn beginning_at_an_entry_that_is_held_keeps_what_follows() {
+    fn a_matching_snapshot_keeps_later_entries() {
         let mut kept = log(LogId::ZERO, &[1, 1, 2, 2]);
         kept.begin_at(id(2, 3));
         assert_eq!((kept.begin(), kept.last()), (id(2, 3), id(2, 4)));
@@ -212,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn compaction_forgets_the_front_and_remembers_its_name() {
+    fn compaction_keeps_the_id_of_the_last_discarded_entry() {
         let mut log = log(LogId::ZERO, &[1, 1, 2, 3]);
         log.compact_to(Index(2));
         assert_eq!(log.begin(), id(1, 2));

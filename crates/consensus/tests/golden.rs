@@ -19,7 +19,7 @@ use cluster::Cluster;
 /// Returns the scripts in `folder`, sorted.
 fn scripts(folder: &str) -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests").join(folder);
-    let listing = fs::read_dir(folder).expect("the scripts lie beside this file");
+    let listing = fs::read_dir(folder).expect("the script folder exists");
     let mut paths: Vec<PathBuf> =
         listing.map(|file| file.expect("a readable folder").path()).collect();
     paths.sort();
@@ -33,12 +33,12 @@ fn output<P: Protocol>(script: &str, mut cluster: Cluster<P>) -> Option<String> 
 }
 
 #[test]
-fn every_script_of_raft_still_says_what_it_said() {
+fn raft_scripts_match_their_golden_output() {
     run_all::<RaftRules>("scripts");
 }
 
 #[test]
-fn every_script_of_multi_paxos_still_says_what_it_said() {
+fn multi_paxos_scripts_match_their_golden_output() {
     run_all::<PaxosRules>("paxos_scripts");
 }
 
@@ -73,20 +73,20 @@ mod planted {
 
     use super::*;
 
-    fn every_bug_is_told<P: Protocol>(folder: &str, bugs: &[Bug]) {
+    fn assert_all_detected<P: Protocol>(folder: &str, bugs: &[Bug]) {
         for bug in bugs {
-            let told = scripts(folder).into_iter().filter(|path| {
+            let detecting = scripts(folder).into_iter().filter(|path| {
                 let script = fs::read_to_string(path).expect("a readable script");
                 output(&script, Cluster::<P>::with_bug(*bug)).as_ref() != Some(&script)
             });
-            let told: Vec<PathBuf> = told.collect();
-            println!("{bug:?} is detected by {} scripts", told.len());
-            assert!(!told.is_empty(), "no script detects {bug:?}");
+            let detecting: Vec<PathBuf> = detecting.collect();
+            println!("{bug:?} is detected by {} scripts", detecting.len());
+            assert!(!detecting.is_empty(), "no script detects {bug:?}");
         }
     }
 
     #[test]
-    fn every_bug_planted_in_raft_is_told_by_a_script() {
+    fn scripts_detect_planted_raft_bugs() {
         let bugs = [
             Bug::ForgetsVote,
             Bug::CommitsOldTerms,
@@ -111,11 +111,11 @@ mod planted {
             Bug::TellsWitnessAll,
             Bug::CountsWitnessBlindly,
         ];
-        every_bug_is_told::<RaftRules>("scripts", &bugs);
+        assert_all_detected::<RaftRules>("scripts", &bugs);
     }
 
     #[test]
-    fn every_bug_of_phase_one_is_told_by_a_script() {
+    fn scripts_detect_planted_multi_paxos_bugs() {
         let bugs = [
             Bug::ForgetsPromise,
             Bug::ReusesBallot,
@@ -131,6 +131,6 @@ mod planted {
             Bug::FillsWithheld,
             Bug::LeadsWithholding,
         ];
-        every_bug_is_told::<PaxosRules>("paxos_scripts", &bugs);
+        assert_all_detected::<PaxosRules>("paxos_scripts", &bugs);
     }
 }

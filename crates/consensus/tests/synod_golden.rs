@@ -67,91 +67,97 @@ impl std::fmt::Display for Message {
 }
 
 /// All proposers, acceptors and the learner, with their in-flight messages.
-struct Stage {
+struct Scenario {
     proposers: BTreeMap<u64, Proposer<String, Majority, Decide<String>>>,
     acceptors: Vec<Acceptor<String>>,
     learner: Learner<String, Majority>,
     /// Sender, receiver and message.
-    flying: Vec<(String, String, Message)>,
+    in_flight: Vec<(String, String, Message)>,
 }
 
-impl Default for Stage {
+impl Default for Scenario {
     fn default() -> Self {
         Self {
             proposers: BTreeMap::new(),
             acceptors: vec![Acceptor::default(); ACCEPTORS.len()],
             learner: Learner::new(group()),
-            flying: Vec::new(),
+            in_flight: Vec::new(),
         }
     }
 }
 
-impl Stage {
-    fn send(&mut self, from: &str, to: &str, message: Message, told: &mut String) {
-        writeln!(told, "{from} → {to} {message}").expect("a string takes it");
-        self.flying.push((from.to_owned(), to.to_owned(), message));
+impl Scenario {
+    fn send(&mut self, from: &str, to: &str, message: Message, output: &mut String) {
+        writeln!(output, "{from} → {to} {message}").expect("writing to a String");
+        self.in_flight.push((from.to_owned(), to.to_owned(), message));
     }
 
-    fn send_to_acceptors(&mut self, from: &str, message: &Message, told: &mut String) {
+    fn send_to_acceptors(&mut self, from: &str, message: &Message, output: &mut String) {
         for to in ACCEPTORS {
-            self.send(from, to, message.clone(), told);
+            self.send(from, to, message.clone(), output);
         }
     }
 
     /// Removes and returns the messages that match the given sender, receiver and kind.
-    fn take(&mut self, wanted: [&Option<String>; 3]) -> Vec<(String, String, Message)> {
-        let fits = |message: &(String, String, Message)| {
+    fn take(&mut self, filter: [&Option<String>; 3]) -> Vec<(String, String, Message)> {
+        let is_match = |message: &(String, String, Message)| {
             let found = [message.0.as_str(), message.1.as_str(), message.2.kind()];
-            let pairs = wanted.iter().zip(found);
-            pairs.into_iter().all(|(wanted, it)| wanted.as_ref().is_none_or(|wanted| wanted == it))
+            let pairs = filter.iter().zip(found);
+            pairs.into_iter().all(|(filter, it)| filter.as_ref().is_none_or(|filter| filter == it))
         };
-        let (taken, kept) = std::mem::take(&mut self.flying).into_iter().partition(fits);
-        self.flying = kept;
+        let (taken, kept) = std::mem::take(&mut self.in_flight).into_iter().partition(is_match);
+        self.in_flight = kept;
         taken
     }
 
-    fn propose(&mut self, number: u64, value: &str, told: &mut String) {
+    fn propose(&mut self, number: u64, value: &str, output: &mut String) {
         let node = NodeId::new(number).expect("not zero");
         let new = || Proposer::new(node, group(), 0);
         let proposer = self.proposers.entry(number).or_insert_with(new);
         let prepare = proposer.prepare(Decide(value.to_owned())).written();
-        self.send_to_acceptors(&format!("n{number}"), &Message::Prepare(prepare), told);
+        self.send_to_acceptors(&format!("n{number}"), &Message::Prepare(prepare), output);
     }
 
-    fn arrive(&mut self, from: &str, to: &str, message: Message, told: &mut String) {
+    fn deliver(&mut self, from: &str, to: &str, message: Message, output: &mut String) {
         if let Some(position) = ACCEPTORS.iter().position(|name| *name == to) {
-            self.ask(position, from, message, told);
+            self.deliver_to_acceptor(position, from, message, output);
         } else if to == "L" {
             let Message::Accepted(accepted) = message else { return };
             let node = ACCEPTORS.iter().position(|name| *name == from).expect("an acceptor");
             if let Some(value) = self.learner.accepted(acceptor(node), accepted) {
-                writeln!(told, "L learns {value:?}").expect("a string takes it");
+                writeln!(output, "L learns {value:?}").expect("writing to a String");
             }
         } else {
-            self.answer(to, from, message, told);
+            self.deliver_to_proposer(to, from, message, output);
         }
     }
 
-    fn ask(&mut self, position: usize, from: &str, message: Message, told: &mut String) {
-        let asked = &mut self.acceptors[position];
+    fn deliver_to_acceptor(
+        &mut self,
+        position: usize,
+        from: &str,
+        message: Message,
+        output: &mut String,
+    ) {
+        let receiver = &mut self.acceptors[position];
         let name = ACCEPTORS[position];
-        let answer = match message {
+        let response = match message {
             Message::Prepare(prepare) => {
-                asked.prepare(prepare).map(|promise| Message::Promise(promise.written()))
+                receiver.prepare(prepare).map(|promise| Message::Promise(promise.written()))
             }
             Message::Accept(accept) => {
-                asked.accept(accept).map(|accepted| Message::Accepted(accepted.written()))
+                receiver.accept(accept).map(|accepted| Message::Accepted(accepted.written()))
             }
             _ => return,
         };
-        match answer {
-            Ok(accepted @ Message::Accepted(_)) => self.send(name, "L", accepted, told),
-            Ok(answer) => self.send(name, from, answer, told),
-            Err(refused) => self.send(name, from, Message::Refused(refused), told),
+        match response {
+            Ok(accepted @ Message::Accepted(_)) => self.send(name, "L", accepted, output),
+            Ok(response) => self.send(name, from, response, output),
+            Err(refused) => self.send(name, from, Message::Refused(refused), output),
         }
     }
 
-    fn answer(&mut self, to: &str, from: &str, message: Message, told: &mut String) {
+    fn deliver_to_proposer(&mut self, to: &str, from: &str, message: Message, output: &mut String) {
         let number = to.trim_start_matches('n').parse().expect("a proposer");
         let node = ACCEPTORS.iter().position(|name| *name == from).expect("an acceptor");
         let proposer = self.proposers.get_mut(&number).expect("the proposer exists");
@@ -159,7 +165,7 @@ impl Stage {
             Message::Promise(promise) => {
                 let Ok(accept) = proposer.promised(acceptor(node), promise);
                 if let Some(accept) = accept {
-                    self.send_to_acceptors(to, &Message::Accept(accept), told);
+                    self.send_to_acceptors(to, &Message::Accept(accept), output);
                 }
             }
             Message::Refused(refused) => proposer.refused(refused),
@@ -170,7 +176,7 @@ impl Stage {
 
 /// The script commands.
 #[derive(goldenscript::Command)]
-enum Order {
+enum Command {
     /// Starts a proposer's attempt. Example: `propose n1 blue`
     Propose(String, String),
     /// Delivers the matching in-flight messages.
@@ -193,37 +199,37 @@ enum Order {
     },
 }
 
-impl goldenscript::Runner for Stage {
-    type Command = Order;
+impl goldenscript::Runner for Scenario {
+    type Command = Command;
 
     fn run(
         &mut self,
-        order: &Order,
+        command: &Command,
         _context: &goldenscript::Context,
     ) -> Result<String, Box<dyn Error>> {
-        let mut told = String::new();
-        match order {
-            Order::Propose(who, value) => {
-                self.propose(who.trim_start_matches('n').parse()?, value, &mut told);
+        let mut output = String::new();
+        match command {
+            Command::Propose(who, value) => {
+                self.propose(who.trim_start_matches('n').parse()?, value, &mut output);
             }
-            Order::Deliver { from, to, kind } => {
+            Command::Deliver { from, to, kind } => {
                 for (from, to, message) in self.take([from, to, kind]) {
-                    self.arrive(&from, &to, message, &mut told);
+                    self.deliver(&from, &to, message, &mut output);
                 }
             }
-            Order::Lose { from, to, kind } => drop(self.take([from, to, kind])),
+            Command::Lose { from, to, kind } => drop(self.take([from, to, kind])),
         }
-        Ok(told)
+        Ok(output)
     }
 }
 
 #[test]
-fn every_script_still_says_what_it_said() {
+fn scripts_match_their_golden_output() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/synod_scripts");
     let mut count = 0;
-    for file in std::fs::read_dir(folder).expect("the scripts lie beside this file") {
+    for file in std::fs::read_dir(folder).expect("the script folder exists") {
         let path = file.expect("a readable folder").path();
-        goldenscript::run(&mut Stage::default(), &path)
+        goldenscript::run(&mut Scenario::default(), &path)
             .unwrap_or_else(|error| panic!("{}: {error}", path.display()));
         count += 1;
     }

@@ -25,7 +25,7 @@ fn group() -> Majority {
 struct Group<V, C> {
     plans: Vec<Vec<C>>,
     bug: Option<Bug>,
-    law: fn(&[(Ballot, V)]) -> bool,
+    invariant: fn(&[(Ballot, V)]) -> bool,
 }
 
 /// A sent message can arrive at any time, any number of times, or never.
@@ -150,8 +150,8 @@ where
                 let Prepare(ballot) = state.proposers[position].prepare(change).written();
                 state.sent.insert(Message::Prepare(ballot));
             }
-            Action::ToAcceptor(to, message) => state.tell_acceptor(to, message),
-            Action::ToProposer(to, message) => state.tell_proposer(to, message),
+            Action::ToAcceptor(to, message) => state.deliver_to_acceptor(to, message),
+            Action::ToProposer(to, message) => state.deliver_to_proposer(to, message),
         }
         (state != *last).then_some(state)
     }
@@ -160,7 +160,7 @@ where
         vec![
             Property::always(
                 "the chosen values are consistent",
-                |model: &Self, state: &Self::State| (model.law)(&state.chosen()),
+                |model: &Self, state: &Self::State| (model.invariant)(&state.chosen()),
             ),
             Property::always("every learned value was chosen", |_, state: &Self::State| {
                 let chosen = state.chosen();
@@ -177,10 +177,10 @@ where
 }
 
 impl<V: Clone + Ord + Hash, C: Change<V>> State<V, C> {
-    fn tell_acceptor(&mut self, to: usize, message: Message<V>) {
+    fn deliver_to_acceptor(&mut self, to: usize, message: Message<V>) {
         let acceptor = &mut self.acceptors[to];
         let from = node(to as u64 + 1);
-        let answer = match message {
+        let response = match message {
             Message::Prepare(ballot) => match acceptor.prepare(Prepare(ballot)) {
                 Ok(promise) => {
                     let Promise { ballot, accepted } = promise.written();
@@ -198,10 +198,10 @@ impl<V: Clone + Ord + Hash, C: Change<V>> State<V, C> {
             },
             _ => return,
         };
-        self.sent.insert(answer);
+        self.sent.insert(response);
     }
 
-    fn tell_proposer(&mut self, to: usize, message: Message<V>) {
+    fn deliver_to_proposer(&mut self, to: usize, message: Message<V>) {
         match message {
             Message::Promise { from, ballot, accepted } => {
                 let accepted = accepted.map(|(ballot, value)| Accept { ballot, value });
@@ -224,7 +224,7 @@ fn one_value<V: PartialEq>(chosen: &[(Ballot, V)]) -> bool {
 }
 
 /// The invariant of the register: versions never decrease, and equal versions have equal values.
-fn forwards(chosen: &[(Ballot, Versioned<char>)]) -> bool {
+fn is_monotonic(chosen: &[(Ballot, Versioned<char>)]) -> bool {
     chosen.windows(2).all(|pair| {
         let (before, after) = (&pair[0].1, &pair[1].1);
         before.version < after.version || before == after
@@ -233,7 +233,7 @@ fn forwards(chosen: &[(Ballot, Versioned<char>)]) -> bool {
 
 fn decide(attempts: [&[char]; 2], bug: Option<Bug>) -> Group<char, Decide<char>> {
     let plans = attempts.map(|values| values.iter().map(|value| Decide(*value)).collect());
-    Group { plans: plans.to_vec(), bug, law: one_value }
+    Group { plans: plans.to_vec(), bug, invariant: one_value }
 }
 
 /// Explores up to `states_max` states. Returns their number and the violated properties.
@@ -245,12 +245,12 @@ where
     let checker = group.checker().target_state_count(states_max);
     let checker = checker.finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
     let (wanted, broken): (Vec<_>, Vec<_>) =
-        checker.discoveries().into_keys().partition(|name| is_wanted(name));
+        checker.discoveries().into_keys().partition(|name| is_reachability_goal(name));
     assert!(!wanted.is_empty() || !broken.is_empty(), "nothing is ever chosen");
     (checker.unique_state_count(), broken)
 }
 
-fn is_wanted(property: &str) -> bool {
+fn is_reachability_goal(property: &str) -> bool {
     property.starts_with("a value")
 }
 
@@ -273,7 +273,7 @@ fn only_one_value_is_chosen_in_whatever_order_messages_come() {
 fn a_register_never_goes_back() {
     let cas = |version, value| Operation::CompareAndSet { version, value: Some(value) };
     let plans = vec![vec![cas(0, 'a')], vec![Operation::Set(Some('b')), Operation::Read]];
-    let group = Group { plans, bug: None, law: forwards };
+    let group = Group { plans, bug: None, invariant: is_monotonic };
     let (states, broken) = explore(group, states_max());
     println!("a register: {states} states");
     assert_eq!(broken, [""; 0]);
@@ -292,14 +292,14 @@ fn every_planted_bug_is_found() {
         let checker = checker.finish_when(HasDiscoveries::AnyFailures);
         let checker = checker.spawn_simulation(1, UniformChooser).join();
         let broken: Vec<_> =
-            checker.discoveries().into_keys().filter(|name| !is_wanted(name)).collect();
+            checker.discoveries().into_keys().filter(|name| !is_reachability_goal(name)).collect();
         println!("{bug:?} is found after {} states", checker.state_count());
         assert!(!broken.is_empty(), "{bug:?} is not found");
     }
 }
 
 #[test]
-fn deciding_refuses_nothing() {
+fn decide_keeps_an_existing_value() {
     let kept: Result<char, Infallible> = Decide('b').apply(Some(&'a'));
     assert_eq!(kept, Ok('a'));
     assert_eq!(Decide('b').apply(None), Ok('b'));

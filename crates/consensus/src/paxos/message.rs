@@ -5,7 +5,7 @@ use std::fmt;
 use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_core::{Acceptance, Ballot, Entry, Index, LogId, decode_entries, encode_entries};
 
-use crate::replication::{self, Body, Protocol, require_following};
+use crate::replication::{self, Body, Protocol, require_contiguous};
 
 /// The phase 1 messages between candidates and acceptors.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -76,11 +76,11 @@ impl LogSummary {
 }
 
 impl replication::ElectionMessage for ElectionMessage {
-    fn disturbs(&self) -> bool {
+    fn is_disruptive(&self) -> bool {
         matches!(self, Self::PreVote { .. } | Self::Prepare { is_transfer: false, .. })
     }
 
-    fn is_question(&self) -> bool {
+    fn is_vote_request(&self) -> bool {
         matches!(self, Self::PreVote { .. } | Self::Prepare { .. })
     }
 
@@ -173,7 +173,7 @@ fn decode_promise(reader: &mut Reader<'_>) -> Result<Promise, DecodeError> {
         acceptances.push(Acceptance { ballot: reader.ballot()?, through: reader.index()? });
     }
     let entries = decode_entries(reader)?;
-    require_following(previous, &entries)?;
+    require_contiguous(previous, &entries)?;
     if more && entries.is_empty() {
         return Err(DecodeError::Invalid { what: "a partial promise has no entries" });
     }
@@ -193,7 +193,7 @@ impl fmt::Display for ElectionMessage {
         match self {
             Self::PreVote { summary } => write!(f, "PreVote log={summary}"),
             Self::Prepare { summary, is_transfer } => {
-                let is_transfer = if *is_transfer { " handed-over" } else { "" };
+                let is_transfer = if *is_transfer { " transfer" } else { "" };
                 write!(f, "Prepare log={summary}{is_transfer}")
             }
             Self::More { after } => write!(f, "More after={after}"),
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn every_message_comes_back_as_it_went_and_no_prefix_of_it_does() {
+    fn messages_round_trip_and_truncated_ones_fail() {
         for message in one_of_each() {
             let mut bytes = Vec::new();
             message.encode(&mut Writer(&mut bytes));
@@ -277,7 +277,7 @@ mod tests {
     }
 
     #[test]
-    fn an_outline_knows_every_name() {
+    fn a_summary_returns_the_ballot_of_every_index() {
         let ballot = |round| Ballot::new(round, NodeId::new(3).expect("not zero"));
         let id = |round, index| LogId::new(ballot(round), Index(index));
         let summary = LogSummary { begin: id(1, 2), runs: vec![id(2, 5), id(7, 6)] };

@@ -57,7 +57,7 @@
 //! | lease reads, if enabled (Live 5.2) | r `lease.rs` |
 //! | the witness, a voter without commands | r `witness.rs`, `finish_phase_one` here |
 
-mod ask;
+mod message;
 mod phase_one;
 mod rules;
 pub mod synod;
@@ -65,8 +65,8 @@ pub mod synod;
 use crate::replication::{self, Machine};
 
 pub use crate::replication::{Bug, Options};
-pub use ask::{ElectionMessage, LogSummary, Promise};
-pub use phase_one::{Phase, Promised};
+pub use message::{ElectionMessage, LogSummary, Promise};
+pub use phase_one::{CandidatePhase, ReceivedPromise};
 pub use rules::PaxosRules;
 
 /// A Multi-Paxos server: proposer, acceptor and learner in one.

@@ -8,21 +8,21 @@ use althing_core::{
 };
 
 use super::PaxosRules;
-use super::ask::{ElectionMessage, LogSummary, Promise};
+use super::message::{ElectionMessage, LogSummary, Promise};
 use crate::replication::{Body, Bug, Candidate, Machine, Role, Stage, batch};
 
 /// A candidate's state after it has sent `Prepare`.
 #[derive(Clone, Debug)]
-pub enum Phase {
+pub enum CandidatePhase {
     /// Collecting promises.
-    Asking {
+    Collecting {
         /// The acceptors that were sent `Prepare`.
-        asked: BTreeSet<NodeId>,
+        prepared: BTreeSet<NodeId>,
         /// The complete and partial promises received so far.
-        promises: BTreeMap<NodeId, Promised>,
+        promises: BTreeMap<NodeId, ReceivedPromise>,
     },
     /// The entries are recovered. The candidate waits until its own acceptance of them is durable.
-    Learned {
+    Recovered {
         /// The write that contains the acceptance.
         written: Op,
     },
@@ -30,7 +30,7 @@ pub enum Phase {
 
 /// The parts of one acceptor's promise that have arrived.
 #[derive(Clone, Debug)]
-pub struct Promised {
+pub struct ReceivedPromise {
     /// The index up to which the acceptor's log matches the candidate's.
     previous: Index,
     /// The acceptor's entries after `previous`.
@@ -39,7 +39,7 @@ pub struct Promised {
     acceptances: Acceptances,
 }
 
-impl Promised {
+impl ReceivedPromise {
     fn last(&self) -> Index {
         self.previous.plus(self.entries.len() as u64)
     }
@@ -52,16 +52,16 @@ impl Promised {
 
 /// An entry in one acceptor's log, with its accepted ballot.
 #[derive(Clone, Copy)]
-struct Held<'a> {
+struct AcceptedEntry<'a> {
     /// The ballot of the latest acceptance. `None` if the entry is known to be chosen, which
     /// outranks every ballot.
     accepted: Option<Ballot>,
     entry: &'a Entry,
 }
 
-impl Held<'_> {
+impl AcceptedEntry<'_> {
     /// Returns whether this acceptance takes priority over `other` (P2c).
-    fn outweighs(self, other: Self) -> bool {
+    fn outranks(self, other: Self) -> bool {
         match (self.accepted, other.accepted) {
             (_, None) => false,
             (None, Some(_)) => true,
@@ -77,14 +77,15 @@ impl Machine<PaxosRules> {
         self.promise = Ballot::new(before.round + 1, self.id);
         let written = if self.has(Bug::ReusesBallot) { before } else { self.promise };
         self.journal.promise(written);
-        let asked: BTreeSet<NodeId> = self.fellow_voters().into_iter().collect();
-        let phase = Phase::Asking { asked: asked.clone(), promises: BTreeMap::new() };
-        self.candidate_of_own(now, phase);
-        asked.into_iter().for_each(|acceptor| self.ask(acceptor, is_transfer));
+        let prepared: BTreeSet<NodeId> = self.other_voters().into_iter().collect();
+        let phase =
+            CandidatePhase::Collecting { prepared: prepared.clone(), promises: BTreeMap::new() };
+        self.start_candidacy(now, phase);
+        prepared.into_iter().for_each(|acceptor| self.send_prepare(acceptor, is_transfer));
     }
 
     /// Sends `Prepare` once the ballot is durable, so that the ballot is never reused.
-    fn ask(&mut self, acceptor: NodeId, is_transfer: bool) {
+    fn send_prepare(&mut self, acceptor: NodeId, is_transfer: bool) {
         let summary = self.summary();
         self.send_durably(
             acceptor,
@@ -111,23 +112,23 @@ impl Machine<PaxosRules> {
     ///
     /// At least one node is never refused: among the logs with the latest start, the one with the
     /// highest last entry.
-    pub(super) fn would_help(&self, summary: &LogSummary) -> bool {
-        let Some(agreed) = self.agreed_with(summary) else { return false };
+    pub(super) fn grants_pre_vote(&self, summary: &LogSummary) -> bool {
+        let Some(agreed) = self.last_matching_index(summary) else { return false };
         let last = self.log.last();
         let bytes_max = if self.is_witness() { 0 } else { self.options.append_bytes_max };
-        let told_at_once = self.tail_within(last.index, bytes_max);
-        agreed < summary.begin.index || summary.last() >= last || told_at_once <= agreed
+        let one_message_start = self.tail_start(last.index, bytes_max);
+        agreed < summary.begin.index || summary.last() >= last || one_message_start <= agreed
     }
 
     /// Responds to `Prepare` with the accepted entries (phase 1b). Adopting the message's ballot
     /// has already made the promise.
-    pub(super) fn promise_to(&mut self, now: Time, candidate: NodeId, summary: &LogSummary) {
-        self.be_patient(now);
-        let Some(agreed) = self.agreed_with(summary) else { return };
+    pub(super) fn on_prepare(&mut self, now: Time, candidate: NodeId, summary: &LogSummary) {
+        self.reset_election_timer(now);
+        let Some(agreed) = self.last_matching_index(summary) else { return };
         if agreed >= summary.begin.index {
-            self.tell_accepted(candidate, agreed);
+            self.send_accepted(candidate, agreed);
         } else {
-            self.promise_without_a_say(candidate);
+            self.send_empty_promise(candidate);
         }
     }
 
@@ -135,7 +136,7 @@ impl Machine<PaxosRules> {
     /// candidate's log starts after, so [`Self::recover_entries`] would ignore its entries. Sending
     /// a long log could also take long enough that other nodes repeatedly time out and preempt the
     /// candidate.
-    fn promise_without_a_say(&mut self, candidate: NodeId) {
+    fn send_empty_promise(&mut self, candidate: NodeId) {
         let promise = Promise {
             previous: Index::ZERO,
             entries: Vec::new(),
@@ -149,7 +150,7 @@ impl Machine<PaxosRules> {
     /// Returns the last index at which the local log matches the candidate's, or zero if they do
     /// not match anywhere in the candidate's uncompacted range. Returns `None` if the candidate
     /// needs entries that are compacted here, in which case a promise cannot help it.
-    fn agreed_with(&self, summary: &LogSummary) -> Option<Index> {
+    fn last_matching_index(&self, summary: &LogSummary) -> Option<Index> {
         let begin = self.log.begin().index;
         let from = begin.max(summary.begin.index);
         let mut index = self.log.last().index.min(summary.last().index);
@@ -166,15 +167,15 @@ impl Machine<PaxosRules> {
     }
 
     /// Sends the candidate the entries after `previous`, up to one message's worth.
-    pub(super) fn tell_accepted(&mut self, candidate: NodeId, previous: Index) {
+    pub(super) fn send_accepted(&mut self, candidate: NodeId, previous: Index) {
         let begin = self.log.begin().index;
         let (entries, more) = if previous < begin {
             (Vec::new(), false)
         } else {
             let rest = self.log.entries_from(previous.next());
             let (entries, _) = batch(rest, self.options.append_bytes_max);
-            let told = previous.plus(entries.len() as u64);
-            (entries, told < self.log.last().index)
+            let reported = previous.plus(entries.len() as u64);
+            (entries, reported < self.log.last().index)
         };
         let silent = self.has(Bug::TellsNothing);
         let promise = Promise {
@@ -188,9 +189,10 @@ impl Machine<PaxosRules> {
     }
 
     /// Handles one part of an acceptor's promise.
-    pub(super) fn promised(&mut self, now: Time, from: NodeId, promise: Promise) {
+    pub(super) fn on_promise(&mut self, now: Time, from: NodeId, promise: Promise) {
         let Role::Candidate(candidate) = &mut self.role else { return };
-        let Stage::Asked { asking: Phase::Asking { promises, .. }, .. } = &mut candidate.stage
+        let Stage::Election { phase: CandidatePhase::Collecting { promises, .. }, .. } =
+            &mut candidate.stage
         else {
             return;
         };
@@ -205,7 +207,7 @@ impl Machine<PaxosRules> {
             Some(_) => return,
             None => {
                 let acceptances = Acceptances::new(acceptances);
-                promises.insert(from, Promised { previous, entries, commit, acceptances });
+                promises.insert(from, ReceivedPromise { previous, entries, commit, acceptances });
             }
         }
         let after = promises[&from].last();
@@ -217,7 +219,7 @@ impl Machine<PaxosRules> {
         if more {
             self.send(from, Body::ElectionMessage(ElectionMessage::More { after }));
         } else {
-            self.count_grant(now, from);
+            self.record_vote(now, from);
         }
     }
 
@@ -231,43 +233,45 @@ impl Machine<PaxosRules> {
     /// A candidate that learns here that it is no longer a voter steps back, and leaves the
     /// election to the nodes that it learned this from. But if its own log already has all
     /// recovered entries, it may have the only copy, and becomes the leader.
-    pub(super) fn learn(&mut self, now: Time) {
+    pub(super) fn finish_phase_one(&mut self, now: Time) {
         let Role::Candidate(candidate) = &self.role else { return };
-        let Stage::Asked { asking: Phase::Asking { asked, promises }, .. } = &candidate.stage
+        let Stage::Election { phase: CandidatePhase::Collecting { prepared, promises }, .. } =
+            &candidate.stage
         else {
             return;
         };
-        let found = self.found(promises);
-        let members = self.members_by(&found);
-        let is_enough = self.elect(&candidate.granted, &members);
+        let recovered = self.recover_entries(promises);
+        let members = self.configuration_after(&recovered);
+        let is_enough = self.is_election_quorum(&candidate.granted, &members);
         let hurries = self.has(Bug::IgnoresLearnedMembers) || self.has(Bug::NeedsOnePromise);
         if !is_enough && !hurries {
             let voters = members.nodes().into_iter();
             let own = self.id;
-            let news: Vec<NodeId> =
-                voters.filter(|node| *node != own && !asked.contains(node)).collect();
-            self.ask_also(news);
+            let unprepared: Vec<NodeId> =
+                voters.filter(|node| *node != own && !prepared.contains(node)).collect();
+            self.prepare_additional(unprepared);
             return;
         }
-        let is_whole = found.iter().all(|entry| entry.payload != Payload::Withheld);
-        if !is_whole && !self.has(Bug::LeadsWithholding) {
+        let has_command = recovered.iter().all(|entry| entry.payload != Payload::Withheld);
+        if !has_command && !self.has(Bug::LeadsWithholding) {
             return;
         }
-        if !members.is_voter(self.id) && found.last().is_some_and(|last| !self.is_last(last.id)) {
-            self.follow(now, self.epoch(), None);
+        if !members.is_voter(self.id) && recovered.last().is_some_and(|last| !self.is_last(last.id))
+        {
+            self.become_follower(now, self.epoch(), None);
             return;
         }
-        found.into_iter().for_each(|entry| self.append_entry(entry));
+        recovered.into_iter().for_each(|entry| self.append_entry(entry));
         self.accept_through(self.log.last().index);
         match self.journal.latest() {
             Some(written) => {
-                if let Role::Candidate(Candidate { stage: Stage::Asked { asking, .. }, .. }) =
+                if let Role::Candidate(Candidate { stage: Stage::Election { phase, .. }, .. }) =
                     &mut self.role
                 {
-                    *asking = Phase::Learned { written };
+                    *phase = CandidatePhase::Recovered { written };
                 }
             }
-            None => self.lead(now),
+            None => self.become_leader(now),
         }
     }
 
@@ -275,29 +279,29 @@ impl Machine<PaxosRules> {
         self.log.last() == id
     }
 
-    fn ask_also(&mut self, acceptors: Vec<NodeId>) {
+    fn prepare_additional(&mut self, acceptors: Vec<NodeId>) {
         if let Role::Candidate(Candidate {
-            stage: Stage::Asked { asking: Phase::Asking { asked, .. }, .. },
+            stage: Stage::Election { phase: CandidatePhase::Collecting { prepared, .. }, .. },
             ..
         }) = &mut self.role
         {
-            asked.extend(acceptors.iter().copied());
+            prepared.extend(acceptors.iter().copied());
         }
-        acceptors.into_iter().for_each(|acceptor| self.ask(acceptor, false));
+        acceptors.into_iter().for_each(|acceptor| self.send_prepare(acceptor, false));
     }
 
     /// Handles a completed write on a candidate.
     pub(super) fn candidate_persisted(&mut self, now: Time, op: Op) {
         let Role::Candidate(candidate) = &self.role else { return };
         match &candidate.stage {
-            Stage::Asked { asking: Phase::Learned { written }, .. } => {
+            Stage::Election { phase: CandidatePhase::Recovered { written }, .. } => {
                 if *written <= op {
-                    self.lead(now);
+                    self.become_leader(now);
                 }
             }
-            Stage::Asked { own_promise, .. } => {
+            Stage::Election { own_promise, .. } => {
                 if *own_promise <= op && !candidate.granted.contains(&self.id) {
-                    self.count_grant(now, self.id);
+                    self.record_vote(now, self.id);
                 }
             }
             Stage::PreVote => {}
@@ -305,13 +309,13 @@ impl Machine<PaxosRules> {
     }
 
     /// Returns the configuration in effect after the committed entries and `recovered`.
-    fn members_by(&self, found: &[Entry]) -> Arc<Configuration> {
-        let named = found.iter().rev().find_map(|entry| match &entry.payload {
+    fn configuration_after(&self, recovered: &[Entry]) -> Arc<Configuration> {
+        let latest = recovered.iter().rev().find_map(|entry| match &entry.payload {
             Payload::Configuration(configuration) => Some(Arc::clone(configuration)),
             Payload::Noop | Payload::Command(_) | Payload::Withheld => None,
         });
         let committed = || self.configurations.at(self.commit);
-        named.or_else(|| committed().cloned()).unwrap_or_else(|| Arc::clone(&self.deciding))
+        latest.or_else(|| committed().cloned()).unwrap_or_else(|| Arc::clone(&self.quorum_config))
     }
 
     /// Returns the entries to propose again after the commit index: at each index, the entry
@@ -322,39 +326,40 @@ impl Machine<PaxosRules> {
     /// Acceptors accept in order. So if a later entry had been chosen under that lower ballot, the
     /// different entry would have been chosen too, and the leader of the higher ballot would have
     /// recovered it.
-    fn found(&self, promises: &BTreeMap<NodeId, Promised>) -> Vec<Entry> {
-        let mut found: Vec<Entry> = Vec::new();
-        let mut own_has_say = true;
-        let mut having_say: Vec<&Promised> =
+    fn recover_entries(&self, promises: &BTreeMap<NodeId, ReceivedPromise>) -> Vec<Entry> {
+        let mut recovered: Vec<Entry> = Vec::new();
+        let mut own_log_matches = true;
+        let mut matching: Vec<&ReceivedPromise> =
             promises.values().filter(|promised| self.agrees_on_committed(promised)).collect();
         let lowest = self.has(Bug::LowestBallotWins);
         loop {
-            let index = self.commit.plus(found.len() as u64).next();
-            let own = own_has_say.then(|| self.held(index)).flatten();
-            let others = having_say.iter().filter_map(|promised| self.held_by(promised, index));
+            let index = self.commit.plus(recovered.len() as u64).next();
+            let own = own_log_matches.then(|| self.own_entry(index)).flatten();
+            let others =
+                matching.iter().filter_map(|promised| self.acceptor_entry(promised, index));
             let best = own
                 .into_iter()
                 .chain(others)
-                .reduce(|best, held| if held.outweighs(best) != lowest { held } else { best });
-            let Some(Held { entry, .. }) = best else { return found };
+                .reduce(|best, held| if held.outranks(best) != lowest { held } else { best });
+            let Some(AcceptedEntry { entry, .. }) = best else { return recovered };
             let id = entry.id;
-            found.push(self.whole(entry, promises));
-            own_has_say &= self.log.contains(id);
-            having_say.retain(|promised| {
-                self.held_by(promised, index).is_some_and(|held| held.entry.id == id)
+            recovered.push(self.with_command(entry, promises));
+            own_log_matches &= self.log.contains(id);
+            matching.retain(|promised| {
+                self.acceptor_entry(promised, index).is_some_and(|held| held.entry.id == id)
             });
         }
     }
 
     /// Returns the entry with its command filled in from any log that has it. Entries with the same
     /// id have the same content.
-    fn whole(&self, entry: &Entry, promises: &BTreeMap<NodeId, Promised>) -> Entry {
+    fn with_command(&self, entry: &Entry, promises: &BTreeMap<NodeId, ReceivedPromise>) -> Entry {
         if entry.payload != Payload::Withheld {
             return entry.clone();
         }
         let index = entry.id.index;
-        let told = promises.values().filter_map(|promised| promised.entry(index));
-        let mut held = self.log.entry(index).into_iter().chain(told);
+        let reported = promises.values().filter_map(|promised| promised.entry(index));
+        let mut held = self.log.entry(index).into_iter().chain(reported);
         let whole = held.find(|held| held.id == entry.id && held.payload != Payload::Withheld);
         let mut entry = whole.unwrap_or(entry).clone();
         if self.has(Bug::FillsWithheld) && entry.payload == Payload::Withheld {
@@ -364,18 +369,22 @@ impl Machine<PaxosRules> {
     }
 
     /// Returns whether the acceptor's log contains the entry at the local commit index.
-    fn agrees_on_committed(&self, promised: &Promised) -> bool {
+    fn agrees_on_committed(&self, promised: &ReceivedPromise) -> bool {
         let last = promised.entry(self.commit).map(|entry| entry.id);
         promised.previous >= self.commit || last.is_some_and(|last| self.log.contains(last))
     }
 
-    fn held(&self, index: Index) -> Option<Held<'_>> {
+    fn own_entry(&self, index: Index) -> Option<AcceptedEntry<'_>> {
         let entry = self.log.entry(index)?;
         let accepted = Some(self.acceptances.ballot_at(index, entry.id.ballot));
-        Some(Held { accepted, entry })
+        Some(AcceptedEntry { accepted, entry })
     }
 
-    fn held_by<'a>(&'a self, promised: &'a Promised, index: Index) -> Option<Held<'a>> {
+    fn acceptor_entry<'a>(
+        &'a self,
+        promised: &'a ReceivedPromise,
+        index: Index,
+    ) -> Option<AcceptedEntry<'a>> {
         let entry = if index <= promised.previous {
             self.log.entry(index)?
         } else {
@@ -383,6 +392,6 @@ impl Machine<PaxosRules> {
         };
         let accepted = promised.acceptances.ballot_at(index, entry.id.ballot);
         let accepted = (index > promised.commit).then_some(accepted);
-        Some(Held { accepted, entry })
+        Some(AcceptedEntry { accepted, entry })
     }
 }

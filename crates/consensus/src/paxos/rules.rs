@@ -3,8 +3,8 @@
 use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_core::{Acceptance, Ballot, Index, NodeId, Op, Time};
 
-use super::ask::ElectionMessage;
-use super::phase_one::Phase;
+use super::message::ElectionMessage;
+use super::phase_one::CandidatePhase;
 use crate::replication::{Body, Bug, Machine, Protocol};
 
 /// The rules of Multi-Paxos. Epochs are ballots. Any voter can become the leader by recovering the
@@ -17,7 +17,7 @@ impl Protocol for PaxosRules {
     const EPOCH: char = 'b';
 
     type ElectionMessage = ElectionMessage;
-    type Asking = Phase;
+    type CandidateState = CandidatePhase;
 
     fn epoch(promise: Ballot) -> Ballot {
         promise
@@ -35,29 +35,34 @@ impl Protocol for PaxosRules {
         ElectionMessage::PreVote { summary: machine.summary() }
     }
 
-    fn stand(machine: &mut Machine<Self>, now: Time, is_transfer: bool) {
+    fn start_election(machine: &mut Machine<Self>, now: Time, is_transfer: bool) {
         machine.prepare(now, is_transfer);
     }
 
-    fn hear(machine: &mut Machine<Self>, now: Time, from: NodeId, ask: ElectionMessage) {
-        match ask {
+    fn handle_message(
+        machine: &mut Machine<Self>,
+        now: Time,
+        from: NodeId,
+        election: ElectionMessage,
+    ) {
+        match election {
             ElectionMessage::PreVote { summary } => {
-                let granted = machine.would_help(&summary);
+                let granted = machine.grants_pre_vote(&summary);
                 machine.send(from, Body::PreVoteReply { granted });
             }
-            ElectionMessage::Prepare { summary, .. } => machine.promise_to(now, from, &summary),
+            ElectionMessage::Prepare { summary, .. } => machine.on_prepare(now, from, &summary),
             ElectionMessage::More { after } => {
-                machine.be_patient(now);
-                machine.tell_accepted(from, after);
+                machine.reset_election_timer(now);
+                machine.send_accepted(from, after);
             }
-            ElectionMessage::Promise(promise) => machine.promised(now, from, promise),
+            ElectionMessage::Promise(promise) => machine.on_promise(now, from, promise),
             // `receive` has already adopted the message's ballot if it was higher.
             ElectionMessage::Outbid => {}
         }
     }
 
-    fn elected(machine: &mut Machine<Self>, now: Time) {
-        machine.learn(now);
+    fn on_elected(machine: &mut Machine<Self>, now: Time) {
+        machine.finish_phase_one(now);
     }
 
     fn persisted(machine: &mut Machine<Self>, now: Time, op: Op) {
@@ -65,13 +70,13 @@ impl Protocol for PaxosRules {
     }
 
     /// Accepts the entries that the follower already has under the leader's ballot.
-    fn agreed(machine: &mut Machine<Self>, matched: Index) {
+    fn on_log_matched(machine: &mut Machine<Self>, matched: Index) {
         machine.accept_through(matched);
     }
 
     /// Returns true: the leader proposes old entries again under its own ballot, so a quorum is
     /// always enough.
-    fn is_decided(_machine: &Machine<Self>, _reached: Index) -> bool {
+    fn may_commit(_machine: &Machine<Self>, _reached: Index) -> bool {
         true
     }
 }

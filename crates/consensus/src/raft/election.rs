@@ -41,7 +41,7 @@ impl Protocol for RaftRules {
     const EPOCH: char = 't';
 
     type ElectionMessage = ElectionMessage;
-    type Asking = ();
+    type CandidateState = ();
 
     fn epoch(promise: Ballot) -> Ballot {
         Ballot::unvoted(promise.round)
@@ -60,12 +60,12 @@ impl Protocol for RaftRules {
     }
 
     /// Increments the term, votes for itself and requests the other votes.
-    fn stand(machine: &mut Machine<Self>, now: Time, is_transfer: bool) {
+    fn start_election(machine: &mut Machine<Self>, now: Time, is_transfer: bool) {
         machine.promise = Ballot::new(machine.promise.round + 1, machine.id);
         machine.journal.promise(machine.promise);
-        machine.candidate_of_own(now, ());
+        machine.start_candidacy(now, ());
         let last = machine.log.last();
-        for peer in machine.fellow_voters() {
+        for peer in machine.other_voters() {
             machine.send_durably(
                 peer,
                 Body::ElectionMessage(ElectionMessage::Vote { last, is_transfer }),
@@ -73,37 +73,42 @@ impl Protocol for RaftRules {
         }
     }
 
-    fn hear(machine: &mut Machine<Self>, now: Time, from: NodeId, ask: ElectionMessage) {
-        match ask {
+    fn handle_message(
+        machine: &mut Machine<Self>,
+        now: Time,
+        from: NodeId,
+        election: ElectionMessage,
+    ) {
+        match election {
             ElectionMessage::PreVote { last } => {
                 let granted = is_up_to_date(machine, last);
                 machine.send(from, Body::PreVoteReply { granted });
             }
             ElectionMessage::Vote { last, is_transfer } => {
-                vote(machine, now, from, last, is_transfer)
+                on_vote_request(machine, now, from, last, is_transfer)
             }
-            ElectionMessage::VoteReply { granted: true } if machine.has_asked() => {
-                machine.count_grant(now, from);
+            ElectionMessage::VoteReply { granted: true } if machine.is_awaiting_votes() => {
+                machine.record_vote(now, from);
             }
             ElectionMessage::VoteReply { .. } => {}
         }
     }
 
-    fn elected(machine: &mut Machine<Self>, now: Time) {
-        machine.lead(now);
+    fn on_elected(machine: &mut Machine<Self>, now: Time) {
+        machine.become_leader(now);
     }
 
     fn persisted(machine: &mut Machine<Self>, now: Time, op: Op) {
-        if machine.own_promise_counts(op) {
-            machine.count_grant(now, machine.id);
+        if machine.is_own_promise_durable(op) {
+            machine.record_vote(now, machine.id);
         }
     }
 
-    fn agreed(_machine: &mut Machine<Self>, _matched: Index) {}
+    fn on_log_matched(_machine: &mut Machine<Self>, _matched: Index) {}
 
     /// Only entries of the current term are committed by counting replicas (section 5.4.2 and
     /// figure 8 of the paper).
-    fn is_decided(machine: &Machine<Self>, reached: Index) -> bool {
+    fn may_commit(machine: &Machine<Self>, reached: Index) -> bool {
         let own_term = machine.log.ballot_at(reached) == Some(machine.promise);
         own_term || machine.has(Bug::CommitsOldTerms)
     }
@@ -117,7 +122,13 @@ fn is_up_to_date(machine: &Machine<RaftRules>, last: LogId) -> bool {
 }
 
 /// Handles RequestVote for the current term (5.2, 5.4.1).
-fn vote(machine: &mut Machine<RaftRules>, now: Time, from: NodeId, last: LogId, is_transfer: bool) {
+fn on_vote_request(
+    machine: &mut Machine<RaftRules>,
+    now: Time,
+    from: NodeId,
+    last: LogId,
+    is_transfer: bool,
+) {
     let free = machine.promise.node.is_none() || machine.promise.node == Some(from);
     let blindly = is_transfer && machine.has(Bug::HandsOverBlindly);
     let free = free || machine.has(Bug::VotesTwice);
@@ -125,7 +136,7 @@ fn vote(machine: &mut Machine<RaftRules>, now: Time, from: NodeId, last: LogId, 
     if granted {
         if let Role::Candidate(_) = machine.role {
             // A pre-candidate that grants its vote abandons its own pre-vote.
-            machine.follow(now, machine.epoch(), None);
+            machine.become_follower(now, machine.epoch(), None);
         }
         if machine.promise.node.is_none() {
             machine.promise = Ballot::new(machine.promise.round, from);
@@ -133,17 +144,17 @@ fn vote(machine: &mut Machine<RaftRules>, now: Time, from: NodeId, last: LogId, 
                 machine.journal.promise(machine.promise);
             }
         }
-        machine.be_patient(now);
+        machine.reset_election_timer(now);
     }
     machine.send_durably(from, Body::ElectionMessage(ElectionMessage::VoteReply { granted }));
 }
 
 impl replication::ElectionMessage for ElectionMessage {
-    fn disturbs(&self) -> bool {
+    fn is_disruptive(&self) -> bool {
         matches!(self, Self::PreVote { .. } | Self::Vote { is_transfer: false, .. })
     }
 
-    fn is_question(&self) -> bool {
+    fn is_vote_request(&self) -> bool {
         matches!(self, Self::PreVote { .. } | Self::Vote { .. })
     }
 
@@ -188,7 +199,7 @@ impl fmt::Display for ElectionMessage {
         match self {
             Self::PreVote { last } => write!(f, "PreVote last={last}"),
             Self::Vote { last, is_transfer: false } => write!(f, "Vote last={last}"),
-            Self::Vote { last, is_transfer: true } => write!(f, "Vote last={last} handed-over"),
+            Self::Vote { last, is_transfer: true } => write!(f, "Vote last={last} transfer"),
             Self::VoteReply { granted } => write!(f, "VoteReply granted={granted}"),
         }
     }

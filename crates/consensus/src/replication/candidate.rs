@@ -22,69 +22,70 @@ pub(crate) enum Stage<P: Protocol> {
     /// Collecting pre-votes (thesis, section 9.6).
     PreVote,
     /// Collecting votes or promises for a new epoch.
-    Asked {
+    Election {
         /// The write after which the candidate's vote for itself counts.
         own_promise: Op,
-        asking: P::Asking,
+        phase: P::CandidateState,
     },
 }
 
 impl<P: Protocol> Machine<P> {
     /// Starts a pre-vote. A server stays a follower instead if it may not campaign, its disk is
     /// stalled, or its lease promise has not expired.
-    pub(super) fn lose_patience(&mut self, now: Time) {
-        if self.may_stand() && !self.disk_stalls(now) && now >= self.loyal_until {
-            self.ask_for_pre_votes(now);
+    pub(super) fn on_election_timeout(&mut self, now: Time) {
+        if self.may_campaign() && !self.is_disk_stalled(now) && now >= self.no_vote_until {
+            self.request_pre_votes(now);
         } else {
-            self.follow(now, self.epoch(), None);
-            self.be_patient(now);
+            self.become_follower(now, self.epoch(), None);
+            self.reset_election_timer(now);
         }
     }
 
-    fn ask_for_pre_votes(&mut self, now: Time) {
-        self.drop_forwarded();
-        self.candidate(now, Stage::PreVote);
-        let question = P::pre_vote(self);
-        for peer in self.fellow_voters() {
-            self.send(peer, Body::ElectionMessage(question.clone()));
+    fn request_pre_votes(&mut self, now: Time) {
+        self.reject_queued_proposals();
+        self.become_candidate(now, Stage::PreVote);
+        let request = P::pre_vote(self);
+        for peer in self.other_voters() {
+            self.send(peer, Body::ElectionMessage(request.clone()));
         }
-        self.count_grant(now, self.id);
+        self.record_vote(now, self.id);
     }
 
-    pub(super) fn pre_vote_reply(&mut self, now: Time, from: NodeId, granted: bool) {
-        let asked = matches!(&self.role, Role::Candidate(c) if matches!(c.stage, Stage::PreVote));
-        if granted && asked {
-            self.count_grant(now, from);
+    pub(super) fn on_pre_vote_reply(&mut self, now: Time, from: NodeId, granted: bool) {
+        let is_pre_candidate =
+            matches!(&self.role, Role::Candidate(c) if matches!(c.stage, Stage::PreVote));
+        if granted && is_pre_candidate {
+            self.record_vote(now, from);
         }
     }
 
     /// Starts an election without a pre-vote, for a leadership transfer (thesis, section 3.10).
-    pub(super) fn stand_at_once(&mut self, now: Time) {
-        let can_lead = self.may_stand() && !self.disk_stalls(now);
+    pub(super) fn on_timeout_now(&mut self, now: Time) {
+        let can_lead = self.may_campaign() && !self.is_disk_stalled(now);
         if !matches!(self.role, Role::Leader(_)) && can_lead {
-            self.drop_forwarded();
-            P::stand(self, now, true);
+            self.reject_queued_proposals();
+            P::start_election(self, now, true);
         }
     }
 
     /// Becomes the candidate of a new epoch. The caller has already recorded the promise for it.
-    pub(crate) fn candidate_of_own(&mut self, now: Time, asking: P::Asking) {
+    pub(crate) fn start_candidacy(&mut self, now: Time, phase: P::CandidateState) {
         let own_promise = self.journal.latest().expect("the promise was just recorded");
-        self.candidate(now, Stage::Asked { own_promise, asking });
+        self.become_candidate(now, Stage::Election { own_promise, phase });
     }
 
-    fn candidate(&mut self, now: Time, stage: Stage<P>) {
+    fn become_candidate(&mut self, now: Time, stage: Stage<P>) {
         let deadline = self.election_deadline(now);
         self.role = Role::Candidate(Candidate { stage, granted: BTreeSet::new(), deadline });
     }
 
     /// Returns whether this server is a candidate past the pre-vote.
-    pub(crate) fn has_asked(&self) -> bool {
-        matches!(&self.role, Role::Candidate(c) if matches!(c.stage, Stage::Asked { .. }))
+    pub(crate) fn is_awaiting_votes(&self) -> bool {
+        matches!(&self.role, Role::Candidate(c) if matches!(c.stage, Stage::Election { .. }))
     }
 
     /// Restarts a follower's election timer.
-    pub(crate) fn be_patient(&mut self, now: Time) {
+    pub(crate) fn reset_election_timer(&mut self, now: Time) {
         let deadline = self.election_deadline(now);
         if let Role::Follower(follower) = &mut self.role {
             follower.deadline = deadline;
@@ -92,29 +93,33 @@ impl<P: Protocol> Machine<P> {
     }
 
     /// Returns whether the candidate's vote for itself is durable once `op` is.
-    pub(crate) fn own_promise_counts(&self, op: Op) -> bool {
+    pub(crate) fn is_own_promise_durable(&self, op: Op) -> bool {
         matches!(&self.role, Role::Candidate(Candidate {
-            stage: Stage::Asked { own_promise, .. }, ..
+            stage: Stage::Election { own_promise, .. }, ..
         }) if *own_promise <= op)
     }
 
-    pub(crate) fn count_grant(&mut self, now: Time, from: NodeId) {
+    pub(crate) fn record_vote(&mut self, now: Time, from: NodeId) {
         let hurries = self.has(Bug::NeedsOnePromise);
         let Role::Candidate(candidate) = &mut self.role else { return };
         candidate.granted.insert(from);
         let hurries = hurries && candidate.granted.len() >= 2;
         let Role::Candidate(candidate) = &self.role else { return };
-        if !hurries && !self.elect(&candidate.granted, &self.deciding) {
+        if !hurries && !self.is_election_quorum(&candidate.granted, &self.quorum_config) {
             return;
         }
         match candidate.stage {
-            Stage::PreVote => P::stand(self, now, false),
-            Stage::Asked { .. } => P::elected(self, now),
+            Stage::PreVote => P::start_election(self, now, false),
+            Stage::Election { .. } => P::on_elected(self, now),
         }
     }
 
     /// Returns whether `granted` is an election quorum of `members`.
-    pub(crate) fn elect(&self, granted: &BTreeSet<NodeId>, members: &Configuration) -> bool {
+    pub(crate) fn is_election_quorum(
+        &self,
+        granted: &BTreeSet<NodeId>,
+        members: &Configuration,
+    ) -> bool {
         let is_granted = |node| granted.contains(&node);
         if self.has(Bug::ElectsByMajority) && !members.is_joint() {
             return Majority::new(members.nodes()).is_phase_one(&is_granted);
@@ -123,10 +128,10 @@ impl<P: Protocol> Machine<P> {
     }
 
     /// Rejects the proposals that still wait to be forwarded to the former leader.
-    fn drop_forwarded(&mut self) {
+    fn reject_queued_proposals(&mut self) {
         if let Role::Follower(follower) = &mut self.role {
-            let proposals = std::mem::take(&mut follower.forward);
-            self.refuse_forwarded(proposals);
+            let proposals = std::mem::take(&mut follower.to_forward);
+            self.reject_unsent(proposals);
         }
     }
 }

@@ -20,7 +20,7 @@ impl<P: Protocol> crate::Message for Message<P> {
                 writer.u8(2);
                 writer.bool(*granted);
             }
-            Body::ElectionMessage(ask) => ask.encode(writer),
+            Body::ElectionMessage(election) => election.encode(writer),
             Body::Append { previous, entries, commit, round } => {
                 writer.u8(5);
                 writer.log_id(*previous);
@@ -148,12 +148,12 @@ fn decode_append<P: Protocol>(reader: &mut Reader<'_>) -> Result<Body<P>, Decode
     let commit = reader.index()?;
     let round = reader.u64()?;
     let entries = decode_entries(reader)?;
-    require_following(previous.index, &entries)?;
+    require_contiguous(previous.index, &entries)?;
     Ok(Body::Append { previous, entries, commit, round })
 }
 
 /// Checks that the entries start right after `previous` and that their ballots never decrease.
-pub(crate) fn require_following(previous: Index, entries: &[Entry]) -> Result<(), DecodeError> {
+pub(crate) fn require_contiguous(previous: Index, entries: &[Entry]) -> Result<(), DecodeError> {
     if entries.first().is_some_and(|first| first.id.index != previous.next()) {
         return Err(DecodeError::Invalid { what: "the entries do not follow the previous index" });
     }
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn every_message_comes_back_as_it_went_and_no_prefix_of_it_does() {
+    fn messages_round_trip_and_truncated_ones_fail() {
         for body in one_of_each() {
             let message = Message { epoch: Ballot::unvoted(7), body };
             let mut bytes = Vec::new();

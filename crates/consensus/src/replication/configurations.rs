@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn what_holds_is_the_last_one_that_is_left() {
+    fn the_last_remaining_configuration_is_current() {
         let mut configurations = Configurations::new(Index(3), of(1), std::iter::empty());
         configurations.append(Index(5), of(2).into());
         configurations.append(Index(9), of(3).into());

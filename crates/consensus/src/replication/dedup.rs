@@ -11,16 +11,16 @@ use crate::ProposalId;
 /// follower may use lower ids. A duplicate that arrives later than that is appended again. Ordered
 /// connections such as TCP produce no duplicates.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Taken {
+pub(super) struct RecentProposals {
     seen: BTreeSet<ProposalId>,
     oldest_first: VecDeque<ProposalId>,
 }
 
-impl Taken {
+impl RecentProposals {
     const KEPT_MAX: usize = 1 << 14;
 
     /// Records `id`. Returns whether it is new.
-    pub(super) fn take(&mut self, id: ProposalId) -> bool {
+    pub(super) fn insert(&mut self, id: ProposalId) -> bool {
         if !self.seen.insert(id) {
             return false;
         }
@@ -39,22 +39,22 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_proposal_is_taken_once_in_whatever_order_it_comes() {
-        let mut taken = Taken::default();
-        assert!(taken.take(ProposalId(8)));
-        assert!(taken.take(ProposalId(5)));
-        assert!(!taken.take(ProposalId(8)));
-        assert!(!taken.take(ProposalId(5)));
-        assert!(taken.take(ProposalId(0)));
+    fn duplicates_are_detected_in_any_order() {
+        let mut recent_proposals = RecentProposals::default();
+        assert!(recent_proposals.insert(ProposalId(8)));
+        assert!(recent_proposals.insert(ProposalId(5)));
+        assert!(!recent_proposals.insert(ProposalId(8)));
+        assert!(!recent_proposals.insert(ProposalId(5)));
+        assert!(recent_proposals.insert(ProposalId(0)));
     }
 
     #[test]
-    fn a_follower_that_starts_again_with_smaller_names_is_heard() {
-        let mut taken = Taken::default();
-        let many = Taken::KEPT_MAX as u64 + 10;
-        assert!((many..2 * many).all(|id| taken.take(ProposalId(id))));
-        assert!((0..10).all(|id| taken.take(ProposalId(id))));
-        assert!(!taken.take(ProposalId(2 * many - 1)), "the last ones are remembered");
-        assert_eq!(taken.seen.len(), Taken::KEPT_MAX);
+    fn lower_ids_after_a_follower_restart_are_accepted() {
+        let mut recent_proposals = RecentProposals::default();
+        let many = RecentProposals::KEPT_MAX as u64 + 10;
+        assert!((many..2 * many).all(|id| recent_proposals.insert(ProposalId(id))));
+        assert!((0..10).all(|id| recent_proposals.insert(ProposalId(id))));
+        assert!(!recent_proposals.insert(ProposalId(2 * many - 1)), "the last ones are remembered");
+        assert_eq!(recent_proposals.seen.len(), RecentProposals::KEPT_MAX);
     }
 }

@@ -6,9 +6,9 @@ use super::{Machine, Protocol, Role};
 
 impl<P: Protocol> Machine<P> {
     /// Returns whether a write has been in flight for an election timeout or longer.
-    pub(super) fn disk_stalls(&self, now: Time) -> bool {
-        let patience = self.options.election_timeout;
-        self.journal.waits_since().is_some_and(|since| now.since(since) >= patience)
+    pub(super) fn is_disk_stalled(&self, now: Time) -> bool {
+        let timeout = self.options.election_timeout;
+        self.journal.oldest_write_issued_at().is_some_and(|since| now.since(since) >= timeout)
     }
 
     /// Transfers leadership if the leader's disk has stalled. Such a leader can still commit
@@ -16,37 +16,37 @@ impl<P: Protocol> Machine<P> {
     /// tries one transfer to a voter whose disk is ahead, and steps down if that fails. It stays
     /// the leader if no voter's disk is ahead, or if too few members are active to elect a
     /// successor.
-    pub(super) fn check_disk(&mut self, now: Time) {
-        if self.is_handing_over() {
+    pub(super) fn check_disk_stall(&mut self, now: Time) {
+        if self.is_transferring_leadership() {
             return;
         }
-        if !self.disk_stalls(now) {
+        if !self.is_disk_stalled(now) {
             // The next stall gets a new transfer attempt.
             if let Role::Leader(leader) = &mut self.role {
-                leader.has_offered = false;
+                leader.has_tried_transfer = false;
             }
             return;
         }
-        if !self.could_elect(now) {
+        if !self.can_elect_successor(now) {
             return;
         }
-        let patience = self.options.election_timeout;
+        let timeout = self.options.election_timeout;
         let durable = self.journal.durable();
         let Role::Leader(leader) = &mut self.role else { return };
         let current = self.configurations.current();
         let can_lead = |node| current.voters().contains(node) && !current.is_witness(node);
         let further = leader.progress.iter().filter(|(node, progress)| {
-            can_lead(**node) && progress.is_near(now, patience) && progress.matched > durable
+            can_lead(**node) && progress.is_active(now, timeout) && progress.matched > durable
         });
         let Some((furthest, _)) = further.max_by_key(|(_, progress)| progress.matched) else {
             return;
         };
         let furthest = *furthest;
-        if std::mem::replace(&mut leader.has_offered, true) {
-            self.follow(now, self.epoch(), None);
+        if std::mem::replace(&mut leader.has_tried_transfer, true) {
+            self.become_follower(now, self.epoch(), None);
         } else {
             // The checks above rule out every error.
-            let _ = self.begin_handover(now, furthest);
+            let _ = self.start_leadership_transfer(now, furthest);
         }
     }
 }

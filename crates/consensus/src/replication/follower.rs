@@ -11,21 +11,21 @@ use crate::{Output, Proposal, ProposeError};
 pub(crate) struct Follower {
     pub(super) leader: Option<NodeId>,
     /// When the last message from the leader arrived.
-    pub(super) heard_at: Time,
+    pub(super) last_contact: Time,
     /// When the election timer expires.
     pub(super) deadline: Time,
     /// The acknowledgement to send at the next drain.
-    owed: Option<Owed>,
+    pending_ack: Option<PendingAck>,
     /// The highest read confirmation round that was acknowledged.
-    round_answered: u64,
+    round_acked: u64,
     /// The proposals to forward to the leader at the next drain.
-    pub(super) forward: Vec<Proposal>,
-    pub(super) forward_bytes: usize,
+    pub(super) to_forward: Vec<Proposal>,
+    pub(super) to_forward_bytes: usize,
 }
 
 /// One combined acknowledgement for all appends since the last drain.
 #[derive(Clone, Copy, Debug, Default)]
-struct Owed {
+struct PendingAck {
     matched: Index,
     round: u64,
     /// A heartbeat arrived, so the leader needs a response within an election timeout.
@@ -33,24 +33,24 @@ struct Owed {
 }
 
 impl Follower {
-    pub(super) const fn new(leader: Option<NodeId>, heard_at: Time, deadline: Time) -> Self {
+    pub(super) const fn new(leader: Option<NodeId>, last_contact: Time, deadline: Time) -> Self {
         Self {
             leader,
-            heard_at,
+            last_contact,
             deadline,
-            owed: None,
-            round_answered: 0,
-            forward: Vec::new(),
-            forward_bytes: 0,
+            pending_ack: None,
+            round_acked: 0,
+            to_forward: Vec::new(),
+            to_forward_bytes: 0,
         }
     }
 }
 
 impl<P: Protocol> Machine<P> {
     /// Records `from` as the leader of the current epoch and restarts the election timer.
-    pub(super) fn hear_leader(&mut self, now: Time, from: NodeId) {
+    pub(super) fn on_leader_message(&mut self, now: Time, from: NodeId) {
         if let Role::Candidate(_) = self.role {
-            self.follow(now, self.epoch(), Some(from));
+            self.become_follower(now, self.epoch(), Some(from));
         }
         let deadline = self.election_deadline(now);
         match &mut self.role {
@@ -61,9 +61,9 @@ impl<P: Protocol> Machine<P> {
                     follower.leader
                 );
                 follower.leader = Some(from);
-                follower.heard_at = now;
+                follower.last_contact = now;
                 follower.deadline = deadline;
-                self.be_loyal(now);
+                self.extend_lease_promise(now);
             }
             Role::Candidate(_) | Role::Leader(_) => {
                 panic!("two leaders in {}: {} and {from}", self.epoch(), self.id)
@@ -72,7 +72,7 @@ impl<P: Protocol> Machine<P> {
     }
 
     /// Handles AppendEntries, which may be an empty heartbeat (5.3).
-    pub(super) fn append(
+    pub(super) fn on_append(
         &mut self,
         from: NodeId,
         previous: LogId,
@@ -87,7 +87,7 @@ impl<P: Protocol> Machine<P> {
             let outcome = AppendOutcome::Rejected { previous: previous.index, hint };
             let no_vote_for = self.no_vote_for();
             let reply = Body::AppendReply { round, no_vote_for, outcome };
-            self.send_after(from, self.journal.promised(), reply);
+            self.send_after(from, self.journal.promise_write(), reply);
             return;
         }
         let matched = previous.index.plus(entries.len() as u64).max(begin.index);
@@ -95,11 +95,11 @@ impl<P: Protocol> Machine<P> {
         for entry in entries.into_iter().skip_while(|entry| entry.id.index <= begin.index) {
             self.append_entry(entry);
         }
-        P::agreed(self, matched);
+        P::on_log_matched(self, matched);
         let matched_only = !self.has(Bug::CommitsUnmatched);
         let bound = if matched_only { matched } else { self.log.last().index };
         self.commit = self.commit.max(commit.min(bound));
-        self.owe(matched, round, heartbeat);
+        self.queue_ack(matched, round, heartbeat);
     }
 
     pub(crate) fn append_entry(&mut self, entry: Entry) {
@@ -115,27 +115,27 @@ impl<P: Protocol> Machine<P> {
             self.log.truncate_from(index);
             self.journal.truncate_from(index);
             self.acceptances.truncate_from(index);
-            self.configuration_taken_back(index);
+            self.roll_back_configuration(index);
         }
         if let Payload::Configuration(configuration) = &entry.payload {
-            self.configured_by(index, configuration);
+            self.on_configuration_appended(index, configuration);
         }
         self.journal.append(entry.clone());
         self.log.append(entry);
     }
 
     /// Merges a match index and round into the pending acknowledgement.
-    pub(super) fn owe(&mut self, matched: Index, round: u64, heartbeat: bool) {
+    pub(super) fn queue_ack(&mut self, matched: Index, round: u64, heartbeat: bool) {
         if let Role::Follower(follower) = &mut self.role {
-            let owed = follower.owed.get_or_insert_default();
-            owed.matched = owed.matched.max(matched);
-            owed.round = owed.round.max(round);
-            owed.heartbeat |= heartbeat;
+            let pending_ack = follower.pending_ack.get_or_insert_default();
+            pending_ack.matched = pending_ack.matched.max(matched);
+            pending_ack.round = pending_ack.round.max(round);
+            pending_ack.heartbeat |= heartbeat;
         }
     }
 
     /// Advances the commit index if the local log contains the committed entry.
-    pub(super) fn commit_told(&mut self, commit: LogId) {
+    pub(super) fn on_commit(&mut self, commit: LogId) {
         if self.log.contains(commit) {
             self.commit = self.commit.max(commit.index);
         }
@@ -145,12 +145,14 @@ impl<P: Protocol> Machine<P> {
     /// until the entries are durable. A heartbeat response waits only until the term is durable.
     /// Otherwise the server could restart in an earlier term and let that term's leader overwrite
     /// acknowledged entries (figure 2: stable storage before responding).
-    pub(super) fn answer_leader(&mut self) {
+    pub(super) fn send_pending_ack(&mut self) {
         let Role::Follower(follower) = &mut self.role else { return };
         let Some(leader) = follower.leader else { return };
-        let Some(Owed { matched, round, heartbeat }) = follower.owed.take() else { return };
-        let read_waits = round > follower.round_answered;
-        follower.round_answered = follower.round_answered.max(round);
+        let Some(PendingAck { matched, round, heartbeat }) = follower.pending_ack.take() else {
+            return;
+        };
+        let read_waits = round > follower.round_acked;
+        follower.round_acked = follower.round_acked.max(round);
         let no_vote_for = self.no_vote_for();
         let reply = |matched| Body::<P>::AppendReply {
             round,
@@ -158,13 +160,14 @@ impl<P: Protocol> Machine<P> {
             outcome: AppendOutcome::Accepted { matched },
         };
         let durable = self.journal.durable();
-        let promised = self.journal.promised().filter(|_| !self.has(Bug::AnswersUnpromised));
+        let promise_write =
+            self.journal.promise_write().filter(|_| !self.has(Bug::AnswersUnpromised));
         if matched <= durable {
-            self.send_after(leader, promised, reply(matched));
+            self.send_after(leader, promise_write, reply(matched));
             return;
         }
         if read_waits || heartbeat {
-            self.send_after(leader, promised, reply(durable));
+            self.send_after(leader, promise_write, reply(durable));
         }
         self.send_durably(leader, reply(matched));
     }
@@ -172,13 +175,13 @@ impl<P: Protocol> Machine<P> {
     /// Forwards the queued proposals to the leader.
     pub(super) fn forward_proposals(&mut self) {
         let Role::Follower(follower) = &mut self.role else { return };
-        if follower.forward.is_empty() {
+        if follower.to_forward.is_empty() {
             return;
         }
-        follower.forward_bytes = 0;
-        let mut proposals = std::mem::take(&mut follower.forward);
+        follower.to_forward_bytes = 0;
+        let mut proposals = std::mem::take(&mut follower.to_forward);
         let Some(leader) = follower.leader else {
-            self.refuse_forwarded(proposals);
+            self.reject_unsent(proposals);
             return;
         };
         while !proposals.is_empty() {
@@ -189,7 +192,7 @@ impl<P: Protocol> Machine<P> {
     }
 
     /// Rejects queued proposals that were never sent because the leader is gone.
-    pub(super) fn refuse_forwarded(&mut self, proposals: Vec<Proposal>) {
+    pub(super) fn reject_unsent(&mut self, proposals: Vec<Proposal>) {
         let reason = ProposeError::NoLeader;
         let refused =
             proposals.into_iter().map(|Proposal { id, .. }| Output::Refused { id, reason });

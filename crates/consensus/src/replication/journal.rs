@@ -19,10 +19,10 @@ pub(crate) struct Journal {
     in_flight: VecDeque<Write>,
     durable: Index,
     /// The last write that truncated the log. Earlier writes no longer advance `durable`.
-    cut: Op,
+    last_truncation: Op,
     /// The write with the current promise or the latest acceptance. `None` if there was none since
     /// startup.
-    promised: Option<Op>,
+    promise_write: Option<Op>,
 }
 
 /// An in-flight write.
@@ -56,17 +56,17 @@ impl Journal {
 
     /// Returns the write that makes the current promise and its acceptances durable, or `None` if
     /// they have not changed since startup.
-    pub(crate) const fn promised(&self) -> Option<Op> {
-        self.promised
+    pub(crate) const fn promise_write(&self) -> Option<Op> {
+        self.promise_write
     }
 
     pub(crate) fn promise(&mut self, ballot: Ballot) {
-        self.promised = Some(self.next);
+        self.promise_write = Some(self.next);
         self.pending.push(Record::Promise(ballot));
     }
 
     pub(crate) fn accept(&mut self, acceptance: Acceptance) {
-        self.promised = Some(self.next);
+        self.promise_write = Some(self.next);
         self.pending.push(Record::Accept(acceptance));
     }
 
@@ -76,8 +76,8 @@ impl Journal {
 
     /// Notes that a snapshot replaced the log. Until that record is durable, a restart finds the
     /// old log, which is only known to be correct up to `agreed`.
-    pub(super) fn replaced(&mut self, agreed: Index) {
-        self.cut = self.next;
+    pub(super) fn log_replaced(&mut self, agreed: Index) {
+        self.last_truncation = self.next;
         self.durable = self.durable.min(agreed);
     }
 
@@ -93,12 +93,12 @@ impl Journal {
 
     /// Notes that the next append overwrites the entries starting at `from`.
     pub(super) fn truncate_from(&mut self, from: Index) {
-        self.cut = self.next;
+        self.last_truncation = self.next;
         self.durable = self.durable.min(from.previous());
     }
 
     /// Returns when the oldest in-flight write was issued, if there is one.
-    pub(super) fn waits_since(&self) -> Option<Time> {
+    pub(super) fn oldest_write_issued_at(&self) -> Option<Time> {
         self.in_flight.front().map(|write| write.issued_at)
     }
 
@@ -116,7 +116,7 @@ impl Journal {
     /// Advances the durable index after all writes up to `op` have completed.
     pub(super) fn persisted(&mut self, op: Op, log: &Log) {
         while let Some(done) = self.in_flight.pop_front_if(|write| write.op <= op) {
-            if done.op >= self.cut && log.contains(done.last) {
+            if done.op >= self.last_truncation && log.contains(done.last) {
                 self.durable = self.durable.max(done.last.index);
             }
         }

@@ -8,9 +8,9 @@ use althing_core::{Ballot, Entry, Index, LogId, NodeId, Payload, Quorum, Time};
 
 use super::message::{AppendOutcome, Body};
 use super::progress::{Progress, State, Window};
-use super::reads::{Read, Reads};
-use super::snapshot::Transfer;
-use super::witness::Unaided;
+use super::reads::{PendingReads, Read};
+use super::snapshot::SnapshotTransfer;
+use super::witness::WithoutWitness;
 use super::{Bug, Machine, Protocol, Role};
 use crate::{Output, Proposal, ProposalId, ProposeError, ReadId};
 
@@ -18,9 +18,9 @@ use crate::{Output, Proposal, ProposalId, ProposeError, ReadId};
 #[derive(Clone, Debug)]
 pub(crate) struct Leader {
     pub(super) progress: BTreeMap<NodeId, Progress>,
-    pub(super) reads: Reads,
+    pub(super) reads: PendingReads,
     /// The index of this leader's no-op entry. Committing it commits all earlier entries.
-    pub(super) opening: Index,
+    pub(super) noop_index: Index,
     /// The payload bytes that this leader has appended and not yet committed.
     uncommitted_bytes: usize,
     pub(super) heartbeat_at: Time,
@@ -28,14 +28,14 @@ pub(crate) struct Leader {
     pub(super) quorum_check_at: Time,
     /// Set once `TimeoutNow` is sent. Followers may then vote for the target despite their lease
     /// promises, so lease reads are unsafe.
-    pub(super) is_lease_over: bool,
+    pub(super) is_lease_revoked: bool,
     /// The leader has already tried a leadership transfer during the current disk stall.
-    pub(super) has_offered: bool,
+    pub(super) has_tried_transfer: bool,
     /// The current configuration does not contain this server.
     pub(super) is_leaving: bool,
     /// The peers to notify once their removal is committed.
-    pub(super) farewells: Vec<NodeId>,
-    pub(super) unaided: Unaided,
+    pub(super) removed_peers: Vec<NodeId>,
+    pub(super) without_witness: WithoutWitness,
 }
 
 impl Leader {
@@ -51,34 +51,34 @@ impl<P: Protocol> Machine<P> {
     ///
     /// # Panics
     /// The log contains an entry whose command is withheld.
-    pub(crate) fn lead(&mut self, now: Time) {
+    pub(crate) fn become_leader(&mut self, now: Time) {
         let last = self.log.last().index;
-        let is_whole = |entry: &Entry| entry.payload != Payload::Withheld;
-        let is_able = self.log.entries_from(self.log.begin().index.next()).all(is_whole);
-        assert!(is_able, "{} became leader with withheld commands in its log", self.id);
+        let has_command = |entry: &Entry| entry.payload != Payload::Withheld;
+        let is_eligible = self.log.entries_from(self.log.begin().index.next()).all(has_command);
+        assert!(is_eligible, "{} became leader with withheld commands in its log", self.id);
         let peers = Arc::clone(&self.peers);
         self.role = Role::Leader(Leader {
             progress: peers.iter().map(|peer| (*peer, Progress::new(last, now))).collect(),
-            reads: Reads::default(),
-            opening: last.next(),
+            reads: PendingReads::default(),
+            noop_index: last.next(),
             uncommitted_bytes: 0,
             heartbeat_at: now,
             heartbeat_due: true,
             quorum_check_at: now + self.options.election_timeout,
-            is_lease_over: false,
-            has_offered: false,
+            is_lease_revoked: false,
+            has_tried_transfer: false,
             is_leaving: !self.configurations.current().contains(self.id)
                 && !self.has(Bug::StaysWhenRemoved),
-            farewells: Vec::new(),
-            unaided: Unaided::default(),
+            removed_peers: Vec::new(),
+            without_witness: WithoutWitness::default(),
         });
         self.append_payload(Payload::Noop);
     }
 
     /// Runs the leader's timers: quorum check, disk stall check and heartbeat.
-    pub(super) fn lead_on(&mut self, now: Time) {
+    pub(super) fn tick_leader(&mut self, now: Time) {
         self.check_quorum(now);
-        self.check_disk(now);
+        self.check_disk_stall(now);
         let Role::Leader(leader) = &mut self.role else { return };
         if now >= leader.heartbeat_at {
             leader.heartbeat_at = now + self.options.heartbeat_interval;
@@ -89,25 +89,25 @@ impl<P: Protocol> Machine<P> {
     /// Steps down if no quorum has responded within an election timeout, so that clients can try
     /// another node (thesis, section 6.2).
     fn check_quorum(&mut self, now: Time) {
-        let patience = self.options.election_timeout;
+        let timeout = self.options.election_timeout;
         let own = self.id;
         let Role::Leader(leader) = &mut self.role else { return };
         if now < leader.quorum_check_at {
             return;
         }
-        leader.quorum_check_at = now + patience;
+        leader.quorum_check_at = now + timeout;
         let progress = &leader.progress;
-        let heard = |node: NodeId| {
-            node == own || progress.get(&node).is_some_and(|p| p.is_near(now, patience))
+        let is_active = |node: NodeId| {
+            node == own || progress.get(&node).is_some_and(|p| p.is_active(now, timeout))
         };
-        if !self.deciding.is_phase_two(&heard) {
-            self.follow(now, self.epoch(), None);
+        if !self.quorum_config.is_phase_two(&is_active) {
+            self.become_follower(now, self.epoch(), None);
         }
     }
 
     /// Appends a client's command, unless the leader is overloaded or about to step down.
     pub(super) fn append_command(&mut self, command: Arc<[u8]>) -> Result<Ballot, ProposeError> {
-        if self.is_handing_over() {
+        if self.is_transferring_leadership() {
             return Err(ProposeError::Transferring);
         }
         let Role::Leader(leader) = &mut self.role else { return Err(ProposeError::NoLeader) };
@@ -133,7 +133,7 @@ impl<P: Protocol> Machine<P> {
     }
 
     /// Handles proposals that a follower forwarded.
-    pub(super) fn propose_forwarded(&mut self, from: NodeId, proposals: Vec<Proposal>) {
+    pub(super) fn on_forwarded_proposals(&mut self, from: NodeId, proposals: Vec<Proposal>) {
         if !matches!(self.role, Role::Leader(_)) {
             // This node led the epoch earlier, and may have appended these proposals if the message
             // is a duplicate. So it must not reject them. The next epoch's no-op entry settles
@@ -143,7 +143,7 @@ impl<P: Protocol> Machine<P> {
         let mut refused = Vec::new();
         let mut why = ProposeError::Overloaded;
         for Proposal { id, command } in proposals {
-            if self.takes(from, id)
+            if self.is_new_proposal(from, id)
                 && let Err(reason) = self.append_command(command)
             {
                 refused.push(id);
@@ -156,35 +156,38 @@ impl<P: Protocol> Machine<P> {
     }
 
     /// Records a forwarded proposal's id. Returns whether it is new and comes from a member.
-    fn takes(&mut self, from: NodeId, id: ProposalId) -> bool {
+    fn is_new_proposal(&mut self, from: NodeId, id: ProposalId) -> bool {
         let repeats = self.has(Bug::TakesRepeats);
         let Role::Leader(leader) = &mut self.role else { return false };
-        leader.progress.get_mut(&from).is_some_and(|progress| progress.taken.take(id) || repeats)
+        leader
+            .progress
+            .get_mut(&from)
+            .is_some_and(|progress| progress.recent_proposals.insert(id) || repeats)
     }
 
     /// Handles a ReadIndex request from a follower.
-    pub(super) fn read_forwarded(&mut self, now: Time, from: NodeId, id: ReadId) {
-        self.read_here(now, Some(from), id);
+    pub(super) fn on_forwarded_read(&mut self, now: Time, from: NodeId, id: ReadId) {
+        self.start_read(now, Some(from), id);
     }
 
     /// Starts a read on the leader. `from` is the requesting follower, or `None` for a local read.
-    pub(super) fn read_here(&mut self, now: Time, from: Option<NodeId>, id: ReadId) {
+    pub(super) fn start_read(&mut self, now: Time, from: Option<NodeId>, id: ReadId) {
         let has_lease = now < self.lease_until();
         let (early, loses) = (self.has(Bug::ReadsTooEarly), self.has(Bug::LosesReads));
         let Role::Leader(leader) = &mut self.role else { return };
-        if loses && leader.opening > Index(1) {
+        if loses && leader.noop_index > Index(1) {
             return;
         }
-        let opening = if early { Index::ZERO } else { leader.opening };
-        let index = self.commit.max(opening);
+        let noop_index = if early { Index::ZERO } else { leader.noop_index };
+        let index = self.commit.max(noop_index);
         if has_lease {
-            self.serve(Read { from, id, index });
+            self.serve_read(Read { from, id, index });
         } else {
-            leader.reads.ask(from, id, index);
+            leader.reads.push(from, id, index);
         }
     }
 
-    fn serve(&mut self, Read { from, id, index }: Read) {
+    fn serve_read(&mut self, Read { from, id, index }: Read) {
         match from {
             // The requester may not know yet that it is the witness and has no state. Raise the
             // read index so that it learns this first.
@@ -198,7 +201,7 @@ impl<P: Protocol> Machine<P> {
     }
 
     /// Handles a follower's response to an append or a snapshot.
-    pub(super) fn append_reply(
+    pub(super) fn on_append_reply(
         &mut self,
         now: Time,
         from: NodeId,
@@ -207,7 +210,7 @@ impl<P: Protocol> Machine<P> {
     ) {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&from) else { return };
-        progress.answer(now, round, no_vote_for);
+        progress.record_response(now, round, no_vote_for);
         match outcome {
             AppendOutcome::Accepted { matched } => {
                 let last = self.log.last().index;
@@ -223,7 +226,7 @@ impl<P: Protocol> Machine<P> {
                     } else if matched >= transfer.snapshot().index {
                         // The follower installed the snapshot, but the log has since been compacted
                         // further.
-                        progress.state = State::Snapshot(Transfer::new(self.snapshot));
+                        progress.state = State::Snapshot(SnapshotTransfer::new(self.snapshot));
                     }
                 }
                 self.advance_commit();
@@ -259,13 +262,13 @@ impl<P: Protocol> Machine<P> {
                 leader.progress.get(&node).map_or(Index::ZERO, |progress| progress.matched)
             }
         };
-        let Some(reached) = self.deciding.reached(matched) else { return };
+        let Some(reached) = self.quorum_config.reached(matched) else { return };
         let reached = if alone { own.1 } else { reached };
-        if reached <= self.commit || !P::is_decided(self, reached) {
+        if reached <= self.commit || !P::may_commit(self, reached) {
             return;
         }
         let Role::Leader(leader) = &mut self.role else { return };
-        let own = self.commit.next().max(leader.opening);
+        let own = self.commit.next().max(leader.noop_index);
         let committed = self.log.entries_from(own);
         let bytes: usize = committed
             .take_while(|entry| entry.id.index <= reached)
@@ -279,31 +282,32 @@ impl<P: Protocol> Machine<P> {
     pub(super) fn replicate(&mut self, now: Time) {
         // A single voter gets no acknowledgements, so check the commit index here too.
         self.advance_commit();
-        self.settle_members(now);
+        self.advance_membership_change(now);
         let Role::Leader(leader) = &mut self.role else { return };
         let heartbeat = std::mem::take(&mut leader.heartbeat_due);
         if heartbeat && self.options.lease_drift.is_some() {
-            leader.reads.beat(now, self.options.election_timeout);
+            leader.reads.start_heartbeat_round(now, self.options.election_timeout);
         }
         let round_started = leader.reads.start_round();
         for peer in Arc::clone(&self.peers).iter() {
-            self.supply(now, *peer, heartbeat, round_started);
+            self.replicate_to(now, *peer, heartbeat, round_started);
         }
-        self.continue_handover(heartbeat);
+        self.advance_leadership_transfer(heartbeat);
         self.serve_reads();
     }
 
-    fn supply(&mut self, now: Time, peer: NodeId, heartbeat: bool, round_started: bool) {
-        let told_up_to = self.told_up_to(now, peer);
-        let spoke = told_up_to.is_some_and(|last| self.send_entries(peer, last, heartbeat));
-        self.continue_transfer(now, peer);
-        if spoke {
+    fn replicate_to(&mut self, now: Time, peer: NodeId, heartbeat: bool, round_started: bool) {
+        let replication_limit = self.replication_limit(now, peer);
+        let has_sent =
+            replication_limit.is_some_and(|last| self.send_entries(peer, last, heartbeat));
+        self.request_next_chunk(now, peer);
+        if has_sent {
             return;
         }
         if heartbeat || round_started {
-            self.send_empty(peer);
+            self.send_heartbeat(peer);
         } else {
-            self.tell_commit(peer);
+            self.send_commit(peer);
         }
     }
 
@@ -314,17 +318,17 @@ impl<P: Protocol> Machine<P> {
         let Role::Leader(leader) = &mut self.role else { return false };
         let round = leader.reads.round();
         let Some(progress) = leader.progress.get_mut(&peer) else { return false };
-        let mut spoke = false;
+        let mut has_sent = false;
         loop {
             let Some(previous) = self.log.id_at(progress.next.previous()) else {
                 if !matches!(progress.state, State::Snapshot(_)) {
-                    progress.state = State::Snapshot(Transfer::new(self.snapshot));
+                    progress.state = State::Snapshot(SnapshotTransfer::new(self.snapshot));
                 }
-                return spoke;
+                return has_sent;
             };
             let entries = match &mut progress.state {
-                State::Snapshot(_) => return spoke,
-                State::Probe { sent } if *sent && !heartbeat => return spoke,
+                State::Snapshot(_) => return has_sent,
+                State::Probe { sent } if *sent && !heartbeat => return has_sent,
                 State::Probe { sent } => {
                     *sent = true;
                     Vec::new()
@@ -333,7 +337,7 @@ impl<P: Protocol> Machine<P> {
                     if progress.next > last
                         || !window.has_room(options.window_messages, options.window_bytes)
                     {
-                        return spoke;
+                        return has_sent;
                     }
                     let entries = self.log.entries_from(progress.next);
                     let entries = entries.take_while(|entry| entry.id.index <= last);
@@ -346,20 +350,20 @@ impl<P: Protocol> Machine<P> {
                     entries
                 }
             };
-            spoke = true;
-            progress.commit_told = self.commit;
+            has_sent = true;
+            progress.commit_sent = self.commit;
             let probing = entries.is_empty();
             let body = Body::Append { previous, entries, commit: self.commit, round };
             let message = super::Message { epoch: P::epoch(self.promise), body };
             self.outgoing.push(Output::Send(althing_core::Gated::new(peer, None, message)));
             if probing {
-                return spoke;
+                return has_sent;
             }
         }
     }
 
     /// Sends an empty append, as a heartbeat or to start a read confirmation round.
-    fn send_empty(&mut self, peer: NodeId) {
+    fn send_heartbeat(&mut self, peer: NodeId) {
         let Role::Leader(leader) = &mut self.role else { return };
         let round = leader.reads.round();
         let Some(progress) = leader.progress.get_mut(&peer) else { return };
@@ -370,22 +374,22 @@ impl<P: Protocol> Machine<P> {
                 self.log.id_at(progress.next.previous()).unwrap_or(LogId::ZERO)
             }
         };
-        progress.commit_told = self.commit;
+        progress.commit_sent = self.commit;
         let body = Body::Append { previous, entries: Vec::new(), commit: self.commit, round };
         self.send(peer, body);
     }
 
     /// Sends the commit index to a follower that has not received it with an append.
-    fn tell_commit(&mut self, peer: NodeId) {
+    fn send_commit(&mut self, peer: NodeId) {
         let commit = self.commit;
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&peer) else { return };
-        let knows_it = progress.commit_told >= commit || progress.matched < commit;
-        if knows_it || !matches!(progress.state, State::Replicate(_)) {
+        let is_unnecessary = progress.commit_sent >= commit || progress.matched < commit;
+        if is_unnecessary || !matches!(progress.state, State::Replicate(_)) {
             return;
         }
         if let Some(commit) = self.log.id_at(commit) {
-            progress.commit_told = commit.index;
+            progress.commit_sent = commit.index;
             self.send(peer, Body::Commit { commit });
         }
     }
@@ -399,14 +403,14 @@ impl<P: Protocol> Machine<P> {
             return;
         }
         let progress = &leader.progress;
-        let answered = |node: NodeId| {
+        let acked_round = |node: NodeId| {
             if node == own { u64::MAX } else { progress.get(&node).map_or(0, |p| p.round) }
         };
-        let Some(reached) = self.deciding.reached(answered) else { return };
+        let Some(reached) = self.quorum_config.reached(acked_round) else { return };
         let reached = reached.saturating_add(u64::from(reuses));
         let round = if unconfirmed { u64::MAX } else { reached };
         let served: Vec<Read> = leader.reads.confirm(round).collect();
-        served.into_iter().for_each(|read| self.serve(read));
+        served.into_iter().for_each(|read| self.serve_read(read));
         // Start the next round immediately for reads that arrived meanwhile.
         self.announce_next_round();
     }
@@ -417,7 +421,7 @@ impl<P: Protocol> Machine<P> {
             return;
         }
         for peer in Arc::clone(&self.peers).iter() {
-            self.send_empty(*peer);
+            self.send_heartbeat(*peer);
         }
     }
 }

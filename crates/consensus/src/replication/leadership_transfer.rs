@@ -13,15 +13,15 @@ use crate::{Output, TransferError, TransferOutcome};
 /// an election timeout the leader abandons the transfer and resumes. A `TimeoutNow` that arrives
 /// later only costs an election.
 #[derive(Clone, Debug)]
-pub(super) struct Handover {
+pub(super) struct LeadershipTransfer {
     to: NodeId,
     /// The epoch in which the transfer started.
     epoch: Ballot,
     deadline: Time,
-    asked: bool,
+    timeout_now_sent: bool,
 }
 
-impl Handover {
+impl LeadershipTransfer {
     pub(super) const fn to(&self) -> NodeId {
         self.to
     }
@@ -32,7 +32,11 @@ impl Handover {
 }
 
 impl<P: Protocol> Machine<P> {
-    pub(super) fn begin_handover(&mut self, now: Time, to: NodeId) -> Result<(), TransferError> {
+    pub(super) fn start_leadership_transfer(
+        &mut self,
+        now: Time,
+        to: NodeId,
+    ) -> Result<(), TransferError> {
         if !matches!(self.role, Role::Leader(_)) {
             return Err(TransferError::NotLeader(self.leader()));
         }
@@ -45,74 +49,85 @@ impl<P: Protocol> Machine<P> {
         if self.configurations.current().is_witness(to) {
             return Err(TransferError::Witness);
         }
-        if let Some(handover) = &self.handover {
-            return Err(TransferError::UnderWay(handover.to));
+        if let Some(leadership_transfer) = &self.leadership_transfer {
+            return Err(TransferError::UnderWay(leadership_transfer.to));
         }
-        if !self.could_elect(now) {
+        if !self.can_elect_successor(now) {
             return Err(TransferError::TooFewToElect);
         }
         let deadline = now + self.options.election_timeout;
-        self.handover = Some(Handover { to, epoch: self.epoch(), deadline, asked: false });
+        self.leadership_transfer =
+            Some(LeadershipTransfer { to, epoch: self.epoch(), deadline, timeout_now_sent: false });
         Ok(())
     }
 
     /// Returns whether the leader's active members can elect a successor. With majority quorums
     /// they always can, or the leader would have stepped down. A smaller write quorum does not
     /// guarantee it.
-    pub(super) fn could_elect(&self, now: Time) -> bool {
+    pub(super) fn can_elect_successor(&self, now: Time) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
-        let patience = self.options.election_timeout;
-        let is_near = |node| {
+        let timeout = self.options.election_timeout;
+        let is_active = |node| {
             let progress = leader.progress.get(&node);
-            node == self.id || progress.is_some_and(|it| it.is_near(now, patience))
+            node == self.id || progress.is_some_and(|it| it.is_active(now, timeout))
         };
         let has_majorities = self.configurations.current().voters().wanted_write_quorum().is_none();
-        has_majorities || self.deciding.is_phase_one(&is_near)
+        has_majorities || self.quorum_config.is_phase_one(&is_active)
     }
 
     /// Returns whether a transfer that started in the current epoch is in progress. The leader must
     /// not append entries meanwhile.
-    pub(super) fn is_handing_over(&self) -> bool {
-        self.handover.as_ref().is_some_and(|handover| handover.epoch == self.epoch())
+    pub(super) fn is_transferring_leadership(&self) -> bool {
+        self.leadership_transfer
+            .as_ref()
+            .is_some_and(|leadership_transfer| leadership_transfer.epoch == self.epoch())
     }
 
     /// Sends `TimeoutNow` once the target has caught up. Repeats it with every heartbeat, because
     /// it may be lost.
-    pub(super) fn continue_handover(&mut self, heartbeat: bool) {
+    pub(super) fn advance_leadership_transfer(&mut self, heartbeat: bool) {
         let last = self.log.last().index;
         let blindly = self.has(Bug::HandsOverBlindly);
         let during = self.has(Bug::LeaseDuringHandover);
         let Role::Leader(leader) = &mut self.role else { return };
-        let Some(handover) = &mut self.handover else { return };
-        let to = handover.to;
+        let Some(leadership_transfer) = &mut self.leadership_transfer else { return };
+        let to = leadership_transfer.to;
         let is_up_to_date = leader.progress.get(&to).is_some_and(|p| p.matched == last) || blindly;
-        if is_up_to_date && (heartbeat || !handover.asked) {
-            handover.asked = true;
-            leader.is_lease_over = !during;
+        if is_up_to_date && (heartbeat || !leadership_transfer.timeout_now_sent) {
+            leadership_transfer.timeout_now_sent = true;
+            leader.is_lease_revoked = !during;
             self.send(to, Body::TimeoutNow);
         }
     }
 
     /// Abandons the transfer if its deadline has passed.
-    pub(super) fn give_up_handover(&mut self, now: Time) {
-        if self.handover.as_ref().is_some_and(|handover| now >= handover.deadline) {
-            self.end_handover(TransferOutcome::Abandoned);
+    pub(super) fn expire_leadership_transfer(&mut self, now: Time) {
+        if self
+            .leadership_transfer
+            .as_ref()
+            .is_some_and(|leadership_transfer| now >= leadership_transfer.deadline)
+        {
+            self.end_leadership_transfer(TransferOutcome::Abandoned);
         }
     }
 
     /// Reports the transfer's outcome once the leader of a later epoch is known.
-    pub(super) fn finish_handover(&mut self) {
-        let Some(handover) = &self.handover else { return };
-        if self.epoch() == handover.epoch {
+    pub(super) fn report_leadership_transfer(&mut self) {
+        let Some(leadership_transfer) = &self.leadership_transfer else { return };
+        if self.epoch() == leadership_transfer.epoch {
             return;
         }
         let Some(leader) = self.leader() else { return };
-        let done = leader == handover.to;
-        self.end_handover(if done { TransferOutcome::Done } else { TransferOutcome::Abandoned });
+        let done = leader == leadership_transfer.to;
+        self.end_leadership_transfer(if done {
+            TransferOutcome::Done
+        } else {
+            TransferOutcome::Abandoned
+        });
     }
 
-    fn end_handover(&mut self, outcome: TransferOutcome) {
-        if let Some(Handover { to, .. }) = self.handover.take() {
+    fn end_leadership_transfer(&mut self, outcome: TransferOutcome) {
+        if let Some(LeadershipTransfer { to, .. }) = self.leadership_transfer.take() {
             self.outgoing.push(Output::Transfer { to, outcome });
         }
     }

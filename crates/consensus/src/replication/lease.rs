@@ -19,26 +19,26 @@ use super::{Bug, Machine, Protocol, Role};
 ///   leader clock and a fast follower clock.
 impl<P: Protocol> Machine<P> {
     /// Extends the follower's lease promise after a message from the leader.
-    pub(super) fn be_loyal(&mut self, now: Time) {
+    pub(super) fn extend_lease_promise(&mut self, now: Time) {
         if self.options.lease_drift.is_some() {
             // A promise from an earlier run may last longer, and must not be shortened.
-            self.loyal_until = self.loyal_until.max(now + self.options.election_timeout);
+            self.no_vote_until = self.no_vote_until.max(now + self.options.election_timeout);
         }
     }
 
     /// Returns the length of the lease promise to report to the leader, in milliseconds. Zero if
     /// lease reads are disabled.
     pub(super) fn no_vote_for(&self) -> u32 {
-        let patience = self.options.election_timeout.as_millis();
-        let keeps = self.options.lease_drift.is_some();
-        if keeps { u32::try_from(patience).unwrap_or(u32::MAX) } else { 0 }
+        let timeout = self.options.election_timeout.as_millis();
+        let uses_leases = self.options.lease_drift.is_some();
+        if uses_leases { u32::try_from(timeout).unwrap_or(u32::MAX) } else { 0 }
     }
 
     /// Returns when the leader's lease expires. Zero if this server has no lease.
     pub(super) fn lease_until(&self) -> Time {
         let Some(drift) = self.options.lease_drift else { return Time::ZERO };
         let Role::Leader(leader) = &self.role else { return Time::ZERO };
-        if leader.is_lease_over {
+        if leader.is_lease_revoked {
             return Time::ZERO;
         }
         let drift = if self.has(Bug::LeaseIgnoresDrift) { 0 } else { drift };
@@ -48,17 +48,23 @@ impl<P: Protocol> Machine<P> {
                 return Time::NEVER;
             }
             let Some(progress) = leader.progress.get(&node) else { return Time::ZERO };
-            let begun = leader.reads.begun_at(progress.round);
-            let begun = if from_answer { begun.map(|_| progress.heard_at) } else { begun };
-            begun.map_or(Time::ZERO, |begun| begun + shortened(progress.no_vote_for, drift))
+            let heartbeat_rounds = leader.reads.started_at(progress.round);
+            let heartbeat_rounds = if from_answer {
+                heartbeat_rounds.map(|_| progress.last_contact)
+            } else {
+                heartbeat_rounds
+            };
+            heartbeat_rounds.map_or(Time::ZERO, |heartbeat_rounds| {
+                heartbeat_rounds + discount_drift(progress.no_vote_for, drift)
+            })
         };
-        self.deciding.reached(ends).unwrap_or(Time::ZERO)
+        self.quorum_config.reached(ends).unwrap_or(Time::ZERO)
     }
 }
 
 /// Converts `time` on a clock that may run `drift` ppm fast into a safe duration on a clock that
 /// may run `drift` ppm slow.
-fn shortened(time: Duration, drift: u32) -> Duration {
+fn discount_drift(time: Duration, drift: u32) -> Duration {
     const MILLION: u32 = 1_000_000;
     let kept = u128::from(MILLION.saturating_sub(drift));
     let nanos = time.as_nanos() * kept / u128::from(MILLION + drift);
@@ -75,7 +81,7 @@ mod tests {
     use crate::{Output, RecoveredState, Replica as _};
 
     #[test]
-    fn who_promised_in_an_earlier_run_helps_nobody_before_that_time_is_over() {
+    fn a_lease_promise_from_an_earlier_run_blocks_votes() {
         let node = |number| NodeId::new(number).expect("not zero");
         let no_vote_for = Duration::from_secs(5);
         let configuration = Configuration::of([node(1), node(2), node(3)]);
@@ -99,16 +105,16 @@ mod tests {
     }
 
     #[test]
-    fn a_heartbeat_does_not_shorten_what_was_promised_in_an_earlier_run() {
+    fn a_heartbeat_does_not_shorten_an_earlier_lease_promise() {
         let node = |number| NodeId::new(number).expect("not zero");
         let no_vote_for = Duration::from_secs(5);
         let configuration = Configuration::of([node(1), node(2), node(3)]);
         let restart = RecoveredState { configuration, no_vote_for, ..RecoveredState::default() };
         let options = Options { lease_drift: Some(10_000), ..Options::default() };
         let mut member = Raft::new(node(1), options, restart, 1, Time::ZERO);
-        member.be_loyal(Time::ZERO + Duration::from_millis(1));
-        assert_eq!(member.loyal_until, Time::ZERO + no_vote_for);
-        member.lose_patience(Time::ZERO + no_vote_for / 2);
+        member.extend_lease_promise(Time::ZERO + Duration::from_millis(1));
+        assert_eq!(member.no_vote_until, Time::ZERO + no_vote_for);
+        member.on_election_timeout(Time::ZERO + no_vote_for / 2);
         assert!(
             matches!(member.role, Role::Follower(_)),
             "it campaigned despite its lease promise"
@@ -116,10 +122,10 @@ mod tests {
     }
 
     #[test]
-    fn a_lease_is_shorter_by_what_both_clocks_may_drift() {
-        assert_eq!(shortened(Duration::from_secs(1), 0), Duration::from_secs(1));
-        let shorter = shortened(Duration::from_secs(1), 100_000);
+    fn a_lease_is_shortened_for_the_drift_of_both_clocks() {
+        assert_eq!(discount_drift(Duration::from_secs(1), 0), Duration::from_secs(1));
+        let shorter = discount_drift(Duration::from_secs(1), 100_000);
         assert!(shorter > Duration::from_millis(817) && shorter < Duration::from_millis(819));
-        assert_eq!(shortened(Duration::from_secs(1), 2_000_000), Duration::ZERO);
+        assert_eq!(discount_drift(Duration::from_secs(1), 2_000_000), Duration::ZERO);
     }
 }

@@ -40,7 +40,7 @@ use super::{Bug, Machine, Protocol, Role};
 use crate::{MembershipStatus, ReconfigureError};
 
 impl<P: Protocol> Machine<P> {
-    pub(super) fn change_members(
+    pub(super) fn start_membership_change(
         &mut self,
         now: Time,
         changes: &[Change],
@@ -48,11 +48,11 @@ impl<P: Protocol> Machine<P> {
         let Role::Leader(leader) = &self.role else {
             return Err(ReconfigureError::NotLeader(self.leader()));
         };
-        if self.is_handing_over() {
+        if self.is_transferring_leadership() {
             return Err(ReconfigureError::Transferring);
         }
         let hurries = self.has(Bug::ChangesEarly);
-        if self.commit < leader.opening && !hurries {
+        if self.commit < leader.noop_index && !hurries {
             return Err(ReconfigureError::NotYet);
         }
         let current = self.configurations.current();
@@ -61,16 +61,16 @@ impl<P: Protocol> Machine<P> {
             return Err(ReconfigureError::UnderWay(index));
         }
         let mut next = current.changed(changes).map_err(ReconfigureError::InvalidChange)?;
-        self.require_near(changes)?;
+        self.require_caught_up(changes)?;
         if self.has(Bug::SkipsJoint) {
             next = next.leave_joint();
         }
-        Ok(self.configure(now, next))
+        Ok(self.append_configuration(now, next))
     }
 
     /// Checks that each promoted learner has at least 90% of the log, as in etcd. A voter that is
     /// far behind would delay commits like a failed one.
-    fn require_near(&self, changes: &[Change]) -> Result<(), ReconfigureError> {
+    fn require_caught_up(&self, changes: &[Change]) -> Result<(), ReconfigureError> {
         let Role::Leader(leader) = &self.role else { return Ok(()) };
         let last = self.log.last().index;
         for change in changes {
@@ -85,11 +85,11 @@ impl<P: Protocol> Machine<P> {
     }
 
     /// Appends a configuration on the leader. It takes effect immediately.
-    fn configure(&mut self, now: Time, configuration: Configuration) -> LogId {
+    fn append_configuration(&mut self, now: Time, configuration: Configuration) -> LogId {
         let configuration = Arc::new(configuration);
         let id = self.append_payload(Payload::Configuration(Arc::clone(&configuration)));
         self.configurations.append(id.index, configuration);
-        self.configured();
+        self.on_configuration_changed();
         let last = self.log.last().index;
         let current = self.configurations.current();
         let stays = current.contains(self.id);
@@ -100,21 +100,21 @@ impl<P: Protocol> Machine<P> {
                 leader.progress.entry(*peer).or_insert_with(|| Progress::new(last, now));
             }
             let gone = leader.progress.keys().filter(|peer| !current.contains(**peer));
-            leader.farewells.extend(gone);
+            leader.removed_peers.extend(gone);
             leader.progress.retain(|peer, _| current.contains(*peer));
         }
         id
     }
 
     /// Updates the peer list and the quorum after the current configuration has changed.
-    pub(super) fn configured(&mut self) {
+    pub(super) fn on_configuration_changed(&mut self) {
         let current = self.configurations.current();
         let members = current.members().map(|(node, _)| node);
         self.peers = members.filter(|node| *node != self.id).collect();
-        self.deciding = self.deciding();
+        self.quorum_config = self.planted_quorum_config();
     }
 
-    fn deciding(&self) -> Arc<Configuration> {
+    fn planted_quorum_config(&self) -> Arc<Configuration> {
         let current = self.configurations.current();
         let members = || current.members().map(|(node, _)| node);
         if self.has(Bug::CountsLearners) && !current.is_joint() {
@@ -131,31 +131,31 @@ impl<P: Protocol> Machine<P> {
 
     /// Continues a membership change once the latest configuration is committed: leaves the joint
     /// configuration, notifies removed peers, or steps down.
-    pub(super) fn settle_members(&mut self, now: Time) {
+    pub(super) fn advance_membership_change(&mut self, now: Time) {
         let current = self.configurations.current();
         if current.is_joint() {
             if self.configurations.index() <= self.commit || self.has(Bug::LeavesJointEarly) {
                 let leave_joint = current.leave_joint();
-                self.configure(now, leave_joint);
+                self.append_configuration(now, leave_joint);
             }
             return;
         }
         let Role::Leader(leader) = &mut self.role else { return };
-        let nothing_to_do = leader.farewells.is_empty() && !leader.is_leaving;
+        let nothing_to_do = leader.removed_peers.is_empty() && !leader.is_leaving;
         if nothing_to_do || self.configurations.index() > self.commit {
             return;
         }
         let is_leaving = leader.is_leaving;
-        for node in std::mem::take(&mut leader.farewells) {
+        for node in std::mem::take(&mut leader.removed_peers) {
             self.send(node, Body::Removed);
         }
         if is_leaving {
-            self.retire(now);
+            self.step_down_after_removal(now);
         }
     }
 
     /// Transfers leadership and steps down after this leader's own removal is committed.
-    fn retire(&mut self, now: Time) {
+    fn step_down_after_removal(&mut self, now: Time) {
         let last = self.log.last().index;
         let Role::Leader(leader) = &self.role else { return };
         let current = self.configurations.current();
@@ -169,7 +169,7 @@ impl<P: Protocol> Machine<P> {
         if let Some(successor) = successor {
             self.send(successor, Body::TimeoutNow);
         }
-        self.follow(now, self.epoch(), None);
+        self.become_follower(now, self.epoch(), None);
     }
 
     /// Returns whether the removal of `node` is known to be committed.
@@ -178,12 +178,14 @@ impl<P: Protocol> Machine<P> {
     }
 
     /// Responds to a request from a removed node with `Removed`. Ignores other messages.
-    pub(super) fn answer_removed(&mut self, from: NodeId, body: &Body<P>) {
+    pub(super) fn reply_to_removed(&mut self, from: NodeId, body: &Body<P>) {
         match body {
             Body::Append { .. } | Body::Snapshot(_) | Body::Propose { .. } | Body::Read { .. } => {
                 self.send(from, Body::Removed)
             }
-            Body::ElectionMessage(ask) if ask.is_question() => self.send(from, Body::Removed),
+            Body::ElectionMessage(election) if election.is_vote_request() => {
+                self.send(from, Body::Removed)
+            }
             Body::ElectionMessage(_)
             | Body::PreVoteReply { .. }
             | Body::AppendReply { .. }
@@ -197,17 +199,17 @@ impl<P: Protocol> Machine<P> {
     }
 
     /// Handles a peer's notice that this server was removed.
-    pub(super) fn learn_removal(&mut self, now: Time) {
+    pub(super) fn on_removed(&mut self, now: Time) {
         self.is_removed = true;
-        self.follow(now, self.epoch(), None);
+        self.become_follower(now, self.epoch(), None);
     }
 
     /// Returns whether this server may start an election.
-    pub(super) fn may_stand(&self) -> bool {
+    pub(super) fn may_campaign(&self) -> bool {
         let wrongly =
             self.has(Bug::LearnersStand) && self.configurations.current().contains(self.id);
-        let is_able = !self.is_witness() || self.has(Bug::WitnessStands);
-        (self.is_voter() || wrongly) && is_able && !self.is_removed
+        let is_eligible = !self.is_witness() || self.has(Bug::WitnessStands);
+        (self.is_voter() || wrongly) && is_eligible && !self.is_removed
     }
 
     /// Returns whether this server is a voter in the current configuration, or was removed from the
@@ -222,8 +224,8 @@ impl<P: Protocol> Machine<P> {
     }
 
     /// Returns all voters except this server.
-    pub(crate) fn fellow_voters(&self) -> Vec<NodeId> {
-        let voters = self.deciding.nodes();
+    pub(crate) fn other_voters(&self) -> Vec<NodeId> {
+        let voters = self.quorum_config.nodes();
         voters.into_iter().filter(|node| *node != self.id).collect()
     }
 
@@ -241,15 +243,19 @@ impl<P: Protocol> Machine<P> {
     }
 
     /// Activates a configuration entry received from another node.
-    pub(super) fn configured_by(&mut self, index: Index, configuration: &Arc<Configuration>) {
+    pub(super) fn on_configuration_appended(
+        &mut self,
+        index: Index,
+        configuration: &Arc<Configuration>,
+    ) {
         self.configurations.append(index, Arc::clone(configuration));
-        self.configured();
+        self.on_configuration_changed();
     }
 
     /// Rolls back the configurations in truncated entries, starting at `from`.
-    pub(super) fn configuration_taken_back(&mut self, from: Index) {
+    pub(super) fn roll_back_configuration(&mut self, from: Index) {
         if !self.has(Bug::KeepsConfiguration) && self.configurations.truncate_from(from) {
-            self.configured();
+            self.on_configuration_changed();
         }
     }
 }

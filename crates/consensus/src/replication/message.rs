@@ -133,7 +133,7 @@ impl<P: Protocol> fmt::Display for Body<P> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::PreVoteReply { granted } => write!(f, "PreVoteReply granted={granted}"),
-            Self::ElectionMessage(ask) => ask.fmt(f),
+            Self::ElectionMessage(election) => election.fmt(f),
             Self::Append { previous, entries, commit, round } => {
                 write!(f, "Append previous={previous} entries=[")?;
                 for (position, entry) in entries.iter().enumerate() {
@@ -144,7 +144,7 @@ impl<P: Protocol> fmt::Display for Body<P> {
             }
             Self::AppendReply { round, no_vote_for, outcome } => {
                 write!(f, "AppendReply {outcome} round={round}")?;
-                if *no_vote_for > 0 { write!(f, " loyal-for={no_vote_for}ms") } else { Ok(()) }
+                if *no_vote_for > 0 { write!(f, " no-vote-for={no_vote_for}ms") } else { Ok(()) }
             }
             Self::Commit { commit } => write!(f, "Commit {commit}"),
             Self::Snapshot(chunk) => {

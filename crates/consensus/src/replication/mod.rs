@@ -11,10 +11,12 @@
 mod candidate;
 mod codec;
 mod configurations;
+mod dedup;
+mod disk_stall;
 mod follower;
-mod handover;
 mod journal;
 mod leader;
+mod leadership_transfer;
 mod lease;
 mod membership;
 mod message;
@@ -23,9 +25,7 @@ mod progress;
 mod protocol;
 mod reads;
 mod snapshot;
-mod stall;
 mod start;
-mod taken;
 mod witness;
 
 use std::sync::Arc;
@@ -41,17 +41,17 @@ use crate::{
     ReconfigureError, Replica, Status, TransferError,
 };
 pub(crate) use candidate::{Candidate, Stage};
-pub(crate) use codec::require_following;
+pub(crate) use codec::require_contiguous;
 use configurations::Configurations;
 use follower::Follower;
-use handover::Handover;
 use journal::Journal;
 use leader::Leader;
 pub(crate) use leader::batch;
+use leadership_transfer::LeadershipTransfer;
 pub use message::{AppendOutcome, Body, Message};
 pub use options::{Bug, Options};
 pub use protocol::{ElectionMessage, Protocol};
-use snapshot::Receiving;
+use snapshot::IncomingSnapshot;
 
 /// The consensus state machine of one group member, generic over the protocol.
 ///
@@ -66,7 +66,7 @@ pub struct Machine<P: Protocol> {
     pub(crate) id: NodeId,
     pub(crate) configurations: Configurations,
     /// The configuration used for quorum checks. It is the current one unless a bug is planted.
-    pub(crate) deciding: Arc<Configuration>,
+    pub(crate) quorum_config: Arc<Configuration>,
     /// All other members.
     peers: Arc<[NodeId]>,
     /// A peer has reported that this server was removed.
@@ -81,15 +81,15 @@ pub struct Machine<P: Protocol> {
     pub(crate) commit: Index,
     /// The last entry covered by a durable snapshot of the state machine.
     snapshot: LogId,
-    receiving: Option<Receiving>,
+    receiving: Option<IncomingSnapshot>,
     /// The end of the lease promise. Until then this server neither campaigns nor votes, except for
     /// a leadership transfer.
-    loyal_until: Time,
+    no_vote_until: Time,
     pub(crate) role: Role<P>,
     /// The leadership transfer whose outcome has not been reported yet.
-    handover: Option<Handover>,
+    leadership_transfer: Option<LeadershipTransfer>,
     outgoing: Vec<Output<Message<P>>>,
-    told: Told,
+    reported: Reported,
 }
 
 /// The three roles of section 5.1.
@@ -102,7 +102,7 @@ pub(crate) enum Role<P: Protocol> {
 
 /// The state last reported to the driver, so that only changes are reported.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Told {
+struct Reported {
     commit: Index,
     epoch: Ballot,
     leader: Option<NodeId>,
@@ -150,12 +150,12 @@ impl<P: Protocol> Machine<P> {
 
     /// Returns a random time between one and two election timeouts from now.
     pub(crate) fn election_deadline(&mut self, now: Time) -> Time {
-        let patience = self.options.election_timeout;
-        now + self.random.duration(patience, patience * 2)
+        let timeout = self.options.election_timeout;
+        now + self.random.duration(timeout, timeout * 2)
     }
 
     /// Becomes a follower of `leader` in `epoch`, which must not be below the current epoch.
-    pub(crate) fn follow(&mut self, now: Time, epoch: Ballot, leader: Option<NodeId>) {
+    pub(crate) fn become_follower(&mut self, now: Time, epoch: Ballot, leader: Option<NodeId>) {
         assert!(epoch >= self.epoch(), "{epoch} is below {}", self.epoch());
         if epoch > self.epoch() {
             self.promise = epoch;
@@ -177,7 +177,7 @@ impl<P: Protocol> Machine<P> {
                 let refused = leader.reads.abandon().map(|id| Output::ReadRefused { id, reason });
                 self.outgoing.extend(refused);
             }
-            Role::Follower(follower) => self.refuse_forwarded(follower.forward),
+            Role::Follower(follower) => self.reject_unsent(follower.to_forward),
             Role::Candidate(_) => {}
         }
     }
@@ -185,11 +185,11 @@ impl<P: Protocol> Machine<P> {
     /// Returns whether this server is the leader or has received a message from one within an
     /// election timeout. If so, it ignores vote requests (leader stickiness, thesis, section
     /// 4.2.3).
-    fn follows_a_live_leader(&self, now: Time) -> bool {
+    fn has_live_leader(&self, now: Time) -> bool {
         match &self.role {
             Role::Follower(follower) => {
                 follower.leader.is_some()
-                    && now.since(follower.heard_at) < self.options.election_timeout
+                    && now.since(follower.last_contact) < self.options.election_timeout
             }
             Role::Candidate(_) => false,
             // CheckQuorum makes a leader without a quorum step down.
@@ -198,10 +198,10 @@ impl<P: Protocol> Machine<P> {
     }
 
     /// Rejects a request from an old epoch, so that its sender learns the current one.
-    fn refuse_old_epoch(&mut self, from: NodeId, body: &Body<P>) {
+    fn reject_old_epoch(&mut self, from: NodeId, body: &Body<P>) {
         match body {
-            Body::ElectionMessage(ask) => {
-                if let Some(refusal) = ask.refusal() {
+            Body::ElectionMessage(election) => {
+                if let Some(refusal) = election.refusal() {
                     self.send(from, refusal);
                 }
             }
@@ -225,59 +225,59 @@ impl<P: Protocol> Machine<P> {
 
     fn dispatch(&mut self, now: Time, from: NodeId, body: Body<P>) {
         match body {
-            Body::PreVoteReply { granted } => self.pre_vote_reply(now, from, granted),
-            Body::ElectionMessage(ask) => P::hear(self, now, from, ask),
+            Body::PreVoteReply { granted } => self.on_pre_vote_reply(now, from, granted),
+            Body::ElectionMessage(election) => P::handle_message(self, now, from, election),
             Body::Append { previous, entries, commit, round } => {
-                self.hear_leader(now, from);
-                self.append(from, previous, entries, commit, round);
+                self.on_leader_message(now, from);
+                self.on_append(from, previous, entries, commit, round);
             }
             Body::AppendReply { round, no_vote_for, outcome } => {
                 let no_vote_for = Duration::from_millis(no_vote_for.into());
-                self.append_reply(now, from, (round, no_vote_for), outcome);
+                self.on_append_reply(now, from, (round, no_vote_for), outcome);
             }
-            Body::Commit { commit } => self.commit_told(commit),
+            Body::Commit { commit } => self.on_commit(commit),
             Body::Snapshot(chunk) => {
-                self.hear_leader(now, from);
-                self.snapshot_chunk(from, chunk);
+                self.on_leader_message(now, from);
+                self.on_snapshot_chunk(from, chunk);
             }
             Body::SnapshotReply { snapshot, offset } => {
-                self.snapshot_reply(now, from, snapshot, offset);
+                self.on_snapshot_reply(now, from, snapshot, offset);
             }
-            Body::TimeoutNow => self.stand_at_once(now),
-            Body::Removed => self.learn_removal(now),
-            Body::Propose { proposals } => self.propose_forwarded(from, proposals),
+            Body::TimeoutNow => self.on_timeout_now(now),
+            Body::Removed => self.on_removed(now),
+            Body::Propose { proposals } => self.on_forwarded_proposals(from, proposals),
             Body::Refuse { ids, reason } => {
                 let refused = ids.into_iter().map(|id| Output::Refused { id, reason });
                 self.outgoing.extend(refused);
             }
-            Body::Read { id } => self.read_forwarded(now, from, id),
+            Body::Read { id } => self.on_forwarded_read(now, from, id),
             Body::ReadReply { id, index } => {
                 self.outgoing.push(Output::ReadReady { id, index });
             }
         }
     }
 
-    fn tell_configuration(&mut self, outputs: &mut Vec<Output<Message<P>>>) {
+    fn report_configuration(&mut self, outputs: &mut Vec<Output<Message<P>>>) {
         let current = self.configurations.current();
-        if Arc::ptr_eq(&self.told.configuration, current) {
+        if Arc::ptr_eq(&self.reported.configuration, current) {
             return;
         }
-        let before = std::mem::replace(&mut self.told.configuration, Arc::clone(current));
+        let before = std::mem::replace(&mut self.reported.configuration, Arc::clone(current));
         if before != *current {
             let index = self.configurations.index();
             outputs.push(Output::Configured { index, configuration: Arc::clone(current) });
         }
     }
 
-    fn tell_changes(&mut self, outputs: &mut Vec<Output<Message<P>>>) {
-        if self.commit > self.told.commit {
-            self.told.commit = self.commit;
+    fn report_changes(&mut self, outputs: &mut Vec<Output<Message<P>>>) {
+        if self.commit > self.reported.commit {
+            self.reported.commit = self.commit;
             outputs.push(Output::Commit { to: self.commit });
         }
         let (epoch, leader) = (self.epoch(), self.leader());
-        if (self.told.epoch, self.told.leader) != (epoch, leader) {
-            self.told.epoch = epoch;
-            self.told.leader = leader;
+        if (self.reported.epoch, self.reported.leader) != (epoch, leader) {
+            self.reported.epoch = epoch;
+            self.reported.leader = leader;
             outputs.push(Output::Leader { epoch, leader });
         }
     }
@@ -295,37 +295,39 @@ impl<P: Protocol> Replica for Machine<P> {
         // because removal is permanent.
         let Message { epoch, body } = message;
         if self.has_removed(from) {
-            self.answer_removed(from, &body);
+            self.reply_to_removed(from, &body);
             return;
         }
         if body == Body::Removed {
-            self.learn_removal(now);
+            self.on_removed(now);
             return;
         }
         // A leadership transfer overrides leader stickiness, unless the request is stale because
         // another epoch has started since.
-        let is_late = epoch.round <= self.epoch().round && epoch != self.epoch();
-        let disturbs = matches!(&body, Body::ElectionMessage(ask)
-            if ask.disturbs() || is_late && ask.is_question());
-        if disturbs && (self.follows_a_live_leader(now) || now < self.loyal_until) {
+        let is_stale = epoch.round <= self.epoch().round && epoch != self.epoch();
+        let is_disruptive = matches!(&body, Body::ElectionMessage(election)
+            if election.is_disruptive() || is_stale && election.is_vote_request());
+        if is_disruptive && (self.has_live_leader(now) || now < self.no_vote_until) {
             return;
         }
         if epoch > self.epoch() {
-            self.follow(now, epoch, None);
+            self.become_follower(now, epoch, None);
         }
         if epoch < self.epoch() && !self.has(Bug::ObeysOldEpochs) {
-            self.refuse_old_epoch(from, &body);
+            self.reject_old_epoch(from, &body);
         } else {
             self.dispatch(now, from, body);
         }
     }
 
     fn tick(&mut self, now: Time) {
-        self.give_up_handover(now);
+        self.expire_leadership_transfer(now);
         match &self.role {
-            Role::Follower(follower) if now >= follower.deadline => self.lose_patience(now),
-            Role::Candidate(candidate) if now >= candidate.deadline => self.lose_patience(now),
-            Role::Leader(_) => self.lead_on(now),
+            Role::Follower(follower) if now >= follower.deadline => self.on_election_timeout(now),
+            Role::Candidate(candidate) if now >= candidate.deadline => {
+                self.on_election_timeout(now)
+            }
+            Role::Leader(_) => self.tick_leader(now),
             Role::Follower(_) | Role::Candidate(_) => {}
         }
     }
@@ -340,11 +342,11 @@ impl<P: Protocol> Replica for Machine<P> {
             Role::Leader(_) => self.append_command(command),
             Role::Follower(follower) => {
                 let leader = follower.leader.ok_or(ProposeError::NoLeader)?;
-                if follower.forward_bytes >= self.options.uncommitted_bytes_max {
+                if follower.to_forward_bytes >= self.options.uncommitted_bytes_max {
                     return Err(ProposeError::Overloaded);
                 }
-                follower.forward_bytes += command.len();
-                follower.forward.push(Proposal { id, command });
+                follower.to_forward_bytes += command.len();
+                follower.to_forward.push(Proposal { id, command });
                 Ok(Ballot::new(self.promise.round, leader))
             }
             Role::Candidate(_) => Err(ProposeError::NoLeader),
@@ -353,7 +355,7 @@ impl<P: Protocol> Replica for Machine<P> {
 
     fn read(&mut self, now: Time, id: ReadId) {
         match &mut self.role {
-            Role::Leader(_) => self.read_here(now, None, id),
+            Role::Leader(_) => self.start_read(now, None, id),
             Role::Follower(Follower { leader: Some(leader), .. }) => {
                 let leader = *leader;
                 self.send(leader, Body::Read { id });
@@ -366,11 +368,11 @@ impl<P: Protocol> Replica for Machine<P> {
     }
 
     fn reconfigure(&mut self, now: Time, changes: &[Change]) -> Result<LogId, ReconfigureError> {
-        self.change_members(now, changes)
+        self.start_membership_change(now, changes)
     }
 
     fn transfer(&mut self, now: Time, to: NodeId) -> Result<(), TransferError> {
-        self.begin_handover(now, to)
+        self.start_leadership_transfer(now, to)
     }
 
     fn persisted(&mut self, now: Time, op: Op) {
@@ -397,38 +399,40 @@ impl<P: Protocol> Replica for Machine<P> {
     }
 
     fn chunk_stored(&mut self, now: Time, snapshot: LogId, stored: ChunkOutcome) {
-        self.store_chunk(now, snapshot, stored);
+        self.on_chunk_stored(now, snapshot, stored);
     }
 
     fn drain(&mut self, now: Time, outputs: &mut Vec<Output<Message<P>>>) {
         match &self.role {
             Role::Leader(_) => self.replicate(now),
             Role::Follower(_) => {
-                self.answer_leader();
+                self.send_pending_ack();
                 self.forward_proposals();
             }
             Role::Candidate(_) => {}
         }
-        self.tell_configuration(outputs);
+        self.report_configuration(outputs);
         if let Some((op, records)) = self.journal.issue(now, &self.log) {
             outputs.push(Output::Persist { op, records });
         }
-        self.finish_handover();
+        self.report_leadership_transfer();
         outputs.append(&mut self.outgoing);
-        self.tell_changes(outputs);
+        self.report_changes(outputs);
     }
 
     fn wake_at(&self) -> Time {
         let by_role = match &self.role {
             // A node that cannot campaign needs its timer only to detect a lost leader.
-            Role::Follower(follower) if follower.leader.is_none() && !self.may_stand() => {
+            Role::Follower(follower) if follower.leader.is_none() && !self.may_campaign() => {
                 Time::NEVER
             }
             Role::Follower(follower) => follower.deadline,
             Role::Candidate(candidate) => candidate.deadline,
             Role::Leader(leader) => leader.heartbeat_at.min(leader.quorum_check_at),
         };
-        self.handover.as_ref().map_or(by_role, |handover| by_role.min(handover.deadline()))
+        self.leadership_transfer
+            .as_ref()
+            .map_or(by_role, |leadership_transfer| by_role.min(leadership_transfer.deadline()))
     }
 
     fn committed(&self, after: Index, bytes_max: usize) -> impl Iterator<Item = &Entry> {
@@ -468,7 +472,7 @@ impl<P: Protocol> Replica for Machine<P> {
             membership: self.membership(),
             configuration: Arc::clone(self.configurations.current()),
             configured: self.configurations.index(),
-            transferring: self.handover.as_ref().map(Handover::to),
+            transferring: self.leadership_transfer.as_ref().map(LeadershipTransfer::to),
             lease_until: self.lease_until(),
         }
     }

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use althing_core::{Index, Time};
 
-use super::snapshot::Transfer;
-use super::taken::Taken;
+use super::dedup::RecentProposals;
+use super::snapshot::SnapshotTransfer;
 
 /// The leader's view of one follower.
 ///
@@ -21,15 +21,15 @@ pub(super) struct Progress {
     pub(super) next: Index,
     pub(super) state: State,
     /// When the follower's last response arrived.
-    pub(super) heard_at: Time,
+    pub(super) last_contact: Time,
     /// The highest read confirmation round that the follower acknowledged.
     pub(super) round: u64,
     /// The follower's lease promise, measured on its clock from when it received `round`.
     pub(super) no_vote_for: Duration,
     /// The last commit index sent to the follower.
-    pub(super) commit_told: Index,
+    pub(super) commit_sent: Index,
     /// The follower's recently forwarded proposals, for deduplication.
-    pub(super) taken: Taken,
+    pub(super) recent_proposals: RecentProposals,
 }
 
 /// The replication mode for a follower.
@@ -43,7 +43,7 @@ pub(super) enum State {
     /// The logs match. Entries are pipelined within a window.
     Replicate(Window),
     /// The follower needs compacted entries, so it receives a snapshot.
-    Snapshot(Transfer),
+    Snapshot(SnapshotTransfer),
 }
 
 impl Progress {
@@ -52,22 +52,22 @@ impl Progress {
             matched: Index::ZERO,
             next: last.next(),
             state: State::Probe { sent: false },
-            heard_at: now,
+            last_contact: now,
             round: 0,
             no_vote_for: Duration::ZERO,
-            commit_told: Index::ZERO,
-            taken: Taken::default(),
+            commit_sent: Index::ZERO,
+            recent_proposals: RecentProposals::default(),
         }
     }
 
     /// Returns whether the follower has responded within `timeout`.
-    pub(super) fn is_near(&self, now: Time, patience: Duration) -> bool {
-        now.since(self.heard_at) < patience
+    pub(super) fn is_active(&self, now: Time, timeout: Duration) -> bool {
+        now.since(self.last_contact) < timeout
     }
 
     /// Records a response, with its read confirmation round and lease promise.
-    pub(super) fn answer(&mut self, now: Time, round: u64, no_vote_for: Duration) {
-        self.heard_at = now;
+    pub(super) fn record_response(&mut self, now: Time, round: u64, no_vote_for: Duration) {
+        self.last_contact = now;
         if round >= self.round {
             self.round = round;
             self.no_vote_for = no_vote_for;
@@ -79,7 +79,7 @@ impl Progress {
         self.matched = self.matched.max(matched);
         self.next = self.next.max(self.matched.next());
         match &mut self.state {
-            State::Replicate(window) => window.answered(matched),
+            State::Replicate(window) => window.acknowledge(matched),
             State::Probe { .. } => {
                 self.next = self.matched.next();
                 self.state = State::Replicate(Window::default());
@@ -126,7 +126,7 @@ impl Window {
     }
 
     /// Frees the messages whose entries are all at or below `matched`.
-    fn answered(&mut self, matched: Index) {
+    fn acknowledge(&mut self, matched: Index) {
         while let Some((_, bytes)) = self.in_flight.pop_front_if(|(last, _)| *last <= matched) {
             self.bytes -= bytes;
         }
@@ -138,16 +138,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_window_is_full_by_messages_or_by_bytes_and_empties_with_the_answers() {
+    fn a_window_limits_unacknowledged_messages_and_bytes() {
         let mut window = Window::default();
         window.sent(Index(3), 10);
         window.sent(Index(5), 20);
         assert!(window.has_room(3, 100));
         assert!(!window.has_room(2, 100));
         assert!(!window.has_room(3, 30));
-        window.answered(Index(4));
+        window.acknowledge(Index(4));
         assert!(window.has_room(2, 30));
-        window.answered(Index(9));
+        window.acknowledge(Index(9));
         assert_eq!((window.in_flight.len(), window.bytes), (0, 0));
     }
 

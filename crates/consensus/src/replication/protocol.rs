@@ -21,7 +21,7 @@ pub trait Protocol: Clone + fmt::Debug + PartialEq + Eq + Send + Sync + Sized + 
     /// The messages between candidates and voters.
     type ElectionMessage: ElectionMessage;
     /// The protocol-specific state of a candidate after the pre-vote.
-    type Asking: Clone + fmt::Debug + Send + Sync;
+    type CandidateState: Clone + fmt::Debug + Send + Sync;
 
     /// Returns the epoch that belongs to a promise.
     fn epoch(promise: Ballot) -> Ballot;
@@ -40,22 +40,27 @@ pub trait Protocol: Clone + fmt::Debug + PartialEq + Eq + Send + Sync + Sized + 
     fn pre_vote(machine: &Machine<Self>) -> Self::ElectionMessage;
 
     /// Starts a new epoch and requests votes for it.
-    fn stand(machine: &mut Machine<Self>, now: Time, is_transfer: bool);
+    fn start_election(machine: &mut Machine<Self>, now: Time, is_transfer: bool);
 
     /// Handles an election message of the current epoch.
-    fn hear(machine: &mut Machine<Self>, now: Time, from: NodeId, ask: Self::ElectionMessage);
+    fn handle_message(
+        machine: &mut Machine<Self>,
+        now: Time,
+        from: NodeId,
+        election: Self::ElectionMessage,
+    );
 
     /// Called when the candidate has votes from an election quorum.
-    fn elected(machine: &mut Machine<Self>, now: Time);
+    fn on_elected(machine: &mut Machine<Self>, now: Time);
 
     /// Called when the candidate's writes up to `op` are durable.
     fn persisted(machine: &mut Machine<Self>, now: Time, op: Op);
 
     /// Called when the follower's log matches the leader's up to `matched`.
-    fn agreed(machine: &mut Machine<Self>, matched: Index);
+    fn on_log_matched(machine: &mut Machine<Self>, matched: Index);
 
     /// Returns whether the leader may commit `reached`, given that a quorum has it.
-    fn is_decided(machine: &Machine<Self>, reached: Index) -> bool;
+    fn may_commit(machine: &Machine<Self>, reached: Index) -> bool;
 }
 
 /// A protocol's messages between candidates and voters.
@@ -64,10 +69,10 @@ pub trait ElectionMessage:
 {
     /// Returns whether this requests a vote or pre-vote outside a leadership transfer. A member
     /// with a live leader ignores such a message.
-    fn disturbs(&self) -> bool;
+    fn is_disruptive(&self) -> bool;
 
     /// Returns whether this requests a vote, a promise or a pre-vote.
-    fn is_question(&self) -> bool;
+    fn is_vote_request(&self) -> bool;
 
     /// Returns the response to send if this message is from an old epoch.
     fn refusal<P: Protocol<ElectionMessage = Self>>(&self) -> Option<Body<P>>;

@@ -18,13 +18,13 @@ use crate::ReadId;
 /// # Invariants
 /// - Every read in `confirming` arrived before `round` was first sent.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Reads {
+pub(super) struct PendingReads {
     round: u64,
     confirming: VecDeque<Read>,
     arrived: VecDeque<Read>,
     /// The rounds that heartbeats started, with their start times. No message carried that round or
     /// a later one before that time.
-    begun: VecDeque<(u64, Time)>,
+    heartbeat_rounds: VecDeque<(u64, Time)>,
 }
 
 /// A pending read.
@@ -37,9 +37,9 @@ pub(super) struct Read {
     pub(super) index: Index,
 }
 
-impl Reads {
+impl PendingReads {
     /// Queues a read. `index` covers all entries that were committed before it arrived.
-    pub(super) fn ask(&mut self, from: Option<NodeId>, id: ReadId, index: Index) {
+    pub(super) fn push(&mut self, from: Option<NodeId>, id: ReadId, index: Index) {
         self.arrived.push_back(Read { from, id, index });
     }
 
@@ -65,20 +65,24 @@ impl Reads {
 
     /// Starts a round for a heartbeat unless one is in progress, so that responses can be matched
     /// to the heartbeat's send time.
-    pub(super) fn beat(&mut self, now: Time, patience: Duration) {
+    pub(super) fn start_heartbeat_round(&mut self, now: Time, timeout: Duration) {
         if !self.confirming.is_empty() {
             return;
         }
         self.round += 1;
-        while self.begun.pop_front_if(|(_, at)| now.since(*at) > patience).is_some() {}
-        self.begun.push_back((self.round, now));
+        while self.heartbeat_rounds.pop_front_if(|(_, at)| now.since(*at) > timeout).is_some() {}
+        self.heartbeat_rounds.push_back((self.round, now));
     }
 
     /// Returns a lower bound for when `round` was first sent, or `None` if the round is too old for
     /// a lease.
-    pub(super) fn begun_at(&self, round: u64) -> Option<Time> {
-        let begun = self.begun.iter().rev().find(|(begun, _)| *begun <= round);
-        begun.map(|(_, at)| *at)
+    pub(super) fn started_at(&self, round: u64) -> Option<Time> {
+        let heartbeat_rounds = self
+            .heartbeat_rounds
+            .iter()
+            .rev()
+            .find(|(heartbeat_rounds, _)| *heartbeat_rounds <= round);
+        heartbeat_rounds.map(|(_, at)| *at)
     }
 
     /// Returns the reads to serve after a quorum has acknowledged `round`.
@@ -103,10 +107,10 @@ mod tests {
 
     #[test]
     fn a_read_that_comes_during_a_round_waits_for_the_next() {
-        let mut reads = Reads::default();
-        reads.ask(None, ReadId(1), Index(5));
+        let mut reads = PendingReads::default();
+        reads.push(None, ReadId(1), Index(5));
         assert!(reads.start_round());
-        reads.ask(None, ReadId(2), Index(6));
+        reads.push(None, ReadId(2), Index(6));
         assert!(!reads.start_round(), "one round at a time");
         assert_eq!(reads.confirm(0).count(), 0, "an old round confirms nothing");
         let served: Vec<ReadId> = reads.confirm(1).map(|read| read.id).collect();

@@ -13,23 +13,23 @@ use crate::{Chunk, ChunkOutcome, Output};
 /// A snapshot being sent to a follower. One chunk is in flight at a time, and its response requests
 /// the next.
 #[derive(Clone, Debug)]
-pub(super) struct Transfer {
+pub(super) struct SnapshotTransfer {
     snapshot: LogId,
     offset: u64,
-    stage: Stage,
+    chunk_state: ChunkState,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum ChunkState {
     /// The chunk at `offset` must be loaded.
-    Wanted,
+    Unloaded,
     /// The chunk was requested from disk or sent at this time. It is retried after a timeout.
-    UnderWay(Time),
+    InFlight(Time),
 }
 
-impl Transfer {
+impl SnapshotTransfer {
     pub(super) const fn new(snapshot: LogId) -> Self {
-        Self { snapshot, offset: 0, stage: Stage::Wanted }
+        Self { snapshot, offset: 0, chunk_state: ChunkState::Unloaded }
     }
 
     pub(super) const fn snapshot(&self) -> LogId {
@@ -39,18 +39,18 @@ impl Transfer {
 
 /// A snapshot being received.
 #[derive(Clone, Debug)]
-pub(super) struct Receiving {
+pub(super) struct IncomingSnapshot {
     snapshot: LogId,
     /// The offset of the next expected chunk.
     offset: u64,
     /// The sending leader.
     from: NodeId,
-    storing: Option<Storing>,
+    storing: Option<PendingChunk>,
 }
 
 /// A chunk being written to disk.
 #[derive(Clone, Copy, Debug)]
-struct Storing {
+struct PendingChunk {
     /// The offset of the following chunk.
     next: u64,
     /// Whether this is the last chunk.
@@ -63,14 +63,14 @@ impl<P: Protocol> Machine<P> {
     /// time it has installed one.
     pub(super) fn compact(&mut self, now: Time) {
         let keep = self.options.keep_bytes;
-        let tail = self.tail_within(self.snapshot.index, keep);
-        let Some(lent) = self.oldest_transfer(now) else {
+        let tail = self.tail_start(self.snapshot.index, keep);
+        let Some(oldest_sent) = self.oldest_snapshot_in_transfer(now) else {
             self.compact_to(tail);
             return;
         };
         // Memory is bounded, so a very slow transfer still has to restart.
-        let kept_at_most = self.tail_within(self.snapshot.index, self.options.transfer_keep_bytes);
-        self.compact_to(tail.min(lent.max(kept_at_most)));
+        let kept_at_most = self.tail_start(self.snapshot.index, self.options.transfer_keep_bytes);
+        self.compact_to(tail.min(oldest_sent.max(kept_at_most)));
     }
 
     fn compact_to(&mut self, index: Index) {
@@ -81,7 +81,7 @@ impl<P: Protocol> Machine<P> {
 
     /// Returns the lowest index such that the entries after it, up to `end`, total at most
     /// `bytes_max` bytes.
-    pub(crate) fn tail_within(&self, end: Index, bytes_max: usize) -> Index {
+    pub(crate) fn tail_start(&self, end: Index, bytes_max: usize) -> Index {
         let mut bytes = 0;
         let mut index = end;
         while let Some(entry) = self.log.entry(index) {
@@ -95,10 +95,10 @@ impl<P: Protocol> Machine<P> {
     }
 
     /// Returns the lowest index of any snapshot being sent to an active follower.
-    fn oldest_transfer(&self, now: Time) -> Option<Index> {
+    fn oldest_snapshot_in_transfer(&self, now: Time) -> Option<Index> {
         let Role::Leader(leader) = &self.role else { return None };
-        let patience = self.chunk_patience();
-        let transfers = leader.progress.values().filter(|it| it.is_near(now, patience));
+        let timeout = self.chunk_timeout();
+        let transfers = leader.progress.values().filter(|it| it.is_active(now, timeout));
         let ends = transfers.filter_map(|progress| match &progress.state {
             State::Snapshot(transfer) => Some(transfer.snapshot().index),
             State::Probe { .. } | State::Replicate(_) => None,
@@ -109,25 +109,25 @@ impl<P: Protocol> Machine<P> {
     /// Requests the next chunk from the driver if one is due and the follower is active. An
     /// inactive follower is skipped, because the driver keeps a requested snapshot on disk in
     /// addition to newer ones.
-    pub(super) fn continue_transfer(&mut self, now: Time, peer: NodeId) {
-        let patience = self.chunk_patience();
+    pub(super) fn request_next_chunk(&mut self, now: Time, peer: NodeId) {
+        let timeout = self.chunk_timeout();
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&peer) else { return };
-        let is_there = progress.is_near(now, patience);
+        let is_active = progress.is_active(now, timeout);
         let State::Snapshot(transfer) = &mut progress.state else { return };
-        let is_due = match transfer.stage {
-            Stage::Wanted => true,
-            Stage::UnderWay(since) => now.since(since) >= patience,
+        let is_due = match transfer.chunk_state {
+            ChunkState::Unloaded => true,
+            ChunkState::InFlight(since) => now.since(since) >= timeout,
         };
-        if is_there && is_due {
-            transfer.stage = Stage::UnderWay(now);
-            let Transfer { snapshot, offset, .. } = *transfer;
+        if is_active && is_due {
+            transfer.chunk_state = ChunkState::InFlight(now);
+            let SnapshotTransfer { snapshot, offset, .. } = *transfer;
             let header_only = self.configurations.current().is_witness(peer);
             self.outgoing.push(Output::LoadChunk { to: peer, snapshot, offset, header_only });
         }
     }
 
-    fn chunk_patience(&self) -> Duration {
+    fn chunk_timeout(&self) -> Duration {
         self.options.election_timeout * 2
     }
 
@@ -141,66 +141,78 @@ impl<P: Protocol> Machine<P> {
             Some(chunk)
                 if (chunk.snapshot, chunk.offset) == (transfer.snapshot, transfer.offset) =>
             {
-                transfer.stage = Stage::UnderWay(now);
+                transfer.chunk_state = ChunkState::InFlight(now);
                 self.send(peer, Body::Snapshot(chunk));
             }
             Some(_) => {}
             // The snapshot is gone, so switch to the newest. If that one is missing too, `InFlight`
             // prevents a busy loop.
             None => {
-                let stage =
-                    if transfer.snapshot == newest { Stage::UnderWay(now) } else { Stage::Wanted };
-                *transfer = Transfer { snapshot: newest, offset: 0, stage };
+                let chunk_state = if transfer.snapshot == newest {
+                    ChunkState::InFlight(now)
+                } else {
+                    ChunkState::Unloaded
+                };
+                *transfer = SnapshotTransfer { snapshot: newest, offset: 0, chunk_state };
             }
         }
     }
 
     /// Handles a follower's request for the chunk at `offset`. A restart at zero switches to the
     /// newest snapshot, because the previous one may be damaged.
-    pub(super) fn snapshot_reply(&mut self, now: Time, from: NodeId, snapshot: LogId, offset: u64) {
+    pub(super) fn on_snapshot_reply(
+        &mut self,
+        now: Time,
+        from: NodeId,
+        snapshot: LogId,
+        offset: u64,
+    ) {
         let newest = self.snapshot;
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&from) else { return };
-        progress.heard_at = now;
+        progress.last_contact = now;
         if let State::Snapshot(transfer) = &mut progress.state
             && transfer.snapshot == snapshot
             && transfer.offset != offset
         {
             let snapshot = if offset == 0 { newest } else { snapshot };
-            *transfer = Transfer { snapshot, offset, stage: Stage::Wanted };
+            *transfer = SnapshotTransfer { snapshot, offset, chunk_state: ChunkState::Unloaded };
         }
     }
 
     /// Handles a snapshot chunk from the leader.
-    pub(super) fn snapshot_chunk(&mut self, from: NodeId, chunk: Chunk) {
+    pub(super) fn on_snapshot_chunk(&mut self, from: NodeId, chunk: Chunk) {
         if chunk.snapshot.index <= self.commit {
-            self.owe(chunk.snapshot.index, 0, false);
+            self.queue_ack(chunk.snapshot.index, 0, false);
             return;
         }
         let receiving = match &mut self.receiving {
             Some(receiving) if receiving.storing.is_some() => return,
             Some(receiving) if receiving.snapshot == chunk.snapshot => receiving,
-            other => {
-                other.insert(Receiving { snapshot: chunk.snapshot, offset: 0, from, storing: None })
-            }
+            other => other.insert(IncomingSnapshot {
+                snapshot: chunk.snapshot,
+                offset: 0,
+                from,
+                storing: None,
+            }),
         };
         receiving.from = from;
         if chunk.offset == receiving.offset {
             let next = chunk.offset + chunk.data.len() as u64;
-            receiving.storing = Some(Storing { next, last: chunk.last });
+            receiving.storing = Some(PendingChunk { next, last: chunk.last });
             self.outgoing.push(Output::StoreChunk(chunk));
         } else {
-            let Receiving { snapshot, offset, .. } = *receiving;
+            let IncomingSnapshot { snapshot, offset, .. } = *receiving;
             self.send(from, Body::SnapshotReply { snapshot, offset });
         }
     }
 
     /// Handles the result of storing a received chunk.
-    pub(super) fn store_chunk(&mut self, now: Time, snapshot: LogId, stored: ChunkOutcome) {
+    pub(super) fn on_chunk_stored(&mut self, now: Time, snapshot: LogId, stored: ChunkOutcome) {
         let Some(receiving) = self.receiving.as_mut().filter(|r| r.snapshot == snapshot) else {
             return;
         };
-        let Some(Storing { next, last }) = receiving.storing.take() else { return };
+        let Some(PendingChunk { next, last }) = receiving.storing.take() else { return };
         let from = receiving.from;
         match stored {
             ChunkOutcome::Complete { configuration } => {
@@ -236,7 +248,7 @@ impl<P: Protocol> Machine<P> {
         // Abandon a candidacy: the promises are relative to the old log, which this snapshot may
         // replace.
         if matches!(self.role, Role::Candidate(_)) {
-            self.follow(now, self.epoch(), None);
+            self.become_follower(now, self.epoch(), None);
         }
         let keeps_the_rest = self.log.contains(snapshot);
         if self.has(Bug::DropsBehindSnapshot) && snapshot.index < self.log.last().index {
@@ -247,19 +259,19 @@ impl<P: Protocol> Machine<P> {
         self.journal.begin(snapshot);
         self.acceptances.begin_after(snapshot.index);
         if !keeps_the_rest {
-            self.journal.replaced(self.commit);
+            self.journal.log_replaced(self.commit);
             self.configurations.truncate_from(Index::ZERO);
             self.acceptances.clear();
         }
         if !self.has(Bug::InstallsOldConfiguration) {
             self.configurations.begin_at(snapshot.index, configuration);
         }
-        self.configured();
+        self.on_configuration_changed();
         self.snapshot = snapshot;
         self.commit = snapshot.index;
-        self.told.commit = self.commit;
+        self.reported.commit = self.commit;
         self.outgoing.push(Output::Install { snapshot });
-        self.owe(snapshot.index, 0, false);
+        self.queue_ack(snapshot.index, 0, false);
     }
 }
 
@@ -275,7 +287,7 @@ mod tests {
     /// In Multi-Paxos a promise contains only the entries that the candidate's log lacked at
     /// `Prepare`. Combined with another log, they could contradict chosen entries.
     #[test]
-    fn who_gets_another_log_no_longer_stands_for_election() {
+    fn installing_a_snapshot_ends_a_candidacy() {
         let node = |number| NodeId::new(number).expect("not zero");
         let configuration = Configuration::of([node(1), node(2), node(3)]);
         let restart =

@@ -8,7 +8,7 @@ use althing_core::{Acceptances, Ballot, LogId, NodeId, Random, Time};
 use super::configurations::Configurations;
 use super::follower::Follower;
 use super::journal::Journal;
-use super::{Bug, Machine, Options, Protocol, Role, Told};
+use super::{Bug, Machine, Options, Protocol, Reported, Role};
 use crate::{Log, RecoveredState};
 
 impl<P: Protocol> Machine<P> {
@@ -29,8 +29,8 @@ impl<P: Protocol> Machine<P> {
             restart;
         let forgets =
             cfg!(feature = "planted-bugs") && options.bug == Some(Bug::ForgetsConfiguration);
-        let told = if forgets { &[][..] } else { &entries[..] };
-        let configurations = Configurations::new(begin.index, configuration, told.iter());
+        let reported = if forgets { &[][..] } else { &entries[..] };
+        let configurations = Configurations::new(begin.index, configuration, reported.iter());
         let current = Arc::clone(configurations.current());
         // Entries are written after the promise of their term. But a received snapshot is stored
         // separately, and may be durable although its promise was lost.
@@ -47,19 +47,19 @@ impl<P: Protocol> Machine<P> {
         let mut random = Random::new(seed);
         // The first election timeout is short. This is harmless, because leader stickiness protects
         // a live leader.
-        let patience = options.election_timeout;
+        let timeout = options.election_timeout;
         // Individual lease promises are not persisted, so assume one unless this server has never
         // had a leader.
         let forgets = cfg!(feature = "planted-bugs") && options.bug == Some(Bug::ForgetsLoyalty);
-        let was_led = (promise > Ballot::ZERO || log.last() > LogId::ZERO) && !forgets;
-        let keeps_leases = was_led && options.lease_drift.is_some();
+        let had_leader = (promise > Ballot::ZERO || log.last() > LogId::ZERO) && !forgets;
+        let uses_leases = had_leader && options.lease_drift.is_some();
         let no_vote_for = if forgets { Duration::ZERO } else { no_vote_for };
-        let loyal_until = now + if keeps_leases { patience.max(no_vote_for) } else { no_vote_for };
-        let deadline = loyal_until + random.duration(patience / 10, patience / 3);
+        let no_vote_until = now + if uses_leases { timeout.max(no_vote_for) } else { no_vote_for };
+        let deadline = no_vote_until + random.duration(timeout / 10, timeout / 3);
         let mut machine = Self {
             id,
             configurations,
-            deciding: Arc::clone(&current),
+            quorum_config: Arc::clone(&current),
             peers: Arc::default(),
             is_removed: false,
             random,
@@ -68,11 +68,11 @@ impl<P: Protocol> Machine<P> {
             commit: begin.index,
             snapshot: begin,
             receiving: None,
-            loyal_until,
+            no_vote_until,
             role: Role::Follower(Follower::new(None, now, deadline)),
-            handover: None,
+            leadership_transfer: None,
             outgoing: Vec::new(),
-            told: Told {
+            reported: Reported {
                 commit: begin.index,
                 epoch: Ballot::ZERO,
                 leader: None,
@@ -82,7 +82,7 @@ impl<P: Protocol> Machine<P> {
             acceptances,
             options,
         };
-        machine.configured();
+        machine.on_configuration_changed();
         machine
     }
 }

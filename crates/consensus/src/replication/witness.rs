@@ -32,16 +32,16 @@ use althing_core::{Index, NodeId, Quorum as _, Time};
 use super::{Bug, Machine, Protocol, Role};
 
 /// A full member that lags by at most this many entries counts as caught up.
-const NEAR: u64 = 1024;
+const LAG_ENTRIES_MAX: u64 = 1024;
 
 /// The progress that the full members make without the witness.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct Unaided {
+pub(super) struct WithoutWitness {
     /// The highest index that they can commit alone.
     reached: Index,
     /// When `reached` last advanced or was at the end of the log. `None` if that has not happened
     /// under this leader.
-    moved_at: Option<Time>,
+    progressed_at: Option<Time>,
 }
 
 impl<P: Protocol> Machine<P> {
@@ -53,7 +53,7 @@ impl<P: Protocol> Machine<P> {
 
     /// Returns the last index that the leader may send to `peer`, or `None` if it may send nothing
     /// yet.
-    pub(super) fn told_up_to(&mut self, now: Time, peer: NodeId) -> Option<Index> {
+    pub(super) fn replication_limit(&mut self, now: Time, peer: NodeId) -> Option<Index> {
         let current = self.configurations.current();
         if !current.is_witness(peer) || self.has(Bug::TellsWitnessAll) {
             return Some(self.log.last().index);
@@ -63,9 +63,9 @@ impl<P: Protocol> Machine<P> {
         if !current.is_voter(peer) && !is_settled(self.commit) {
             return None;
         }
-        let (unaided, aided) = self.reached_without_and_with(peer);
-        let is_needed = self.needs_witness(now, unaided);
-        Some(if is_needed { aided.max(self.commit) } else { self.commit })
+        let (without_witness, with_witness) = self.reached_without_and_with(peer);
+        let is_needed = self.needs_witness(now, without_witness);
+        Some(if is_needed { with_witness.max(self.commit) } else { self.commit })
     }
 
     /// Returns the highest index that is durable on a quorum, first with an empty witness, then
@@ -77,23 +77,24 @@ impl<P: Protocol> Machine<P> {
             Some(progress) => progress.matched,
             None => Index::ZERO,
         };
-        let others = self.deciding.nodes().into_iter().filter(|node| *node != witness);
+        let others = self.quorum_config.nodes().into_iter().filter(|node| *node != witness);
         let furthest = others.map(held).max().unwrap_or(Index::ZERO);
-        let reached = |its| self.deciding.reached(|n| if n == witness { its } else { held(n) });
-        let [unaided, aided] = [Index::ZERO, furthest].map(reached);
-        (unaided.unwrap_or(Index::ZERO), aided.unwrap_or(Index::ZERO))
+        let reached =
+            |its| self.quorum_config.reached(|n| if n == witness { its } else { held(n) });
+        let [without_witness, with_witness] = [Index::ZERO, furthest].map(reached);
+        (without_witness.unwrap_or(Index::ZERO), with_witness.unwrap_or(Index::ZERO))
     }
 
     /// Returns whether the full members alone are stalled or lag too far behind the commit index.
     fn needs_witness(&mut self, now: Time, reached: Index) -> bool {
-        let (patience, last) = (self.options.election_timeout, self.log.last().index);
+        let (timeout, last) = (self.options.election_timeout, self.log.last().index);
         let Role::Leader(leader) = &mut self.role else { return false };
-        let before = &mut leader.unaided;
+        let before = &mut leader.without_witness;
         if reached > before.reached || reached == last {
-            before.moved_at = Some(now);
+            before.progressed_at = Some(now);
         }
         before.reached = reached;
-        let moves = before.moved_at.is_some_and(|at| now.since(at) < patience);
-        !moves || reached.plus(NEAR) < self.commit
+        let moves = before.progressed_at.is_some_and(|at| now.since(at) < timeout);
+        !moves || reached.plus(LAG_ENTRIES_MAX) < self.commit
     }
 }

@@ -42,7 +42,7 @@ pub(crate) enum Command {
         chunk_bytes: Option<usize>,
     },
     /// Restarts a node with a preset log, one ballot per entry. Example: `plant n1 1/n1 1/n1 4/n2`
-    Plant(Node, Vec<Round>),
+    Plant(Node, Vec<BallotArg>),
     /// Sets whether writes become durable immediately (`auto`, the default) or only on `persist`
     /// (`manual`). Example: `disk manual n1`
     Disk(Mode, #[arg(optional)] Vec<Node>),
@@ -140,9 +140,9 @@ impl FromStr for Node {
 
 /// A ballot argument, such as `4/n2`.
 #[derive(Clone, Copy)]
-pub(crate) struct Round(pub(crate) Ballot);
+pub(crate) struct BallotArg(pub(crate) Ballot);
 
-impl FromStr for Round {
+impl FromStr for BallotArg {
     type Err = Invalid;
 
     fn from_str(text: &str) -> Result<Self, Invalid> {

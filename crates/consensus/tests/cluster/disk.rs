@@ -29,7 +29,7 @@ pub(super) struct Snapshot {
 
 impl Disk {
     /// Creates a disk with this log and a matching promise.
-    pub(super) fn holding(entries: Vec<Entry>) -> Self {
+    pub(super) fn with_entries(entries: Vec<Entry>) -> Self {
         let round = entries.last().map_or(0, |entry| entry.id.ballot.round);
         Self { promise: Ballot::unvoted(round), entries, ..Self::default() }
     }
@@ -70,7 +70,7 @@ impl Disk {
     /// Returns the state that a restarted replica finds. The log starts at the newest snapshot,
     /// even if its `Begin` record was lost. Without a snapshot the configuration is the initial
     /// one.
-    pub(super) fn restart(&mut self, founding: &Configuration) -> RecoveredState {
+    pub(super) fn restart(&mut self, initial: &Configuration) -> RecoveredState {
         if let Some(id) = self.snapshot.as_ref().map(|snapshot| snapshot.id)
             && id.index > self.begin.index
         {
@@ -79,7 +79,7 @@ impl Disk {
         let snapshot = self.snapshot.as_ref().map(|snapshot| &snapshot.configuration);
         RecoveredState {
             promise: self.promise,
-            configuration: snapshot.unwrap_or(founding).clone(),
+            configuration: snapshot.unwrap_or(initial).clone(),
             begin: self.begin,
             entries: self.entries.clone(),
             acceptances: self.acceptances.clone(),

@@ -11,50 +11,50 @@ use super::*;
 
 /// The operation that the fault interrupts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Work {
+enum Operation {
     /// Replaces the leader with a new node, through a joint configuration.
     ReplaceLeader,
     /// Replaces a follower with a new node.
     ReplaceFollower,
     /// Removes the leader from a group of two voters.
-    LeaveOne,
+    ShrinkToOne,
     /// Promotes a learner.
     Promote,
     /// Transfers leadership to a lagging follower.
-    HandOver,
+    TransferLeadership,
     /// Sends a snapshot in chunks to a restarted follower that needs compacted entries.
     CatchUp,
 }
 
 /// The fault injected at one message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Blow {
-    Loses,
-    Repeats,
-    KillsSender,
-    KillsReceiver,
-    CutsOffSender,
-    CutsOffReceiver,
+enum Fault {
+    Drop,
+    Duplicate,
+    CrashSender,
+    CrashReceiver,
+    IsolateSender,
+    IsolateReceiver,
     /// All nodes crash simultaneously.
-    KillsAll,
+    CrashAll,
 }
 
-const WORKS: [Work; 6] = [
-    Work::ReplaceLeader,
-    Work::ReplaceFollower,
-    Work::LeaveOne,
-    Work::Promote,
-    Work::HandOver,
-    Work::CatchUp,
+const OPERATIONS: [Operation; 6] = [
+    Operation::ReplaceLeader,
+    Operation::ReplaceFollower,
+    Operation::ShrinkToOne,
+    Operation::Promote,
+    Operation::TransferLeadership,
+    Operation::CatchUp,
 ];
-const BLOWS: [Blow; 7] = [
-    Blow::Loses,
-    Blow::Repeats,
-    Blow::KillsSender,
-    Blow::KillsReceiver,
-    Blow::CutsOffSender,
-    Blow::CutsOffReceiver,
-    Blow::KillsAll,
+const FAULTS: [Fault; 7] = [
+    Fault::Drop,
+    Fault::Duplicate,
+    Fault::CrashSender,
+    Fault::CrashReceiver,
+    Fault::IsolateSender,
+    Fault::IsolateReceiver,
+    Fault::CrashAll,
 ];
 
 /// Maximum heartbeat intervals until the group must have recovered: ten election timeouts.
@@ -67,97 +67,103 @@ fn node(number: u64) -> NodeId {
 impl<P: Protocol> Cluster<P> {
     /// Returns a cluster of two or three members and one extra node, in which the leader n1 has
     /// started the operation.
-    fn at_work(work: Work, bug: Option<Bug>) -> Self {
+    fn start_operation(operation: Operation, bug: Option<Bug>) -> Self {
         let mut cluster = Self { bug, ..Self::default() };
-        let nodes = if work == Work::LeaveOne { 2 } else { 3 };
-        let catches_up = work == Work::CatchUp;
+        let nodes = if operation == Operation::ShrinkToOne { 2 } else { 3 };
+        let catches_up = operation == Operation::CatchUp;
         let keep_bytes = if catches_up { 0 } else { Options::default().keep_bytes };
         let chunk_bytes = if catches_up { 8 } else { 64 };
         cluster.build(
-            &founding(nodes),
+            &initial_configuration(nodes),
             1,
             Options { bug, keep_bytes, ..Options::default() },
             chunk_bytes,
         );
-        cluster.tick(&[Node(node(1))], Member::wake_at).expect("there is such a node");
-        cluster.stabilize().expect("it comes to rest");
+        cluster.tick(&[Node(node(1))], Member::wake_at).expect("the node exists");
+        cluster.stabilize().expect("the cluster stabilizes");
         let n1 = Node(node(1));
         let mut begin = |changes: &[(&str, u64)]| {
             let steps = changes.iter().map(|(step, number)| {
                 change(&((*step).to_owned(), Node(node(*number)))).expect("a step")
             });
             let steps: Vec<Change> = steps.collect();
-            cluster.settle_at(n1, |member| member.change(&steps)).expect("n1 lives");
+            cluster.apply_input(n1, |member| member.change(&steps)).expect("the node is running");
         };
-        match work {
-            Work::ReplaceLeader => begin(&[("remove", 1), ("add", 4)]),
-            Work::ReplaceFollower => begin(&[("remove", 3), ("add", 4)]),
-            Work::LeaveOne => begin(&[("remove", 1)]),
-            Work::Promote => {
+        match operation {
+            Operation::ReplaceLeader => begin(&[("remove", 1), ("add", 4)]),
+            Operation::ReplaceFollower => begin(&[("remove", 3), ("add", 4)]),
+            Operation::ShrinkToOne => begin(&[("remove", 1)]),
+            Operation::Promote => {
                 begin(&[("learner", 4)]);
-                cluster.stabilize().expect("it comes to rest");
+                cluster.stabilize().expect("the cluster stabilizes");
                 let promote = [Change::Promote { node: node(4) }];
-                cluster.settle_at(n1, |member| member.change(&promote)).expect("n1 lives");
+                cluster
+                    .apply_input(n1, |member| member.change(&promote))
+                    .expect("the node is running");
             }
-            Work::HandOver => {
+            Operation::TransferLeadership => {
                 let commands = ["x=1".to_owned()];
-                cluster.settle_at(n1, |member| member.propose(&commands)).expect("n1 lives");
+                cluster
+                    .apply_input(n1, |member| member.propose(&commands))
+                    .expect("the node is running");
                 let to = node(3);
-                cluster.settle_at(n1, |member| member.transfer(to)).expect("n1 lives");
+                cluster.apply_input(n1, |member| member.transfer(to)).expect("the node is running");
             }
-            Work::CatchUp => {
+            Operation::CatchUp => {
                 cluster.kill(node(3));
                 let commands = ["x=1", "a=1", "b=2", "c=3", "d=4", "e=5"].map(str::to_owned);
-                cluster.settle_at(n1, |member| member.propose(&commands)).expect("n1 lives");
-                cluster.stabilize().expect("it comes to rest");
-                cluster.settle_at(n1, |member| member.snapshot()).expect("n1 lives");
+                cluster
+                    .apply_input(n1, |member| member.propose(&commands))
+                    .expect("the node is running");
+                cluster.stabilize().expect("the cluster stabilizes");
+                cluster.apply_input(n1, |member| member.snapshot()).expect("the node is running");
                 let options = cluster.options.clone();
-                cluster.members.get_mut(&node(3)).expect("it waits").start(&options);
+                cluster.members.get_mut(&node(3)).expect("the node exists").start(&options);
                 let beat = |member: &Member<P>| member.now() + Duration::from_millis(100);
-                cluster.tick(&[n1], beat).expect("n1 lives");
+                cluster.tick(&[n1], beat).expect("the node is running");
             }
         }
         cluster
     }
 
     fn kill(&mut self, node: NodeId) {
-        self.members.get_mut(&node).expect("there is such a node").crash();
+        self.members.get_mut(&node).expect("the node exists").crash();
     }
 
-    fn strike(&mut self, blow: Blow, flight: Flight<P>) {
-        let (from, to) = (flight.from, flight.to);
-        match blow {
-            Blow::Loses => return,
-            Blow::Repeats => {
-                self.deliver(vec![flight.clone()]);
+    fn inject(&mut self, fault: Fault, envelope: Envelope<P>) {
+        let (from, to) = (envelope.from, envelope.to);
+        match fault {
+            Fault::Drop => return,
+            Fault::Duplicate => {
+                self.deliver(vec![envelope.clone()]);
             }
-            Blow::KillsSender => self.kill(from),
-            Blow::KillsReceiver => {
+            Fault::CrashSender => self.kill(from),
+            Fault::CrashReceiver => {
                 self.kill(to);
                 return;
             }
-            Blow::CutsOffSender => self.network.isolate(BTreeSet::from([from])),
-            Blow::CutsOffReceiver => self.network.isolate(BTreeSet::from([to])),
-            Blow::KillsAll => {
+            Fault::IsolateSender => self.network.isolate(BTreeSet::from([from])),
+            Fault::IsolateReceiver => self.network.isolate(BTreeSet::from([to])),
+            Fault::CrashAll => {
                 let all: Vec<NodeId> = self.members.keys().copied().collect();
                 all.into_iter().for_each(|node| self.kill(node));
             }
         }
-        self.deliver(vec![flight]);
+        self.deliver(vec![envelope]);
     }
 
     /// Delivers all messages in order, and injects the fault at the given message number. Returns
     /// the number of messages.
-    fn work_on(&mut self, blow: Option<(Blow, usize)>) -> usize {
+    fn deliver_all(&mut self, fault: Option<(Fault, usize)>) -> usize {
         for count in 0..DELIVERIES_MAX {
-            if self.network.flying().is_empty() {
+            if self.network.in_flight().is_empty() {
                 return count;
             }
-            let flight = self.network.take_at(0);
-            match blow {
-                Some((blow, number)) if number == count => self.strike(blow, flight),
+            let envelope = self.network.take_at(0);
+            match fault {
+                Some((fault, number)) if number == count => self.inject(fault, envelope),
                 _ => {
-                    self.deliver(vec![flight]);
+                    self.deliver(vec![envelope]);
                 }
             }
         }
@@ -175,9 +181,11 @@ impl<P: Protocol> Cluster<P> {
         self.network.isolate(BTreeSet::new());
         for round in 0.. {
             self.pass_time(1);
-            match self.flaw() {
+            match self.unrecovered_reason() {
                 None => return,
-                Some(flaw) => assert!(round < ROUNDS_MAX, "after {round} rounds: {flaw}"),
+                Some(unrecovered_reason) => {
+                    assert!(round < ROUNDS_MAX, "after {round} rounds: {unrecovered_reason}")
+                }
             }
         }
     }
@@ -188,13 +196,13 @@ impl<P: Protocol> Cluster<P> {
             // Clocks run at different speeds, so that nodes do not campaign simultaneously.
             let step =
                 |member: &Member<P>| member.now() + Duration::from_millis(100 + member.id.number());
-            self.tick(&[], step).expect("all are there");
-            self.stabilize().expect("it comes to rest");
+            self.tick(&[], step).expect("the node exists");
+            self.stabilize().expect("the cluster stabilizes");
         }
     }
 
     /// Returns why the group has not recovered yet, if it has not.
-    fn flaw(&self) -> Option<String> {
+    fn unrecovered_reason(&self) -> Option<String> {
         let statuses = || self.members.values().filter_map(|m| Some((m.id, m.status()?)));
         let leaders: Vec<_> =
             statuses().filter(|(_, status)| status.role == Role::Leader).collect();
@@ -213,13 +221,14 @@ impl<P: Protocol> Cluster<P> {
 
     /// Commits one more command. Returns the configuration and the state, which must be equal on
     /// all members.
-    fn serve(&mut self) -> (Configuration, String) {
+    fn commit_and_compare(&mut self) -> (Configuration, String) {
         let mut statuses = self.members.values().filter_map(|m| Some((m.id, m.status()?)));
         let (leader, status) =
-            statuses.find(|(_, status)| status.role == Role::Leader).expect("one leads");
+            statuses.find(|(_, status)| status.role == Role::Leader).expect("there is a leader");
         let commands = ["y=2".to_owned()];
-        self.settle_at(Node(leader), |member| member.propose(&commands)).expect("it lives");
-        self.stabilize().expect("it comes to rest");
+        self.apply_input(Node(leader), |member| member.propose(&commands))
+            .expect("the node is running");
+        self.stabilize().expect("the cluster stabilizes");
         let members = Configuration::clone(&status.configuration);
         let state = self.members[&leader].state().to_string();
         for (node, _) in members.members() {
@@ -230,7 +239,7 @@ impl<P: Protocol> Cluster<P> {
     }
 
     /// Returns the last committed configuration.
-    fn chosen_members(&self) -> Option<String> {
+    fn committed_configuration(&self) -> Option<String> {
         self.chosen.values().rev().find_map(|entry| match &entry.payload {
             Payload::Configuration(configuration) => Some(configuration.to_string()),
             Payload::Noop | Payload::Command(_) | Payload::Withheld => None,
@@ -239,67 +248,72 @@ impl<P: Protocol> Cluster<P> {
 }
 
 /// Injects every fault at every message of every operation. Returns the number of cases.
-fn strike_everywhere<P: Protocol>(bug: Option<Bug>) -> usize {
-    let mut strikes = 0;
-    for work in WORKS {
-        let mut before = Cluster::<P>::at_work(work, bug);
-        let begun = before.chosen_members();
-        let count = before.work_on(None);
-        assert_eq!(before.flaw(), None, "{work:?}, undisturbed");
-        let done = before.chosen_members();
-        if work == Work::CatchUp {
-            let status = before.members[&node(3)].status().expect("it lives");
+fn inject_everywhere<P: Protocol>(bug: Option<Bug>) -> usize {
+    let mut cases = 0;
+    for operation in OPERATIONS {
+        let mut before = Cluster::<P>::start_operation(operation, bug);
+        let begun = before.committed_configuration();
+        let count = before.deliver_all(None);
+        assert_eq!(before.unrecovered_reason(), None, "{operation:?}, undisturbed");
+        let done = before.committed_configuration();
+        if operation == Operation::CatchUp {
+            let status = before.members[&node(3)].status().expect("the node is running");
             assert!(status.begin.index > Index::ZERO, "the follower installed a snapshot");
         }
-        let keeps_members = matches!(work, Work::HandOver | Work::CatchUp);
+        let keeps_members = matches!(operation, Operation::TransferLeadership | Operation::CatchUp);
         assert_eq!(
             begun == done,
             keeps_members,
-            "{work:?} has the expected effect on the configuration"
+            "{operation:?} has the expected effect on the configuration"
         );
-        for (blow, number) in BLOWS.iter().flat_map(|blow| (0..count).map(move |n| (*blow, n))) {
-            let mut cluster = Cluster::<P>::at_work(work, bug);
-            cluster.work_on(Some((blow, number)));
-            let decided = cluster.chosen_members() != begun;
+        for (fault, number) in FAULTS.iter().flat_map(|fault| (0..count).map(move |n| (*fault, n)))
+        {
+            let mut cluster = Cluster::<P>::start_operation(operation, bug);
+            cluster.deliver_all(Some((fault, number)));
+            let decided = cluster.committed_configuration() != begun;
             cluster.recover();
-            let (members, state) = cluster.serve();
-            let what = format!("{work:?}, message {number} {blow:?}: {members} [{state}]");
-            let leave_joint = cluster.chosen_members();
+            let (members, state) = cluster.commit_and_compare();
+            let what = format!("{operation:?}, message {number} {fault:?}: {members} [{state}]");
+            let leave_joint = cluster.committed_configuration();
             assert!(leave_joint == begun || leave_joint == done, "{what}");
             assert!(!decided || leave_joint == done, "a committed change completes: {what}");
             if keeps_members {
-                let lost = cluster
+                let is_committed = cluster
                     .chosen
                     .values()
                     .any(|entry| entry.payload == Payload::Command(b"x=1"[..].into()));
-                assert_eq!(lost, state.contains("x=1"), "a committed command is applied: {what}");
+                assert_eq!(
+                    is_committed,
+                    state.contains("x=1"),
+                    "a committed command is applied: {what}"
+                );
             }
-            strikes += 1;
+            cases += 1;
         }
     }
-    strikes
+    cases
 }
 
 #[test]
-fn whatever_interrupts_a_change_or_a_snapshot_or_a_transfer_the_group_serves_again() {
-    for strikes in [strike_everywhere::<RaftRules>(None), strike_everywhere::<PaxosRules>(None)] {
-        println!("{strikes} cases");
-        assert!(strikes > 600, "only {strikes}: there is nothing to interrupt");
+fn the_group_recovers_from_a_fault_at_any_message() {
+    for cases in [inject_everywhere::<RaftRules>(None), inject_everywhere::<PaxosRules>(None)] {
+        println!("{cases} cases");
+        assert!(cases > 600, "only {cases}: there is nothing to interrupt");
     }
 }
 
 #[cfg(feature = "planted-bugs")]
 #[test]
-fn an_interruption_tells_of_members_that_are_forgotten_or_stay_or_leave_too_early() {
-    let told = |strike: fn(Option<Bug>) -> usize, bug| {
-        let found = std::panic::catch_unwind(|| strike(Some(bug)));
+fn interruptions_expose_planted_membership_bugs() {
+    let assert_detected = |inject: fn(Option<Bug>) -> usize, bug| {
+        let found = std::panic::catch_unwind(|| inject(Some(bug)));
         assert!(found.is_err(), "{bug:?} was not detected");
     };
     for bug in [Bug::ForgetsConfiguration, Bug::StaysWhenRemoved] {
-        told(strike_everywhere::<RaftRules>, bug);
-        told(strike_everywhere::<PaxosRules>, bug);
+        assert_detected(inject_everywhere::<RaftRules>, bug);
+        assert_detected(inject_everywhere::<PaxosRules>, bug);
     }
     // A Multi-Paxos leader recovers entries that only one node has, so these faults do not expose
     // this bug there.
-    told(strike_everywhere::<RaftRules>, Bug::LeavesSilently);
+    assert_detected(inject_everywhere::<RaftRules>, Bug::LeavesSilently);
 }

@@ -12,7 +12,7 @@ use althing_core::{
 
 use super::command::Mode;
 use super::disk::{Disk, Snapshot};
-use super::network::Flight;
+use super::network::Envelope;
 use super::state::{State, command};
 
 /// Maximum drains per input before the node must be idle.
@@ -20,15 +20,15 @@ const DRAINS_MAX: usize = 100;
 
 /// The configuration of every snapshot taken. A real server stores it in the snapshot file. Here it
 /// is shared separately, so that scripts show only chunks of the state.
-pub(super) type Heads = Arc<Mutex<BTreeMap<LogId, Configuration>>>;
+pub(super) type SnapshotConfigurations = Arc<Mutex<BTreeMap<LogId, Configuration>>>;
 
 /// One node: a replica with its disk, clock and state machine.
 #[derive(Clone)]
 pub(super) struct Member<P: Protocol> {
     pub(super) id: NodeId,
     /// The initial configuration. Empty if the node waits to be added.
-    founding: Configuration,
-    heads: Heads,
+    initial: Configuration,
+    snapshot_configurations: SnapshotConfigurations,
     /// `None` while the node is crashed.
     machine: Option<Machine<P>>,
     outbox: Outbox<Message<P>>,
@@ -46,35 +46,35 @@ pub(super) struct Member<P: Protocol> {
 }
 
 /// The effects of an input: script output, sent messages and committed entries.
-pub(super) struct Happened<P: Protocol> {
+pub(super) struct Effects<P: Protocol> {
     pub(super) lines: String,
-    pub(super) sent: Vec<Flight<P>>,
+    pub(super) sent: Vec<Envelope<P>>,
     pub(super) committed: Vec<Entry>,
 }
 
-impl<P: Protocol> Default for Happened<P> {
+impl<P: Protocol> Default for Effects<P> {
     fn default() -> Self {
         Self { lines: String::new(), sent: Vec::new(), committed: Vec::new() }
     }
 }
 
-impl<P: Protocol> Happened<P> {
-    fn say(&mut self, line: impl std::fmt::Display) {
-        writeln!(self.lines, "{line}").expect("a string takes every line");
+impl<P: Protocol> Effects<P> {
+    fn print(&mut self, line: impl std::fmt::Display) {
+        writeln!(self.lines, "{line}").expect("writing to a String");
     }
 }
 
 impl<P: Protocol> Member<P> {
     pub(super) fn new(
         id: NodeId,
-        founding: Configuration,
-        heads: Heads,
+        initial: Configuration,
+        snapshot_configurations: SnapshotConfigurations,
         chunk_bytes: usize,
     ) -> Self {
         Self {
             id,
-            heads,
-            founding,
+            snapshot_configurations,
+            initial,
             machine: None,
             outbox: Outbox::default(),
             disk: Disk::default(),
@@ -91,7 +91,7 @@ impl<P: Protocol> Member<P> {
 
     /// Starts the replica from its durable state.
     pub(super) fn start(&mut self, options: &Options) {
-        let restart = self.disk.restart(&self.founding);
+        let restart = self.disk.restart(&self.initial);
         self.state = match self.disk.snapshot() {
             Some(snapshot) => State::from_bytes(snapshot.id, &snapshot.bytes),
             None => State::default(),
@@ -111,8 +111,8 @@ impl<P: Protocol> Member<P> {
         self.ready.clear();
     }
 
-    fn heads(&self) -> MutexGuard<'_, BTreeMap<LogId, Configuration>> {
-        self.heads.lock().unwrap_or_else(PoisonError::into_inner)
+    fn snapshot_configurations(&self) -> MutexGuard<'_, BTreeMap<LogId, Configuration>> {
+        self.snapshot_configurations.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns the node's full state as text, for comparing states in the model checker.
@@ -140,7 +140,7 @@ impl<P: Protocol> Member<P> {
                 (log.begin(), log.entries_from(log.begin().index.next()).cloned().collect())
             }
             None => {
-                let restart = self.disk.restart(&self.founding);
+                let restart = self.disk.restart(&self.initial);
                 (restart.begin, restart.entries)
             }
         }
@@ -154,22 +154,22 @@ impl<P: Protocol> Member<P> {
         self.now
     }
 
-    pub(super) fn tick(&mut self, now: Time) -> Happened<P> {
+    pub(super) fn tick(&mut self, now: Time) -> Effects<P> {
         self.now = now;
         self.input(|machine, now| machine.tick(now))
     }
 
-    pub(super) fn receive(&mut self, flights: Vec<Flight<P>>) -> Happened<P> {
+    pub(super) fn receive(&mut self, envelopes: Vec<Envelope<P>>) -> Effects<P> {
         self.input(|machine, now| {
-            for Flight { from, message, .. } in flights {
+            for Envelope { from, message, .. } in envelopes {
                 machine.receive(now, from, message);
             }
         })
     }
 
     /// Proposes several commands before one drain.
-    pub(super) fn propose(&mut self, commands: &[String]) -> Happened<P> {
-        let mut answers = Happened::default();
+    pub(super) fn propose(&mut self, commands: &[String]) -> Effects<P> {
+        let mut effects = Effects::default();
         for command in commands {
             self.requests += 1;
             let id = ProposalId(self.requests);
@@ -177,121 +177,121 @@ impl<P: Protocol> Member<P> {
             let Some(machine) = &mut self.machine else { continue };
             match machine.propose(now, id, command.as_bytes().into()) {
                 Ok(ballot) => {
-                    answers.say(format_args!("{me} proposal {} {command} under {ballot}", id.0));
+                    effects.print(format_args!("{me} proposal {} {command} under {ballot}", id.0));
                 }
                 Err(reason) => {
                     let id = id.0;
-                    answers.say(format_args!("{me} proposal {id} {command} refused: {reason:?}"));
+                    effects.print(format_args!("{me} proposal {id} {command} refused: {reason:?}"));
                 }
             }
         }
-        self.drain(answers)
+        self.drain(effects)
     }
 
-    pub(super) fn read(&mut self) -> Happened<P> {
+    pub(super) fn read(&mut self) -> Effects<P> {
         self.requests += 1;
         let id = ReadId(self.requests);
-        let mut happened = Happened::default();
-        happened.say(format_args!("{} read {}", self.id, id.0));
+        let mut effects = Effects::default();
+        effects.print(format_args!("{} read {}", self.id, id.0));
         if let Some(machine) = &mut self.machine {
             machine.read(self.now, id);
         }
-        self.drain(happened)
+        self.drain(effects)
     }
 
-    pub(super) fn transfer(&mut self, to: NodeId) -> Happened<P> {
-        let mut happened = Happened::default();
+    pub(super) fn transfer(&mut self, to: NodeId) -> Effects<P> {
+        let mut effects = Effects::default();
         if let Some(machine) = &mut self.machine
             && let Err(reason) = machine.transfer(self.now, to)
         {
-            happened.say(format_args!("{} transfer to {to} refused: {reason:?}", self.id));
+            effects.print(format_args!("{} transfer to {to} refused: {reason:?}", self.id));
         }
-        self.drain(happened)
+        self.drain(effects)
     }
 
-    pub(super) fn change(&mut self, changes: &[Change]) -> Happened<P> {
-        let mut happened = Happened::default();
+    pub(super) fn change(&mut self, changes: &[Change]) -> Effects<P> {
+        let mut effects = Effects::default();
         if let Some(machine) = &mut self.machine {
             match machine.reconfigure(self.now, changes) {
-                Ok(id) => happened.say(format_args!("{} change by {id}", self.id)),
+                Ok(id) => effects.print(format_args!("{} change by {id}", self.id)),
                 Err(reason) => {
-                    happened.say(format_args!("{} change refused: {reason:?}", self.id));
+                    effects.print(format_args!("{} change refused: {reason:?}", self.id));
                 }
             }
         }
-        self.drain(happened)
+        self.drain(effects)
     }
 
-    pub(super) fn persist(&mut self, count: usize) -> Happened<P> {
-        let mut happened = Happened::default();
+    pub(super) fn persist(&mut self, count: usize) -> Effects<P> {
+        let mut effects = Effects::default();
         if let Some(op) = self.disk.persist(count) {
-            happened.say(format_args!("{} durable {op}", self.id));
-            self.persisted(op, &mut happened);
+            effects.print(format_args!("{} durable {op}", self.id));
+            self.persisted(op, &mut effects);
         }
-        self.drain(happened)
+        self.drain(effects)
     }
 
     /// Writes a snapshot of the state machine.
-    pub(super) fn snapshot(&mut self) -> Happened<P> {
+    pub(super) fn snapshot(&mut self) -> Effects<P> {
         let id = self.state.at;
         let known = self.machine.as_ref().and_then(|machine| machine.configuration_at(id.index));
         let Some(configuration) = known.map(|known| Configuration::clone(known)) else {
-            let mut happened = Happened::default();
-            happened.say(format_args!("{} takes no snapshot: it knows no members", self.id));
-            return happened;
+            let mut effects = Effects::default();
+            effects.print(format_args!("{} takes no snapshot: it knows no members", self.id));
+            return effects;
         };
-        self.heads().insert(id, configuration.clone());
+        self.snapshot_configurations().insert(id, configuration.clone());
         self.disk.save(Snapshot { id, configuration, bytes: self.state.bytes() });
-        let mut happened = Happened::default();
-        happened.say(format_args!("{} snapshot {id} [{}]", self.id, self.state));
+        let mut effects = Effects::default();
+        effects.print(format_args!("{} snapshot {id} [{}]", self.id, self.state));
         if let Some(machine) = &mut self.machine {
             machine.snapshotted(self.now, id);
         }
-        self.drain(happened)
+        self.drain(effects)
     }
 
-    fn input(&mut self, input: impl FnOnce(&mut Machine<P>, Time)) -> Happened<P> {
+    fn input(&mut self, input: impl FnOnce(&mut Machine<P>, Time)) -> Effects<P> {
         if let Some(machine) = &mut self.machine {
             input(machine, self.now);
         }
-        self.drain(Happened::default())
+        self.drain(Effects::default())
     }
 
     /// Executes the replica's outputs until it has no more.
-    fn drain(&mut self, mut happened: Happened<P>) -> Happened<P> {
+    fn drain(&mut self, mut effects: Effects<P>) -> Effects<P> {
         for _ in 0..DRAINS_MAX {
-            let Some(machine) = &mut self.machine else { return happened };
+            let Some(machine) = &mut self.machine else { return effects };
             let mut outputs = Vec::new();
             machine.drain(self.now, &mut outputs);
-            self.show_role(&mut happened);
+            self.show_role(&mut effects);
             if outputs.is_empty() {
-                return happened;
+                return effects;
             }
             for output in outputs {
-                self.carry_out(output, &mut happened);
+                self.execute(output, &mut effects);
             }
-            self.hand_over(&mut happened);
+            self.flush_outbox(&mut effects);
         }
         panic!("{} never becomes idle", self.id);
     }
 
-    fn show_role(&mut self, happened: &mut Happened<P>) {
+    fn show_role(&mut self, effects: &mut Effects<P>) {
         let status = self.status().expect("only a running node is drained");
         let now = shown(&status);
         if self.shown.replace(now) != Some(now) {
-            happened.say(show_role(self.id, &status));
+            effects.print(show_role(self.id, &status));
         }
     }
 
-    fn carry_out(&mut self, output: Output<Message<P>>, happened: &mut Happened<P>) {
+    fn execute(&mut self, output: Output<Message<P>>, effects: &mut Effects<P>) {
         let me = self.id;
         match output {
             Output::Persist { op, records } => {
-                happened.say(format_args!("{me} write {op} {}", show_records(&records)));
+                effects.print(format_args!("{me} write {op} {}", show_records(&records)));
                 self.disk.issue(op, records);
                 if self.mode == Mode::Auto {
                     let op = self.disk.persist(usize::MAX).expect("a write was just issued");
-                    self.persisted(op, happened);
+                    self.persisted(op, effects);
                 }
             }
             Output::Send(gated) => {
@@ -299,63 +299,63 @@ impl<P: Protocol> Member<P> {
                 let waiting = self.outbox.waiting();
                 self.outbox.push(gated);
                 if self.outbox.waiting() > waiting {
-                    happened.say(held);
+                    effects.print(held);
                 }
             }
-            Output::Commit { to } => self.commit(to, happened),
+            Output::Commit { to } => self.commit(to, effects),
             Output::Refused { id, reason } => {
-                happened.say(format_args!("{me} proposal {} refused: {reason:?}", id.0));
+                effects.print(format_args!("{me} proposal {} refused: {reason:?}", id.0));
             }
             Output::ReadReady { id, index } => {
                 self.ready.push((id, index));
-                if !self.state.has_come_to(index) {
-                    happened.say(format_args!("{me} read {} waits for entry {index}", id.0));
+                if !self.state.has_applied(index) {
+                    effects.print(format_args!("{me} read {} waits for entry {index}", id.0));
                 }
             }
             Output::ReadRefused { id, reason } => {
-                happened.say(format_args!("{me} read {} refused: {reason:?}", id.0));
+                effects.print(format_args!("{me} read {} refused: {reason:?}", id.0));
             }
             Output::LoadChunk { to, snapshot, offset, header_only } => {
                 self.load_chunk(to, snapshot, offset, header_only);
             }
-            Output::StoreChunk(chunk) => self.store_chunk(&chunk, happened),
+            Output::StoreChunk(chunk) => self.store_chunk(&chunk, effects),
             Output::Install { snapshot } => {
                 let saved = self.disk.snapshot().expect("what is installed was stored before");
                 assert_eq!(saved.id, snapshot, "another snapshot was stored");
                 self.state = State::from_bytes(snapshot, &saved.bytes);
-                happened.say(format_args!("{me} install {snapshot} [{}]", self.state));
+                effects.print(format_args!("{me} install {snapshot} [{}]", self.state));
             }
             Output::Configured { index, configuration } => {
-                happened.say(format_args!("{me} members by {index}: {configuration}"));
+                effects.print(format_args!("{me} members by {index}: {configuration}"));
             }
             Output::Transfer { to, outcome } => {
-                happened.say(format_args!("{me} transfer to {to}: {outcome:?}"));
+                effects.print(format_args!("{me} transfer to {to}: {outcome:?}"));
             }
             // The role is shown from the status.
             Output::Leader { .. } => {}
         }
-        self.answer_reads(happened);
+        self.serve_reads(effects);
     }
 
-    fn persisted(&mut self, op: Op, happened: &mut Happened<P>) {
+    fn persisted(&mut self, op: Op, effects: &mut Effects<P>) {
         self.outbox.persisted(op);
         if let Some(machine) = &mut self.machine {
             machine.persisted(self.now, op);
         }
-        self.hand_over(happened);
+        self.flush_outbox(effects);
     }
 
     /// Moves the released messages from the outbox to the network.
-    fn hand_over(&mut self, happened: &mut Happened<P>) {
+    fn flush_outbox(&mut self, effects: &mut Effects<P>) {
         let from = self.id;
         while let Some((to, message)) = self.outbox.pop() {
-            let flight = Flight { from, to, message };
-            happened.say(&flight);
-            happened.sent.push(flight);
+            let envelope = Envelope { from, to, message };
+            effects.print(&envelope);
+            effects.sent.push(envelope);
         }
     }
 
-    fn commit(&mut self, to: Index, happened: &mut Happened<P>) {
+    fn commit(&mut self, to: Index, effects: &mut Effects<P>) {
         let Some(machine) = &self.machine else { return };
         // With an instant disk, more may be committed by now. The next drain reports that.
         let entries = machine.committed(self.state.at.index, usize::MAX);
@@ -363,16 +363,16 @@ impl<P: Protocol> Member<P> {
             entries.take_while(|entry| entry.id.index <= to).cloned().collect();
         assert_eq!(entries.last().map(|entry| entry.id.index), Some(to), "a hole before {to}");
         entries.iter().for_each(|entry| self.state.apply(entry));
-        happened.say(format_args!("{} commit {to}: {}", self.id, show_entries(&entries)));
-        happened.committed.extend(entries);
+        effects.print(format_args!("{} commit {to}: {}", self.id, show_entries(&entries)));
+        effects.committed.extend(entries);
     }
 
-    fn answer_reads(&mut self, happened: &mut Happened<P>) {
+    fn serve_reads(&mut self, effects: &mut Effects<P>) {
         let (me, state) = (self.id, &self.state);
         self.ready.retain(|(id, index)| {
-            let waits = !state.has_come_to(*index);
+            let waits = !state.has_applied(*index);
             if !waits {
-                happened.say(format_args!("{me} read {} gives [{state}]", id.0));
+                effects.print(format_args!("{me} read {} gives [{state}]", id.0));
             }
             waits
         });
@@ -392,7 +392,7 @@ impl<P: Protocol> Member<P> {
         }
     }
 
-    fn store_chunk(&mut self, chunk: &Chunk, happened: &mut Happened<P>) {
+    fn store_chunk(&mut self, chunk: &Chunk, effects: &mut Effects<P>) {
         let Chunk { snapshot, offset, data, last } = chunk;
         if *offset == 0 {
             self.incoming.clear();
@@ -400,11 +400,11 @@ impl<P: Protocol> Member<P> {
         assert_eq!(self.incoming.len() as u64, *offset, "chunks are stored in their order");
         self.incoming.extend_from_slice(data);
         let size = data.len();
-        happened.say(format_args!("{} store {snapshot} {size} bytes at {offset}", self.id));
+        effects.print(format_args!("{} store {snapshot} {size} bytes at {offset}", self.id));
         let mut stored = ChunkOutcome::Partial;
         if *last {
             let bytes = std::mem::take(&mut self.incoming);
-            let configuration = self.heads()[snapshot].clone();
+            let configuration = self.snapshot_configurations()[snapshot].clone();
             stored = ChunkOutcome::Complete { configuration: configuration.clone().into() };
             self.disk.save(Snapshot { id: *snapshot, configuration, bytes });
         }

@@ -35,10 +35,10 @@ use althing_consensus::replication::{Bug, Options, Protocol};
 use althing_consensus::{MembershipStatus, Role};
 use althing_core::{Ballot, Change, Configuration, Entry, Index, LogId, NodeId, Payload, Time};
 
-use command::{Command, Mode, Node, Order, Round, Span};
+use command::{BallotArg, Command, Mode, Node, Order, Span};
 use disk::Disk;
-use member::{Happened, Heads, Member, show_entries, show_role};
-use network::{Flight, Network, Selection};
+use member::{Effects, Member, SnapshotConfigurations, show_entries, show_role};
+use network::{Envelope, Network, Selection};
 
 /// Maximum number of messages that `stabilize` delivers.
 const DELIVERIES_MAX: usize = 10_000;
@@ -78,18 +78,22 @@ impl<P: Protocol> Cluster<P> {
 
     fn build(
         &mut self,
-        founders: &Configuration,
+        initial_members: &Configuration,
         waiting: u64,
         options: Options,
         chunk_bytes: usize,
     ) {
-        let nodes = founders.members().count() as u64;
+        let nodes = initial_members.members().count() as u64;
         *self = Self { options, bug: self.bug, ..Self::default() };
-        let heads = Heads::default();
+        let snapshot_configurations = SnapshotConfigurations::default();
         for id in (1..=nodes + waiting).filter_map(NodeId::new) {
-            let founding = if founders.contains(id) { founders } else { &Configuration::default() };
-            let heads = Heads::clone(&heads);
-            let mut member = Member::new(id, founding.clone(), heads, chunk_bytes);
+            let initial = if initial_members.contains(id) {
+                initial_members
+            } else {
+                &Configuration::default()
+            };
+            let snapshot_configurations = SnapshotConfigurations::clone(&snapshot_configurations);
+            let mut member = Member::new(id, initial.clone(), snapshot_configurations, chunk_bytes);
             member.start(&self.options);
             self.members.insert(id, member);
         }
@@ -99,31 +103,31 @@ impl<P: Protocol> Cluster<P> {
         self.members.get_mut(&node).ok_or_else(|| format!("there is no {node}"))
     }
 
-    fn living(&mut self, node: NodeId) -> Result<&mut Member<P>, String> {
+    fn running(&mut self, node: NodeId) -> Result<&mut Member<P>, String> {
         let member = self.member(node)?;
         if member.is_alive() { Ok(member) } else { Err(format!("{node} is dead")) }
     }
 
-    fn plant(&mut self, node: NodeId, rounds: &[Round]) -> Result<String, String> {
-        let entries = rounds.iter().zip(1..).map(|(Round(ballot), index)| Entry {
+    fn plant(&mut self, node: NodeId, rounds: &[BallotArg]) -> Result<String, String> {
+        let entries = rounds.iter().zip(1..).map(|(BallotArg(ballot), index)| Entry {
             id: LogId::new(*ballot, Index(index)),
             payload: Payload::Command(format!("e{index}={ballot}").into_bytes().into()),
         });
         let mut entries: Vec<Entry> = entries.collect();
-        if self.living(node)?.status().is_some_and(|it| it.configuration.is_witness(node)) {
+        if self.running(node)?.status().is_some_and(|it| it.configuration.is_witness(node)) {
             entries.iter_mut().for_each(Entry::withhold);
         }
-        let disk = Disk::holding(entries);
+        let disk = Disk::with_entries(entries);
         let options = self.options.clone();
-        let member = self.living(node)?;
+        let member = self.running(node)?;
         member.disk = disk;
         member.start(&options);
         Ok(String::new())
     }
 
     /// Checks the safety invariants after a node's step, and puts its messages on the network.
-    fn settle(&mut self, happened: Happened<P>) -> String {
-        let Happened { mut lines, sent, committed } = happened;
+    fn record_effects(&mut self, effects: Effects<P>) -> String {
+        let Effects { mut lines, sent, committed } = effects;
         for entry in committed {
             let chosen = self.chosen.entry(entry.id.index).or_insert_with(|| entry.clone());
             if chosen.payload == Payload::Withheld {
@@ -140,42 +144,42 @@ impl<P: Protocol> Cluster<P> {
                 assert_eq!(leader, member.id, "two leaders in {}", status.promise);
             }
         }
-        for flight in sent {
-            let line = flight.to_string();
-            if !self.network.send(flight) {
+        for envelope in sent {
+            let line = envelope.to_string();
+            if !self.network.send(envelope) {
                 lines = lines.replace(&format!("{line}\n"), &format!("{line} (cut off)\n"));
             }
         }
         lines
     }
 
-    fn deliver(&mut self, flights: Vec<Flight<P>>) -> String {
+    fn deliver(&mut self, envelopes: Vec<Envelope<P>>) -> String {
         let mut lines = String::new();
-        for flight in flights {
-            let (from, to) = (flight.from, flight.to);
+        for envelope in envelopes {
+            let (from, to) = (envelope.from, envelope.to);
             let reaches = self.network.reaches(from, to);
             match self.members.get_mut(&to).filter(|member| reaches && member.is_alive()) {
                 Some(member) => {
-                    let happened = member.receive(vec![flight]);
-                    lines.push_str(&self.settle(happened));
+                    let effects = member.receive(vec![envelope]);
+                    lines.push_str(&self.record_effects(effects));
                 }
-                None => writeln!(lines, "lost: {flight}").expect("a string takes every line"),
+                None => writeln!(lines, "lost: {envelope}").expect("writing to a String"),
             }
         }
         lines
     }
 
     /// Delivers messages so that each node receives all of its messages before it is drained.
-    fn deliver_together(&mut self, flights: Vec<Flight<P>>) -> String {
+    fn deliver_together(&mut self, envelopes: Vec<Envelope<P>>) -> String {
         let mut lines = String::new();
-        let mut arrived: BTreeMap<NodeId, Vec<Flight<P>>> = BTreeMap::new();
-        for flight in flights {
-            arrived.entry(flight.to).or_default().push(flight);
+        let mut arrived: BTreeMap<NodeId, Vec<Envelope<P>>> = BTreeMap::new();
+        for envelope in envelopes {
+            arrived.entry(envelope.to).or_default().push(envelope);
         }
-        for (to, flights) in arrived {
+        for (to, envelopes) in arrived {
             let Some(member) = self.members.get_mut(&to) else { continue };
-            let happened = member.receive(flights);
-            lines.push_str(&self.settle(happened));
+            let effects = member.receive(envelopes);
+            lines.push_str(&self.record_effects(effects));
         }
         lines
     }
@@ -202,8 +206,8 @@ impl<P: Protocol> Cluster<P> {
         for node in self.named(nodes) {
             let member = self.member(node)?;
             let now = until(member);
-            let happened = member.tick(now);
-            lines.push_str(&self.settle(happened));
+            let effects = member.tick(now);
+            lines.push_str(&self.record_effects(effects));
         }
         Ok(lines)
     }
@@ -225,16 +229,16 @@ impl<P: Protocol> Cluster<P> {
         let mut lines = String::new();
         for node in self.named(nodes) {
             let shown = show(self.member(node)?);
-            writeln!(lines, "{shown}").expect("a string takes every line");
+            writeln!(lines, "{shown}").expect("writing to a String");
         }
         Ok(lines)
     }
 
     /// Executes a read-only command.
-    fn look(&mut self, command: &Command) -> Result<String, String> {
+    fn inspect(&mut self, command: &Command) -> Result<String, String> {
         match command {
             Command::Messages => {
-                let lines = self.network.flying().iter().map(|flight| format!("{flight}\n"));
+                let lines = self.network.in_flight().iter().map(|envelope| format!("{envelope}\n"));
                 Ok(lines.collect())
             }
             Command::Log(nodes) => self.show(nodes, |member| {
@@ -258,20 +262,20 @@ impl<P: Protocol> Cluster<P> {
             let member = self.member(node)?;
             member.mode = mode;
             if mode == Mode::Auto {
-                let happened = member.persist(usize::MAX);
-                lines.push_str(&self.settle(happened));
+                let effects = member.persist(usize::MAX);
+                lines.push_str(&self.record_effects(effects));
             }
         }
         Ok(lines)
     }
 
-    fn settle_at(
+    fn apply_input(
         &mut self,
         Node(node): Node,
-        input: impl FnOnce(&mut Member<P>) -> Happened<P>,
+        input: impl FnOnce(&mut Member<P>) -> Effects<P>,
     ) -> Result<String, String> {
-        let happened = input(self.living(node)?);
-        Ok(self.settle(happened))
+        let effects = input(self.running(node)?);
+        Ok(self.record_effects(effects))
     }
 }
 
@@ -285,17 +289,19 @@ impl<P: Protocol> goldenscript::Runner for Cluster<P> {
     ) -> Result<String, Box<dyn Error>> {
         let output = match command {
             Command::Cluster { nodes, waiting, write_quorum, witness, .. } => {
-                let founders = founding(*nodes).with_witness(witness.map(|Node(node)| node));
-                let founders = founders.with_write_quorum(write_quorum.and_then(NonZero::new));
+                let initial_members =
+                    initial_configuration(*nodes).with_witness(witness.map(|Node(node)| node));
+                let initial_members =
+                    initial_members.with_write_quorum(write_quorum.and_then(NonZero::new));
                 let (options, chunk_bytes) = options(command, self.bug);
-                self.build(&founders, waiting.unwrap_or(0), options, chunk_bytes);
+                self.build(&initial_members, waiting.unwrap_or(0), options, chunk_bytes);
                 String::new()
             }
             Command::Plant(Node(node), rounds) => self.plant(*node, rounds)?,
             Command::Disk(mode, nodes) => self.set_disk(*mode, nodes)?,
             Command::Persist(node, count) => {
                 let count = count.unwrap_or(usize::MAX);
-                self.settle_at(*node, |member| member.persist(count))?
+                self.apply_input(*node, |member| member.persist(count))?
             }
             Command::Tick(Span(span), nodes) => self.tick(nodes, |member| member.now() + *span)?,
             Command::Timeout(node) => {
@@ -306,16 +312,16 @@ impl<P: Protocol> goldenscript::Runner for Cluster<P> {
                 self.tick(&[*node], |member| member.now() + interval)?
             }
             Command::Deliver { together, .. } => {
-                let flights = self.network.take(&selection(command));
-                if *together { self.deliver_together(flights) } else { self.deliver(flights) }
+                let envelopes = self.network.take(&selection(command));
+                if *together { self.deliver_together(envelopes) } else { self.deliver(envelopes) }
             }
             Command::Drop { .. } => {
-                let flights = self.network.take(&selection(command));
-                flights.iter().map(|flight| format!("lost: {flight}\n")).collect()
+                let envelopes = self.network.take(&selection(command));
+                envelopes.iter().map(|envelope| format!("lost: {envelope}\n")).collect()
             }
             Command::Duplicate { .. } => {
                 let copies = self.network.duplicate(&selection(command));
-                copies.iter().map(|flight| format!("twice: {flight}\n")).collect()
+                copies.iter().map(|envelope| format!("twice: {envelope}\n")).collect()
             }
             Command::Stabilize => self.stabilize()?,
             Command::Isolate(nodes) => {
@@ -329,18 +335,18 @@ impl<P: Protocol> goldenscript::Runner for Cluster<P> {
             Command::Propose(node, pairs) => {
                 let commands: Vec<String> =
                     pairs.iter().map(|(name, value)| format!("{name}={value}")).collect();
-                self.settle_at(*node, |member| member.propose(&commands))?
+                self.apply_input(*node, |member| member.propose(&commands))?
             }
-            Command::Read(node) => self.settle_at(*node, Member::read)?,
+            Command::Read(node) => self.apply_input(*node, Member::read)?,
             Command::Change(node, steps) => {
                 let changes = steps.iter().map(change).collect::<Result<Vec<_>, _>>()?;
-                self.settle_at(*node, |member| member.change(&changes))?
+                self.apply_input(*node, |member| member.change(&changes))?
             }
             Command::Transfer(node, Node(to)) => {
-                self.settle_at(*node, |member| member.transfer(*to))?
+                self.apply_input(*node, |member| member.transfer(*to))?
             }
             Command::Crash(Node(node)) => {
-                self.living(*node)?.crash();
+                self.running(*node)?.crash();
                 String::new()
             }
             Command::Restart(Node(node)) => {
@@ -349,9 +355,9 @@ impl<P: Protocol> goldenscript::Runner for Cluster<P> {
                 member.start(&options);
                 describe(member) + "\n"
             }
-            Command::Snapshot(node) => self.settle_at(*node, Member::snapshot)?,
+            Command::Snapshot(node) => self.apply_input(*node, Member::snapshot)?,
             Command::Messages | Command::Log(_) | Command::Status(_) | Command::State(_) => {
-                self.look(command)?
+                self.inspect(command)?
             }
         };
         Ok(output)
@@ -359,7 +365,7 @@ impl<P: Protocol> goldenscript::Runner for Cluster<P> {
 }
 
 /// Returns an initial configuration with this number of voters.
-fn founding(nodes: u64) -> Configuration {
+fn initial_configuration(nodes: u64) -> Configuration {
     Configuration::of((1..=nodes).filter_map(NodeId::new))
 }
 
@@ -434,17 +440,17 @@ fn describe<P: Protocol>(member: &Member<P>) -> String {
     let mut text = show_role(member.id, &status);
     if let Some(vote) = status.promise.node {
         let what = if P::epoch(status.promise) == status.promise { "ballot" } else { "vote" };
-        write!(text, " {what}={vote}").expect("a string takes every word");
+        write!(text, " {what}={vote}").expect("writing to a String");
     }
     write!(text, " last={} durable={} commit={}", status.last, status.durable, status.commit)
-        .expect("a string takes every word");
+        .expect("writing to a String");
     if status.role == Role::Leader {
         let matched = status.matched.iter().map(|(node, index)| format!("{node}:{index}"));
         let matched = matched.collect::<Vec<_>>().join(" ");
-        write!(text, " matched=[{matched}]").expect("a string takes every word");
+        write!(text, " matched=[{matched}]").expect("writing to a String");
     }
     if status.membership != MembershipStatus::Voter {
-        write!(text, " {:?}", status.membership).expect("a string takes every word");
+        write!(text, " {:?}", status.membership).expect("writing to a String");
     }
     text
 }

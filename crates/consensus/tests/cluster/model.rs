@@ -20,9 +20,9 @@ struct Plan {
     timeouts: &'static [usize],
     proposals: usize,
     /// The number of duplicated messages.
-    repeats: usize,
+    duplicates: usize,
     /// The number of crashes, each followed by an immediate restart.
-    deaths: usize,
+    crashes: usize,
     /// The node whose writes complete only as explicit steps.
     slow: Option<u64>,
     bug: Option<Bug>,
@@ -30,12 +30,12 @@ struct Plan {
 
 /// One state of the model: the cluster and the remaining budget.
 #[derive(Clone)]
-struct Moment<P: Protocol> {
+struct GroupState<P: Protocol> {
     cluster: Cluster<P>,
     timeouts: Vec<usize>,
     proposals: usize,
-    repeats: usize,
-    deaths: usize,
+    duplicates: usize,
+    crashes: usize,
     /// An invariant was violated on the path to this state.
     is_broken: bool,
 }
@@ -46,7 +46,7 @@ enum Step {
     /// Delivers the in-flight message at this position, oldest first.
     Deliver(usize),
     /// Delivers a copy of this message, and keeps it in flight.
-    Repeat(usize),
+    Duplicate(usize),
     /// Fires this node's election or heartbeat timer.
     Timeout(NodeId),
     /// Proposes a command on this leader.
@@ -61,53 +61,55 @@ fn node(number: u64) -> NodeId {
     NodeId::new(number).expect("not zero")
 }
 
-impl<P: Protocol> Moment<P> {
+impl<P: Protocol> GroupState<P> {
     fn first(plan: &Plan) -> Self {
         let mut cluster = Cluster { bug: plan.bug, ..Cluster::default() };
         cluster.build(
-            &founding(plan.nodes),
+            &initial_configuration(plan.nodes),
             0,
             Options { bug: plan.bug, ..Options::default() },
             64,
         );
         if let Some(slow) = plan.slow {
-            cluster.set_disk(Mode::Manual, &[Node(node(slow))]).expect("there is such a node");
+            cluster.set_disk(Mode::Manual, &[Node(node(slow))]).expect("the node exists");
         }
         let timeouts = plan.timeouts.to_vec();
-        let Plan { proposals, repeats, deaths, .. } = *plan;
-        Self { cluster, timeouts, proposals, repeats, deaths, is_broken: false }
+        let Plan { proposals, duplicates, crashes, .. } = *plan;
+        Self { cluster, timeouts, proposals, duplicates, crashes, is_broken: false }
     }
 
     fn take(&mut self, step: Step) {
         let cluster = &mut self.cluster;
         match step {
             Step::Deliver(at) => {
-                let flight = cluster.network.take_at(at);
-                cluster.deliver(vec![flight]);
+                let envelope = cluster.network.take_at(at);
+                cluster.deliver(vec![envelope]);
             }
-            Step::Repeat(at) => {
-                self.repeats -= 1;
-                let flight = cluster.network.flying()[at].clone();
-                cluster.deliver(vec![flight]);
+            Step::Duplicate(at) => {
+                self.duplicates -= 1;
+                let envelope = cluster.network.in_flight()[at].clone();
+                cluster.deliver(vec![envelope]);
             }
             Step::Timeout(node) => {
                 self.timeouts[node.number() as usize - 1] -= 1;
-                cluster.tick(&[Node(node)], Member::wake_at).expect("it lives");
+                cluster.tick(&[Node(node)], Member::wake_at).expect("the node is running");
             }
             Step::Propose(node) => {
                 self.proposals -= 1;
                 let commands = [format!("x={}", self.proposals)];
                 cluster
-                    .settle_at(Node(node), |member| member.propose(&commands))
-                    .expect("it lives");
+                    .apply_input(Node(node), |member| member.propose(&commands))
+                    .expect("the node is running");
             }
             Step::Persist(node) => {
-                cluster.settle_at(Node(node), |member| member.persist(1)).expect("it lives");
+                cluster
+                    .apply_input(Node(node), |member| member.persist(1))
+                    .expect("the node is running");
             }
             Step::Restart(node) => {
-                self.deaths -= 1;
+                self.crashes -= 1;
                 let options = cluster.options.clone();
-                let member = cluster.member(node).expect("there is such a node");
+                let member = cluster.member(node).expect("the node exists");
                 member.crash();
                 member.start(&options);
             }
@@ -115,13 +117,13 @@ impl<P: Protocol> Moment<P> {
     }
 
     fn steps(&self, steps: &mut Vec<Step>) {
-        let flying = self.cluster.network.flying();
-        steps.extend((0..flying.len()).map(Step::Deliver));
-        if self.repeats > 0 {
-            steps.extend((0..flying.len()).map(Step::Repeat));
+        let in_flight = self.cluster.network.in_flight();
+        steps.extend((0..in_flight.len()).map(Step::Deliver));
+        if self.duplicates > 0 {
+            steps.extend((0..in_flight.len()).map(Step::Duplicate));
         }
-        let patient = self.timeouts.iter().zip(1..).filter(|(left, _)| **left > 0);
-        steps.extend(patient.map(|(_, number)| Step::Timeout(node(number))));
+        let may_time_out = self.timeouts.iter().zip(1..).filter(|(left, _)| **left > 0);
+        steps.extend(may_time_out.map(|(_, number)| Step::Timeout(node(number))));
         for (id, member) in &self.cluster.members {
             let leads = member.status().is_some_and(|status| status.role == Role::Leader);
             if leads && self.proposals > 0 {
@@ -130,38 +132,38 @@ impl<P: Protocol> Moment<P> {
             if member.disk.is_busy() {
                 steps.push(Step::Persist(*id));
             }
-            if self.deaths > 0 {
+            if self.crashes > 0 {
                 steps.push(Step::Restart(*id));
             }
         }
     }
 }
 
-impl<P: Protocol> Moment<P> {
+impl<P: Protocol> GroupState<P> {
     /// Returns a key that is equal for equivalent states, so each is explored once.
     fn name(&self) -> impl Hash + PartialEq {
-        let mut flying: Vec<String> =
-            self.cluster.network.flying().iter().map(ToString::to_string).collect();
-        flying.sort_unstable();
+        let mut in_flight: Vec<String> =
+            self.cluster.network.in_flight().iter().map(ToString::to_string).collect();
+        in_flight.sort_unstable();
         let members: Vec<String> = self.cluster.members.values().map(Member::dump).collect();
-        let left = (self.timeouts.clone(), self.proposals, self.repeats, self.deaths);
-        (flying, members, left, self.is_broken)
+        let left = (self.timeouts.clone(), self.proposals, self.duplicates, self.crashes);
+        (in_flight, members, left, self.is_broken)
     }
 }
 
-impl<P: Protocol> Hash for Moment<P> {
+impl<P: Protocol> Hash for GroupState<P> {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         self.name().hash(hasher);
     }
 }
 
-impl<P: Protocol> PartialEq for Moment<P> {
+impl<P: Protocol> PartialEq for GroupState<P> {
     fn eq(&self, other: &Self) -> bool {
         self.name() == other.name()
     }
 }
 
-impl<P: Protocol> fmt::Debug for Moment<P> {
+impl<P: Protocol> fmt::Debug for GroupState<P> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(self.cluster.members.values().map(describe)).finish()
     }
@@ -176,21 +178,21 @@ impl<P: Protocol> Group<P> {
 }
 
 impl<P: Protocol> Model for Group<P> {
-    type State = Moment<P>;
+    type State = GroupState<P>;
     type Action = Step;
 
-    fn init_states(&self) -> Vec<Moment<P>> {
-        vec![Moment::first(&self.0)]
+    fn init_states(&self) -> Vec<GroupState<P>> {
+        vec![GroupState::first(&self.0)]
     }
 
-    fn actions(&self, moment: &Moment<P>, steps: &mut Vec<Step>) {
-        if !moment.is_broken {
-            moment.steps(steps);
+    fn actions(&self, state: &GroupState<P>, steps: &mut Vec<Step>) {
+        if !state.is_broken {
+            state.steps(steps);
         }
     }
 
-    fn next_state(&self, moment: &Moment<P>, step: Step) -> Option<Moment<P>> {
-        let mut next = moment.clone();
+    fn next_state(&self, state: &GroupState<P>, step: Step) -> Option<GroupState<P>> {
+        let mut next = state.clone();
         // The cluster's invariant checks and the replicas' assertions both panic.
         let taken = catch_unwind(AssertUnwindSafe(|| next.take(step)));
         next.is_broken |= taken.is_err();
@@ -199,23 +201,23 @@ impl<P: Protocol> Model for Group<P> {
 
     fn properties(&self) -> Vec<Property<Self>> {
         vec![
-            Property::always(SAFE, |_, moment: &Moment<P>| !moment.is_broken),
-            Property::sometimes(LED, |_, moment: &Moment<P>| !moment.cluster.leaders.is_empty()),
+            Property::always(SAFE, |_, state: &GroupState<P>| !state.is_broken),
+            Property::sometimes(LED, |_, state: &GroupState<P>| !state.cluster.leaders.is_empty()),
         ]
     }
 }
 
 /// Returns the maximum number of states to explore. A soak test explores 100 times as many.
-fn moments(usual: usize) -> usize {
+fn states_max(usual: usize) -> usize {
     if std::env::var_os("ALTHING_SOAK").is_some() { usual * 100 } else { usual }
 }
 
 const SAFE: &str = "no invariant is broken";
 const LED: &str = "an epoch has a leader";
 
-/// Explores up to `most` states breadth first. Returns the number of unique states.
-fn explore<P: Protocol>(plan: Plan, most: usize) -> usize {
-    let checker = Group::<P>::checker_of(plan).target_state_count(most);
+/// Explores up to `limit` states breadth first. Returns the number of unique states.
+fn explore<P: Protocol>(plan: Plan, limit: usize) -> usize {
+    let checker = Group::<P>::checker_of(plan).target_state_count(limit);
     let checker = checker.finish_when(HasDiscoveries::AnyFailures).spawn_bfs().join();
     let found: Vec<_> = checker.discoveries().into_keys().collect();
     assert!(!found.contains(&SAFE), "{plan:?}");
@@ -223,10 +225,10 @@ fn explore<P: Protocol>(plan: Plan, most: usize) -> usize {
     checker.unique_state_count()
 }
 
-/// Follows seeded random paths until `most` states were seen or an invariant is violated. Returns
+/// Follows seeded random paths until `limit` states were seen or an invariant is violated. Returns
 /// the number of states and whether there was a violation.
-fn walk<P: Protocol>(plan: Plan, most: usize) -> (usize, bool) {
-    let checker = Group::<P>::checker_of(plan).target_state_count(most);
+fn walk<P: Protocol>(plan: Plan, limit: usize) -> (usize, bool) {
+    let checker = Group::<P>::checker_of(plan).target_state_count(limit);
     let checker = checker.finish_when(HasDiscoveries::AnyFailures);
     let checker = checker.spawn_simulation(1, UniformChooser).join();
     let is_broken = checker.discoveries().contains_key(SAFE);
@@ -238,38 +240,38 @@ const ELECTION: Plan = Plan {
     nodes: 3,
     timeouts: &[1, 1],
     proposals: 0,
-    repeats: 0,
-    deaths: 1,
+    duplicates: 0,
+    crashes: 1,
     slow: Some(3),
     bug: None,
 };
 /// Two successive leaders, two proposals and one duplicated message.
-const LOG: Plan = Plan { proposals: 2, repeats: 1, deaths: 0, slow: None, ..ELECTION };
+const LOG: Plan = Plan { proposals: 2, duplicates: 1, crashes: 0, slow: None, ..ELECTION };
 /// Repeated elections on all nodes, and one crash.
-const TURNS: Plan = Plan { timeouts: &[2, 2, 1], repeats: 0, deaths: 1, ..LOG };
+const REELECTIONS: Plan = Plan { timeouts: &[2, 2, 1], duplicates: 0, crashes: 1, ..LOG };
 
-fn nothing_breaks<P: Protocol>() {
-    for plan in [ELECTION, LOG, TURNS] {
-        let explored = explore::<P>(plan, moments(60_000));
-        let (walked, is_broken) = walk::<P>(plan, moments(60_000));
+fn check_safety<P: Protocol>() {
+    for plan in [ELECTION, LOG, REELECTIONS] {
+        let explored = explore::<P>(plan, states_max(60_000));
+        let (walked, is_broken) = walk::<P>(plan, states_max(60_000));
         println!("{}: {explored} states breadth first, {walked} at random: {plan:?}", P::NAME);
         assert!(!is_broken, "{plan:?}");
     }
 }
 
 #[test]
-fn nothing_breaks_raft_in_whatever_order_things_happen() {
-    nothing_breaks::<RaftRules>();
+fn raft_is_safe_in_all_explored_orders() {
+    check_safety::<RaftRules>();
 }
 
 #[test]
-fn nothing_breaks_multi_paxos_in_whatever_order_things_happen() {
-    nothing_breaks::<PaxosRules>();
+fn multi_paxos_is_safe_in_all_explored_orders() {
+    check_safety::<PaxosRules>();
 }
 
 /// Uses random paths, because most bugs are too deep for an exhaustive search.
 #[cfg(feature = "planted-bugs")]
-fn is_found<P: Protocol>(bug: Bug, plan: Plan) {
+fn assert_detected<P: Protocol>(bug: Bug, plan: Plan) {
     let (walked, is_broken) = walk::<P>(Plan { bug: Some(bug), ..plan }, 1_000_000);
     println!("{}: {bug:?} is found after {walked} states", P::NAME);
     assert!(is_broken, "{bug:?} is not found");
@@ -277,11 +279,11 @@ fn is_found<P: Protocol>(bug: Bug, plan: Plan) {
 
 #[cfg(feature = "planted-bugs")]
 #[test]
-fn planted_bugs_break_something_in_some_order() {
-    is_found::<RaftRules>(Bug::ForgetsVote, TURNS);
-    is_found::<RaftRules>(Bug::AcknowledgesEarly, ELECTION);
-    is_found::<RaftRules>(Bug::KeepsConflicts, TURNS);
-    is_found::<PaxosRules>(Bug::ForgetsPromise, TURNS);
-    is_found::<PaxosRules>(Bug::ReusesBallot, TURNS);
-    is_found::<PaxosRules>(Bug::TellsNothing, TURNS);
+fn the_model_checker_finds_planted_bugs() {
+    assert_detected::<RaftRules>(Bug::ForgetsVote, REELECTIONS);
+    assert_detected::<RaftRules>(Bug::AcknowledgesEarly, ELECTION);
+    assert_detected::<RaftRules>(Bug::KeepsConflicts, REELECTIONS);
+    assert_detected::<PaxosRules>(Bug::ForgetsPromise, REELECTIONS);
+    assert_detected::<PaxosRules>(Bug::ReusesBallot, REELECTIONS);
+    assert_detected::<PaxosRules>(Bug::TellsNothing, REELECTIONS);
 }

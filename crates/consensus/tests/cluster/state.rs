@@ -36,7 +36,7 @@ impl State {
         Self { values, at }
     }
 
-    pub(super) fn has_come_to(&self, index: Index) -> bool {
+    pub(super) fn has_applied(&self, index: Index) -> bool {
         self.at.index >= index
     }
 }
@@ -54,7 +54,7 @@ impl fmt::Display for State {
 /// Formats a payload for script output.
 pub(super) fn command(payload: &Payload) -> String {
     match payload {
-        Payload::Noop => "opening".to_owned(),
+        Payload::Noop => "no-op".to_owned(),
         Payload::Command(bytes) => String::from_utf8_lossy(bytes).into_owned(),
         Payload::Configuration(configuration) => format!("[{configuration}]"),
         Payload::Withheld => "(withheld)".to_owned(),

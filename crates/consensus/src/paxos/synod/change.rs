@@ -5,13 +5,13 @@ use core::convert::Infallible;
 /// Computes the value to propose from the value that may already be chosen.
 pub trait Change<V> {
     /// The error if the change does not apply.
-    type Refusal;
+    type Error;
 
     /// Returns the value to propose. `current` is `None` if no value can have been chosen.
     ///
     /// # Errors
     /// The change does not apply to `current`; nothing is proposed.
-    fn apply(&self, current: Option<&V>) -> Result<V, Self::Refusal>;
+    fn apply(&self, current: Option<&V>) -> Result<V, Self::Error>;
 }
 
 /// The classic Paxos proposal: keeps a value that may already be chosen, and otherwise proposes
@@ -20,7 +20,7 @@ pub trait Change<V> {
 pub struct Decide<V>(pub V);
 
 impl<V: Clone> Change<V> for Decide<V> {
-    type Refusal = Infallible;
+    type Error = Infallible;
 
     fn apply(&self, current: Option<&V>) -> Result<V, Infallible> {
         Ok(current.unwrap_or(&self.0).clone())

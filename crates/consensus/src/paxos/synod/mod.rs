@@ -28,14 +28,14 @@
 //! let mut proposer = Proposer::new(a, group.clone(), 0);
 //! let mut learner = Learner::new(group);
 //!
-//! // Phase one. Each response is sent once the state that it depends on is durable.
+//! // CandidatePhase one. Each response is sent once the state that it depends on is durable.
 //! let prepare = proposer.prepare(Decide("blue")).written();
 //! let mut accept = None;
 //! for (node, acceptor) in &mut acceptors {
 //!     let promise = acceptor.prepare(prepare).expect("no competing ballot").written();
 //!     accept = accept.or(proposer.promised(*node, promise).expect("Decide never fails"));
 //! }
-//! // Phase two.
+//! // CandidatePhase two.
 //! let accept = accept.expect("all promised");
 //! let mut chosen = None;
 //! for (node, acceptor) in &mut acceptors {

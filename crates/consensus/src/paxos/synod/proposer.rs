@@ -81,7 +81,7 @@ impl<V: Clone, Q: Quorum, C: Change<V>> Proposer<V, Q, C> {
         &mut self,
         from: NodeId,
         promise: Promise<V>,
-    ) -> Result<Option<Accept<V>>, C::Refusal> {
+    ) -> Result<Option<Accept<V>>, C::Error> {
         let (mixes, hasty) = (self.has(Bug::MixesBallots), self.has(Bug::CountsNoQuorum));
         let Some(attempt) = &mut self.attempt else { return Ok(None) };
         if promise.ballot != attempt.ballot && !mixes {
@@ -97,14 +97,14 @@ impl<V: Clone, Q: Quorum, C: Change<V>> Proposer<V, Q, C> {
         };
         // Ignore promises from non-members.
         let group = self.quorum.nodes();
-        let told = promises.into_iter().filter(|(node, _)| group.contains(node));
-        let told = told.filter_map(|(_, accepted)| accepted);
+        let reported = promises.into_iter().filter(|(node, _)| group.contains(node));
+        let reported = reported.filter_map(|(_, accepted)| accepted);
         let current = if self.has(Bug::IgnoresAccepted) {
             None
         } else if self.has(Bug::TakesLeast) {
-            told.min_by_key(|accept| accept.ballot)
+            reported.min_by_key(|accept| accept.ballot)
         } else {
-            told.max_by_key(|accept| accept.ballot)
+            reported.max_by_key(|accept| accept.ballot)
         };
         let value = change.apply(current.as_ref().map(|accept| &accept.value))?;
         Ok(Some(Accept { ballot, value }))

@@ -46,7 +46,7 @@ pub struct Mismatch<T> {
 }
 
 impl<T: Clone> Change<Versioned<T>> for Operation<T> {
-    type Refusal = Mismatch<T>;
+    type Error = Mismatch<T>;
 
     fn apply(&self, current: Option<&Versioned<T>>) -> Result<Versioned<T>, Mismatch<T>> {
         let current = current.cloned().unwrap_or_default();
