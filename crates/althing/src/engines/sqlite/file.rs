@@ -43,11 +43,7 @@ impl File {
     const CALLS_MAX: usize = 64;
 
     pub(super) fn open(path: &Path, prefix: &str) -> Result<Self, Error> {
-        let failed = |error| {
-            let found = failure(error);
-            let message = format!("cannot use the file {}: {found}", path.display());
-            Error::new(found.kind(), message).with_source(found)
-        };
+        let failed = |error| map_error(error, format!("cannot use the file {}", path.display()));
         let open = || connect(path).map_err(failed);
         let (reader, mut connection) = (Mutex::new(open()?), open()?);
         create_schema(&mut connection, prefix).map_err(failed)?;
@@ -275,6 +271,12 @@ fn is_busy(error: &rusqlite::Error) -> bool {
 
 /// Maps an SQLite error. The operation had no effect.
 fn failure(error: rusqlite::Error) -> Error {
+    let message = format!("SQLite error: {error}");
+    map_error(error, message)
+}
+
+/// Builds an error with `message`, and with the kind and hint that fit the SQLite error.
+fn map_error(error: rusqlite::Error, message: String) -> Error {
     let (kind, hint) = match error.sqlite_error_code() {
         _ if is_busy(&error) => {
             (ErrorKind::Unreachable, "another process holds the file's write lock for too long")
@@ -286,12 +288,9 @@ fn failure(error: rusqlite::Error) -> Error {
         Some(ErrorCode::NotADatabase | ErrorCode::DatabaseCorrupt) => {
             (ErrorKind::Server, "move the file away; Althing then creates a new one")
         }
-        _ => {
-            return Error::new(ErrorKind::Server, format!("SQLite error: {error}"))
-                .with_source(error);
-        }
+        _ => return Error::new(ErrorKind::Server, message).with_source(error),
     };
-    Error::new(kind, format!("SQLite error: {error}")).with_hint(hint).with_source(error)
+    Error::new(kind, message).with_hint(hint).with_source(error)
 }
 
 /// Returns the error for a call whose worker thread or runtime has stopped.
