@@ -48,7 +48,7 @@ impl Barrier {
     }
 
     /// Returns the last token of the round that includes `own`, if that round is complete.
-    fn round(&self, members: &[Member], own: Token) -> Option<Token> {
+    fn last_token_of_round(&self, members: &[Member], own: Token) -> Option<Token> {
         // Parties up to the highest mark belong to a complete round, even if some have not seen
         // that.
         let before = members.iter().filter_map(parse_mark).max();
@@ -145,7 +145,7 @@ impl Arrive {
             } else {
                 next_members(watch, last_error).await?
             };
-            if let Some(last) = self.barrier.round(members, own) {
+            if let Some(last) = self.barrier.last_token_of_round(members, own) {
                 return Ok(last);
             }
             if self.wait_policy == WaitPolicy::NoWait {
@@ -206,7 +206,7 @@ mod tests {
         let althing = Althing::connect("mem:rounds").await.expect("memory");
         let barrier = althing.barrier("gate", NonZeroU32::new(2).expect("two"));
         let round = |members: &[Member], own| {
-            let last = barrier.round(members, Token::new(own).expect("not zero"));
+            let last = barrier.last_token_of_round(members, Token::new(own).expect("not zero"));
             last.map(Token::number)
         };
         assert_eq!(round(&[member(1, "")], 1), None);

@@ -17,7 +17,7 @@ use crate::{Acquire, Error, Watch};
 /// let althing = althing::Althing::connect("mem:").await?;
 /// let election = althing.election("scheduler");
 /// let leadership = election.campaign("10.0.0.7:80").await?;
-/// let leader = election.leader().await?.expect("we are");
+/// let leader = election.leader().await?.expect("this client leads");
 /// assert_eq!((leader.token, &*leader.payload), (leadership.token(), &b"10.0.0.7:80"[..]));
 /// leadership.set_payload("10.0.0.7:81").await?;
 /// leadership.release().await // Resigns.

@@ -85,9 +85,8 @@ impl Guard {
         }
     }
 
-    /// Returns the time by which protected work must have stopped once the guard is
-    /// [lost](Guard::lost), counted from now. Returns zero if another client may already hold the
-    /// resource.
+    /// Returns how much longer protected work may run after the guard is [lost](Guard::lost).
+    /// Returns zero if another client may already hold the resource.
     pub fn grace(&self) -> Duration {
         match self.loss() {
             Some(Loss::LeaseEnded | Loss::Removed) => Duration::ZERO,

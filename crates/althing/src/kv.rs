@@ -24,7 +24,7 @@ pub use crate::engine::{Condition, Entry, Write};
 /// let second = kv.write(Write::put("color", "blue").if_revision(first)).await?;
 /// assert!(second > Some(first));
 /// assert_eq!(kv.write(Write::put("color", "green").if_revision(first)).await?, None);
-/// assert_eq!(kv.get("color").await?.expect("it is there").value, b"blue");
+/// assert_eq!(kv.get("color").await?.expect("the key exists").value, b"blue");
 /// # Ok(())
 /// # }
 /// ```

@@ -78,7 +78,7 @@ impl SessionPool {
                 let message = "the connection to the engine was closed";
                 return Err(Error::new(ErrorKind::Aborted, message));
             }
-            let may_be_used = |opening: &&SessionFuture| match outcome(opening) {
+            let may_be_used = |opening: &&SessionFuture| match ready_result(opening) {
                 None => true,
                 Some(Ok(session)) => is_usable(&session),
                 Some(Err(_)) => false,
@@ -142,7 +142,7 @@ impl PoolState {
     fn retire_if(&mut self, should_retire: impl Fn(&SessionKey, &Arc<Session>) -> bool) {
         let Self { current, retired, .. } = self;
         retired.retain(|session| session.strong_count() > 0);
-        current.retain(|(key, opening)| match outcome(opening) {
+        current.retain(|(key, opening)| match ready_result(opening) {
             None => true,
             Some(Err(_)) => false,
             Some(Ok(session)) => {
@@ -162,7 +162,7 @@ fn is_usable(session: &Session) -> bool {
 
 /// Returns the result of opening, if it is ready. Polls the future, because its original caller may
 /// have been cancelled.
-fn outcome(opening: &SessionFuture) -> Option<Result<Arc<Session>, Error>> {
+fn ready_result(opening: &SessionFuture) -> Option<Result<Arc<Session>, Error>> {
     opening.clone().now_or_never()
 }
 

@@ -44,7 +44,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_anchor_is_gone_when_its_runtime_has_ended() {
+    fn a_probe_detects_the_shutdown_of_its_runtime() {
         for mut builder in [Builder::new_current_thread(), Builder::new_multi_thread()] {
             let runtime = builder.build().expect("a runtime");
             let runtime_probe = runtime.block_on(async { RuntimeProbe::here() });

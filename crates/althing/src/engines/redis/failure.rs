@@ -45,11 +45,11 @@ pub(super) fn from_redis(server: &Server, error: RedisError, was_sent: bool) -> 
             "pass the CA certificate in the URL: `?ca=FILE`",
         ),
         Kind::Io => (ErrorKind::Unreachable, "cannot be reached", NOT_RUNNING_HINT),
-        Kind::AuthenticationFailed => by_code("WRONGPASS"),
+        Kind::AuthenticationFailed => describe_code("WRONGPASS"),
         Kind::RESP3NotSupported => {
             (ErrorKind::Unsupported, "is too old", "Althing needs Redis 6.0 or Valkey")
         }
-        _ => by_code(code(&error)),
+        _ => describe_code(code(&error)),
     };
     let mapped = Error::new(kind, format!("{} {what}", server.address())).with_source(error);
     if hint.is_empty() { mapped } else { mapped.with_hint(hint) }
@@ -72,7 +72,7 @@ fn code(error: &RedisError) -> &str {
 }
 
 /// Returns the kind, the message text after the server's address, and the hint for an error code.
-fn by_code(code: &str) -> (ErrorKind, &'static str, &'static str) {
+fn describe_code(code: &str) -> (ErrorKind, &'static str, &'static str) {
     match code {
         "NOAUTH" => (
             ErrorKind::Denied,

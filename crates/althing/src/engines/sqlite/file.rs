@@ -71,7 +71,7 @@ impl File {
         arguments: &[Value],
     ) -> Result<Vec<Row>, Error> {
         if let Err(error) = self.identity.check() {
-            // An empty result says that the lease or the claim no longer exists.
+            // An empty result means that the lease or the claim no longer exists.
             let is_about_lease = ["renew", "revoke", "look", "leave", "say"].contains(&routine);
             return if is_about_lease { Ok(Vec::new()) } else { Err(error) };
         }

@@ -86,7 +86,7 @@ impl Ensemble {
     }
 
     /// Sends this runtime's requests through the session of a lease, until that is dropped.
-    pub(super) fn adopt(&self, client: &Arc<Client>) {
+    pub(super) fn use_lease_session(&self, client: &Arc<Client>) {
         let mut leased = self.leased();
         leased.retain(|(client, _)| client.strong_count() > 0);
         leased.push((Arc::downgrade(client), Handle::current().id()));
@@ -106,7 +106,7 @@ impl Ensemble {
     }
 
     /// Returns the newest live session of a lease on this runtime.
-    fn adopted(&self) -> Option<Client> {
+    fn lease_session(&self) -> Option<Client> {
         let (leased, here) = (self.leased(), Handle::current().id());
         let local = leased.iter().rev().filter(|(_, home)| *home == here);
         let mut clients = local.filter_map(|(client, _)| client.upgrade());
@@ -145,11 +145,11 @@ impl Ensemble {
     /// Returns the session for requests that need no lease, opening one if necessary.
     pub(super) async fn shared(&self, deadline: Instant) -> Result<Client, ZkError> {
         // Without a deadline, callers would queue for the mutex and each wait a full timeout.
-        timeout_at(deadline, self.share()).await.unwrap_or(Err(ZkError::NoHosts))
+        timeout_at(deadline, self.connect_shared()).await.unwrap_or(Err(ZkError::NoHosts))
     }
 
-    async fn share(&self) -> Result<Client, ZkError> {
-        if let Some(client) = self.adopted() {
+    async fn connect_shared(&self) -> Result<Client, ZkError> {
+        if let Some(client) = self.lease_session() {
             return Ok(client);
         }
         let mut shared = self.unleased.lock().await;
@@ -161,7 +161,7 @@ impl Ensemble {
         }
         let client = self.connect(LONGEST_SESSION, Some(CONNECTION_TIMEOUT_MAX), true).await?;
         // A lease may have been granted in the meantime.
-        *shared = self.adopted().is_none().then(|| (client.clone(), RuntimeProbe::here()));
+        *shared = self.lease_session().is_none().then(|| (client.clone(), RuntimeProbe::here()));
         Ok(client)
     }
 

@@ -106,7 +106,7 @@ impl ZooKeeper {
             let (synced, deletion_counter, found) = join3(synced, deletion_counter, found).await;
             synced?;
             let (found, Some(deletion_counter)) = (found?, deletion_counter?) else {
-                self.prepare(client).await?;
+                self.create_parents(client).await?;
                 continue;
             };
             let revision = found.as_ref().map(revision);
@@ -163,7 +163,7 @@ impl ZooKeeper {
     }
 
     /// Creates the parent node of the entries and the two counter nodes.
-    async fn prepare(&self, client: &Client) -> Result<(), ZkError> {
+    async fn create_parents(&self, client: &Client) -> Result<(), ZkError> {
         for path in [self.paths.entries(), self.paths.changes(), self.paths.deletions()] {
             client.mkdir(&path, &self.ensemble.mode(CreateMode::Persistent)).await?;
         }

@@ -72,7 +72,7 @@ impl Leases {
         let client =
             ensemble.open_session((ttl + self.shortest / 4) * 5 / 4).await.map_err(to_error)?;
         let client = Arc::new(client);
-        ensemble.adopt(&client);
+        ensemble.use_lease_session(&client);
         let session = client.session_timeout();
         let lease = Lease {
             id: client.session_id().to_string().into(),
@@ -144,7 +144,7 @@ impl SessionHandle {
         lock(&self.claims).get(&claim.id).cloned()
     }
 
-    pub(super) fn note(&self, claim: &Claim, claim_state: ClaimState) {
+    pub(super) fn set_claim_state(&self, claim: &Claim, claim_state: ClaimState) {
         lock(&self.claims).insert(claim.id, claim_state);
     }
 

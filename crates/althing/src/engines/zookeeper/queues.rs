@@ -48,14 +48,17 @@ impl WaitQueues for ZooKeeper {
             let nodes =
                 with_timeout(list_nodes(&handle.client, &resource)).await.map_err(to_error)?;
             let before = nodes.iter().rev().map(|node| node.is_shared);
-            if !is_admitted(claim.access, nearest(claim.access, before).len()) {
+            if !is_admitted(claim.access, blocker_indexes(claim.access, before).len()) {
                 return Ok(None);
             }
         }
-        handle.note(claim, ClaimState::default());
+        handle.set_claim_state(claim, ClaimState::default());
         let (own, nodes) =
             with_timeout(self.create_node(&handle, claim, &resource)).await.map_err(to_error)?;
-        handle.note(claim, ClaimState { node: Some(own.clone()), delete_may_have_run: false });
+        handle.set_claim_state(
+            claim,
+            ClaimState { node: Some(own.clone()), delete_may_have_run: false },
+        );
         let position = self.position(&handle.client, claim, own, nodes).await?;
         let position = position.ok_or_else(|| {
             Error::new(ErrorKind::Lost, "the claim was removed right after its creation")
@@ -230,7 +233,7 @@ impl ZooKeeper {
             Ok(()) => true,
             Err(ZkError::NoNode) => claim_state.delete_may_have_run,
             Err(zk_error) => {
-                handle.note(claim, ClaimState { node: own, delete_may_have_run: true });
+                handle.set_claim_state(claim, ClaimState { node: own, delete_may_have_run: true });
                 // A client that its runtime has closed leaves the session and the node alive.
                 let is_closed = zk_error == ZkError::ClientClosed;
                 return Err(to_error(if is_closed { ZkError::ConnectionLoss } else { zk_error }));
@@ -281,8 +284,8 @@ impl ZooKeeper {
                 }
                 Err(zk_error) => return Err(zk_error),
                 Ok((stat, sequence)) => {
-                    let read =
-                        MemberNode::read(format!("{name_prefix}{sequence}")).zip(number(&stat));
+                    let read = MemberNode::read(format!("{name_prefix}{sequence}"))
+                        .zip(creation_token(&stat));
                     let own = read.ok_or_else(|| {
                         ZkError::UnexpectedError(
                             "the created node has an unexpected name".to_owned(),
@@ -311,7 +314,10 @@ impl ZooKeeper {
         let is_ours = |stat: &Stat| stat.ephemeral_owner == handle.client.session_id().0;
         let Some(stat) = stat.filter(is_ours) else { return Ok(None) };
         let own = (node.clone(), token(&stat)?);
-        handle.note(claim, ClaimState { node: Some(own.clone()), delete_may_have_run: false });
+        handle.set_claim_state(
+            claim,
+            ClaimState { node: Some(own.clone()), delete_may_have_run: false },
+        );
         Ok(Some(own))
     }
 
@@ -332,7 +338,7 @@ impl ZooKeeper {
             let mut before: Vec<&MemberNode> =
                 all.iter().filter(|node| node.behind(&own) < 0).collect();
             before.sort_by_key(|node| -node.behind(&own));
-            let ahead = nearest(claim.access, before.iter().map(|node| node.is_shared));
+            let ahead = blocker_indexes(claim.access, before.iter().map(|node| node.is_shared));
             let stats = ahead.iter().map(|index| {
                 let path = format!("{resource}/{}", before[*index].name);
                 async move { client.check_stat(&path).await }
@@ -405,7 +411,7 @@ fn empty_if_missing(zk_error: ZkError) -> Result<Vec<String>, ZkError> {
 }
 
 /// Returns the indexes of the blockers among the earlier members, given whether each is shared.
-fn nearest(access: Access, before: impl Iterator<Item = bool>) -> Vec<usize> {
+fn blocker_indexes(access: Access, before: impl Iterator<Item = bool>) -> Vec<usize> {
     let numbered = (1..)
         .zip(before)
         .filter_map(|(number, is_shared)| Token::new(number).map(|number| (number, is_shared)));
@@ -429,9 +435,9 @@ pub(super) async fn wait_for_any(watchers: Vec<OneshotWatcher>) {
 /// Returns a node's fencing token: the zxid of its creation.
 fn token(stat: &Stat) -> Result<Token, Error> {
     let message = "ZooKeeper returned a node without a creation zxid";
-    number(stat).ok_or_else(|| Error::new(ErrorKind::Server, message))
+    creation_token(stat).ok_or_else(|| Error::new(ErrorKind::Server, message))
 }
 
-fn number(stat: &Stat) -> Option<Token> {
+fn creation_token(stat: &Stat) -> Option<Token> {
     u64::try_from(stat.czxid).ok().and_then(Token::new)
 }
