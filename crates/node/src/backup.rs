@@ -18,33 +18,33 @@ use althing_keyspace::{Keyspace, Restore, RestoreError, Snapshot};
 use althing_storage::{OpenError, Options, RealDisk, SnapshotError, Store, WalError};
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 
-use crate::memory::{founding, identity};
 use crate::node::random;
+use crate::recovery::{initial_configuration, store_identity};
 use crate::settings::{Settings, SettingsError};
 
 /// The first bytes of a backup file.
 const MAGIC: &[u8; 18] = b"althing backup 1\n\0";
 /// Size of the header in bytes. The state is padded to a multiple of this size.
-const BLOCK_SIZE: u64 = 512;
+const HEADER_SIZE: u64 = 512;
 /// Size of the trailing checksum in bytes.
-const SEAL_SIZE: usize = SHA256_OUTPUT_LEN;
+const CHECKSUM_SIZE: usize = SHA256_OUTPUT_LEN;
 
 /// Builds the file header for a state of `state_size` bytes.
-pub(crate) fn head(state_size: u64) -> Vec<u8> {
-    let mut head = MAGIC.to_vec();
-    head.extend_from_slice(&state_size.to_le_bytes());
-    head.resize(BLOCK_SIZE as usize, 0);
-    head
+pub(crate) fn header(state_size: u64) -> Vec<u8> {
+    let mut header = MAGIC.to_vec();
+    header.extend_from_slice(&state_size.to_le_bytes());
+    header.resize(HEADER_SIZE as usize, 0);
+    header
 }
 
 /// Returns the zero padding that follows a state of `state_size` bytes.
 pub(crate) fn padding(state_size: u64) -> Vec<u8> {
-    vec![0; (state_size.next_multiple_of(BLOCK_SIZE) - state_size) as usize]
+    vec![0; (state_size.next_multiple_of(HEADER_SIZE) - state_size) as usize]
 }
 
 /// Returns the size of a backup file whose state has `state_size` bytes.
-pub(crate) fn whole_size(state_size: u64) -> u64 {
-    BLOCK_SIZE + state_size.next_multiple_of(BLOCK_SIZE) + SEAL_SIZE as u64
+pub(crate) fn file_size(state_size: u64) -> u64 {
+    HEADER_SIZE + state_size.next_multiple_of(HEADER_SIZE) + CHECKSUM_SIZE as u64
 }
 
 /// Returns the serialized size of a snapshot in bytes.
@@ -66,11 +66,11 @@ pub(crate) fn write_to(snapshot: Snapshot, target: &mut impl Write) -> io::Resul
         digest.update(bytes);
         target.write_all(bytes)
     };
-    put(&head(size))?;
+    put(&header(size))?;
     snapshot.write(&mut put)?;
     put(&padding(size))?;
     target.write_all(digest.finish().as_ref())?;
-    Ok(whole_size(size))
+    Ok(file_size(size))
 }
 
 /// An error from reading or restoring a backup.
@@ -146,15 +146,15 @@ pub struct BackupReader {
     digest: Context,
     restore: Restore,
     /// The bytes received so far of the header or the checksum.
-    held: Vec<u8>,
-    stage: Stage,
+    partial: Vec<u8>,
+    section: Section,
     bytes: u64,
 }
 
 /// The part of the file that the reader expects next.
 #[derive(Clone, Copy)]
-enum Stage {
-    Head,
+enum Section {
+    Header,
     State { left: u64, padding: u64 },
     Padding { left: u64 },
     Checksum,
@@ -165,8 +165,8 @@ impl Default for BackupReader {
         Self {
             digest: Context::new(&SHA256),
             restore: Restore::new(),
-            held: Vec::new(),
-            stage: Stage::Head,
+            partial: Vec::new(),
+            section: Section::Header,
             bytes: 0,
         }
     }
@@ -177,34 +177,36 @@ impl BackupReader {
     ///
     /// # Errors
     /// Fails if the bytes cannot be part of a valid backup.
-    pub fn feed(&mut self, mut piece: &[u8]) -> Result<(), BackupError> {
-        self.bytes += piece.len() as u64;
+    pub fn feed(&mut self, mut chunk: &[u8]) -> Result<(), BackupError> {
+        self.bytes += chunk.len() as u64;
         loop {
-            match self.stage {
-                Stage::State { left: 0, padding } => self.stage = Stage::Padding { left: padding },
-                Stage::Padding { left: 0 } => self.stage = Stage::Checksum,
-                _ if piece.is_empty() => return Ok(()),
-                Stage::Head => {
-                    let missing = BLOCK_SIZE as usize - self.held.len();
-                    self.held.extend_from_slice(take(&mut piece, missing));
-                    if self.held.len() == BLOCK_SIZE as usize {
-                        self.begin()?;
+            match self.section {
+                Section::State { left: 0, padding } => {
+                    self.section = Section::Padding { left: padding }
+                }
+                Section::Padding { left: 0 } => self.section = Section::Checksum,
+                _ if chunk.is_empty() => return Ok(()),
+                Section::Header => {
+                    let missing = HEADER_SIZE as usize - self.partial.len();
+                    self.partial.extend_from_slice(take(&mut chunk, missing));
+                    if self.partial.len() == HEADER_SIZE as usize {
+                        self.parse_header()?;
                     }
                 }
-                Stage::State { left, padding } => {
-                    let state = take(&mut piece, usize::try_from(left).unwrap_or(usize::MAX));
+                Section::State { left, padding } => {
+                    let state = take(&mut chunk, usize::try_from(left).unwrap_or(usize::MAX));
                     self.digest.update(state);
                     self.restore.feed(state)?;
-                    self.stage = Stage::State { left: left - state.len() as u64, padding };
+                    self.section = Section::State { left: left - state.len() as u64, padding };
                 }
-                Stage::Padding { left } => {
-                    let zeros = take(&mut piece, left as usize);
+                Section::Padding { left } => {
+                    let zeros = take(&mut chunk, left as usize);
                     self.digest.update(zeros);
-                    self.stage = Stage::Padding { left: left - zeros.len() as u64 };
+                    self.section = Section::Padding { left: left - zeros.len() as u64 };
                 }
-                Stage::Checksum => {
-                    self.held.extend_from_slice(take(&mut piece, SEAL_SIZE));
-                    if self.held.len() > SEAL_SIZE || !piece.is_empty() {
+                Section::Checksum => {
+                    self.partial.extend_from_slice(take(&mut chunk, CHECKSUM_SIZE));
+                    if self.partial.len() > CHECKSUM_SIZE || !chunk.is_empty() {
                         return Err(BackupError::Checksum);
                     }
                 }
@@ -212,15 +214,15 @@ impl BackupReader {
         }
     }
 
-    fn begin(&mut self) -> Result<(), BackupError> {
-        let size = self.held[MAGIC.len()..].first_chunk().copied().map(u64::from_le_bytes);
+    fn parse_header(&mut self) -> Result<(), BackupError> {
+        let size = self.partial[MAGIC.len()..].first_chunk().copied().map(u64::from_le_bytes);
         let size = size.filter(|size| *size < u64::MAX / 2).unwrap_or(0);
-        if self.held != head(size) {
-            return Err(diagnose_head(&self.held));
+        if self.partial != header(size) {
+            return Err(diagnose_header(&self.partial));
         }
-        self.digest.update(&self.held);
-        self.held.clear();
-        self.stage = Stage::State { left: size, padding: padding(size).len() as u64 };
+        self.digest.update(&self.partial);
+        self.partial.clear();
+        self.section = Section::State { left: size, padding: padding(size).len() as u64 };
         Ok(())
     }
 
@@ -233,10 +235,10 @@ impl BackupReader {
     }
 
     fn into_keyspace(self) -> Result<(Keyspace, BackupSummary), BackupError> {
-        if matches!(self.stage, Stage::Head) {
-            return Err(diagnose_head(&self.held));
+        if matches!(self.section, Section::Header) {
+            return Err(diagnose_header(&self.partial));
         }
-        if self.digest.finish().as_ref() != self.held {
+        if self.digest.finish().as_ref() != self.partial {
             return Err(BackupError::Checksum);
         }
         let keyspace = self.restore.finish()?;
@@ -246,20 +248,20 @@ impl BackupReader {
 
     fn read(mut source: impl Read) -> Result<(Keyspace, BackupSummary), BackupError> {
         let mut reader = Self::default();
-        let mut piece = vec![0; 64 << 10];
+        let mut chunk = vec![0; 64 << 10];
         loop {
-            match source.read(&mut piece)? {
+            match source.read(&mut chunk)? {
                 0 => return reader.into_keyspace(),
-                count => reader.feed(&piece[..count])?,
+                count => reader.feed(&chunk[..count])?,
             }
         }
     }
 }
 
 /// Explains why a file that starts with these bytes has no valid header.
-fn diagnose_head(start: &[u8]) -> BackupError {
-    let is_truncated =
-        start.len() < BLOCK_SIZE as usize && (start.starts_with(MAGIC) || MAGIC.starts_with(start));
+fn diagnose_header(start: &[u8]) -> BackupError {
+    let is_truncated = start.len() < HEADER_SIZE as usize
+        && (start.starts_with(MAGIC) || MAGIC.starts_with(start));
     let reason = match start {
         [] => "the file is empty",
         [0x1f, 0x8b, ..] => "the file is compressed with gzip; decompress it first",
@@ -271,10 +273,10 @@ fn diagnose_head(start: &[u8]) -> BackupError {
     io::Error::new(io::ErrorKind::InvalidData, reason).into()
 }
 
-/// Takes up to `count` bytes off the front of `piece`.
-fn take<'a>(piece: &mut &'a [u8], count: usize) -> &'a [u8] {
-    let (taken, rest) = piece.split_at(count.min(piece.len()));
-    *piece = rest;
+/// Takes up to `count` bytes off the front of `chunk`.
+fn take<'a>(chunk: &mut &'a [u8], count: usize) -> &'a [u8] {
+    let (taken, rest) = chunk.split_at(count.min(chunk.len()));
+    *chunk = rest;
     taken
 }
 
@@ -289,7 +291,7 @@ pub fn inspect(source: impl Read) -> Result<BackupSummary, BackupError> {
 /// Creates the data folder of a new node from a backup.
 ///
 /// Every member of the new cluster must be restored from the same backup with the same revision
-/// bump, `ahead`.
+/// bump, `revision_bump`.
 ///
 /// # Errors
 /// Fails if the backup or the settings are invalid, or if the data folder is not empty or not
@@ -297,35 +299,35 @@ pub fn inspect(source: impl Read) -> Result<BackupSummary, BackupError> {
 pub fn restore(
     settings: &Settings,
     source: impl Read,
-    ahead: u32,
+    revision_bump: u32,
 ) -> Result<BackupSummary, BackupError> {
     if !settings.join.is_empty() {
         return Err(BackupError::JoinNotAllowed);
     }
     settings.check()?;
     let (mut keyspace, summary) = BackupReader::read(source)?;
-    keyspace.reset_for_new_cluster(ahead).map_err(|_| BackupError::RevisionOverflow)?;
+    keyspace.reset_for_new_cluster(revision_bump).map_err(|_| BackupError::RevisionOverflow)?;
     // The folder is reused, because it may be a mount point. Its lock keeps nodes from starting
     // during the restore.
     let data = RealDisk::open(&settings.data).map_err(BackupError::Open)?;
-    let told = |error: DiskError| BackupError::Write(error.to_string());
+    let write_failed = |error: DiskError| BackupError::Write(error.to_string());
     // Write to a subfolder first: a node started on a partial restore would start with no data.
-    let apart = settings.data.join("restoring");
+    let staging = settings.data.join("restoring");
     let was_interrupted =
-        apart.exists() && Store::identity(&data).map_err(BackupError::Open)?.is_none();
-    for name in data.list().map_err(told)? {
+        staging.exists() && Store::identity(&data).map_err(BackupError::Open)?.is_none();
+    for name in data.list().map_err(write_failed)? {
         if !was_interrupted || !Store::is_store_file(&name) {
             return Err(BackupError::InUse);
         }
-        data.remove(&name).map_err(told)?;
+        data.remove(&name).map_err(write_failed)?;
     }
-    if apart.exists() {
-        fs::remove_dir_all(&apart)?;
+    if staging.exists() {
+        fs::remove_dir_all(&staging)?;
     }
-    let disk = RealDisk::open(&apart).map_err(BackupError::Open)?;
-    write(disk.clone(), settings, &keyspace)?;
-    Store::relocate(&disk, &data).map_err(told)?;
-    fs::remove_dir_all(&apart)?;
+    let disk = RealDisk::open(&staging).map_err(BackupError::Open)?;
+    write_data_folder(disk.clone(), settings, &keyspace)?;
+    Store::relocate(&disk, &data).map_err(write_failed)?;
+    fs::remove_dir_all(&staging)?;
     Ok(BackupSummary {
         revision: keyspace.revision(),
         compacted_revision: keyspace.compacted_revision(),
@@ -334,24 +336,28 @@ pub fn restore(
     })
 }
 
-fn write(disk: RealDisk, settings: &Settings, keyspace: &Keyspace) -> Result<(), BackupError> {
-    let told = |error: SnapshotError| BackupError::Write(error.to_string());
-    let logged = |error: WalError| BackupError::Write(error.to_string());
+fn write_data_folder(
+    disk: RealDisk,
+    settings: &Settings,
+    keyspace: &Keyspace,
+) -> Result<(), BackupError> {
+    let write_failed = |error: SnapshotError| BackupError::Write(error.to_string());
+    let log_failed = |error: WalError| BackupError::Write(error.to_string());
     let backup = keyspace.hash();
     Store::save_restored_from(&disk, backup)
         .map_err(|error| BackupError::Write(error.to_string()))?;
-    let identity = identity(settings, settings.membership(Some(backup)));
+    let identity = store_identity(settings, settings.identity(Some(backup)));
     let opened = Store::open(disk, identity, Options::default(), random());
     let mut opened = opened.map_err(BackupError::Open)?;
-    let configuration = founding(settings);
+    let configuration = initial_configuration(settings);
     // All members start from the same synthetic entry of term 1, which had no leader.
     let ballot = Ballot { round: 1, node: configuration.members().next().map(|(node, _)| node) };
-    opened.wal.commit(&[Record::Promise(Ballot::unvoted(ballot.round + 1))]).map_err(logged)?;
+    opened.wal.commit(&[Record::Promise(Ballot::unvoted(ballot.round + 1))]).map_err(log_failed)?;
     let id = LogId::new(ballot, keyspace.applied());
-    let mut writer = opened.snapshots.write(id, &configuration).map_err(told)?;
-    keyspace.snapshot().write(&mut |block| writer.write(block)).map_err(told)?;
-    writer.finish().map_err(told)?;
-    opened.wal.close().map_err(logged)
+    let mut writer = opened.snapshots.write(id, &configuration).map_err(write_failed)?;
+    keyspace.snapshot().write(&mut |block| writer.write(block)).map_err(write_failed)?;
+    writer.finish().map_err(write_failed)?;
+    opened.wal.close().map_err(log_failed)
 }
 
 #[cfg(test)]
@@ -380,8 +386,8 @@ mod tests {
         assert_eq!((summary.revision, summary.keys), (5, 1));
         for size in [1, 7, 511, 512, 513] {
             let mut reader = BackupReader::default();
-            for piece in file.chunks(size) {
-                reader.feed(piece).expect("it is whole");
+            for chunk in file.chunks(size) {
+                reader.feed(chunk).expect("it is whole");
             }
             assert_eq!(reader.finish().expect("it is whole"), summary, "in pieces of {size}");
         }

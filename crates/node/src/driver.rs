@@ -1,7 +1,7 @@
 //! The event loop that connects the consensus replica to clients, peers, storage and the keyspace.
 
 mod apply;
-mod comparison;
+mod corruption_check;
 mod event;
 mod long_command;
 mod members;
@@ -18,20 +18,20 @@ use althing_consensus::{MembershipStatus, Output, Replica};
 use althing_core::{Index, LogId, NodeId, Outbox, Time};
 use tokio::time::sleep_until;
 
-pub(crate) use self::event::{Alarm, End, Event, Inboxes};
+pub(crate) use self::event::{Event, Inboxes, PanicGuard, StopReason};
 use self::long_command::LongCommand;
 use self::snapshots::SinceSnapshot;
 pub(crate) use self::snapshots::SnapshotPolicy;
 use crate::clock::Clock;
-use crate::comparison::Comparison;
+use crate::corruption_check::CorruptionCheck;
+use crate::forwarded::ForwardedRequests;
 use crate::handle::{Request, Shared};
 use crate::leases::Leases;
 use crate::log_thread::Write;
-use crate::members::{MEMBER_QUESTIONS_MAX, MemberAnswer};
-use crate::peers::{Inbound, Parcel, Peers, Word};
+use crate::members::{FORWARDED_CHANGES_MAX, MemberResponse};
+use crate::peers::{Inbound, PeerEvent, PeerMessage, Peers};
 use crate::probes::{Probe, Probes};
 use crate::proposals::Proposals;
-use crate::questions::Questions;
 use crate::reads::Reads;
 use crate::snapshots::Job;
 
@@ -52,25 +52,25 @@ pub(crate) struct Driver<R: Replica> {
     reads: Reads,
     leases: Leases,
     /// Membership changes that were forwarded to the leader and await a response.
-    questions: Questions<MemberAnswer>,
+    member_requests: ForwardedRequests<MemberResponse>,
     probes: Probes,
     /// The current round of the corruption check, if this node started one as leader.
-    comparison: Option<Comparison>,
+    corruption_check: Option<CorruptionCheck>,
     /// When the next corruption check is due.
-    compare_at: Time,
-    compare_interval: Duration,
+    corruption_check_at: Time,
+    corruption_check_interval: Duration,
     /// Number of consecutive times that the corruption check was postponed.
-    put_off: u32,
+    check_postponements: u32,
     /// The log index after which to hash the state, and the node that requested the hash.
-    hash_after: Option<(Index, NodeId)>,
+    pending_hash: Option<(Index, NodeId)>,
     /// Whether the snapshot thread is computing a state hash.
     is_hashing: bool,
     /// Clients that wait for a leadership transfer.
-    transfers: Vec<members::Waiting>,
+    transfers: Vec<members::PendingTransfer>,
     /// When to stop, once this node has been removed from the cluster.
-    ends_at: Option<Time>,
+    stop_at: Option<Time>,
     /// How long a removed node keeps running to send its last messages.
-    farewell: Duration,
+    removal_grace: Duration,
     leader: Option<NodeId>,
     /// The commit index, up to which entries can be applied.
     commit: Index,
@@ -80,25 +80,25 @@ pub(crate) struct Driver<R: Replica> {
     long_command: Option<LongCommand>,
     /// The last entry that had to wait for a long command.
     delayed_through: Index,
-    policy: SnapshotPolicy,
+    snapshot_policy: SnapshotPolicy,
     since_snapshot: SinceSnapshot,
     /// The snapshot that is being installed. No entries are applied meanwhile.
     installing: Option<LogId>,
     /// The earliest time for another leadership transfer during a snapshot installation.
-    step_aside_at: Time,
+    next_transfer_at: Time,
     /// The scheduled wake-up time, used to detect stalls.
     wake_at: Time,
     /// When lease expiry was last postponed because of a stall.
-    late_at: Time,
+    last_stall_at: Time,
     /// Until this time, a peer is assumed to be downloading a snapshot, so new snapshots are
     /// deferred.
-    lending_until: Time,
+    snapshot_download_until: Time,
     expire_at: Time,
     sweep_at: Time,
 }
 
 /// The components and settings of a [`Driver`].
-pub(crate) struct Parts<R> {
+pub(crate) struct DriverConfig<R> {
     pub(crate) replica: R,
     pub(crate) clock: Clock,
     pub(crate) shared: Arc<Shared>,
@@ -107,72 +107,76 @@ pub(crate) struct Parts<R> {
     pub(crate) peers: Peers,
     /// The last entry applied to the keyspace.
     pub(crate) applied: LogId,
-    pub(crate) policy: SnapshotPolicy,
+    pub(crate) snapshot_policy: SnapshotPolicy,
     pub(crate) request_timeout: Duration,
     /// Interval between corruption checks.
-    pub(crate) compare_interval: Duration,
+    pub(crate) corruption_check_interval: Duration,
     /// Time after which an unanswered read index request is retried.
     pub(crate) read_retry: Duration,
     /// The first read ID. It must differ between runs.
-    pub(crate) first_read: u64,
+    pub(crate) first_read_id: u64,
     /// The first ID for forwarded requests and probes. It must differ between runs.
-    pub(crate) first_question: u64,
+    pub(crate) first_request_id: u64,
 }
 
 /// How long after a chunk request a peer still counts as downloading the snapshot.
-const LENDING_PATIENCE: Duration = Duration::from_secs(10);
+const DOWNLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often pending requests are checked for timeouts.
 const EXPIRE_INTERVAL: Duration = Duration::from_millis(100);
 /// Maximum number of inputs per channel to process before outputs are sent.
 const INPUTS_MAX: usize = 4096;
 /// Number of compacted changes freed per sweep. Each takes about a microsecond.
-const SWEEP_CHANGES: usize = 2_000;
+const SWEEP_CHANGES_MAX: usize = 2_000;
 /// A wake-up that is later than this counts as a stall.
-const LATE: Duration = Duration::from_secs(1);
+const STALL_THRESHOLD: Duration = Duration::from_secs(1);
 
 /// Ratio of pause to work while more compacted history remains. It is small because the writers of
 /// a full store wait for that space.
-const SWEEP_PAUSE: u32 = 4;
+const SWEEP_PAUSE_FACTOR: u32 = 4;
 
 impl<R: Replica> Driver<R> {
-    pub(crate) fn new(parts: Parts<R>) -> Self {
-        let expire_at = parts.clock.now() + EXPIRE_INTERVAL;
-        parts.shared.gauge.show_applied_ballot(parts.applied.ballot);
+    pub(crate) fn new(config: DriverConfig<R>) -> Self {
+        let expire_at = config.clock.now() + EXPIRE_INTERVAL;
+        config.shared.published.publish_applied_ballot(config.applied.ballot);
         Self {
-            replica: parts.replica,
-            clock: parts.clock,
-            shared: parts.shared,
+            replica: config.replica,
+            clock: config.clock,
+            shared: config.shared,
             outbox: Outbox::default(),
             outputs: Vec::new(),
-            log: parts.log,
-            snapshots: parts.snapshots,
-            peers: parts.peers,
-            proposals: Proposals::new(parts.request_timeout),
-            reads: Reads::new(parts.request_timeout, parts.read_retry, parts.first_read),
-            leases: Leases::new(parts.read_retry, parts.first_question),
-            questions: Questions::new(MEMBER_QUESTIONS_MAX, parts.read_retry, parts.first_question),
-            probes: Probes::new(parts.first_question),
-            comparison: None,
-            compare_at: parts.clock.now() + parts.compare_interval,
-            compare_interval: parts.compare_interval,
-            put_off: 0,
-            hash_after: None,
+            log: config.log,
+            snapshots: config.snapshots,
+            peers: config.peers,
+            proposals: Proposals::new(config.request_timeout),
+            reads: Reads::new(config.request_timeout, config.read_retry, config.first_read_id),
+            leases: Leases::new(config.read_retry, config.first_request_id),
+            member_requests: ForwardedRequests::new(
+                FORWARDED_CHANGES_MAX,
+                config.read_retry,
+                config.first_request_id,
+            ),
+            probes: Probes::new(config.first_request_id),
+            corruption_check: None,
+            corruption_check_at: config.clock.now() + config.corruption_check_interval,
+            corruption_check_interval: config.corruption_check_interval,
+            check_postponements: 0,
+            pending_hash: None,
             is_hashing: false,
             transfers: Vec::new(),
-            ends_at: None,
-            farewell: parts.read_retry,
+            stop_at: None,
+            removal_grace: config.read_retry,
             leader: None,
-            commit: parts.applied.index,
-            applied: parts.applied,
+            commit: config.applied.index,
+            applied: config.applied,
             long_command: None,
             delayed_through: Index::ZERO,
-            policy: parts.policy,
+            snapshot_policy: config.snapshot_policy,
             since_snapshot: SinceSnapshot::default(),
             installing: None,
-            step_aside_at: Time::ZERO,
+            next_transfer_at: Time::ZERO,
             wake_at: expire_at,
-            late_at: Time::ZERO,
-            lending_until: Time::ZERO,
+            last_stall_at: Time::ZERO,
+            snapshot_download_until: Time::ZERO,
             expire_at,
             sweep_at: expire_at,
         }
@@ -181,9 +185,12 @@ impl<R: Replica> Driver<R> {
     /// Runs the event loop until the future is dropped.
     ///
     /// # Errors
-    /// See [`End`].
-    pub(crate) async fn run(mut self, mut inboxes: Inboxes<R::Message>) -> Result<Infallible, End> {
-        self.dial_members();
+    /// See [`StopReason`].
+    pub(crate) async fn run(
+        mut self,
+        mut inboxes: Inboxes<R::Message>,
+    ) -> Result<Infallible, StopReason> {
+        self.update_peer_connections();
         let timer = sleep_until(tokio::time::Instant::now());
         tokio::pin!(timer);
         loop {
@@ -201,16 +208,16 @@ impl<R: Replica> Driver<R> {
                 Some(finished) = LongCommand::finished(&mut self.long_command) => {
                     self.finish_long_command(finished);
                 }
-                Some(event) = inboxes.events.recv() => self.event(event)?,
-                Some(inbound) = inboxes.received.recv() => self.inbound(inbound),
-                Some(request) = inboxes.requests.recv() => self.request(request),
+                Some(event) = inboxes.events.recv() => self.on_event(event)?,
+                Some(inbound) = inboxes.received.recv() => self.on_peer_event(inbound),
+                Some(request) = inboxes.requests.recv() => self.on_request(request),
                 () = &mut timer => {}
             }
             loop {
-                self.take_in(&mut inboxes)?;
+                self.drain_inboxes(&mut inboxes)?;
                 self.step()?;
-                if self.ends_at.is_some_and(|end| self.clock.now() >= end) {
-                    return Err(End::Removed);
+                if self.stop_at.is_some_and(|end| self.clock.now() >= end) {
+                    return Err(StopReason::Removed);
                 }
                 if !self.can_apply() {
                     break;
@@ -221,72 +228,80 @@ impl<R: Replica> Driver<R> {
     }
 
     /// Processes the inputs that are already queued, without waiting.
-    fn take_in(&mut self, inboxes: &mut Inboxes<R::Message>) -> Result<(), End> {
+    fn drain_inboxes(&mut self, inboxes: &mut Inboxes<R::Message>) -> Result<(), StopReason> {
         for _ in 0..INPUTS_MAX {
             let Ok(event) = inboxes.events.try_recv() else { break };
-            self.event(event)?;
+            self.on_event(event)?;
         }
         for _ in 0..INPUTS_MAX {
             let Ok(inbound) = inboxes.received.try_recv() else { break };
-            self.inbound(inbound);
+            self.on_peer_event(inbound);
         }
         for _ in 0..INPUTS_MAX {
             let Ok(request) = inboxes.requests.try_recv() else { break };
-            self.request(request);
+            self.on_request(request);
         }
         Ok(())
     }
 
-    fn inbound(&mut self, Inbound { from, word }: Inbound<R::Message>) {
+    fn on_peer_event(&mut self, Inbound { from, event }: Inbound<R::Message>) {
         // Read the clock after receiving, as in `step`: the message may be a follower's read
         // request.
         let now = self.clock.now();
-        self.peers.heard(from);
-        match word {
-            Word::Parcel(Parcel::Consensus(message)) => self.replica.receive(now, from, message),
-            Word::Parcel(Parcel::Lease(message)) => {
-                if let Some(answer) = self.leases.receive(now, message) {
-                    self.peers.push_lease(from, &answer);
+        self.peers.on_message(from);
+        match event {
+            PeerEvent::Message(PeerMessage::Consensus(message)) => {
+                self.replica.receive(now, from, message)
+            }
+            PeerEvent::Message(PeerMessage::Lease(message)) => {
+                if let Some(response) = self.leases.receive(now, message) {
+                    self.peers.push_lease(from, &response);
                 }
             }
-            Word::Parcel(Parcel::Members(message)) => self.hear_of_members(now, from, message),
-            Word::Parcel(Parcel::Comparison(message)) => self.hear_of_comparison(from, message),
-            Word::Parcel(Parcel::Probe(Probe::Ask { number, .. })) => {
-                self.peers.push_probe(from, Probe::Answer { number });
+            PeerEvent::Message(PeerMessage::Members(message)) => {
+                self.on_member_message(now, from, message)
             }
-            Word::Parcel(Parcel::Probe(Probe::Answer { number })) => {
-                if let Some(time) = self.probes.answered(now, from, number) {
+            PeerEvent::Message(PeerMessage::StateHash(message)) => {
+                self.on_hash_message(from, message)
+            }
+            PeerEvent::Message(PeerMessage::Probe(Probe::Request { number, .. })) => {
+                self.peers.push_probe(from, Probe::Response { number });
+            }
+            PeerEvent::Message(PeerMessage::Probe(Probe::Response { number })) => {
+                if let Some(time) = self.probes.on_response(now, from, number) {
                     self.shared.metrics.round_trips.observe(from, time);
                 }
             }
-            Word::Hello { addresses, knows_better } => {
-                self.peers.greeted(from, addresses, knows_better);
+            PeerEvent::Connected { addresses, has_newer_addresses } => {
+                self.peers.on_handshake(from, addresses, has_newer_addresses);
             }
         }
     }
 
-    fn request(&mut self, request: Request) {
+    fn on_request(&mut self, request: Request) {
         let now = self.clock.now();
         match request {
             Request::Propose { id, envelope, respond } => {
                 self.proposals.park(now, id, envelope, respond);
             }
-            Request::Lease { question, respond } => {
+            Request::Lease { request, respond } => {
                 // A leader whose lease timers have not started yet behaves as if there were no
                 // leader.
                 let leader = self.leader.filter(|leader| *leader != self.shared.node);
-                let asked = self.leases.ask(now, question, leader, respond);
-                if let Some((leader, message)) = asked {
+                let forward = self.leases.begin_request(now, request, leader, respond);
+                if let Some((leader, message)) = forward {
                     self.peers.push_lease(leader, &message);
                 }
             }
-            Request::Read { respond } => self.reads.arrive(now, respond),
-            Request::Members { change, respond } => self.ask_for_members(now, change, respond),
-            Request::Transfer { to, respond } => self.hand_over(now, to, respond),
+            Request::Read { respond } => self.reads.push(now, respond),
+            Request::Members { change, respond } => {
+                self.request_member_change(now, change, respond)
+            }
+            Request::Transfer { to, respond } => self.start_transfer(now, to, respond),
         }
     }
 
-    fn event(&mut self, event: Event) -> Result<(), End> {
+    fn on_event(&mut self, event: Event) -> Result<(), StopReason> {
         let now = self.clock.now();
         match event {
             Event::Persisted(op) => {
@@ -307,12 +322,14 @@ impl<R: Replica> Driver<R> {
                 self.replica.chunk_stored(now, id, stored);
                 // A complete snapshot can replace unapplied entries. Process its output before
                 // applying any more entries.
-                self.carry_out_all(now)?;
+                self.execute_outputs(now)?;
             }
-            Event::Restored { id, outcome } => self.restored(id, *outcome?),
-            Event::Hashed { index, to, hash } => self.hashed(index, to, hash),
-            Event::ToldRemoved { by } => self.is_removed(now, Some(by)),
-            Event::ToldForgotten { held, last } => return Err(End::Forgot { held, last }),
+            Event::Restored { id, outcome } => self.install_snapshot(id, *outcome?),
+            Event::Hashed { index, to, hash } => self.on_hash_computed(index, to, hash),
+            Event::ReportedRemoved { by } => self.on_removed(now, Some(by)),
+            Event::ReportedRollback { held, last } => {
+                return Err(StopReason::LogRolledBack { held, last });
+            }
         }
         Ok(())
     }
@@ -325,7 +342,7 @@ impl<R: Replica> Driver<R> {
         // read. A process pause after this line is harmless: a read may return any state that is
         // not older than its request.
         let now = self.clock.now();
-        if now > self.wake_at + LATE {
+        if now > self.wake_at + STALL_THRESHOLD {
             self.postpone_lease_expiry(now);
         }
         if now >= self.expire_at {
@@ -343,11 +360,11 @@ impl<R: Replica> Driver<R> {
             self.apply(now);
             let replica = &mut self.replica;
             self.proposals.submit_parked(|id, envelope| replica.propose(now, id, envelope));
-            self.propose_due(now);
-            if let Some(id) = self.reads.attempt(now, self.leader.is_some()) {
+            self.propose_lease_commands(now);
+            if let Some(id) = self.reads.start_attempt(now, self.leader.is_some()) {
                 self.replica.read(now, id);
             }
-            if self.carry_out_all(now)? == 0 {
+            if self.execute_outputs(now)? == 0 {
                 break;
             }
         }
@@ -358,10 +375,10 @@ impl<R: Replica> Driver<R> {
         self.save_snapshot(now)?;
         self.shared.metrics.proposals_pending.set(self.proposals.len() as i64);
         let status = self.replica.status();
-        self.shared.gauge.show(&status, self.applied.index);
-        self.peers.recollect(&status);
+        self.shared.published.publish(&status, self.applied.index);
+        self.peers.record_positions(&status);
         if status.membership == MembershipStatus::Removed {
-            self.is_removed(now, None);
+            self.on_removed(now, None);
         }
         Ok(())
     }
@@ -369,25 +386,25 @@ impl<R: Replica> Driver<R> {
     /// Gives renewals time to arrive after a stall. The rate limit lets leases expire under
     /// overload.
     fn postpone_lease_expiry(&mut self, now: Time) {
-        if now >= self.late_at + 10 * LATE {
-            self.leases.wait_until(now + LATE);
-            self.late_at = now;
+        if now >= self.last_stall_at + 10 * STALL_THRESHOLD {
+            self.leases.postpone_expiry(now + STALL_THRESHOLD);
+            self.last_stall_at = now;
         }
     }
 
     /// Drains and executes the replica's outputs. Returns their number.
-    fn carry_out_all(&mut self, now: Time) -> Result<usize, String> {
+    fn execute_outputs(&mut self, now: Time) -> Result<usize, String> {
         let mut outputs = std::mem::take(&mut self.outputs);
         self.replica.drain(now, &mut outputs);
         let count = outputs.len();
         for output in outputs.drain(..) {
-            self.carry_out(output)?;
+            self.execute(output)?;
         }
         self.outputs = outputs;
         Ok(count)
     }
 
-    fn carry_out(&mut self, output: Output<R::Message>) -> Result<(), String> {
+    fn execute(&mut self, output: Output<R::Message>) -> Result<(), String> {
         match output {
             Output::Persist { op, records } => self
                 .log
@@ -395,25 +412,25 @@ impl<R: Replica> Driver<R> {
                 .map_err(|_| "the log thread has stopped".to_owned())?,
             Output::Send(message) => self.outbox.push(message),
             Output::Commit { to } => self.commit = to,
-            Output::Refused { id, reason } => self.proposals.refused(id, reason),
+            Output::Refused { id, reason } => self.proposals.on_rejected(id, reason),
             Output::ReadReady { id, index } => {
-                self.reads.answered(id, index);
-                self.reads.applied(self.applied.index);
+                self.reads.on_response(id, index);
+                self.reads.on_applied(self.applied.index);
             }
-            Output::ReadRefused { id, .. } => self.reads.refused(id),
+            Output::ReadRefused { id, .. } => self.reads.on_rejected(id),
             Output::LoadChunk { to, snapshot, offset, header_only } => {
-                self.lending_until = self.clock.now() + LENDING_PATIENCE;
+                self.snapshot_download_until = self.clock.now() + DOWNLOAD_IDLE_TIMEOUT;
                 self.snapshot_job(Job::Load { to, id: snapshot, offset, header_only })?;
             }
             Output::StoreChunk(chunk) => self.snapshot_job(Job::Store(chunk))?,
             Output::Install { snapshot } => {
-                self.proposals.passed_over();
+                self.proposals.mark_in_doubt();
                 self.long_command = None;
                 self.installing = Some(snapshot);
                 self.snapshot_job(Job::Restore { id: snapshot })?;
             }
-            Output::Transfer { to, outcome } => self.handed_over(to, outcome),
-            Output::Configured { configuration, .. } => self.configured(configuration),
+            Output::Transfer { to, outcome } => self.on_transfer_finished(to, outcome),
+            Output::Configured { configuration, .. } => self.on_configuration(configuration),
             Output::Leader { epoch, leader } => {
                 if self.leader.is_some() && leader != self.leader {
                     self.shared.metrics.leader_changes_seen.increment();
@@ -421,7 +438,7 @@ impl<R: Replica> Driver<R> {
                 self.leader = leader;
                 self.reads.leader_changed();
                 if leader != Some(self.shared.node) {
-                    self.leases.end();
+                    self.leases.stop();
                 }
                 match leader {
                     Some(leader) if leader == self.shared.node => {
@@ -440,14 +457,14 @@ impl<R: Replica> Driver<R> {
 
     /// Sends each peer a probe, if one is due, to measure the round-trip time and report the local
     /// log position.
-    fn probe(&mut self, now: Time) {
+    fn send_probes(&mut self, now: Time) {
         if !self.probes.is_due(now) {
             return;
         }
         let status = self.replica.status();
         let held = status.durable.min(status.commit);
         let end = (held, status.last.index);
-        for (peer, probe) in self.probes.ask(now, end, self.peers.reached()) {
+        for (peer, probe) in self.probes.start_round(now, end, self.peers.connected_members()) {
             self.peers.push_probe(peer, probe);
         }
         self.peers.flush();
@@ -455,14 +472,14 @@ impl<R: Replica> Driver<R> {
 
     fn expire(&mut self, now: Time) {
         self.expire_at = now + EXPIRE_INTERVAL;
-        let unknown = self.proposals.expire(now - self.extra_wait());
-        self.reads.expire(now, self.extra_wait());
+        let unknown = self.proposals.expire(now - self.timeout_extension());
+        self.reads.expire(now, self.timeout_extension());
         self.leases.expire(now);
-        self.questions.expire(now);
-        self.promote(now);
-        self.step_aside(now);
-        self.probe(now);
-        self.compare(now);
+        self.member_requests.expire(now);
+        self.promote_learners(now);
+        self.transfer_if_installing(now);
+        self.send_probes(now);
+        self.start_corruption_check(now);
         self.shared.metrics.proposals_failed.add(unknown);
     }
 
@@ -470,10 +487,10 @@ impl<R: Replica> Driver<R> {
     fn sweep(&mut self, now: Time) {
         // The result of a long command would replace the swept keyspace.
         let has_more =
-            self.long_command.is_none() && self.shared.keyspace_mut().sweep(SWEEP_CHANGES);
+            self.long_command.is_none() && self.shared.keyspace_mut().sweep(SWEEP_CHANGES_MAX);
         self.shared.space_alarm.update(self.shared.keyspace().size_bytes());
         let end = self.clock.now();
-        let pause = if has_more { end.since(now) * SWEEP_PAUSE } else { EXPIRE_INTERVAL };
+        let pause = if has_more { end.since(now) * SWEEP_PAUSE_FACTOR } else { EXPIRE_INTERVAL };
         self.sweep_at = end + pause.min(EXPIRE_INTERVAL);
     }
 }

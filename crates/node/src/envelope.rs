@@ -21,7 +21,11 @@ pub(crate) struct Envelope<'a> {
 
 impl<'a> Envelope<'a> {
     /// Encodes an authorized command as an entry payload.
-    pub(crate) fn seal(origin: NodeId, proposal: ProposalId, command: Authorized<'_>) -> Arc<[u8]> {
+    pub(crate) fn encode(
+        origin: NodeId,
+        proposal: ProposalId,
+        command: Authorized<'_>,
+    ) -> Arc<[u8]> {
         let mut bytes = Vec::with_capacity(512);
         let mut writer = Writer(&mut bytes);
         writer.u64(origin.number());
@@ -31,7 +35,7 @@ impl<'a> Envelope<'a> {
     }
 
     /// Decodes an entry payload.
-    pub(crate) fn open(bytes: &'a [u8]) -> Result<Self, DecodeError> {
+    pub(crate) fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes);
         let origin = NodeId::new(reader.u64()?);
         let proposal = ProposalId(reader.u64()?);

@@ -14,8 +14,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 use crate::Metrics;
 use crate::consensus::Consensus;
 use crate::envelope::Envelope;
-use crate::leases::{LeaseQuestion, LeaseTime};
-use crate::members::{Card, ChangeError, MemberAnswer, MemberChange, Roster};
+use crate::leases::{LeaseRequest, LeaseResponse};
+use crate::members::{ChangeError, MemberChange, MemberInfo, MemberResponse, MembershipView};
 use crate::space_alarm::SpaceAlarm;
 use crate::tokens::Tokens;
 use crate::watches::Watches;
@@ -38,11 +38,11 @@ pub(crate) enum Request {
         respond: oneshot::Sender<Result<Applied, RequestError>>,
     },
     /// Queries or renews a lease on the leader.
-    Lease { question: LeaseQuestion, respond: oneshot::Sender<Result<LeaseTime, RequestError>> },
+    Lease { request: LeaseRequest, respond: oneshot::Sender<Result<LeaseResponse, RequestError>> },
     /// Responds once the local keyspace contains every write acknowledged before this request.
     Read { respond: oneshot::Sender<Result<(), RequestError>> },
     /// Submits a membership change to the leader.
-    Members { change: MemberChange, respond: oneshot::Sender<Result<MemberAnswer, RequestError>> },
+    Members { change: MemberChange, respond: oneshot::Sender<Result<MemberResponse, RequestError>> },
     /// Transfers the leadership to `to`, or to the most up-to-date voter if `to` is `None`.
     Transfer { to: Option<NodeId>, respond: oneshot::Sender<Result<(), ChangeError>> },
 }
@@ -149,12 +149,12 @@ pub(crate) struct Shared {
     pub(crate) space_alarm: SpaceAlarm,
     pub(crate) metrics: Metrics,
     pub(crate) storage_failed: OnceLock<String>,
-    pub(crate) gauge: Gauge,
+    pub(crate) published: PublishedStatus,
     pub(crate) watches: Arc<Watches>,
     /// The authentication tokens that this node accepts.
     pub(crate) tokens: Tokens,
     /// Caches whether authentication is enabled in the keyspace.
-    has_users: AtomicBool,
+    is_auth_enabled: AtomicBool,
     /// Whether the keyspace contains every write acknowledged before this node started.
     has_caught_up: AtomicBool,
     pub(crate) limits: RequestLimits,
@@ -165,12 +165,12 @@ pub(crate) struct Shared {
     next_proposal: AtomicU64,
     hasher: RandomState,
     keyspace: RwLock<Keyspace>,
-    roster: watch::Sender<Roster>,
+    membership: watch::Sender<MembershipView>,
 }
 
 /// The consensus status that the driver last published for other threads.
 #[derive(Debug, Default)]
-pub(crate) struct Gauge {
+pub(crate) struct PublishedStatus {
     leader: AtomicU64,
     term: AtomicU64,
     last_index: AtomicU64,
@@ -181,13 +181,13 @@ pub(crate) struct Gauge {
 
 /// The identity and limits of a node, derived from its settings.
 #[derive(Clone, Debug)]
-pub(crate) struct Facts {
+pub(crate) struct NodeInfo {
     pub(crate) cluster: ClusterId,
     pub(crate) node: NodeId,
     pub(crate) name: String,
     pub(crate) consensus: Consensus,
     /// The initial members, as listed in the settings.
-    pub(crate) founding: BTreeMap<NodeId, Card>,
+    pub(crate) initial_members: BTreeMap<NodeId, MemberInfo>,
     pub(crate) quota_bytes: u64,
     pub(crate) limits: RequestLimits,
 }
@@ -200,11 +200,11 @@ pub(crate) struct RequestLimits {
     /// Minimum lease TTL in seconds. A lease must outlast an election.
     pub(crate) lease_seconds_min: i64,
     /// Idle time after which a simple token expires.
-    pub(crate) token_time: Duration,
+    pub(crate) token_ttl: Duration,
 }
 
-impl Gauge {
-    pub(crate) fn show(&self, status: &althing_consensus::Status, applied: Index) {
+impl PublishedStatus {
+    pub(crate) fn publish(&self, status: &althing_consensus::Status, applied: Index) {
         // Relaxed ordering is enough, because readers use each value independently.
         self.leader.store(status.leader.map_or(0, NodeId::number), Ordering::Relaxed);
         self.term.store(status.promise.round, Ordering::Relaxed);
@@ -214,13 +214,13 @@ impl Gauge {
     }
 
     /// Whether this node knows a leader.
-    pub(crate) fn is_led(&self) -> bool {
+    pub(crate) fn has_leader(&self) -> bool {
         self.leader.load(Ordering::Relaxed) != 0
     }
 
     /// Publishes the ballot of the last applied entry. This must happen before reads that wait for
     /// the entry are released.
-    pub(crate) fn show_applied_ballot(&self, ballot: Ballot) {
+    pub(crate) fn publish_applied_ballot(&self, ballot: Ballot) {
         *self.applied_ballot.lock().unwrap_or_else(PoisonError::into_inner) = ballot;
     }
 }
@@ -232,16 +232,17 @@ impl Shared {
     }
 
     pub(crate) fn new(
-        facts: Facts,
+        info: NodeInfo,
         first_proposal: u64,
         stopping: watch::Receiver<bool>,
         keyspace: Keyspace,
     ) -> Self {
-        let Facts { cluster, node, name, consensus, founding, quota_bytes, limits } = facts;
+        let NodeInfo { cluster, node, name, consensus, initial_members, quota_bytes, limits } =
+            info;
         let watches = Arc::new(Watches::default());
         // No watches exist yet. This only records the current revision as the starting point.
-        watches.notice(&keyspace);
-        let has_users = AtomicBool::new(keyspace.auth().is_enabled());
+        watches.notify(&keyspace);
+        let is_auth_enabled = AtomicBool::new(keyspace.auth().is_enabled());
         Self {
             cluster,
             node,
@@ -251,17 +252,20 @@ impl Shared {
             space_alarm: SpaceAlarm::new(),
             metrics: Metrics::default(),
             storage_failed: OnceLock::new(),
-            gauge: Gauge::default(),
+            published: PublishedStatus::default(),
             watches,
-            tokens: Tokens::new(limits.token_time),
-            has_users,
+            tokens: Tokens::new(limits.token_ttl),
+            is_auth_enabled,
             has_caught_up: AtomicBool::new(false),
             limits,
             stopping,
             next_proposal: AtomicU64::new(first_proposal),
             hasher: RandomState::new(),
             keyspace: RwLock::new(keyspace),
-            roster: watch::Sender::new(Roster { founding: founding.into(), ..Roster::default() }),
+            membership: watch::Sender::new(MembershipView {
+                initial_members: initial_members.into(),
+                ..MembershipView::default()
+            }),
         }
     }
 
@@ -271,11 +275,11 @@ impl Shared {
     }
 
     /// Caches whether authentication is enabled, and drops all tokens if it is disabled.
-    pub(crate) fn show_users(&self, keyspace: &Keyspace) {
+    pub(crate) fn publish_auth_enabled(&self, keyspace: &Keyspace) {
         let is_enabled = keyspace.auth().is_enabled();
-        self.has_users.store(is_enabled, Ordering::Release);
+        self.is_auth_enabled.store(is_enabled, Ordering::Release);
         if !is_enabled {
-            self.tokens.forget();
+            self.tokens.clear();
         }
     }
 
@@ -292,45 +296,49 @@ impl Shared {
     }
 
     /// Returns a copy of the current membership view.
-    pub(crate) fn roster(&self) -> Roster {
-        self.roster.borrow().clone()
+    pub(crate) fn membership(&self) -> MembershipView {
+        self.membership.borrow().clone()
     }
 
     /// Subscribes to changes of the membership view.
-    pub(crate) fn follow_roster(&self) -> watch::Receiver<Roster> {
-        self.roster.subscribe()
+    pub(crate) fn subscribe_membership(&self) -> watch::Receiver<MembershipView> {
+        self.membership.subscribe()
     }
 
     /// Publishes a new active configuration, which may be uncommitted.
-    pub(crate) fn configure(&self, configuration: Arc<Configuration>) {
-        self.roster.send_modify(|roster| roster.current = configuration);
+    pub(crate) fn publish_configuration(&self, configuration: Arc<Configuration>) {
+        self.membership.send_modify(|membership| membership.current = configuration);
     }
 
     /// Publishes the configuration that was committed at `index`.
-    pub(crate) fn settle(&self, index: Index, configuration: Arc<Configuration>) {
-        self.roster.send_modify(|roster| {
-            roster.settled = configuration;
-            roster.settled_at = index;
+    pub(crate) fn publish_committed_configuration(
+        &self,
+        index: Index,
+        configuration: Arc<Configuration>,
+    ) {
+        self.membership.send_modify(|membership| {
+            membership.committed = configuration;
+            membership.committed_index = index;
         });
     }
 
     /// Lists the members. IDs and peer URLs come from the committed configuration, and names and
     /// client URLs from the keyspace.
     fn members(&self) -> Vec<MemberStatus> {
-        let roster = self.roster();
+        let membership = self.membership();
         let keyspace = self.keyspace();
         let known = keyspace.members();
-        let status = |(id, card): (NodeId, Card)| {
+        let status = |(id, info): (NodeId, MemberInfo)| {
             let (name, client_urls) = match known.get(&id) {
                 Some(published) => (published.name.clone(), published.client_urls.clone()),
-                None => (card.name, Vec::new()),
+                None => (info.name, Vec::new()),
             };
-            let is_learner = roster.settled.is_learner(id);
-            let is_witness = roster.settled.is_witness(id);
-            let peer_urls = card.peer_urls;
+            let is_learner = membership.committed.is_learner(id);
+            let is_witness = membership.committed.is_witness(id);
+            let peer_urls = info.peer_urls;
             MemberStatus { id, name, peer_urls, client_urls, is_learner, is_witness }
         };
-        roster.cards(&roster.settled).into_iter().map(status).collect()
+        membership.member_infos(&membership.committed).into_iter().map(status).collect()
     }
 
     /// Returns the name of a member for log lines, or its ID if the name is not known yet.
@@ -355,27 +363,27 @@ impl Handle {
         principal: &Principal,
         command: Command,
     ) -> Result<Applied, RequestError> {
-        let authorized = match self.authorized(principal, &command) {
+        let authorized = match self.authorize(principal, &command) {
             Err(RequestError::Rejected(_)) => {
                 // The permission may have just been granted through another node.
                 self.linearizable().await?;
-                self.authorized(principal, &command)?
+                self.authorize(principal, &command)?
             }
             authorized => authorized?,
         };
         let id = self.shared.next_proposal();
-        let envelope = Envelope::seal(self.shared.node, id, authorized);
+        let envelope = Envelope::encode(self.shared.node, id, authorized);
         // Free the command before waiting, because the envelope contains a copy.
         drop(command);
         if envelope.len() > Entry::PAYLOAD_SIZE_MAX {
             return Err(RequestError::Rejected(Rejection::RequestTooLarge));
         }
         let (respond, outcome) = oneshot::channel();
-        self.ask(Request::Propose { id, envelope, respond })?;
+        self.send(Request::Propose { id, envelope, respond })?;
         outcome.await.unwrap_or(Err(RequestError::Stopped))
     }
 
-    fn authorized<'a>(
+    fn authorize<'a>(
         &self,
         principal: &'a Principal,
         command: &'a Command,
@@ -403,7 +411,7 @@ impl Handle {
     /// See [`RequestError`].
     pub async fn linearizable(&self) -> Result<(), RequestError> {
         let (respond, outcome) = oneshot::channel();
-        self.ask(Request::Read { respond })?;
+        self.send(Request::Read { respond })?;
         outcome.await.unwrap_or(Err(RequestError::Stopped))?;
         // Store only once, because client threads read this flag on every request.
         if !self.shared.has_caught_up.load(Ordering::Relaxed) {
@@ -418,7 +426,7 @@ impl Handle {
     ///
     /// # Errors
     /// See [`RequestError`].
-    pub(crate) async fn caught_up(&self) -> Result<(), RequestError> {
+    pub(crate) async fn wait_until_caught_up(&self) -> Result<(), RequestError> {
         if self.shared.has_caught_up() {
             return Ok(());
         }
@@ -436,7 +444,7 @@ impl Handle {
     }
 
     /// Returns a random number that is very likely unique in the cluster.
-    pub(crate) fn fresh_number(&self) -> u64 {
+    pub(crate) fn random_id(&self) -> u64 {
         let number = self.shared.next_proposal.fetch_add(1, Ordering::Relaxed);
         self.shared.hasher.hash_one(number)
     }
@@ -447,12 +455,12 @@ impl Handle {
         let _ = self.shared.stopping.clone().wait_for(|stopping| *stopping).await;
     }
 
-    pub(crate) fn roster(&self) -> Roster {
-        self.shared.roster()
+    pub(crate) fn membership(&self) -> MembershipView {
+        self.shared.membership()
     }
 
-    pub(crate) fn follow_roster(&self) -> watch::Receiver<Roster> {
-        self.shared.follow_roster()
+    pub(crate) fn subscribe_membership(&self) -> watch::Receiver<MembershipView> {
+        self.shared.subscribe_membership()
     }
 
     pub(crate) fn watches(&self) -> &Arc<Watches> {
@@ -461,10 +469,10 @@ impl Handle {
 
     /// Returns the ballot under which the last applied entry was first proposed.
     pub(crate) fn applied_ballot(&self) -> Ballot {
-        *self.shared.gauge.applied_ballot.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.shared.published.applied_ballot.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn ask(&self, request: Request) -> Result<(), RequestError> {
+    pub(crate) fn send(&self, request: Request) -> Result<(), RequestError> {
         self.requests.try_send(request).map_err(|error| match error {
             mpsc::error::TrySendError::Full(_) => RequestError::Overloaded,
             mpsc::error::TrySendError::Closed(_) => RequestError::Stopped,
@@ -476,8 +484,8 @@ impl Handle {
     }
 
     /// Whether authentication is enabled in the local state.
-    pub(crate) fn has_users(&self) -> bool {
-        self.shared.has_users.load(Ordering::Acquire)
+    pub(crate) fn is_auth_enabled(&self) -> bool {
+        self.shared.is_auth_enabled.load(Ordering::Acquire)
     }
 
     pub(crate) fn tokens(&self) -> &Tokens {
@@ -485,15 +493,15 @@ impl Handle {
     }
 
     /// Whether this node has term zero and an empty log.
-    pub(crate) fn is_blank(&self) -> bool {
-        let gauge = &self.shared.gauge;
+    pub(crate) fn has_empty_log(&self) -> bool {
+        let published = &self.shared.published;
         let is_zero = |number: &AtomicU64| number.load(Ordering::Relaxed) == 0;
-        is_zero(&gauge.term) && is_zero(&gauge.last_index)
+        is_zero(&published.term) && is_zero(&published.last_index)
     }
 
     /// Returns the index of the last entry in the local log.
     pub(crate) fn last_index(&self) -> Index {
-        Index(self.shared.gauge.last_index.load(Ordering::Relaxed))
+        Index(self.shared.published.last_index.load(Ordering::Relaxed))
     }
 
     /// Returns the current status of the node.
@@ -502,18 +510,18 @@ impl Handle {
         // requests the write lock in between.
         let database_bytes = self.shared.keyspace().size_bytes();
         let members = self.shared.members();
-        let configuration = self.shared.roster().current;
-        let gauge = &self.shared.gauge;
+        let configuration = self.shared.membership().current;
+        let published = &self.shared.published;
         Status {
             cluster: self.shared.cluster,
             node: self.shared.node,
             name: self.shared.name.clone(),
             consensus: self.shared.consensus,
-            leader: NodeId::new(gauge.leader.load(Ordering::Relaxed)),
-            term: gauge.term.load(Ordering::Relaxed),
-            last_index: Index(gauge.last_index.load(Ordering::Relaxed)),
-            commit: Index(gauge.commit.load(Ordering::Relaxed)),
-            applied: Index(gauge.applied.load(Ordering::Relaxed)),
+            leader: NodeId::new(published.leader.load(Ordering::Relaxed)),
+            term: published.term.load(Ordering::Relaxed),
+            last_index: Index(published.last_index.load(Ordering::Relaxed)),
+            commit: Index(published.commit.load(Ordering::Relaxed)),
+            applied: Index(published.applied.load(Ordering::Relaxed)),
             database_bytes,
             quota_bytes: self.shared.quota_bytes,
             storage_failed: self.shared.storage_failed.get().cloned(),
@@ -530,17 +538,17 @@ impl Handle {
 
     /// Whether this node is the witness in the active configuration.
     pub fn is_witness(&self) -> bool {
-        self.roster().current.is_witness(self.shared.node)
+        self.membership().current.is_witness(self.shared.node)
     }
 
     /// Whether this node knows a leader.
     pub(crate) fn has_leader(&self) -> bool {
-        self.shared.gauge.is_led()
+        self.shared.published.has_leader()
     }
 
     /// Returns the current term or round. This is cheaper than [`Self::status`].
     pub fn term(&self) -> u64 {
-        self.shared.gauge.term.load(Ordering::Relaxed)
+        self.shared.published.term.load(Ordering::Relaxed)
     }
 
     /// Returns the cluster ID.

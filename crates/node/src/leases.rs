@@ -7,8 +7,8 @@ use althing_core::{Ballot, NodeId, Time};
 use althing_keyspace::{Command, Keyspace, LeaseTimers, LeaseTtl, Reply};
 use tokio::sync::oneshot;
 
+use crate::forwarded::ForwardedRequests;
 use crate::handle::RequestError;
-use crate::questions::Questions;
 
 /// Handles lease requests in the driver: runs the timers on the leader, and forwards requests on
 /// followers.
@@ -18,17 +18,17 @@ use crate::questions::Questions;
 /// current: see [`Handle::keep_alive`](crate::Handle::keep_alive).
 #[derive(Debug)]
 pub(crate) struct Leases {
-    lessor: LeaseTimers,
+    timers: LeaseTimers,
     /// The ballot under which the lease timers were started.
     ballot: Ballot,
     /// No expiry or checkpoint is proposed before this time.
     pause_until: Time,
-    questions: Questions<LeaseTime>,
+    forwarded: ForwardedRequests<LeaseResponse>,
 }
 
 /// A request to query or renew a lease.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct LeaseQuestion {
+pub(crate) struct LeaseRequest {
     pub(crate) lease: i64,
     /// Whether to reset the lease to its full TTL.
     pub(crate) renews: bool,
@@ -36,7 +36,7 @@ pub(crate) struct LeaseQuestion {
 
 /// The leader's response to a lease request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct LeaseTime {
+pub(crate) struct LeaseResponse {
     /// The ballot of the responding leader.
     pub(crate) ballot: Ballot,
     /// The TTL and remaining time, or `None` if the lease does not exist or is expiring.
@@ -47,109 +47,109 @@ pub(crate) struct LeaseTime {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LeaseMessage {
     /// A request to the presumed leader.
-    Ask { number: u64, question: LeaseQuestion },
+    Request { number: u64, request: LeaseRequest },
     /// The leader's response. Other nodes ignore requests.
-    Answer { number: u64, answer: LeaseTime },
+    Response { number: u64, response: LeaseResponse },
 }
 
 /// Delay before proposing again, after a rejected proposal or a full batch.
-const PAUSE: Duration = Duration::from_millis(10);
+const PROPOSAL_DELAY: Duration = Duration::from_millis(10);
 /// Maximum lease commands per driver step. A new leader's leases can all be due together, and must
 /// not delay heartbeats.
-const COMMANDS_PER_TURN_MAX: usize = 16;
+const COMMANDS_PER_STEP_MAX: usize = 16;
 
 impl Leases {
     /// Maximum number of forwarded requests that await a response.
-    const ASKED_MAX: usize = 32_768;
+    const FORWARDED_MAX: usize = 32_768;
 
-    /// Creates the lease state. Forwarded requests time out after `patience`. The first request ID
+    /// Creates the lease state. Forwarded requests time out after `timeout`. The first request ID
     /// must differ between runs, because responses for an earlier run can still arrive.
-    pub(crate) fn new(patience: Duration, first: u64) -> Self {
+    pub(crate) fn new(timeout: Duration, first: u64) -> Self {
         Self {
-            lessor: LeaseTimers::default(),
+            timers: LeaseTimers::default(),
             ballot: Ballot::default(),
             pause_until: Time::ZERO,
-            questions: Questions::new(Self::ASKED_MAX, patience, first),
+            forwarded: ForwardedRequests::new(Self::FORWARDED_MAX, timeout, first),
         }
     }
 
     /// Handles a request from a local client. Responds directly, or returns the message to forward
     /// to the leader.
-    pub(crate) fn ask(
+    pub(crate) fn begin_request(
         &mut self,
         now: Time,
-        question: LeaseQuestion,
+        request: LeaseRequest,
         leader: Option<NodeId>,
-        respond: oneshot::Sender<Result<LeaseTime, RequestError>>,
+        respond: oneshot::Sender<Result<LeaseResponse, RequestError>>,
     ) -> Option<(NodeId, LeaseMessage)> {
         // The client may have disconnected.
-        if let Some(answer) = self.answer(now, question) {
-            let _ = respond.send(Ok(answer));
+        if let Some(response) = self.serve_locally(now, request) {
+            let _ = respond.send(Ok(response));
             return None;
         }
         let Some(leader) = leader else {
             let _ = respond.send(Err(RequestError::NoLeader));
             return None;
         };
-        let number = self.questions.ask(now, respond)?;
-        Some((leader, LeaseMessage::Ask { number, question }))
+        let number = self.forwarded.register(now, respond)?;
+        Some((leader, LeaseMessage::Request { number, request }))
     }
 
     /// Handles a peer message and returns the response to send, if any.
     pub(crate) fn receive(&mut self, now: Time, message: LeaseMessage) -> Option<LeaseMessage> {
         match message {
-            LeaseMessage::Ask { number, question } => {
-                let answer = self.answer(now, question)?;
-                Some(LeaseMessage::Answer { number, answer })
+            LeaseMessage::Request { number, request } => {
+                let response = self.serve_locally(now, request)?;
+                Some(LeaseMessage::Response { number, response })
             }
-            LeaseMessage::Answer { number, answer } => {
-                self.questions.answer(number, answer);
+            LeaseMessage::Response { number, response } => {
+                self.forwarded.complete(number, response);
                 None
             }
         }
     }
 
-    fn answer(&mut self, now: Time, question: LeaseQuestion) -> Option<LeaseTime> {
-        if !self.lessor.is_leading() {
+    fn serve_locally(&mut self, now: Time, request: LeaseRequest) -> Option<LeaseResponse> {
+        if !self.timers.is_leading() {
             return None;
         }
-        let LeaseQuestion { lease, renews } = question;
+        let LeaseRequest { lease, renews } = request;
         let time =
-            if renews { self.lessor.renew(now, lease) } else { self.lessor.time(now, lease) };
-        Some(LeaseTime { ballot: self.ballot, time })
+            if renews { self.timers.renew(now, lease) } else { self.timers.time(now, lease) };
+        Some(LeaseResponse { ballot: self.ballot, time })
     }
 
     /// Starts the timers once this node leads under `ballot` and has applied all earlier entries.
-    pub(crate) fn begin(&mut self, now: Time, ballot: Ballot, keyspace: &Keyspace) {
+    pub(crate) fn start(&mut self, now: Time, ballot: Ballot, keyspace: &Keyspace) {
         self.ballot = ballot;
-        self.lessor.begin(now, keyspace.leases());
+        self.timers.begin(now, keyspace.leases());
     }
 
     /// Stops the timers after a leader change. Fails all forwarded requests, so that their callers
     /// retry with the new leader.
-    pub(crate) fn end(&mut self) {
-        self.lessor.end();
-        self.questions.expire(Time::NEVER);
+    pub(crate) fn stop(&mut self) {
+        self.timers.end();
+        self.forwarded.expire(Time::NEVER);
     }
 
     /// Updates the timers after a command was applied.
-    pub(crate) fn applied(&mut self, now: Time, reply: &Reply) {
-        self.lessor.applied(now, reply);
+    pub(crate) fn on_applied(&mut self, now: Time, reply: &Reply) {
+        self.timers.applied(now, reply);
     }
 
     /// Updates the timers after a new leader's opening entry was applied.
-    pub(crate) fn opened(&mut self, now: Time, keyspace: &Keyspace) {
-        self.lessor.opened(now, keyspace.leases());
+    pub(crate) fn on_leader_entry(&mut self, now: Time, keyspace: &Keyspace) {
+        self.timers.opened(now, keyspace.leases());
     }
 
     /// Resets the timers after a snapshot replaced entries, which may have included renewals.
-    pub(crate) fn restored(&mut self) {
-        self.lessor = LeaseTimers::default();
+    pub(crate) fn on_snapshot_installed(&mut self) {
+        self.timers = LeaseTimers::default();
     }
 
     /// Proposes due lease commands until `propose` returns `false`. `propose` must reject a command
     /// that it cannot append to the local log under the given ballot.
-    pub(crate) fn propose_due(
+    pub(crate) fn propose_lease_commands(
         &mut self,
         now: Time,
         mut propose: impl FnMut(Ballot, &Command) -> bool,
@@ -157,42 +157,42 @@ impl Leases {
         if now < self.pause_until {
             return;
         }
-        for _ in 0..COMMANDS_PER_TURN_MAX {
-            let Some(command) = self.lessor.due(now) else { return };
+        for _ in 0..COMMANDS_PER_STEP_MAX {
+            let Some(command) = self.timers.due(now) else { return };
             if !propose(self.ballot, &command) {
                 break;
             }
-            self.lessor.proposed(&command);
+            self.timers.proposed(&command);
         }
-        self.pause_until = now + PAUSE;
+        self.pause_until = now + PROPOSAL_DELAY;
     }
 
     /// Postpones all lease expiries until `time`.
-    pub(crate) fn wait_until(&mut self, time: Time) {
+    pub(crate) fn postpone_expiry(&mut self, time: Time) {
         self.pause_until = self.pause_until.max(time);
     }
 
-    /// Returns when to call [`Self::propose_due`] next.
+    /// Returns when to call [`Self::propose_lease_commands`] next.
     pub(crate) fn wake_at(&self) -> Time {
-        self.lessor.wake_at().max(self.pause_until)
+        self.timers.wake_at().max(self.pause_until)
     }
 
     /// Fails the forwarded requests that have timed out.
     pub(crate) fn expire(&mut self, now: Time) {
-        self.questions.expire(now);
+        self.forwarded.expire(now);
     }
 }
 
 impl LeaseMessage {
     pub(crate) fn encode(&self, writer: &mut Writer<'_>) {
         match self {
-            Self::Ask { number, question: LeaseQuestion { lease, renews } } => {
+            Self::Request { number, request: LeaseRequest { lease, renews } } => {
                 writer.u8(1);
                 writer.u64(*number);
                 writer.i64(*lease);
                 writer.bool(*renews);
             }
-            Self::Answer { number, answer: LeaseTime { ballot, time } } => {
+            Self::Response { number, response: LeaseResponse { ballot, time } } => {
                 writer.u8(2);
                 writer.u64(*number);
                 writer.ballot(*ballot);
@@ -208,9 +208,9 @@ impl LeaseMessage {
 
     pub(crate) fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(match reader.u8()? {
-            1 => Self::Ask {
+            1 => Self::Request {
                 number: reader.u64()?,
-                question: LeaseQuestion { lease: reader.i64()?, renews: reader.bool()? },
+                request: LeaseRequest { lease: reader.i64()?, renews: reader.bool()? },
             },
             2 => {
                 let (number, ballot) = (reader.u64()?, reader.ballot()?);
@@ -222,7 +222,7 @@ impl LeaseMessage {
                     }),
                     false => None,
                 };
-                Self::Answer { number, answer: LeaseTime { ballot, time } }
+                Self::Response { number, response: LeaseResponse { ballot, time } }
             }
             tag => return Err(DecodeError::UnknownTag { what: "lease message", tag }),
         })
@@ -233,65 +233,68 @@ impl LeaseMessage {
 mod tests {
     use super::*;
 
-    const PATIENCE: Duration = Duration::from_secs(1);
+    const TIMEOUT: Duration = Duration::from_secs(1);
 
     fn node(number: u64) -> NodeId {
         NodeId::new(number).expect("not zero")
     }
 
     fn leading() -> Leases {
-        let mut leases = Leases::new(PATIENCE, 0);
-        leases.begin(Time::ZERO, Ballot::new(3, node(1)), &Keyspace::new());
-        leases.applied(Time::ZERO, &Reply::LeaseGrant { id: 7, ttl: 10, revision: 1 });
+        let mut leases = Leases::new(TIMEOUT, 0);
+        leases.start(Time::ZERO, Ballot::new(3, node(1)), &Keyspace::new());
+        leases.on_applied(Time::ZERO, &Reply::LeaseGrant { id: 7, ttl: 10, revision: 1 });
         leases
     }
 
-    fn renewal(lease: i64) -> LeaseQuestion {
-        LeaseQuestion { lease, renews: true }
+    fn renewal(lease: i64) -> LeaseRequest {
+        LeaseRequest { lease, renews: true }
     }
 
     #[test]
     fn a_question_goes_to_the_leader_and_its_answer_back() {
-        let (mut leader, mut follower) = (leading(), Leases::new(PATIENCE, 40));
+        let (mut leader, mut follower) = (leading(), Leases::new(TIMEOUT, 40));
         let (respond, mut outcome) = oneshot::channel();
-        let sent = follower.ask(Time::ZERO, renewal(7), Some(node(1)), respond);
-        let (to, question) = sent.expect("somebody leads");
+        let sent = follower.begin_request(Time::ZERO, renewal(7), Some(node(1)), respond);
+        let (to, request) = sent.expect("somebody leads");
         assert_eq!(to, node(1));
-        let answer = leader.receive(Time::ZERO, question).expect("it leads");
-        for message in [question, answer] {
+        let response = leader.receive(Time::ZERO, request).expect("it leads");
+        for message in [request, response] {
             let mut bytes = Vec::new();
             message.encode(&mut Writer(&mut bytes));
             assert_eq!(LeaseMessage::decode(&mut Reader::new(&bytes)), Ok(message));
         }
-        assert_eq!(follower.receive(Time::ZERO, answer), None);
+        assert_eq!(follower.receive(Time::ZERO, response), None);
         let time = Some(LeaseTtl { ttl: 10, remaining: 10, needs_checkpoint: false });
-        assert_eq!(outcome.try_recv(), Ok(Ok(LeaseTime { ballot: Ballot::new(3, node(1)), time })));
+        assert_eq!(
+            outcome.try_recv(),
+            Ok(Ok(LeaseResponse { ballot: Ballot::new(3, node(1)), time }))
+        );
     }
 
     #[test]
     fn who_does_not_lead_does_not_answer() {
-        let mut follower = Leases::new(PATIENCE, 0);
-        let question = LeaseMessage::Ask { number: 1, question: renewal(7) };
-        assert_eq!(follower.receive(Time::ZERO, question), None);
+        let mut follower = Leases::new(TIMEOUT, 0);
+        let request = LeaseMessage::Request { number: 1, request: renewal(7) };
+        assert_eq!(follower.receive(Time::ZERO, request), None);
         let mut deposed = leading();
-        deposed.end();
-        assert_eq!(deposed.receive(Time::ZERO, question), None);
+        deposed.stop();
+        assert_eq!(deposed.receive(Time::ZERO, request), None);
         assert_eq!(deposed.wake_at(), Time::NEVER);
     }
 
     #[test]
     fn every_question_ends() {
-        let mut follower = Leases::new(PATIENCE, 0);
+        let mut follower = Leases::new(TIMEOUT, 0);
         let (respond, mut outcome) = oneshot::channel();
-        assert_eq!(follower.ask(Time::ZERO, renewal(7), None, respond), None);
+        assert_eq!(follower.begin_request(Time::ZERO, renewal(7), None, respond), None);
         assert_eq!(outcome.try_recv(), Ok(Err(RequestError::NoLeader)));
         let (respond, mut outcome) = oneshot::channel();
-        assert!(follower.ask(Time::ZERO, renewal(7), Some(node(1)), respond).is_some());
-        follower.expire(Time::ZERO + PATIENCE);
+        assert!(follower.begin_request(Time::ZERO, renewal(7), Some(node(1)), respond).is_some());
+        follower.expire(Time::ZERO + TIMEOUT);
         assert_eq!(outcome.try_recv(), Ok(Err(RequestError::TimedOut)));
         let (respond, mut outcome) = oneshot::channel();
-        assert!(follower.ask(Time::ZERO, renewal(7), Some(node(1)), respond).is_some());
-        follower.end();
+        assert!(follower.begin_request(Time::ZERO, renewal(7), Some(node(1)), respond).is_some());
+        follower.stop();
         assert_eq!(outcome.try_recv(), Ok(Err(RequestError::TimedOut)), "another one leads");
     }
 
@@ -301,7 +304,7 @@ mod tests {
         let mut proposed = Vec::new();
         let mut propose = |leases: &mut Leases, seconds: u64, taken: bool| {
             let now = Time::ZERO + Duration::from_secs(seconds);
-            leases.propose_due(now, |ballot, command| {
+            leases.propose_lease_commands(now, |ballot, command| {
                 proposed.push((ballot.round, command.clone(), taken));
                 taken
             });

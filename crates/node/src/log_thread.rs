@@ -9,7 +9,7 @@ use althing_core::{LogId, Op, Record};
 use althing_storage::{FRAME_SIZE_MAX, RealDisk, Spare, Wal, WalError};
 use tokio::sync::mpsc;
 
-use crate::driver::{Alarm, Event};
+use crate::driver::{Event, PanicGuard};
 use crate::handle::Shared;
 
 /// A batch of log records that the replica needs persisted.
@@ -28,11 +28,11 @@ pub(crate) fn start(
 ) -> std::io::Result<(Sender<Write>, thread::JoinHandle<()>)> {
     let (writes, incoming) = channel();
     let thread = thread::Builder::new().name("althing-log".to_owned()).spawn(move || {
-        let _alarm = Alarm { thread: "log", events: events.clone() };
-        let mut log = Log { wal, shared, spare: None, pause: 0 };
-        let ran = log.run(&incoming, &events);
+        let _panic_guard = PanicGuard { thread: "log", events: events.clone() };
+        let mut log = LogWriter { wal, shared, spare: None, commits_until_retry: 0 };
+        let result = log.run(&incoming, &events);
         let spare = log.spare.take();
-        if let Err(error) = ran.and_then(|()| log.wal.close()) {
+        if let Err(error) = result.and_then(|()| log.wal.close()) {
             // The driver may have stopped already.
             let _ = events.send(Event::LogFailed(error.to_string()));
         }
@@ -44,19 +44,19 @@ pub(crate) fn start(
     Ok((writes, thread))
 }
 
-struct Log {
+struct LogWriter {
     wal: Wal<RealDisk>,
     shared: Arc<Shared>,
     /// The thread that preallocates the next segment file.
     spare: Option<thread::JoinHandle<Option<Spare>>>,
     /// Number of commits left before preallocation is retried.
-    pause: u32,
+    commits_until_retry: u32,
 }
 
 /// Number of commits to wait after a failed preallocation.
-const PAUSE_COMMITS: u32 = 10_000;
+const PREALLOCATION_RETRY_COMMITS: u32 = 10_000;
 
-impl Log {
+impl LogWriter {
     /// Runs group commit without a timer: writes queue up during one sync, and the next sync covers
     /// them together.
     fn run(
@@ -65,11 +65,11 @@ impl Log {
         events: &mpsc::UnboundedSender<Event>,
     ) -> Result<(), WalError> {
         while let Ok(Write { mut op, mut records }) = incoming.recv() {
-            let mut bytes = weight(&records);
+            let mut bytes = estimated_size(&records);
             while bytes < FRAME_SIZE_MAX / 2 {
                 match incoming.try_recv() {
                     Ok(next) => {
-                        bytes += weight(&next.records);
+                        bytes += estimated_size(&next.records);
                         op = next.op;
                         records.extend(next.records);
                     }
@@ -82,14 +82,14 @@ impl Log {
             if events.send(Event::Persisted(op)).is_err() {
                 return Ok(());
             }
-            self.tidy(&records)?;
+            self.after_commit(&records)?;
         }
         Ok(())
     }
 
     /// Purges old segments and manages preallocation. This runs after a commit is reported, to keep
     /// its latency low.
-    fn tidy(&mut self, records: &[Record]) -> Result<(), WalError> {
+    fn after_commit(&mut self, records: &[Record]) -> Result<(), WalError> {
         let begins = records.iter().filter_map(|record| match record {
             Record::Begin(id) => Some(*id),
             Record::Promise(_) | Record::Append(_) | Record::Accept(_) => None,
@@ -100,19 +100,19 @@ impl Log {
         if let Some(made) = self.spare.take_if(|spare| spare.is_finished()) {
             match made.join() {
                 Ok(Some(spare)) => self.wal.offer_spare(spare)?,
-                Ok(None) | Err(_) => self.pause = PAUSE_COMMITS,
+                Ok(None) | Err(_) => self.commits_until_retry = PREALLOCATION_RETRY_COMMITS,
             }
         }
-        self.pause = self.pause.saturating_sub(1);
-        if self.wal.wants_spare() && self.spare.is_none() && self.pause == 0 {
-            self.make_spare();
+        self.commits_until_retry = self.commits_until_retry.saturating_sub(1);
+        if self.wal.wants_spare() && self.spare.is_none() && self.commits_until_retry == 0 {
+            self.start_preallocation();
         }
         Ok(())
     }
 
     /// Preallocates the next segment on another thread. If that fails, the log later creates the
     /// segment itself and reports any error then.
-    fn make_spare(&mut self) {
+    fn start_preallocation(&mut self) {
         let maker = self.wal.spare_maker();
         let thread = thread::Builder::new().name("althing-spare".to_owned());
         self.spare = thread.spawn(move || maker.make().ok()).ok();
@@ -120,7 +120,7 @@ impl Log {
 }
 
 /// Estimates the encoded size of the records in bytes.
-fn weight(records: &[Record]) -> usize {
+fn estimated_size(records: &[Record]) -> usize {
     records
         .iter()
         .map(|record| match record {

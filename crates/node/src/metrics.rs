@@ -16,44 +16,44 @@ use tonic::Code;
 #[derive(Debug, Default)]
 pub struct Metrics {
     /// Number of times that a known leader was replaced or lost.
-    pub leader_changes_seen: Count,
+    pub leader_changes_seen: Counter,
     /// Number of local proposals that are waiting for a result.
-    pub proposals_pending: Level,
+    pub proposals_pending: Gauge,
     /// Number of local proposals that timed out with an unknown outcome.
-    pub proposals_failed: Count,
+    pub proposals_failed: Counter,
     /// Time to write and sync one batch to the write-ahead log.
-    pub wal_fsync: Durations,
+    pub wal_fsync: Histogram,
     /// Time from the arrival of a local proposal until it is applied.
-    pub commit: Durations,
+    pub commit: Histogram,
     /// Time to apply one batch of committed entries.
-    pub apply: Durations,
+    pub apply: Histogram,
     /// Round-trip time to each peer.
     pub round_trips: RoundTrips,
     /// Number of open client connections.
-    pub client_connections: Level,
+    pub client_connections: Gauge,
     /// Number of client connections rejected or evicted at the connection limit.
-    pub client_connections_refused: Count,
+    pub client_connections_refused: Counter,
     /// Number of client TLS handshakes that failed or timed out.
-    pub client_handshakes_failed: Count,
+    pub client_handshakes_failed: Counter,
     /// Expiry of the certificate presented to clients, in Unix seconds; 0 without TLS.
-    pub client_certificate_end: Level,
+    pub client_certificate_expiry: Gauge,
     /// Expiry of the certificate presented to peers, in Unix seconds; 0 without TLS.
-    pub peer_certificate_end: Level,
+    pub peer_certificate_expiry: Gauge,
     /// Number of open watch streams.
-    pub watch_streams: Level,
+    pub watch_streams: Gauge,
     /// Number of active watches on all streams.
-    pub watchers: Level,
+    pub watchers: Gauge,
     /// Number of events sent to watches.
-    pub watch_events: Count,
+    pub watch_events: Counter,
     /// Number of completed client requests, by method and status code.
-    pub requests: Requests,
+    pub requests: RequestCounters,
 }
 
 /// A monotonically increasing counter.
 #[derive(Debug, Default)]
-pub struct Count(AtomicU64);
+pub struct Counter(AtomicU64);
 
-impl Count {
+impl Counter {
     /// Adds one.
     pub fn increment(&self) {
         self.add(1);
@@ -72,9 +72,9 @@ impl Count {
 
 /// A gauge: a value that can increase and decrease.
 #[derive(Debug, Default)]
-pub struct Level(AtomicI64);
+pub struct Gauge(AtomicI64);
 
-impl Level {
+impl Gauge {
     /// Adds one.
     pub fn increment(&self) {
         self.0.fetch_add(1, Relaxed);
@@ -99,12 +99,12 @@ impl Level {
 /// A histogram of durations. The bucket bounds double from 16 microseconds to 8.4 seconds, followed
 /// by an unbounded bucket.
 #[derive(Debug, Default)]
-pub struct Durations {
+pub struct Histogram {
     buckets: [AtomicU64; Self::BUCKETS],
     nanoseconds: AtomicU64,
 }
 
-impl Durations {
+impl Histogram {
     const BUCKETS: usize = 21;
     const FIRST_BOUND_LOG2_MICROSECONDS: u32 = 4;
 
@@ -145,7 +145,7 @@ impl Durations {
 
 /// A histogram of round-trip times for each peer.
 #[derive(Debug, Default)]
-pub struct RoundTrips(Mutex<BTreeMap<NodeId, Durations>>);
+pub struct RoundTrips(Mutex<BTreeMap<NodeId, Histogram>>);
 
 impl RoundTrips {
     /// Records one round trip to `peer`.
@@ -154,19 +154,19 @@ impl RoundTrips {
     }
 
     /// Drops the histograms of the peers for which `is_kept` returns `false`.
-    pub fn keep(&self, mut is_kept: impl FnMut(NodeId) -> bool) {
+    pub fn retain(&self, mut is_kept: impl FnMut(NodeId) -> bool) {
         self.lock().retain(|peer, _| is_kept(*peer));
     }
 
-    /// Calls `look` with each peer's histogram, and stops at the first error.
-    pub fn look<E>(
+    /// Calls `visit` with each peer's histogram, and stops at the first error.
+    pub fn visit<E>(
         &self,
-        mut look: impl FnMut(NodeId, &Durations) -> Result<(), E>,
+        mut visit: impl FnMut(NodeId, &Histogram) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.lock().iter().try_for_each(|(peer, durations)| look(*peer, durations))
+        self.lock().iter().try_for_each(|(peer, durations)| visit(*peer, durations))
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Durations>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<NodeId, Histogram>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -384,20 +384,20 @@ impl Method {
 
 /// Counts completed requests by method and gRPC status code.
 #[derive(Debug)]
-pub struct Requests([[AtomicU64; Self::CODES]; Method::ALL.len()]);
+pub struct RequestCounters([[AtomicU64; Self::CODES]; Method::ALL.len()]);
 
-impl Default for Requests {
+impl Default for RequestCounters {
     fn default() -> Self {
         Self(std::array::from_fn(|_| Default::default()))
     }
 }
 
-impl Requests {
+impl RequestCounters {
     /// gRPC has the codes 0 to 16.
     const CODES: usize = 17;
 
     /// Counts one completed request.
-    pub fn answered(&self, method: Method, code: Code) {
+    pub fn record(&self, method: Method, code: Code) {
         self.0[method as usize][code as usize].fetch_add(1, Relaxed);
     }
 
@@ -424,7 +424,7 @@ mod tests {
             (Duration::MAX, 20),
         ];
         for (duration, wanted) in cases {
-            let durations = Durations::default();
+            let durations = Histogram::default();
             durations.observe(duration);
             let buckets = durations.buckets();
             let found = buckets.iter().position(|(_, count)| *count == 1);
@@ -435,7 +435,7 @@ mod tests {
 
     #[test]
     fn durations_add_up() {
-        let durations = Durations::default();
+        let durations = Histogram::default();
         durations.observe(Duration::from_millis(3));
         durations.observe(Duration::from_millis(5));
         assert!((durations.sum() - 0.008).abs() < 1e-9);
@@ -444,12 +444,12 @@ mod tests {
 
     #[test]
     fn requests_are_counted_where_they_belong() {
-        let requests = Requests::default();
-        requests.answered(Method::Alarm, Code::Unauthenticated);
+        let requests = RequestCounters::default();
+        requests.record(Method::Alarm, Code::Unauthenticated);
         assert_eq!(requests.get(Method::Alarm, Code::Unauthenticated), 1);
         assert_eq!(requests.get(Method::Alarm, Code::Ok), 0);
-        for (place, method) in Method::ALL.into_iter().enumerate() {
-            assert_eq!(method as usize, place, "{method:?} is where its number says");
+        for (position, method) in Method::ALL.into_iter().enumerate() {
+            assert_eq!(method as usize, position, "{method:?} is where its number says");
         }
     }
 }

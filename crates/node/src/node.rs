@@ -19,18 +19,18 @@ use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::time::{Instant, sleep};
 
-use crate::chores::chores;
+use crate::background::spawn_tasks;
+use crate::client_server::ClientServer;
 use crate::clock::Clock;
 use crate::consensus::Consensus;
-use crate::driver::{Driver, End, Event, Inboxes, Parts, SnapshotPolicy};
+use crate::driver::{Driver, DriverConfig, Event, Inboxes, SnapshotPolicy, StopReason};
 use crate::handle::{Handle, Request, Shared};
-use crate::memory::{Memory, OutgrownLoyalty, founding, known_membership};
+use crate::peer_positions::PeerPositionTracker;
 use crate::peers::{
-    Founder, Founding, Inbound, Joining, Membership, NotAdmitted, NotFounding, OtherProtocol,
-    Peers, Surroundings,
+    Bootstrap, BootstrapError, BootstrapRequest, Inbound, JoinError, Joiner, NodeIdentity,
+    OtherProtocol, PeerContext, Peers,
 };
-use crate::recollection::Recollection;
-use crate::serving::Serving;
+use crate::recovery::{Recovery, StaleLeasePromise, initial_configuration, recover_identity};
 use crate::settings::{Settings, SettingsError};
 use crate::tls::{Tls, TlsError};
 use crate::{log_thread, snapshots};
@@ -114,23 +114,23 @@ pub enum NodeError {
     Panicked,
 }
 
-impl From<End> for NodeError {
-    fn from(end: End) -> Self {
+impl From<StopReason> for NodeError {
+    fn from(end: StopReason) -> Self {
         match end {
-            End::StorageFailed(why) => Self::StorageFailed(why),
-            End::Removed => Self::Removed,
-            End::Forgot { held, last } => Self::Forgot { held, last },
+            StopReason::StorageFailed(why) => Self::StorageFailed(why),
+            StopReason::Removed => Self::Removed,
+            StopReason::LogRolledBack { held, last } => Self::Forgot { held, last },
         }
     }
 }
 
 /// The listen backlog for clients. With the default of 128, a burst of connections waits a second
 /// for SYN retransmission.
-const BACKLOG: i32 = 4096;
+const LISTEN_BACKLOG: i32 = 4096;
 /// Capacity of the channel from clients to the driver. Further requests fail as overloaded.
-const REQUESTS_MAX: usize = 16_384;
+const REQUEST_QUEUE_CAPACITY: usize = 16_384;
 /// Capacity of the channel from peers to the driver. When it is full, peer sockets are not read.
-const RECEIVED_MAX: usize = 1024;
+const PEER_QUEUE_CAPACITY: usize = 1024;
 
 impl Node {
     /// Starts a node: opens and recovers its data folder, connects to its peers and serves clients.
@@ -142,38 +142,38 @@ impl Node {
         settings.check()?;
         let client_address = listeners.client.local_addr()?;
         listeners.client.set_nonblocking(true)?;
-        SockRef::from(&listeners.client).listen(BACKLOG)?;
+        SockRef::from(&listeners.client).listen(LISTEN_BACKLOG)?;
         listeners.peer.set_nonblocking(true)?;
         let tls = Tls::open(&settings)?;
         let disk = RealDisk::open(&settings.data).map_err(NodeError::Open)?;
-        let membership = match known_membership(&settings, &disk)? {
-            Some(membership) => membership,
+        let identity = match recover_identity(&settings, &disk)? {
+            Some(identity) => identity,
             None if settings.join.is_empty() => {
                 let listener = listeners.peer.try_clone()?;
-                wait_for(found(&settings, &tls, listener))??
+                block_on_thread(bootstrap(&settings, &tls, listener))??
             }
-            None => wait_for(join(&settings, &tls))??,
+            None => block_on_thread(join(&settings, &tls))??,
         };
-        let memory = Memory::recover(&settings, disk, membership)?;
+        let recovered = Recovery::recover(&settings, disk, identity)?;
         let runtime = runtime()?;
 
         let (stop, stopped) = watch::channel(false);
-        let facts = settings.facts(membership);
-        let shared = Arc::new(Shared::new(facts, random(), stopped.clone(), memory.keyspace));
-        let (requests, requested) = mpsc::channel(REQUESTS_MAX);
+        let info = settings.node_info(identity);
+        let shared = Arc::new(Shared::new(info, random(), stopped.clone(), recovered.keyspace));
+        let (requests, request_receiver) = mpsc::channel(REQUEST_QUEUE_CAPACITY);
         let handle = Handle::new(Arc::clone(&shared), requests);
         let (end, ended) = oneshot::channel();
-        let run = Run {
+        let run = NodeThread {
             settings,
             listeners,
             tls,
             shared,
             handle: handle.clone(),
-            opened: memory.opened,
-            restart: memory.restart,
-            outgrown: memory.outgrown,
-            recollection: Arc::new(memory.recollection),
-            requested,
+            opened: recovered.opened,
+            replica_state: recovered.replica_state,
+            stale_promise: recovered.stale_promise,
+            peer_positions: Arc::new(recovered.peer_positions),
+            request_receiver,
             stopped,
         };
         let name = format!("althing-{}", run.settings.name);
@@ -225,103 +225,103 @@ fn runtime() -> io::Result<Runtime> {
 
 /// Blocks on a future in a temporary runtime. It uses a new thread, because the caller may already
 /// be inside a runtime.
-fn wait_for<T: Send>(asking: impl Future<Output = T> + Send) -> io::Result<T> {
-    let ask = || runtime().map(|runtime| runtime.block_on(asking));
-    let asked = thread::scope(|scope| scope.spawn(ask).join());
-    asked.map_err(|_| io::Error::other("the bootstrap thread panicked"))?
+fn block_on_thread<T: Send>(future: impl Future<Output = T> + Send) -> io::Result<T> {
+    let run = || runtime().map(|runtime| runtime.block_on(future));
+    let joined = thread::scope(|scope| scope.spawn(run).join());
+    joined.map_err(|_| io::Error::other("the bootstrap thread panicked"))?
 }
 
 /// Checks with the other initial members that this node may bootstrap the cluster.
-async fn found(
+async fn bootstrap(
     settings: &Settings,
     tls: &Tls,
     listener: TcpListener,
-) -> Result<Membership, NodeError> {
-    let membership = settings.membership(None);
-    let Membership { cluster, node } = membership;
+) -> Result<NodeIdentity, NodeError> {
+    let identity = settings.identity(None);
+    let NodeIdentity { cluster, node } = identity;
     let protocol = settings.consensus.protocol().to_owned();
     let others = settings.members.iter().filter(|member| member.name != settings.name);
-    let founding = Founding {
-        founder: Founder { cluster, node, protocol },
+    let check = Bootstrap {
+        request: BootstrapRequest { cluster, node, protocol },
         others: others.map(|member| member.peer.clone()).collect(),
         tls: tls.peer.clone(),
     };
-    founding.ask(listener).await?.map_err(|why| match why {
-        NotFounding::StartedBefore => NodeError::DataLost(node),
-        NotFounding::Removed => NodeError::Removed,
-        NotFounding::OtherProtocol(other) => NodeError::OtherProtocol(other),
+    check.run(listener).await?.map_err(|why| match why {
+        BootstrapError::StartedBefore => NodeError::DataLost(node),
+        BootstrapError::Removed => NodeError::Removed,
+        BootstrapError::OtherProtocol(other) => NodeError::OtherProtocol(other),
     })?;
     tracing::info!("bootstrapping cluster {cluster} as member {node}");
-    Ok(membership)
+    Ok(identity)
 }
 
 /// Requests this node's cluster and member ID from a running cluster.
-async fn join(settings: &Settings, tls: &Tls) -> Result<Membership, NodeError> {
-    let joining = Joining {
+async fn join(settings: &Settings, tls: &Tls) -> Result<NodeIdentity, NodeError> {
+    let joining = Joiner {
         members: &settings.join,
         address: &settings.advertise_peer,
         protocol: settings.consensus.protocol(),
         tls: &tls.peer,
     };
-    let admitted = joining.ask().await.map_err(|why| match why {
-        NotAdmitted::StartedBefore(node) => NodeError::StartedBefore(node),
-        NotAdmitted::OtherProtocol(other) => NodeError::OtherProtocol(other),
+    let admitted = joining.run().await.map_err(|why| match why {
+        JoinError::StartedBefore(node) => NodeError::StartedBefore(node),
+        JoinError::OtherProtocol(other) => NodeError::OtherProtocol(other),
     })?;
     tracing::info!("joining cluster {} as member {}", admitted.cluster, admitted.node);
     Ok(admitted)
 }
 
 /// The state that moves to the consensus thread.
-struct Run {
+struct NodeThread {
     settings: Settings,
     listeners: Listeners,
     tls: Tls,
     shared: Arc<Shared>,
     handle: Handle,
     opened: Opened<RealDisk>,
-    restart: RecoveredState,
-    outgrown: Option<OutgrownLoyalty>,
-    recollection: Arc<Recollection>,
-    requested: mpsc::Receiver<Request>,
+    replica_state: RecoveredState,
+    stale_promise: Option<StaleLeasePromise>,
+    peer_positions: Arc<PeerPositionTracker>,
+    request_receiver: mpsc::Receiver<Request>,
     stopped: watch::Receiver<bool>,
 }
 
-impl Run {
+impl NodeThread {
     /// Runs the node with the configured protocol. All code below this point is generic over it.
     async fn run(self) -> Result<(), NodeError> {
         match self.settings.consensus {
-            Consensus::Raft => self.run_by::<RaftRules>().await,
-            Consensus::Paxos => self.run_by::<PaxosRules>().await,
+            Consensus::Raft => self.run_with::<RaftRules>().await,
+            Consensus::Paxos => self.run_with::<PaxosRules>().await,
         }
     }
 
-    async fn run_by<P: Protocol>(self) -> Result<(), NodeError> {
-        let Self { settings, listeners, tls, shared, handle, opened, restart, .. } = self;
-        let Self { outgrown, recollection, requested, stopped, .. } = self;
+    async fn run_with<P: Protocol>(self) -> Result<(), NodeError> {
+        let Self { settings, listeners, tls, shared, handle, opened, replica_state, .. } = self;
+        let Self { stale_promise, peer_positions, request_receiver, stopped, .. } = self;
         let clock = Clock::start();
         let (report, events) = mpsc::unbounded_channel::<Event>();
-        let (deliver, received) = mpsc::channel::<Inbound<Message<P>>>(RECEIVED_MAX);
+        let (deliver, received) = mpsc::channel::<Inbound<Message<P>>>(PEER_QUEUE_CAPACITY);
         let (log, log_thread) = log_thread::start(opened.wal, Arc::clone(&shared), report.clone())?;
         let stopping = Arc::new(AtomicBool::new(false));
-        let newest = (opened.snapshot, founding(&settings));
-        let applied = restart.begin;
-        let replica = replica::<P>(shared.node, &settings, restart, clock);
-        show_memory(&shared, &replica, applied.index);
-        let surroundings = Surroundings {
-            membership: Membership { cluster: shared.cluster, node: shared.node },
-            founded: settings.cluster_id(),
+        let newest = (opened.snapshot, initial_configuration(&settings));
+        let applied = replica_state.begin;
+        let replica = replica::<P>(shared.node, &settings, replica_state, clock);
+        publish_recovered_state(&shared, &replica, applied.index);
+        let context = PeerContext {
+            identity: NodeIdentity { cluster: shared.cluster, node: shared.node },
+            configured_cluster_id: settings.cluster_id(),
             tls: tls.peer.clone(),
-            roster: shared.follow_roster(),
-            own: settings.own_addresses(),
+            membership: shared.subscribe_membership(),
+            own_addresses: settings.own_addresses(),
             handle: handle.clone(),
-            recollection: Arc::clone(&recollection),
+            peer_positions: Arc::clone(&peer_positions),
             events: report.clone(),
         };
-        let peers = Peers::start(surroundings, listeners.peer.try_into()?, deliver);
+        let peers = Peers::start(context, listeners.peer.try_into()?, deliver);
         let (jobs, snapshot_thread) =
             snapshots::start(opened.snapshots, newest, Arc::clone(&stopping), report)?;
 
-        let driver = Driver::new(Parts {
+        let driver = Driver::new(DriverConfig {
             replica,
             clock,
             shared: Arc::clone(&shared),
@@ -329,38 +329,38 @@ impl Run {
             snapshots: jobs,
             peers,
             applied,
-            policy: snapshot_policy(&settings),
+            snapshot_policy: snapshot_policy(&settings),
             request_timeout: settings.request_timeout,
-            compare_interval: settings.corrupt_check_time,
+            corruption_check_interval: settings.corrupt_check_time,
             read_retry: settings.election_timeout,
-            first_read: random(),
-            first_question: random(),
+            first_read_id: random(),
+            first_request_id: random(),
         });
-        let following = tls.follow(&shared);
-        let mut serving = Serving::start(
+        let tls_reloaders = tls.spawn_reloaders(&shared);
+        let mut serving = ClientServer::start(
             &settings,
             listeners.client,
             tls.client,
             handle.clone(),
             stopped.clone(),
         )?;
-        let patience = settings.election_timeout;
-        let chores = chores(settings, clock, &handle, outgrown, recollection);
-        let inboxes = Inboxes { events, received, requests: requested };
+        let no_leader_timeout = settings.election_timeout;
+        let tasks = spawn_tasks(settings, clock, &handle, stale_promise, peer_positions);
+        let inboxes = Inboxes { events, received, requests: request_receiver };
         let outcome = tokio::select! {
             ended = driver.run(inboxes) => ended.map(|never| match never {}),
-            () = parting(stopped, &mut serving, &shared, patience) => Ok(()),
+            () = graceful_shutdown(stopped, &mut serving, &shared, no_leader_timeout) => Ok(()),
         };
         stopping.store(true, Ordering::Relaxed);
-        drop((chores, following));
+        drop((tasks, tls_reloaders));
         match &outcome {
-            Ok(()) => serving.ended().await,
-            Err(end) => tell(end, &shared),
+            Ok(()) => serving.finished().await,
+            Err(end) => report_failure(end, &shared),
         }
         drop(serving);
         // The driver and its senders are dropped, so both threads finish their work and exit.
         for thread in [log_thread, snapshot_thread] {
-            ended(thread).await?;
+            join_thread(thread).await?;
         }
         outcome.map_err(NodeError::from)
     }
@@ -368,62 +368,62 @@ impl Run {
 
 /// Waits for the stop signal, then for the clients to finish. The driver keeps running meanwhile,
 /// because requests and lock cleanup need consensus. Returns early if there has been no leader for
-/// `patience`.
-async fn parting(
+/// `no_leader_timeout`.
+async fn graceful_shutdown(
     mut stopped: watch::Receiver<bool>,
-    serving: &mut Serving,
+    serving: &mut ClientServer,
     shared: &Shared,
-    patience: Duration,
+    no_leader_timeout: Duration,
 ) {
     // A dropped sender also means that the node should stop.
     let _ = stopped.wait_for(|stop| *stop).await;
-    let nobody_leads = async {
-        let mut led = Instant::now();
+    let leader_lost = async {
+        let mut leader_seen_at = Instant::now();
         loop {
-            if shared.gauge.is_led() {
-                led = Instant::now();
-            } else if led.elapsed() >= patience {
+            if shared.published.has_leader() {
+                leader_seen_at = Instant::now();
+            } else if leader_seen_at.elapsed() >= no_leader_timeout {
                 return;
             }
-            sleep(patience / 10).await;
+            sleep(no_leader_timeout / 10).await;
         }
     };
     tokio::select! {
-        () = serving.ended() => {}
-        () = nobody_leads => {}
+        () = serving.finished() => {}
+        () = leader_lost => {}
     }
 }
 
-fn tell(end: &End, shared: &Shared) {
-    if let End::StorageFailed(why) = end {
+fn report_failure(end: &StopReason, shared: &Shared) {
+    if let StopReason::StorageFailed(why) = end {
         // Keep the first failure.
         let _ = shared.storage_failed.set(why.clone());
         tracing::error!("storage failure: {why}");
     }
 }
 
-async fn ended(thread: thread::JoinHandle<()>) -> Result<(), NodeError> {
+async fn join_thread(thread: thread::JoinHandle<()>) -> Result<(), NodeError> {
     let joined = tokio::task::spawn_blocking(|| thread.join()).await;
     if matches!(joined, Ok(Ok(()))) { Ok(()) } else { Err(NodeError::Panicked) }
 }
 
 /// Publishes the recovered consensus status and membership.
-fn show_memory<P: Protocol>(shared: &Shared, replica: &Machine<P>, applied: Index) {
+fn publish_recovered_state<P: Protocol>(shared: &Shared, replica: &Machine<P>, applied: Index) {
     let status = replica.status();
-    shared.gauge.show(&status, applied);
-    shared.configure(status.configuration);
+    shared.published.publish(&status, applied);
+    shared.publish_configuration(status.configuration);
     if let Some(configuration) = replica.configuration_at(applied) {
-        shared.settle(applied, Arc::clone(configuration));
+        shared.publish_committed_configuration(applied, Arc::clone(configuration));
     }
 }
 
 fn replica<P: Protocol>(
     me: NodeId,
     settings: &Settings,
-    restart: RecoveredState,
+    replica_state: RecoveredState,
     clock: Clock,
 ) -> Machine<P> {
-    Machine::new(me, settings.replica_options(), restart, random(), clock.now())
+    Machine::new(me, settings.replica_options(), replica_state, random(), clock.now())
 }
 
 fn snapshot_policy(settings: &Settings) -> SnapshotPolicy {

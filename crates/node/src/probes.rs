@@ -12,18 +12,18 @@ use althing_core::{Index, NodeId, Time};
 pub(crate) enum Probe {
     /// Requests an immediate response. The sender's log ends at `last`, and is committed and
     /// durable up to `held`.
-    Ask { number: u64, held: Index, last: Index },
+    Request { number: u64, held: Index, last: Index },
     /// The response to the probe with this number.
-    Answer { number: u64 },
+    Response { number: u64 },
 }
 
 /// Schedules probes and matches their responses.
 #[derive(Debug, Default)]
 pub(crate) struct Probes {
-    due: Time,
+    next_round_at: Time,
     number: u64,
     /// The number and send time of the outstanding probe for each peer.
-    asked: BTreeMap<NodeId, (u64, Time)>,
+    outstanding: BTreeMap<NodeId, (u64, Time)>,
 }
 
 impl Probes {
@@ -37,27 +37,27 @@ impl Probes {
 
     /// Whether the next round of probes is due.
     pub(crate) fn is_due(&self, now: Time) -> bool {
-        now >= self.due
+        now >= self.next_round_at
     }
 
     /// Starts a new round and returns the probes to send. Unanswered probes of the previous round
     /// are discarded.
-    pub(crate) fn ask(
+    pub(crate) fn start_round(
         &mut self,
         now: Time,
         (held, last): (Index, Index),
         peers: impl IntoIterator<Item = NodeId>,
     ) -> Vec<(NodeId, Probe)> {
-        self.due = now + Self::INTERVAL;
+        self.next_round_at = now + Self::INTERVAL;
         self.number = self.number.wrapping_add(1);
         let number = self.number;
-        self.asked = peers.into_iter().map(|peer| (peer, (number, now))).collect();
-        self.asked.keys().map(|peer| (*peer, Probe::Ask { number, held, last })).collect()
+        self.outstanding = peers.into_iter().map(|peer| (peer, (number, now))).collect();
+        self.outstanding.keys().map(|peer| (*peer, Probe::Request { number, held, last })).collect()
     }
 
     /// Returns the round-trip time if the response matches the outstanding probe.
-    pub(crate) fn answered(&mut self, now: Time, from: NodeId, number: u64) -> Option<Duration> {
-        let (_, since) = self.asked.remove(&from).filter(|(asked, _)| *asked == number)?;
+    pub(crate) fn on_response(&mut self, now: Time, from: NodeId, number: u64) -> Option<Duration> {
+        let (_, since) = self.outstanding.remove(&from).filter(|(asked, _)| *asked == number)?;
         Some(now.since(since))
     }
 }
@@ -65,13 +65,13 @@ impl Probes {
 impl Probe {
     pub(crate) fn encode(self, writer: &mut Writer<'_>) {
         match self {
-            Self::Ask { number, held, last } => {
+            Self::Request { number, held, last } => {
                 writer.u8(1);
                 writer.u64(number);
                 writer.index(held);
                 writer.index(last);
             }
-            Self::Answer { number } => {
+            Self::Response { number } => {
                 writer.u8(2);
                 writer.u64(number);
             }
@@ -82,9 +82,9 @@ impl Probe {
         match reader.u8()? {
             1 => {
                 let (number, held, last) = (reader.u64()?, reader.index()?, reader.index()?);
-                Ok(Self::Ask { number, held, last })
+                Ok(Self::Request { number, held, last })
             }
-            2 => Ok(Self::Answer { number: reader.u64()? }),
+            2 => Ok(Self::Response { number: reader.u64()? }),
             tag => Err(DecodeError::UnknownTag { what: "probe", tag }),
         }
     }
@@ -103,23 +103,23 @@ mod tests {
         let mut probes = Probes::new(7);
         assert!(probes.is_due(Time::ZERO));
         let (held, last) = (Index(5), Index(6));
-        let asked = probes.ask(Time::ZERO, (held, last), [node(2), node(3)]);
-        let probe = Probe::Ask { number: 8, held, last };
+        let asked = probes.start_round(Time::ZERO, (held, last), [node(2), node(3)]);
+        let probe = Probe::Request { number: 8, held, last };
         assert_eq!(asked, [2, 3].map(|peer| (node(peer), probe)));
         assert!(!probes.is_due(Time::ZERO));
         let later = Time::ZERO + Duration::from_millis(3);
-        assert_eq!(probes.answered(later, node(2), 8), Some(Duration::from_millis(3)));
-        assert_eq!(probes.answered(later, node(2), 8), None, "it was answered");
+        assert_eq!(probes.on_response(later, node(2), 8), Some(Duration::from_millis(3)));
+        assert_eq!(probes.on_response(later, node(2), 8), None, "it was answered");
         let next = Time::ZERO + Probes::INTERVAL;
         assert!(probes.is_due(next));
-        probes.ask(next, (held, last), [node(2), node(3)]);
-        assert_eq!(probes.answered(next, node(3), 8), None, "an old answer says nothing");
+        probes.start_round(next, (held, last), [node(2), node(3)]);
+        assert_eq!(probes.on_response(next, node(3), 8), None, "an old answer says nothing");
     }
 
     #[test]
     fn probes_come_back_as_they_went() {
-        let ask = Probe::Ask { number: 1, held: Index(3), last: Index(4) };
-        for probe in [ask, Probe::Answer { number: 2 }] {
+        let ask = Probe::Request { number: 1, held: Index(3), last: Index(4) };
+        for probe in [ask, Probe::Response { number: 2 }] {
             let mut bytes = Vec::new();
             probe.encode(&mut Writer(&mut bytes));
             assert_eq!(Probe::decode(&mut Reader::new(&bytes)), Ok(probe));

@@ -23,7 +23,7 @@ use crate::handle::{Applied, RequestError};
 #[derive(Debug)]
 pub(crate) struct Proposals {
     timeout: Duration,
-    waiting: HashMap<ProposalId, Waiting>,
+    waiting: HashMap<ProposalId, PendingProposal>,
     /// Total size of the pending envelopes in bytes.
     bytes: usize,
     parked: VecDeque<ProposalId>,
@@ -32,7 +32,7 @@ pub(crate) struct Proposals {
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct PendingProposal {
     envelope: Arc<[u8]>,
     respond: oneshot::Sender<Result<Applied, RequestError>>,
     since: Time,
@@ -78,7 +78,7 @@ impl Proposals {
             return;
         }
         let waiting =
-            Waiting { envelope, respond, since: now, submitted: None, is_in_doubt: false };
+            PendingProposal { envelope, respond, since: now, submitted: None, is_in_doubt: false };
         self.bytes = bytes;
         self.waiting.insert(id, waiting);
         self.parked.push_back(id);
@@ -99,18 +99,18 @@ impl Proposals {
                     self.parked.push_front(id);
                     return;
                 }
-                Err(ProposeError::Overloaded) => self.answer(id, Err(RequestError::Overloaded)),
+                Err(ProposeError::Overloaded) => self.complete(id, Err(RequestError::Overloaded)),
             }
         }
     }
 
     /// Handles a proposal that the leader rejected without appending it.
-    pub(crate) fn refused(&mut self, id: ProposalId, reason: ProposeError) {
+    pub(crate) fn on_rejected(&mut self, id: ProposalId, reason: ProposeError) {
         match reason {
-            ProposeError::Overloaded => self.answer(id, Err(RequestError::Overloaded)),
+            ProposeError::Overloaded => self.complete(id, Err(RequestError::Overloaded)),
             // The leader deduplicates by proposal ID, so it would ignore a retry if it stays the
             // leader.
-            ProposeError::Transferring => self.answer(id, Err(RequestError::NoLeader)),
+            ProposeError::Transferring => self.complete(id, Err(RequestError::NoLeader)),
             ProposeError::NoLeader => {
                 if let Some(waiting) = self.waiting.get_mut(&id) {
                     waiting.submitted = None;
@@ -122,7 +122,7 @@ impl Proposals {
 
     /// Parks the proposals that were lost with earlier leaders, after the opening entry of `ballot`
     /// is applied.
-    pub(crate) fn opened(&mut self, ballot: Ballot) {
+    pub(crate) fn on_leader_entry(&mut self, ballot: Ballot) {
         let mut lost: Vec<(Time, ProposalId)> = Vec::new();
         for (id, waiting) in &mut self.waiting {
             let is_lost = waiting.submitted.is_some_and(|submitted| submitted < ballot);
@@ -137,14 +137,14 @@ impl Proposals {
 
     /// Marks submitted proposals as in doubt after entries were skipped, for example by a snapshot.
     /// They may have been among those entries.
-    pub(crate) fn passed_over(&mut self) {
+    pub(crate) fn mark_in_doubt(&mut self) {
         for waiting in self.waiting.values_mut() {
             waiting.is_in_doubt = waiting.submitted.is_some();
         }
     }
 
     /// Removes a proposal and sends its result to the client.
-    pub(crate) fn answer(&mut self, id: ProposalId, outcome: Result<Applied, RequestError>) {
+    pub(crate) fn complete(&mut self, id: ProposalId, outcome: Result<Applied, RequestError>) {
         if let Some(waiting) = self.waiting.remove(&id) {
             self.bytes -= waiting.envelope.len();
             let _ = waiting.respond.send(outcome);
@@ -166,7 +166,7 @@ impl Proposals {
                 None => RequestError::NoLeader,
             };
             unknown += u64::from(error == RequestError::TimedOut);
-            self.answer(id, Err(error));
+            self.complete(id, Err(error));
         }
         unknown
     }
@@ -208,9 +208,9 @@ mod tests {
         proposals.submit_parked(|_, _| Err(ProposeError::NoLeader));
         assert_eq!(submit(&mut proposals, 3), [1, 2]);
         assert_eq!(submit(&mut proposals, 3), [0; 0], "both are on their way");
-        proposals.opened(ballot(3));
+        proposals.on_leader_entry(ballot(3));
         assert_eq!(submit(&mut proposals, 3), [0; 0], "the opening of their own leadership");
-        proposals.opened(ballot(4));
+        proposals.on_leader_entry(ballot(4));
         assert_eq!(submit(&mut proposals, 4), [1, 2]);
     }
 
@@ -219,8 +219,8 @@ mod tests {
         let mut proposals = Proposals::new(TIMEOUT);
         let mut outcome = park(&mut proposals, 1);
         submit(&mut proposals, 3);
-        proposals.passed_over();
-        proposals.opened(ballot(4));
+        proposals.mark_in_doubt();
+        proposals.on_leader_entry(ballot(4));
         assert_eq!(submit(&mut proposals, 4), [0; 0], "it may have been committed");
         assert_eq!(proposals.expire(Time::ZERO + TIMEOUT), 1);
         assert_eq!(outcome.try_recv(), Ok(Err(RequestError::TimedOut)));
@@ -246,7 +246,7 @@ mod tests {
         };
         let (_first, _second, mut third) = (park(1), park(2), park(3));
         assert_eq!(third.try_recv(), Ok(Err(RequestError::Overloaded)));
-        proposals.answer(ProposalId(1), Err(RequestError::NoLeader));
+        proposals.complete(ProposalId(1), Err(RequestError::NoLeader));
         let (respond, mut fourth) = oneshot::channel();
         proposals.park(Time::ZERO, ProposalId(4), half, respond);
         assert!(fourth.try_recv().is_err(), "it waits");

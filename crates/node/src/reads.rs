@@ -18,29 +18,29 @@ use crate::handle::RequestError;
 pub(crate) struct Reads {
     timeout: Duration,
     retry: Duration,
-    next: u64,
+    last_id: u64,
     /// Reads that are not part of an attempt yet.
-    arrived: Vec<Waiting>,
-    asked: HashMap<ReadId, Attempt>,
+    queued: Vec<PendingRead>,
+    attempts: HashMap<ReadId, Attempt>,
     /// Reads that wait for the keyspace to reach their read index.
-    ready: BTreeMap<Index, Vec<Waiting>>,
+    ready: BTreeMap<Index, Vec<PendingRead>>,
 }
 
 #[derive(Debug)]
-struct Waiting {
+struct PendingRead {
     deadline: Time,
     respond: oneshot::Sender<Result<(), RequestError>>,
 }
 
 #[derive(Debug)]
 struct Attempt {
-    at: Time,
-    waiting: Vec<Waiting>,
+    started_at: Time,
+    waiting: Vec<PendingRead>,
 }
 
 impl Reads {
     /// Maximum number of reads that wait for an attempt.
-    const ARRIVED_MAX: usize = 32_768;
+    const QUEUED_MAX: usize = 32_768;
 
     /// Creates an empty queue. The starting ID `first` must differ between runs, because responses
     /// for an earlier run can still arrive.
@@ -48,59 +48,59 @@ impl Reads {
         Self {
             timeout,
             retry,
-            next: first,
-            arrived: Vec::new(),
-            asked: HashMap::new(),
+            last_id: first,
+            queued: Vec::new(),
+            attempts: HashMap::new(),
             ready: BTreeMap::new(),
         }
     }
 
     /// Queues a read, or fails it as overloaded.
-    pub(crate) fn arrive(&mut self, now: Time, respond: oneshot::Sender<Result<(), RequestError>>) {
-        if self.arrived.len() >= Self::ARRIVED_MAX {
+    pub(crate) fn push(&mut self, now: Time, respond: oneshot::Sender<Result<(), RequestError>>) {
+        if self.queued.len() >= Self::QUEUED_MAX {
             // The client may have disconnected.
             let _ = respond.send(Err(RequestError::Overloaded));
             return;
         }
-        self.arrived.push(Waiting { deadline: now + self.timeout, respond });
+        self.queued.push(PendingRead { deadline: now + self.timeout, respond });
     }
 
     /// Groups the queued reads into a new attempt and returns its ID. Returns `None` without reads
     /// or without a leader.
-    pub(crate) fn attempt(&mut self, now: Time, has_leader: bool) -> Option<ReadId> {
-        if self.arrived.is_empty() || !has_leader {
+    pub(crate) fn start_attempt(&mut self, now: Time, has_leader: bool) -> Option<ReadId> {
+        if self.queued.is_empty() || !has_leader {
             return None;
         }
-        self.next = self.next.wrapping_add(1);
-        let id = ReadId(self.next);
-        let waiting = std::mem::take(&mut self.arrived);
-        self.asked.insert(id, Attempt { at: now, waiting });
+        self.last_id = self.last_id.wrapping_add(1);
+        let id = ReadId(self.last_id);
+        let waiting = std::mem::take(&mut self.queued);
+        self.attempts.insert(id, Attempt { started_at: now, waiting });
         Some(id)
     }
 
     /// Records the read index of an attempt.
-    pub(crate) fn answered(&mut self, id: ReadId, index: Index) {
-        if let Some(attempt) = self.asked.remove(&id) {
+    pub(crate) fn on_response(&mut self, id: ReadId, index: Index) {
+        if let Some(attempt) = self.attempts.remove(&id) {
             self.ready.entry(index).or_default().extend(attempt.waiting);
         }
     }
 
     /// Moves the reads of a failed attempt to the next attempt.
-    pub(crate) fn refused(&mut self, id: ReadId) {
-        if let Some(attempt) = self.asked.remove(&id) {
-            self.arrived.extend(attempt.waiting);
+    pub(crate) fn on_rejected(&mut self, id: ReadId) {
+        if let Some(attempt) = self.attempts.remove(&id) {
+            self.queued.extend(attempt.waiting);
         }
     }
 
     /// Retries all open attempts after a leader change.
     pub(crate) fn leader_changed(&mut self) {
-        for (_, attempt) in std::mem::take(&mut self.asked) {
-            self.arrived.extend(attempt.waiting);
+        for (_, attempt) in std::mem::take(&mut self.attempts) {
+            self.queued.extend(attempt.waiting);
         }
     }
 
     /// Releases the reads whose read index is at most the applied `index`.
-    pub(crate) fn applied(&mut self, index: Index) {
+    pub(crate) fn on_applied(&mut self, index: Index) {
         while let Some(entry) = self.ready.first_entry() {
             if *entry.key() > index {
                 return;
@@ -112,30 +112,30 @@ impl Reads {
     }
 
     /// Fails timed-out reads and retries unanswered attempts. Reads that only wait for the keyspace
-    /// get `extra_wait` more.
-    pub(crate) fn expire(&mut self, now: Time, extra_wait: Duration) {
-        let late = |attempt: &Attempt| now.since(attempt.at) >= self.retry;
+    /// get `timeout_extension` more.
+    pub(crate) fn expire(&mut self, now: Time, timeout_extension: Duration) {
+        let late = |attempt: &Attempt| now.since(attempt.started_at) >= self.retry;
         let mut unanswered: Vec<ReadId> =
-            self.asked.iter().filter(|(_, attempt)| late(attempt)).map(|(id, _)| *id).collect();
+            self.attempts.iter().filter(|(_, attempt)| late(attempt)).map(|(id, _)| *id).collect();
         unanswered.sort_unstable();
         for id in unanswered {
-            self.refused(id);
+            self.on_rejected(id);
         }
-        give_up(&mut self.arrived, now, RequestError::NoLeader);
+        fail_expired(&mut self.queued, now, RequestError::NoLeader);
         self.ready.retain(|_, waiting| {
-            give_up(waiting, now - extra_wait, RequestError::TimedOut);
+            fail_expired(waiting, now - timeout_extension, RequestError::TimedOut);
             !waiting.is_empty()
         });
     }
 }
 
-fn give_up(waiting: &mut Vec<Waiting>, now: Time, error: RequestError) {
+fn fail_expired(waiting: &mut Vec<PendingRead>, now: Time, error: RequestError) {
     if waiting.iter().all(|read| read.deadline > now) {
         return;
     }
     let (expired, kept) = waiting.drain(..).partition(|read| read.deadline <= now);
     *waiting = kept;
-    for read in Vec::from_iter::<Vec<Waiting>>(expired) {
+    for read in Vec::from_iter::<Vec<PendingRead>>(expired) {
         let _ = read.respond.send(Err(error));
     }
 }
@@ -147,46 +147,46 @@ mod tests {
     const TIMEOUT: Duration = Duration::from_secs(5);
     const RETRY: Duration = Duration::from_millis(500);
 
-    fn arrive(reads: &mut Reads) -> oneshot::Receiver<Result<(), RequestError>> {
+    fn push(reads: &mut Reads) -> oneshot::Receiver<Result<(), RequestError>> {
         let (respond, outcome) = oneshot::channel();
-        reads.arrive(Time::ZERO, respond);
+        reads.push(Time::ZERO, respond);
         outcome
     }
 
     #[test]
     fn reads_share_an_attempt_and_wait_for_the_keyspace() {
         let mut reads = Reads::new(TIMEOUT, RETRY, 7);
-        let mut outcomes = [arrive(&mut reads), arrive(&mut reads)];
-        assert_eq!(reads.attempt(Time::ZERO, false), None, "nobody to ask");
-        let id = reads.attempt(Time::ZERO, true).expect("two reads wait");
-        assert_eq!(reads.attempt(Time::ZERO, true), None);
-        reads.answered(id, Index(7));
-        reads.applied(Index(6));
+        let mut outcomes = [push(&mut reads), push(&mut reads)];
+        assert_eq!(reads.start_attempt(Time::ZERO, false), None, "nobody to ask");
+        let id = reads.start_attempt(Time::ZERO, true).expect("two reads wait");
+        assert_eq!(reads.start_attempt(Time::ZERO, true), None);
+        reads.on_response(id, Index(7));
+        reads.on_applied(Index(6));
         assert!(outcomes[0].try_recv().is_err());
-        reads.applied(Index(7));
+        reads.on_applied(Index(7));
         assert!(outcomes.iter_mut().all(|outcome| outcome.try_recv() == Ok(Ok(()))));
     }
 
     #[test]
     fn an_old_attempts_answer_is_worth_nothing_once_it_was_asked_again() {
         let mut reads = Reads::new(TIMEOUT, RETRY, 7);
-        let mut outcome = arrive(&mut reads);
-        let old = reads.attempt(Time::ZERO, true).expect("a read waits");
+        let mut outcome = push(&mut reads);
+        let old = reads.start_attempt(Time::ZERO, true).expect("a read waits");
         reads.expire(Time::ZERO + RETRY, Duration::ZERO);
-        let new = reads.attempt(Time::ZERO + RETRY, true).expect("it is asked again");
+        let new = reads.start_attempt(Time::ZERO + RETRY, true).expect("it is asked again");
         assert_ne!(old, new);
-        reads.answered(old, Index(1));
-        reads.applied(Index(1));
+        reads.on_response(old, Index(1));
+        reads.on_applied(Index(1));
         assert!(outcome.try_recv().is_err(), "the old answer does not count");
-        reads.answered(new, Index(1));
-        reads.applied(Index(1));
+        reads.on_response(new, Index(1));
+        reads.on_applied(Index(1));
         assert_eq!(outcome.try_recv(), Ok(Ok(())));
     }
 
     #[test]
     fn a_read_without_a_leader_ends() {
         let mut reads = Reads::new(TIMEOUT, RETRY, 7);
-        let mut outcome = arrive(&mut reads);
+        let mut outcome = push(&mut reads);
         reads.expire(Time::ZERO + TIMEOUT, Duration::ZERO);
         assert_eq!(outcome.try_recv(), Ok(Err(RequestError::NoLeader)));
     }

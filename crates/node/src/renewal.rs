@@ -8,12 +8,12 @@ use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep};
 
 use crate::handle::{Handle, Request, RequestError};
-use crate::leases::{LeaseQuestion, LeaseTime};
+use crate::leases::{LeaseRequest, LeaseResponse};
 
 /// Delay before retrying a request that the leader could not serve.
-const PAUSE: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// Response latency that is not subtracted from the reported TTL.
-const MOMENT: Duration = Duration::from_secs(1);
+const LATENCY_ALLOWANCE: Duration = Duration::from_secs(1);
 
 impl Handle {
     /// Resets a lease to its full TTL, counted from a moment after this call starts. Returns the
@@ -22,8 +22,8 @@ impl Handle {
     /// # Errors
     /// See [`RequestError`]. The lease may have been renewed despite the error.
     pub async fn keep_alive(&self, lease: i64) -> Result<Option<i64>, RequestError> {
-        let question = LeaseQuestion { lease, renews: true };
-        let Some(time) = self.settled(question).await? else { return Ok(None) };
+        let request = LeaseRequest { lease, renews: true };
+        let Some(time) = self.verified_request(request).await? else { return Ok(None) };
         Ok(Some(time.remaining))
     }
 
@@ -31,18 +31,23 @@ impl Handle {
     ///
     /// # Errors
     /// See [`RequestError`].
-    pub async fn lease_time(&self, lease: i64) -> Result<Option<LeaseTtl>, RequestError> {
-        self.settled(LeaseQuestion { lease, renews: false }).await
+    pub async fn lease_ttl(&self, lease: i64) -> Result<Option<LeaseTtl>, RequestError> {
+        self.verified_request(LeaseRequest { lease, renews: false }).await
     }
 
     /// Retries the request until a response is verified or the request times out.
-    async fn settled(&self, question: LeaseQuestion) -> Result<Option<LeaseTtl>, RequestError> {
+    async fn verified_request(
+        &self,
+        request: LeaseRequest,
+    ) -> Result<Option<LeaseTtl>, RequestError> {
         let deadline = Instant::now() + self.request_timeout();
         loop {
-            let asked = Instant::now();
-            let unsettled = match self.ask_leader(question).await {
-                Ok(answer) => match self.judge(question, answer).await? {
-                    Some(settled) => return Ok(settled.map(|time| aged(time, asked.elapsed()))),
+            let sent_at = Instant::now();
+            let last_error = match self.request_from_leader(request).await {
+                Ok(response) => match self.verify_response(request, response).await? {
+                    Some(verified) => {
+                        return Ok(verified.map(|time| subtract_latency(time, sent_at.elapsed())));
+                    }
                     None => RequestError::TimedOut,
                 },
                 // Both errors are temporary during a leader change.
@@ -50,9 +55,9 @@ impl Handle {
                 Err(error) => return Err(error),
             };
             if Instant::now() >= deadline {
-                return Err(unsettled);
+                return Err(last_error);
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
@@ -61,40 +66,43 @@ impl Handle {
     /// This performs a linearizable read after the response has arrived. If the keyspace then
     /// contains no entry of a later leader, none had taken over at the time of the response. A
     /// leader that takes over later gives each lease at least the time recorded in the log.
-    async fn judge(
+    async fn verify_response(
         &self,
-        question: LeaseQuestion,
-        answer: LeaseTime,
+        request: LeaseRequest,
+        response: LeaseResponse,
     ) -> Result<Option<Option<LeaseTtl>>, RequestError> {
-        let lease = question.lease;
-        if let Some(LeaseTtl { ttl, needs_checkpoint: true, .. }) = answer.time {
-            let note = Command::LeaseCheckpoint { remaining: vec![(lease, ttl)] };
-            self.propose(&Principal::Server, note).await?;
+        let lease = request.lease;
+        if let Some(LeaseTtl { ttl, needs_checkpoint: true, .. }) = response.time {
+            let checkpoint = Command::LeaseCheckpoint { remaining: vec![(lease, ttl)] };
+            self.propose(&Principal::Server, checkpoint).await?;
         }
         self.linearizable().await?;
-        if self.applied_ballot() > answer.ballot {
+        if self.applied_ballot() > response.ballot {
             return Ok(None);
         }
-        let is_there = self.keyspace().lease(lease).is_some();
-        if answer.time.is_none() && is_there {
+        let exists = self.keyspace().lease(lease).is_some();
+        if response.time.is_none() && exists {
             // The leader has not applied the grant yet, or the expiry is not committed yet.
             return Ok(None);
         }
         // The lease may have expired or been revoked since the leader responded.
-        Ok(Some(answer.time.filter(|_| is_there)))
+        Ok(Some(response.time.filter(|_| exists)))
     }
 
-    async fn ask_leader(&self, question: LeaseQuestion) -> Result<LeaseTime, RequestError> {
+    async fn request_from_leader(
+        &self,
+        request: LeaseRequest,
+    ) -> Result<LeaseResponse, RequestError> {
         let (respond, outcome) = oneshot::channel();
-        self.ask(Request::Lease { question, respond })?;
+        self.send(Request::Lease { request, respond })?;
         outcome.await.unwrap_or(Err(RequestError::Stopped))
     }
 }
 
 /// Subtracts the response latency from the remaining time, because clients count from when they
 /// receive it. A live lease keeps at least one second, because zero means expired.
-fn aged(time: LeaseTtl, age: Duration) -> LeaseTtl {
-    let past = i64::try_from(age.saturating_sub(MOMENT).as_secs()).unwrap_or(i64::MAX);
+fn subtract_latency(time: LeaseTtl, age: Duration) -> LeaseTtl {
+    let past = i64::try_from(age.saturating_sub(LATENCY_ALLOWANCE).as_secs()).unwrap_or(i64::MAX);
     let remaining = (time.remaining - past).max(time.remaining.min(1));
     LeaseTtl { remaining, ..time }
 }
@@ -110,10 +118,10 @@ mod tests {
 
     use super::*;
     use crate::consensus::Consensus;
-    use crate::handle::{Applied, Facts, RequestLimits, Shared};
+    use crate::handle::{Applied, NodeInfo, RequestLimits, Shared};
 
     /// Returns the response of the leader with this ballot.
-    type Word = fn(ballot: Ballot) -> LeaseTime;
+    type LeaderResponse = fn(ballot: Ballot) -> LeaseResponse;
 
     /// Returns the ballot of `node` in round 3.
     fn ballot(node: u64) -> Ballot {
@@ -125,43 +133,43 @@ mod tests {
     /// received.
     async fn keep_alive(
         keyspace: Keyspace,
-        word: Word,
+        response_of: LeaderResponse,
     ) -> (Result<Option<i64>, RequestError>, Vec<&'static str>) {
-        let facts = Facts {
+        let info = NodeInfo {
             cluster: ClusterId(1),
             node: NodeId::new(1).expect("not zero"),
             name: "only".to_owned(),
             consensus: Consensus::Raft,
-            founding: BTreeMap::new(),
+            initial_members: BTreeMap::new(),
             quota_bytes: 1 << 20,
             limits: RequestLimits {
                 timeout: Duration::from_secs(60),
                 lease_seconds_min: 1,
-                token_time: Duration::from_secs(300),
+                token_ttl: Duration::from_secs(300),
             },
         };
         let (_stop, stopping) = watch::channel(false);
-        let shared = Arc::new(Shared::new(facts, 0, stopping, keyspace));
+        let shared = Arc::new(Shared::new(info, 0, stopping, keyspace));
         let (requests, mut inbox) = mpsc::channel(16);
         let handle = Handle::new(Arc::clone(&shared), requests);
         let driver = async {
-            let mut asked = Vec::new();
+            let mut received = Vec::new();
             let mut leading = ballot(1);
             while let Some(request) = inbox.recv().await {
                 match request {
                     Request::Lease { respond, .. } => {
-                        asked.push("lease");
-                        let _ = respond.send(Ok(word(leading)));
+                        received.push("lease");
+                        let _ = respond.send(Ok(response_of(leading)));
                         leading = ballot(2);
                     }
                     // The read already sees an entry of the next leader.
                     Request::Read { respond } => {
-                        asked.push("read");
-                        shared.gauge.show_applied_ballot(ballot(2));
+                        received.push("read");
+                        shared.published.publish_applied_ballot(ballot(2));
                         let _ = respond.send(Ok(()));
                     }
                     Request::Propose { respond, .. } => {
-                        asked.push("note");
+                        received.push("note");
                         let reply = Reply::LeaseCheckpoint { remaining: Vec::new() };
                         let _ = respond.send(Ok(Applied { reply, term: 3, index: Index(1) }));
                     }
@@ -170,7 +178,7 @@ mod tests {
                     }
                 }
             }
-            asked
+            received
         };
         let keeping = async {
             let outcome = handle.keep_alive(7).await;
@@ -189,41 +197,41 @@ mod tests {
 
     #[tokio::test]
     async fn the_word_of_a_leader_that_led_no_more_does_not_count() {
-        let word: Word = |ballot| {
+        let response_of: LeaderResponse = |ballot| {
             let ttl = if ballot == self::ballot(1) { 101 } else { 102 };
             let time = Some(LeaseTtl { ttl, remaining: ttl, needs_checkpoint: false });
-            LeaseTime { ballot, time }
+            LeaseResponse { ballot, time }
         };
-        let (outcome, asked) = keep_alive(with_lease(), word).await;
+        let (outcome, received) = keep_alive(with_lease(), response_of).await;
         assert_eq!(outcome, Ok(Some(102)), "the word of the next one does");
-        assert_eq!(asked, ["lease", "read", "lease", "read"]);
+        assert_eq!(received, ["lease", "read", "lease", "read"]);
     }
 
     #[tokio::test]
     async fn what_the_log_must_know_is_noted_before_anybody_relies_on_it() {
-        let word: Word = |_| {
+        let response_of: LeaderResponse = |_| {
             let time = Some(LeaseTtl { ttl: 9, remaining: 9, needs_checkpoint: true });
-            LeaseTime { ballot: ballot(2), time }
+            LeaseResponse { ballot: ballot(2), time }
         };
-        let (outcome, asked) = keep_alive(with_lease(), word).await;
-        assert_eq!((outcome, asked), (Ok(Some(9)), vec!["lease", "note", "read"]));
+        let (outcome, received) = keep_alive(with_lease(), response_of).await;
+        assert_eq!((outcome, received), (Ok(Some(9)), vec!["lease", "note", "read"]));
         // The lease has expired since the leader responded.
-        let (outcome, _) = keep_alive(Keyspace::new(), word).await;
+        let (outcome, _) = keep_alive(Keyspace::new(), response_of).await;
         assert_eq!(outcome, Ok(None));
     }
 
     #[test]
     fn what_is_late_tells_of_less_time() {
         let time = |remaining| LeaseTtl { ttl: 9, remaining, needs_checkpoint: false };
-        let after = |seconds| aged(time(9), Duration::from_secs(seconds)).remaining;
+        let after = |seconds| subtract_latency(time(9), Duration::from_secs(seconds)).remaining;
         assert_eq!([0, 1, 2, 5, 60].map(after), [9, 9, 8, 5, 1]);
-        assert_eq!(aged(time(0), Duration::from_secs(5)).remaining, 0);
+        assert_eq!(subtract_latency(time(0), Duration::from_secs(5)).remaining, 0);
     }
 
     #[tokio::test]
     async fn a_lease_is_gone_once_the_cluster_says_so() {
-        let word: Word = |_| LeaseTime { ballot: ballot(2), time: None };
-        let (outcome, asked) = keep_alive(Keyspace::new(), word).await;
-        assert_eq!((outcome, asked), (Ok(None), vec!["lease", "read"]));
+        let response_of: LeaderResponse = |_| LeaseResponse { ballot: ballot(2), time: None };
+        let (outcome, received) = keep_alive(Keyspace::new(), response_of).await;
+        assert_eq!((outcome, received), (Ok(None), vec!["lease", "read"]));
     }
 }

@@ -12,10 +12,10 @@ use zeroize::Zeroizing;
 
 use crate::client::{AllowedOrigins, Limits, TokenSettings};
 use crate::consensus::Consensus;
-use crate::handle::{Facts, RequestLimits};
-use crate::history::Retention;
-use crate::members::Card;
-use crate::peers::Membership;
+use crate::handle::{NodeInfo, RequestLimits};
+use crate::members::MemberInfo;
+use crate::peers::NodeIdentity;
+use crate::retention::Retention;
 use crate::tls::TlsFiles;
 
 /// The configuration of a node.
@@ -114,7 +114,7 @@ pub enum SettingsError {
     },
     /// Two initial members have the same name.
     #[error("the initial cluster lists {name:?} twice")]
-    NamedTwice {
+    DuplicateName {
         /// The duplicate name.
         name: String,
     },
@@ -123,13 +123,13 @@ pub enum SettingsError {
         "a node that joins a cluster needs an advertised peer address, and must not set an \
          initial cluster or a write quorum"
     )]
-    JoinsAndFounds,
+    InvalidJoinSettings,
     /// The write quorum is too small or too large for the initial cluster.
     #[error(
         "invalid write quorum of {wanted} for {members} members: it must be at least 2, and \
          less than all members if there are 3 or more"
     )]
-    QuorumTooFar {
+    InvalidWriteQuorum {
         /// The configured write quorum.
         wanted: u8,
         /// The number of initial members.
@@ -147,7 +147,7 @@ pub enum SettingsError {
         "the election timeout of {election:?} is shorter than five heartbeat intervals of \
          {heartbeat:?}"
     )]
-    ElectionTooShort {
+    ElectionTimeoutTooShort {
         /// The election timeout.
         election: Duration,
         /// The heartbeat interval.
@@ -198,14 +198,14 @@ impl Settings {
     pub fn check(&self) -> Result<(), SettingsError> {
         self.check_members()?;
         let is_long = |member: &MemberAddress| {
-            member.name.len().max(self.peer_url(member).len()) > Card::TEXT_SIZE_MAX
+            member.name.len().max(self.peer_url(member).len()) > MemberInfo::STRING_SIZE_MAX
         };
         if self.members.iter().any(is_long) {
-            return Err(SettingsError::TooLong { max: Card::TEXT_SIZE_MAX });
+            return Err(SettingsError::TooLong { max: MemberInfo::STRING_SIZE_MAX });
         }
         let (election, heartbeat) = (self.election_timeout, self.heartbeat_interval);
         if election < heartbeat * 5 {
-            return Err(SettingsError::ElectionTooShort { election, heartbeat });
+            return Err(SettingsError::ElectionTimeoutTooShort { election, heartbeat });
         }
         Ok(())
     }
@@ -215,12 +215,12 @@ impl Settings {
             let is_clear = self.members.is_empty()
                 && self.write_quorum.is_none()
                 && !self.advertise_peer.is_empty();
-            return if is_clear { Ok(()) } else { Err(SettingsError::JoinsAndFounds) };
+            return if is_clear { Ok(()) } else { Err(SettingsError::InvalidJoinSettings) };
         }
         let mut names: Vec<&str> = self.members.iter().map(|member| member.name.as_str()).collect();
         names.sort_unstable();
         if let Some(pair) = names.windows(2).find(|pair| pair[0] == pair[1]) {
-            return Err(SettingsError::NamedTwice { name: pair[0].to_owned() });
+            return Err(SettingsError::DuplicateName { name: pair[0].to_owned() });
         }
         if !names.contains(&self.name.as_str()) {
             let members = names.join(", ");
@@ -237,7 +237,9 @@ impl Settings {
     fn check_write_quorum(&self) -> Result<(), SettingsError> {
         let members = self.members.len();
         match self.write_quorum.filter(|count| !Voters::is_valid_write_quorum(members, *count)) {
-            Some(wanted) => Err(SettingsError::QuorumTooFar { wanted: wanted.get(), members }),
+            Some(wanted) => {
+                Err(SettingsError::InvalidWriteQuorum { wanted: wanted.get(), members })
+            }
             None => Ok(()),
         }
     }
@@ -263,12 +265,12 @@ impl Settings {
     /// Returns the cluster and member ID of an initial member. The hash of a restored `backup`
     /// changes the cluster ID. Otherwise, restored and unrestored members could mistake their
     /// different logs for the same one.
-    pub(crate) fn membership(&self, backup: Option<u64>) -> Membership {
-        let founded = self.cluster_id();
-        let cluster = backup.map_or(founded, |backup| {
-            ClusterId(fingerprint(&[&founded.to_string(), &format!("{backup:x}")]))
+    pub(crate) fn identity(&self, backup: Option<u64>) -> NodeIdentity {
+        let configured_cluster_id = self.cluster_id();
+        let cluster = backup.map_or(configured_cluster_id, |backup| {
+            ClusterId(fingerprint(&[&configured_cluster_id.to_string(), &format!("{backup:x}")]))
         });
-        Membership { cluster, node: self.node_id(&self.name) }
+        NodeIdentity { cluster, node: self.node_id(&self.name) }
     }
 
     /// Returns the peer URL of an initial member.
@@ -278,14 +280,14 @@ impl Settings {
     }
 
     /// Returns the metadata of the initial members by ID.
-    fn founding_cards(&self) -> BTreeMap<NodeId, Card> {
-        let card = |member: &MemberAddress| Card {
+    fn initial_members(&self) -> BTreeMap<NodeId, MemberInfo> {
+        let info = |member: &MemberAddress| MemberInfo {
             name: member.name.clone(),
             peer_urls: vec![self.peer_url(member)],
-            will_vote: false,
+            auto_promote: false,
         };
         let members = self.members.iter();
-        members.map(|member| (self.node_id(&member.name), card(member))).collect()
+        members.map(|member| (self.node_id(&member.name), info(member))).collect()
     }
 
     /// Returns the peer addresses of this node, as `host:port`.
@@ -295,18 +297,18 @@ impl Settings {
         [address.clone()].into()
     }
 
-    pub(crate) fn facts(&self, Membership { cluster, node }: Membership) -> Facts {
+    pub(crate) fn node_info(&self, NodeIdentity { cluster, node }: NodeIdentity) -> NodeInfo {
         // As in etcd, the minimum lease TTL is 1.5 election timeouts, rounded up to seconds.
         let seconds_min = (self.election_timeout * 3 / 2).as_secs_f64().ceil();
-        Facts {
+        NodeInfo {
             cluster,
             node,
             name: self.name.clone(),
             consensus: self.consensus,
-            founding: self.founding_cards(),
+            initial_members: self.initial_members(),
             quota_bytes: self.quota_bytes,
             limits: RequestLimits {
-                token_time: self.tokens.time(),
+                token_ttl: self.tokens.time(),
                 timeout: self.request_timeout,
                 lease_seconds_min: (seconds_min as i64).max(1),
             },
@@ -362,11 +364,11 @@ mod tests {
     #[test]
     fn a_cluster_that_begins_with_a_backup_is_another_one() {
         let settings = settings(&["a", "b", "c"]);
-        let membership = |backup| settings.membership(backup);
-        assert_eq!(membership(None).cluster, settings.cluster_id());
-        assert_ne!(membership(Some(1)).cluster, membership(None).cluster);
-        assert_ne!(membership(Some(1)).cluster, membership(Some(2)).cluster);
-        assert_eq!(membership(Some(1)).node, membership(None).node);
+        let identity = |backup| settings.identity(backup);
+        assert_eq!(identity(None).cluster, settings.cluster_id());
+        assert_ne!(identity(Some(1)).cluster, identity(None).cluster);
+        assert_ne!(identity(Some(1)).cluster, identity(Some(2)).cluster);
+        assert_eq!(identity(Some(1)).node, identity(None).node);
     }
 
     #[test]
@@ -388,7 +390,7 @@ mod tests {
     #[test]
     fn settings_that_cannot_work_are_refused() {
         let named_twice = settings(&["a", "b", "a"]).check();
-        assert_eq!(named_twice, Err(SettingsError::NamedTwice { name: "a".to_owned() }));
+        assert_eq!(named_twice, Err(SettingsError::DuplicateName { name: "a".to_owned() }));
         let stranger = settings(&["b", "c"]).check();
         assert!(matches!(stranger, Err(SettingsError::NotAMember { .. })));
         let long = "b".repeat(301);
@@ -396,7 +398,7 @@ mod tests {
         assert_eq!(long, Err(SettingsError::TooLong { max: 300 }));
         let mut hasty = settings(&["a"]);
         hasty.election_timeout = hasty.heartbeat_interval * 4;
-        assert!(matches!(hasty.check(), Err(SettingsError::ElectionTooShort { .. })));
+        assert!(matches!(hasty.check(), Err(SettingsError::ElectionTimeoutTooShort { .. })));
         assert_eq!(settings(&["a", "b", "c"]).check(), Ok(()));
     }
 }

@@ -14,14 +14,14 @@ use althing_storage::{
 };
 use tokio::sync::mpsc;
 
-use crate::driver::{Alarm, Event};
+use crate::driver::{Event, PanicGuard};
 
 /// Size of a snapshot chunk in bytes. It is large because each round trip carries one chunk, but
 /// small enough not to delay heartbeats.
 const CHUNK_BYTES: usize = 2 << 20;
 
 /// How long an old snapshot is kept after a peer last read from it.
-const LENT_PATIENCE: Duration = Duration::from_secs(30);
+const DOWNLOAD_RETENTION: Duration = Duration::from_secs(30);
 
 /// Work for the snapshot thread.
 #[derive(Debug)]
@@ -43,19 +43,20 @@ pub(crate) enum Job {
 /// Starts the snapshot thread. It exits when the sender is dropped.
 pub(crate) fn start(
     store: SnapshotStore<RealDisk>,
-    (newest, founding): (Option<LogId>, Configuration),
+    (newest, initial_configuration): (Option<LogId>, Configuration),
     stopping: Arc<AtomicBool>,
     events: mpsc::UnboundedSender<Event>,
 ) -> std::io::Result<(Sender<Job>, thread::JoinHandle<()>)> {
     let (jobs, incoming): (_, Receiver<Job>) = channel();
     let thread = thread::Builder::new().name("althing-snapshot".to_owned()).spawn(move || {
-        let _alarm = Alarm { thread: "snapshot", events: events.clone() };
-        let mut snapshots = Snapshots { store, newest, founding, lent: None, stopping };
+        let _panic_guard = PanicGuard { thread: "snapshot", events: events.clone() };
+        let mut snapshots =
+            SnapshotWorker { store, newest, initial_configuration, last_download: None, stopping };
         for job in incoming {
             if snapshots.stopping.load(Ordering::Relaxed) {
                 return;
             }
-            if let Some(event) = snapshots.carry_out(job)
+            if let Some(event) = snapshots.execute(job)
                 && events.send(event).is_err()
             {
                 return;
@@ -70,10 +71,10 @@ pub(crate) fn start(
 /// # Errors
 /// Fails if the file is damaged or does not contain the state at `id`.
 pub(crate) fn restore(store: &SnapshotStore<RealDisk>, id: LogId) -> Result<Keyspace, String> {
-    let told = |error: SnapshotError| error.to_string();
+    let failed = |error: SnapshotError| error.to_string();
     let mut restore = Restore::new();
-    let mut reader = store.read(id).map_err(told)?;
-    while let Some(block) = reader.next_block().map_err(told)? {
+    let mut reader = store.read(id).map_err(failed)?;
+    while let Some(block) = reader.next_block().map_err(failed)? {
         restore.feed(block).map_err(|error| format!("snapshot {id}: {error}"))?;
     }
     if restore.is_blank() {
@@ -89,41 +90,41 @@ pub(crate) fn restore(store: &SnapshotStore<RealDisk>, id: LogId) -> Result<Keys
     Ok(keyspace)
 }
 
-struct Snapshots {
+struct SnapshotWorker {
     store: SnapshotStore<RealDisk>,
     newest: Option<LogId>,
     /// The configuration for old snapshots that contain none. They predate membership changes.
-    founding: Configuration,
+    initial_configuration: Configuration,
     /// The snapshot that a peer last read from, and the time of that read.
-    lent: Option<(LogId, Instant)>,
+    last_download: Option<(LogId, Instant)>,
     /// Set at shutdown to abandon unfinished jobs.
     stopping: Arc<AtomicBool>,
 }
 
 /// The reason why a snapshot was not saved. The log still has all entries.
-enum NotSaved {
+enum SaveError {
     Stopped,
     Failed(SnapshotError),
 }
 
-impl From<SnapshotError> for NotSaved {
+impl From<SnapshotError> for SaveError {
     fn from(error: SnapshotError) -> Self {
         Self::Failed(error)
     }
 }
 
-impl Snapshots {
-    fn carry_out(&mut self, job: Job) -> Option<Event> {
+impl SnapshotWorker {
+    fn execute(&mut self, job: Job) -> Option<Event> {
         Some(match job {
             Job::Save { id, configuration, snapshot } => {
                 let outcome = self.save(id, &configuration, snapshot).map_err(|why| match why {
-                    NotSaved::Stopped => "the node is shutting down".to_owned(),
-                    NotSaved::Failed(error) => error.to_string(),
+                    SaveError::Stopped => "the node is shutting down".to_owned(),
+                    SaveError::Failed(error) => error.to_string(),
                 });
                 Event::SnapshotSaved { id, outcome }
             }
             Job::Load { to, id, offset, header_only } => {
-                self.lent = Some((id, Instant::now()));
+                self.last_download = Some((id, Instant::now()));
                 let read = match header_only {
                     true => self.store.read_header_only(id),
                     false => self.store.read_chunk(id, offset, CHUNK_BYTES),
@@ -150,7 +151,7 @@ impl Snapshots {
             Job::Restore { id } => {
                 let outcome = restore(&self.store, id).map(Box::new);
                 if outcome.is_ok() {
-                    self.keep(id);
+                    self.record_newest(id);
                 }
                 Event::Restored { id, outcome }
             }
@@ -167,18 +168,18 @@ impl Snapshots {
         id: LogId,
         configuration: &Configuration,
         snapshot: Snapshot,
-    ) -> Result<(), NotSaved> {
-        self.make_room();
+    ) -> Result<(), SaveError> {
+        self.remove_previous();
         let mut writer = self.store.write(id, configuration)?;
         let stopping = &self.stopping;
         snapshot.write(&mut |block| {
             if stopping.load(Ordering::Relaxed) {
-                return Err(NotSaved::Stopped);
+                return Err(SaveError::Stopped);
             }
             Ok(writer.write(block)?)
         })?;
         writer.finish()?;
-        self.keep(id);
+        self.record_newest(id);
         Ok(())
     }
 
@@ -190,16 +191,16 @@ impl Snapshots {
         last: bool,
     ) -> Result<ChunkOutcome, SnapshotError> {
         if offset == 0 {
-            self.make_room();
+            self.remove_previous();
         }
         Ok(match self.store.receive_chunk(id, offset, data, last)? {
             ReceiveOutcome::Accepted { .. } => ChunkOutcome::Partial,
             ReceiveOutcome::OutOfOrder { .. } => ChunkOutcome::Rejected,
             ReceiveOutcome::Complete => {
                 let configuration = self.store.configuration(id)?;
-                let founding = || Configuration::clone(&self.founding);
+                let initial_configuration = || Configuration::clone(&self.initial_configuration);
                 ChunkOutcome::Complete {
-                    configuration: configuration.unwrap_or_else(founding).into(),
+                    configuration: configuration.unwrap_or_else(initial_configuration).into(),
                 }
             }
         })
@@ -207,7 +208,7 @@ impl Snapshots {
 
     /// Records a new snapshot. Deletes all but the newest two and the one that a peer is
     /// downloading.
-    fn keep(&mut self, id: LogId) {
+    fn record_newest(&mut self, id: LogId) {
         if let Some(previous) = self.newest.replace(id) {
             self.remove_before(previous);
         }
@@ -215,20 +216,20 @@ impl Snapshots {
 
     /// Deletes the second newest snapshot before a new one is written, unless a peer is downloading
     /// it. Otherwise, a disk with room for only two could never store a newer one.
-    fn make_room(&mut self) {
+    fn remove_previous(&mut self) {
         if let Some(newest) = self.newest {
             self.remove_before(newest);
         }
     }
 
     fn remove_before(&self, previous: LogId) {
-        let is_needed = |lent: &(LogId, Instant)| {
-            lent.0.index < previous.index && lent.1.elapsed() < LENT_PATIENCE
+        let is_needed = |last_download: &(LogId, Instant)| {
+            last_download.0.index < previous.index && last_download.1.elapsed() < DOWNLOAD_RETENTION
         };
-        let removed = match self.lent.filter(is_needed) {
-            Some((lent, _)) => {
-                let removed = self.store.remove_older_than(lent);
-                removed.and_then(|()| self.store.remove_between(lent, previous))
+        let removed = match self.last_download.filter(is_needed) {
+            Some((last_download, _)) => {
+                let removed = self.store.remove_older_than(last_download);
+                removed.and_then(|()| self.store.remove_between(last_download, previous))
             }
             None => self.store.remove_older_than(previous),
         };
@@ -253,28 +254,31 @@ mod tests {
         let disk = RealDisk::open(folder.path()).expect("nobody has it");
         let store =
             Store::open(disk, identity, Options::default(), 1).expect("it is new").snapshots;
-        let founding = Configuration::of([node]);
-        let (newest, lent, stopping) = (None, None, Arc::default());
-        let mut snapshots = Snapshots { store, newest, founding, lent, stopping };
+        let initial_configuration = Configuration::of([node]);
+        let (newest, last_download, stopping) = (None, None, Arc::default());
+        let mut snapshots =
+            SnapshotWorker { store, newest, initial_configuration, last_download, stopping };
         let id = |index| LogId::new(Ballot::new(1, node), Index(index));
         for index in 1..=6 {
-            let writer =
-                snapshots.store.write(id(index), &snapshots.founding).expect("there is room");
+            let writer = snapshots
+                .store
+                .write(id(index), &snapshots.initial_configuration)
+                .expect("there is room");
             writer.finish().expect("there is room");
-            snapshots.keep(id(index));
+            snapshots.record_newest(id(index));
             if index >= 2 {
-                snapshots.lent = Some((id(2), Instant::now()));
+                snapshots.last_download = Some((id(2), Instant::now()));
             }
         }
-        let left = |snapshots: &Snapshots| {
+        let left = |snapshots: &SnapshotWorker| {
             let is_there = |index: &u64| snapshots.store.read(id(*index)).is_ok();
             (1..=6).filter(is_there).collect::<Vec<_>>()
         };
         assert_eq!(left(&snapshots), [2, 5, 6]);
-        snapshots.make_room();
+        snapshots.remove_previous();
         assert_eq!(left(&snapshots), [2, 6]);
-        snapshots.lent = None;
-        snapshots.make_room();
+        snapshots.last_download = None;
+        snapshots.remove_previous();
         assert_eq!(left(&snapshots), [6]);
     }
 }

@@ -21,15 +21,15 @@ pub(crate) struct Watches {
 #[derive(Debug, Default)]
 struct Table {
     /// The subscribers of each key range.
-    interests: IntervalTree<Edge, Vec<Interested>>,
+    subscribers: IntervalTree<KeyBound, Vec<Subscriber>>,
     /// Subscribers have been notified of all writes up to this revision.
-    noticed: i64,
+    notified_revision: i64,
     /// The auth revision at the last notification.
     auth: Option<u64>,
 }
 
 #[derive(Clone, Debug)]
-struct Interested {
+struct Subscriber {
     mailbox: Arc<Mailbox>,
     watch: i64,
 }
@@ -38,98 +38,98 @@ struct Interested {
 #[derive(Debug, Default)]
 pub(crate) struct Mailbox {
     /// Maps each notified watch ID to the first revision that it may have missed.
-    waiting: Mutex<BTreeMap<i64, i64>>,
+    pending: Mutex<BTreeMap<i64, i64>>,
     filled: Notify,
 }
 
 /// The registration of a watch. Dropping it unsubscribes.
 #[derive(Debug)]
-pub(crate) struct Interest {
+pub(crate) struct Subscription {
     watches: Arc<Watches>,
-    range: Range<Edge>,
-    interested: Interested,
+    range: Range<KeyBound>,
+    subscriber: Subscriber,
 }
 
 /// A bound of a key range in the interval tree.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Edge {
+enum KeyBound {
     /// The position just before the key (`false`) or just after it (`true`).
     At(Key, bool),
     /// The position after all keys.
-    Last,
+    End,
 }
 
 impl Watches {
     /// Subscribes to future writes in `range`. Notifications arrive in `mailbox` under the ID
     /// `watch`.
-    pub(crate) fn begin(
+    pub(crate) fn subscribe(
         self: &Arc<Self>,
         range: &KeyRange,
         watch: i64,
         mailbox: &Arc<Mailbox>,
-    ) -> Interest {
-        let range = edges(range);
-        let interested = Interested { mailbox: Arc::clone(mailbox), watch };
+    ) -> Subscription {
+        let range = key_bounds(range);
+        let subscriber = Subscriber { mailbox: Arc::clone(mailbox), watch };
         let mut table = self.table();
-        match table.interests.get_mut(&range) {
-            Some(all) => all.push(interested.clone()),
+        match table.subscribers.get_mut(&range) {
+            Some(all) => all.push(subscriber.clone()),
             None => {
-                table.interests.insert(range.clone(), vec![interested.clone()]);
+                table.subscribers.insert(range.clone(), vec![subscriber.clone()]);
             }
         }
         drop(table);
-        Interest { watches: Arc::clone(self), range, interested }
+        Subscription { watches: Arc::clone(self), range, subscriber }
     }
 
     /// Notifies subscribers of the writes since the last call. The caller holds the keyspace lock
     /// until this returns.
-    pub(crate) fn notice(&self, keyspace: &Keyspace) {
+    pub(crate) fn notify(&self, keyspace: &Keyspace) {
         let mut table = self.table();
-        let since = table.noticed + 1;
-        table.noticed = keyspace.revision();
+        let since = table.notified_revision + 1;
+        table.notified_revision = keyspace.revision();
         let auth = keyspace.auth().revision();
         if table.auth.replace(auth).is_some_and(|before| before != auth) {
             // Permissions may have changed, so every watch must check them again.
-            return table.tell_all(since);
+            return table.notify_all(since);
         }
-        if since > table.noticed || table.interests.iter().next().is_none() {
+        if since > table.notified_revision || table.subscribers.iter().next().is_none() {
             return;
         }
-        let Ok(happened) = keyspace.events_since(since) else {
+        let Ok(events) = keyspace.events_since(since) else {
             // The history was compacted, so the affected watches are unknown.
-            return table.tell_all(since);
+            return table.notify_all(since);
         };
         // Notify each range only once: no watch can read before this returns, and thousands of
         // watches can cover thousands of deleted keys.
-        let mut told = HashSet::new();
-        for happened in happened {
-            let key = happened.key();
-            let here = Edge::At(key.clone(), false)..Edge::At(key.clone(), true);
-            for (_, all) in table.interests.iter_overlaps(&here) {
-                if told.insert(std::ptr::from_ref(all)) {
-                    all.iter().for_each(|interested| interested.tell(happened.revision()));
+        let mut notified = HashSet::new();
+        for events in events {
+            let key = events.key();
+            let here = KeyBound::At(key.clone(), false)..KeyBound::At(key.clone(), true);
+            for (_, all) in table.subscribers.iter_overlaps(&here) {
+                if notified.insert(std::ptr::from_ref(all)) {
+                    all.iter().for_each(|subscriber| subscriber.notify(events.revision()));
                 }
             }
         }
     }
 
-    /// Works like [`Self::notice`], given the sorted keys that were written up to `revision`. The
+    /// Works like [`Self::notify`], given the sorted keys that were written up to `revision`. The
     /// cost depends on the number of watched ranges, and hardly on the number of keys.
-    pub(crate) fn notice_keys(&self, revision: i64, keys: &[Key]) {
+    pub(crate) fn notify_keys(&self, revision: i64, keys: &[Key]) {
         let mut table = self.table();
-        let since = std::mem::replace(&mut table.noticed, revision) + 1;
-        let edge = |key: &Key| Edge::At(key.clone(), false);
-        for (range, all) in table.interests.iter() {
-            let first = keys.partition_point(|key| edge(key) < range.start);
-            if keys.get(first).is_some_and(|key| edge(key) < range.end) {
-                all.iter().for_each(|interested| interested.tell(since));
+        let since = std::mem::replace(&mut table.notified_revision, revision) + 1;
+        let bound = |key: &Key| KeyBound::At(key.clone(), false);
+        for (range, all) in table.subscribers.iter() {
+            let first = keys.partition_point(|key| bound(key) < range.start);
+            if keys.get(first).is_some_and(|key| bound(key) < range.end) {
+                all.iter().for_each(|subscriber| subscriber.notify(since));
             }
         }
     }
 
     /// Returns the revision up to which subscribers have been notified.
-    pub(crate) fn noticed(&self) -> i64 {
-        self.table().noticed
+    pub(crate) fn notified_revision(&self) -> i64 {
+        self.table().notified_revision
     }
 
     fn table(&self) -> MutexGuard<'_, Table> {
@@ -138,19 +138,19 @@ impl Watches {
 }
 
 impl Table {
-    fn tell_all(&self, revision: i64) {
-        let all = self.interests.iter().flat_map(|(_, all)| all);
-        all.for_each(|interested| interested.tell(revision));
+    fn notify_all(&self, revision: i64) {
+        let all = self.subscribers.iter().flat_map(|(_, all)| all);
+        all.for_each(|subscriber| subscriber.notify(revision));
     }
 }
 
-impl Interested {
-    fn tell(&self, revision: i64) {
-        let mut waiting = self.mailbox.waiting();
-        if waiting.is_empty() {
+impl Subscriber {
+    fn notify(&self, revision: i64) {
+        let mut pending = self.mailbox.pending();
+        if pending.is_empty() {
             self.mailbox.filled.notify_one();
         }
-        waiting.entry(self.watch).or_insert(revision);
+        pending.entry(self.watch).or_insert(revision);
     }
 }
 
@@ -162,37 +162,37 @@ impl Mailbox {
 
     /// Removes all notifications. Returns the first possibly missed revision for each watch ID.
     pub(crate) fn take(&self) -> BTreeMap<i64, i64> {
-        std::mem::take(&mut *self.waiting())
+        std::mem::take(&mut *self.pending())
     }
 
-    fn waiting(&self) -> MutexGuard<'_, BTreeMap<i64, i64>> {
-        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    fn pending(&self) -> MutexGuard<'_, BTreeMap<i64, i64>> {
+        self.pending.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Drop for Interest {
+impl Drop for Subscription {
     fn drop(&mut self) {
         let mut table = self.watches.table();
-        let Some(all) = table.interests.get_mut(&self.range) else { return };
-        let is_this = |other: &Interested| {
-            other.watch == self.interested.watch
-                && Arc::ptr_eq(&other.mailbox, &self.interested.mailbox)
+        let Some(all) = table.subscribers.get_mut(&self.range) else { return };
+        let is_this = |other: &Subscriber| {
+            other.watch == self.subscriber.watch
+                && Arc::ptr_eq(&other.mailbox, &self.subscriber.mailbox)
         };
         if let Some(at) = all.iter().position(is_this) {
             all.swap_remove(at);
         }
         if all.is_empty() {
-            table.interests.remove(&self.range);
+            table.subscribers.remove(&self.range);
         }
     }
 }
 
-fn edges(range: &KeyRange) -> Range<Edge> {
-    let start = Edge::At(range.start().clone(), false);
+fn key_bounds(range: &KeyRange) -> Range<KeyBound> {
+    let start = KeyBound::At(range.start().clone(), false);
     let end = match (range.single(), range.end()) {
-        (Some(key), _) => Edge::At(key.clone(), true),
-        (None, Some(end)) => Edge::At(end.clone(), false),
-        (None, None) => Edge::Last,
+        (Some(key), _) => KeyBound::At(key.clone(), true),
+        (None, Some(end)) => KeyBound::At(end.clone(), false),
+        (None, None) => KeyBound::End,
     };
     start..end
 }
@@ -217,41 +217,41 @@ mod tests {
     fn each_watch_learns_the_first_revision_that_concerns_it() {
         let (watches, mailbox) = (Arc::new(Watches::default()), Arc::new(Mailbox::default()));
         let wanted = [("b", ""), ("a", "c"), ("b", "\0"), ("x", "z"), ("b", "")];
-        let kept: Vec<Interest> = (0..)
+        let subscriptions: Vec<Subscription> = (0..)
             .zip(wanted)
-            .map(|(watch, (key, end))| watches.begin(&range(key, end), watch, &mailbox))
+            .map(|(watch, (key, end))| watches.subscribe(&range(key, end), watch, &mailbox))
             .collect();
         let mut keyspace = Keyspace::new();
         for key in ["a", "b", "b\0", "b", "c"] {
             write(&mut keyspace, key);
         }
-        watches.notice(&keyspace);
+        watches.notify(&keyspace);
         assert_eq!(mailbox.take(), BTreeMap::from([(0, 3), (1, 2), (2, 3), (4, 3)]));
-        assert_eq!(watches.noticed(), keyspace.revision());
-        watches.notice(&keyspace);
+        assert_eq!(watches.notified_revision(), keyspace.revision());
+        watches.notify(&keyspace);
         assert_eq!(mailbox.take(), BTreeMap::new(), "once is enough");
 
-        let mut kept = kept.into_iter();
-        drop(kept.next());
+        let mut subscriptions = subscriptions.into_iter();
+        drop(subscriptions.next());
         write(&mut keyspace, "b");
-        watches.notice(&keyspace);
+        watches.notify(&keyspace);
         assert_eq!(mailbox.take(), BTreeMap::from([(1, 7), (2, 7), (4, 7)]));
-        drop(kept);
+        drop(subscriptions);
         write(&mut keyspace, "b");
-        watches.notice(&keyspace);
+        watches.notify(&keyspace);
         assert_eq!(mailbox.take(), BTreeMap::new());
-        assert!(watches.table().interests.iter().next().is_none(), "nothing is left behind");
+        assert!(watches.table().subscribers.iter().next().is_none(), "nothing is left behind");
     }
 
     #[test]
     fn who_cannot_be_told_what_happened_is_told_that_something_did() {
         let (watches, mailbox) = (Arc::new(Watches::default()), Arc::new(Mailbox::default()));
-        let _kept = watches.begin(&range("x", ""), 7, &mailbox);
+        let _subscription = watches.subscribe(&range("x", ""), 7, &mailbox);
         let mut keyspace = Keyspace::new();
         (0..5).for_each(|_| write(&mut keyspace, "a"));
         let compact = Command::Compact { revision: 4 };
         keyspace.apply_command(Index(6), compact).expect("it is in the past");
-        watches.notice(&keyspace);
+        watches.notify(&keyspace);
         assert_eq!(mailbox.take(), BTreeMap::from([(7, 1)]));
     }
 
@@ -260,16 +260,16 @@ mod tests {
         let (watches, mailbox) = (Arc::new(Watches::default()), Arc::new(Mailbox::default()));
         let mut keyspace = Keyspace::new();
         write(&mut keyspace, "a");
-        watches.notice(&keyspace);
-        let _kept = watches.begin(&range("x", ""), 7, &mailbox);
+        watches.notify(&keyspace);
+        let _subscription = watches.subscribe(&range("x", ""), 7, &mailbox);
         // The driver notifies watches in the middle of a batch, before it applies a compaction.
         write(&mut keyspace, "a");
         write(&mut keyspace, "a");
         let revision = keyspace.revision();
         let compact = Command::Compact { revision };
-        watches.notice(&keyspace);
+        watches.notify(&keyspace);
         keyspace.apply_command(keyspace.applied().next(), compact).expect("it is in the past");
-        watches.notice(&keyspace);
+        watches.notify(&keyspace);
         assert_eq!(mailbox.take(), BTreeMap::new(), "nothing happened to x");
     }
 }

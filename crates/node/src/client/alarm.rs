@@ -21,11 +21,11 @@ impl Api {
         credentials: Credentials,
         message: pb::AlarmRequest,
     ) -> Result<pb::AlarmResponse, Status> {
-        self.admitted(Method::Alarm, &credentials, |caller| async move {
+        self.authenticated(Method::Alarm, &credentials, |caller| async move {
             // `etcdctl endpoint health` lists the alarms, so every user may do that.
             let is_listing = message.action() == AlarmAction::Get;
-            self.door
-                .may(
+            self.handle
+                .require_permission(
                     &caller,
                     if is_listing { AccessRequest::ClusterInfo } else { AccessRequest::Administer },
                 )
@@ -43,7 +43,7 @@ impl Api {
                 }
                 // etcd accepts a request without a kind and changes nothing.
                 (_, None) => {
-                    let header = Some(self.header(self.door.revision(), self.door.term()));
+                    let header = Some(self.header(self.handle.revision(), self.handle.term()));
                     Ok(pb::AlarmResponse { header, alarms: Vec::new() })
                 }
             }
@@ -56,27 +56,28 @@ impl Api {
         message: &pb::AlarmRequest,
         kind: Option<AlarmKind>,
     ) -> pb::AlarmResponse {
-        let is_asked = |alarm: &Alarm| {
+        let matches_request = |alarm: &Alarm| {
             kind.is_none_or(|kind| kind == alarm.kind)
                 && [0, alarm.member].contains(&message.member_id)
         };
-        let alarms = self.alarms().into_iter().filter(is_asked).map(shown).collect();
-        let header = Some(self.header(self.door.revision(), self.door.term()));
+        let alarms =
+            self.alarms().into_iter().filter(matches_request).map(alarm_to_proto).collect();
+        let header = Some(self.header(self.handle.revision(), self.handle.term()));
         pb::AlarmResponse { header, alarms }
     }
 
     /// Returns the replicated alarms, plus the local NOSPACE alarm if this node is out of space.
     pub(super) fn alarms(&self) -> BTreeSet<Alarm> {
-        let mut alarms = self.door.alarms();
+        let mut alarms = self.handle.alarms();
         if self.is_out_of_space() {
-            alarms.insert(Alarm { kind: AlarmKind::NoSpace, member: self.door.node().number() });
+            alarms.insert(Alarm { kind: AlarmKind::NoSpace, member: self.handle.node().number() });
         }
         alarms
     }
 
     /// Whether an alarm of this kind is active, including the local NOSPACE alarm.
     pub(super) fn has_alarm(&self, kind: AlarmKind) -> bool {
-        self.door.has_alarm(kind) || kind == AlarmKind::NoSpace && self.is_out_of_space()
+        self.handle.has_alarm(kind) || kind == AlarmKind::NoSpace && self.is_out_of_space()
     }
 
     async fn set_alarm(
@@ -86,11 +87,12 @@ impl Api {
         is_raised: bool,
     ) -> Result<pb::AlarmResponse, Status> {
         let was_raised = self.alarms().contains(&alarm);
-        let applied = self.door.propose(caller, Command::Alarm { alarm, is_raised }).await?;
+        let applied = self.handle.propose(caller, Command::Alarm { alarm, is_raised }).await?;
         let Reply::Alarm { is_changed, revision } = applied.reply else {
             unreachable!("an alarm command returns an alarm reply");
         };
-        let alarms = if is_changed || was_raised { vec![shown(alarm)] } else { Vec::new() };
+        let alarms =
+            if is_changed || was_raised { vec![alarm_to_proto(alarm)] } else { Vec::new() };
         Ok(pb::AlarmResponse { header: Some(self.header(revision, applied.term)), alarms })
     }
 
@@ -101,8 +103,8 @@ impl Api {
         credentials: Credentials,
         message: pb::DowngradeRequest,
     ) -> Result<pb::DowngradeResponse, Status> {
-        self.admitted(Method::Downgrade, &credentials, |caller| async move {
-            self.door.may(&caller, AccessRequest::Administer).await?;
+        self.authenticated(Method::Downgrade, &credentials, |caller| async move {
+            self.handle.require_permission(&caller, AccessRequest::Administer).await?;
             if message.action() == DowngradeAction::Cancel {
                 return Err(Status::failed_precondition("etcdserver: no inflight downgrade job"));
             }
@@ -119,7 +121,7 @@ impl Api {
     }
 }
 
-fn shown(alarm: Alarm) -> pb::AlarmMember {
+fn alarm_to_proto(alarm: Alarm) -> pb::AlarmMember {
     let kind = match alarm.kind {
         AlarmKind::NoSpace => pb::AlarmType::Nospace,
         AlarmKind::Corrupt => pb::AlarmType::Corrupt,

@@ -14,43 +14,43 @@ use tokio::sync::Semaphore;
 use tonic::{Code, Status};
 
 use super::audit::Audit;
-use super::auth::{Guard, TokenSettings};
-use super::beside::beside;
+use super::auth::{Authenticator, TokenSettings};
+use super::authorized::AuthorizedHandle;
+use super::blocking::run_blocking;
 use super::credentials::Credentials;
-use super::door::Door;
-use super::throttle::Throttle;
-use super::{Limits, REQUEST_BYTES_MAX, VERSION_OF_ETCD, convert, status};
+use super::rate_limiter::RateLimiter;
+use super::{ETCD_VERSION, Limits, REQUEST_BYTES_MAX, convert, status};
 use crate::handle::Handle;
 use crate::metrics::Method;
 
 /// With fewer free bytes than this, a typical write is rejected, so the store is reported as full.
-const SPACE_OF_A_WRITE: u64 = 1024;
+const TYPICAL_WRITE_BYTES: u64 = 1024;
 
 /// The handlers of the client API. Clones share their state.
 #[derive(Clone)]
 pub(super) struct Api {
-    pub(super) door: Door,
+    pub(super) handle: AuthorizedHandle,
     pub(super) limits: Arc<Limits>,
-    pub(super) guard: Arc<Guard>,
-    pub(super) throttle: Arc<Throttle>,
+    pub(super) authenticator: Arc<Authenticator>,
+    pub(super) rate_limiter: Arc<RateLimiter>,
     pub(super) audit: Arc<Audit>,
     /// Limits the number of concurrent backup downloads.
     pub(super) backups: Arc<Semaphore>,
 }
 
 /// Maximum number of concurrent backup downloads. Each one keeps an old state in memory.
-const BACKUPS_AT_ONCE: usize = 2;
+const CONCURRENT_BACKUPS_MAX: usize = 2;
 
 impl Api {
     pub(super) fn new(handle: Handle, limits: &Limits, tokens: &TokenSettings) -> Self {
-        let guard = Guard::new(tokens);
-        let door = Door::new(handle, guard.jwt().cloned());
-        let backups = Arc::new(Semaphore::new(BACKUPS_AT_ONCE));
+        let authenticator = Authenticator::new(tokens);
+        let handle = AuthorizedHandle::new(handle, authenticator.jwt().cloned());
+        let backups = Arc::new(Semaphore::new(CONCURRENT_BACKUPS_MAX));
         Self {
-            door,
+            handle,
             limits: Arc::new(limits.clone()),
-            guard: Arc::new(guard),
-            throttle: Arc::new(Throttle::new(limits.requests_per_user)),
+            authenticator: Arc::new(authenticator),
+            rate_limiter: Arc::new(RateLimiter::new(limits.requests_per_user)),
             audit: Arc::default(),
             backups,
         }
@@ -61,18 +61,18 @@ impl Api {
         credentials: Credentials,
         message: pb::RangeRequest,
     ) -> Result<pb::RangeResponse, Status> {
-        self.admitted(Method::Range, &credentials, |caller| async move {
-            let range = convert::range(message).map_err(status::refused)?;
+        self.authenticated(Method::Range, &credentials, |caller| async move {
+            let range = convert::range(message).map_err(status::malformed)?;
             validate_range(&range).map_err(status::rejected)?;
             if !range.serializable {
-                self.door.linearizable().await?;
+                self.handle.linearizable().await?;
             }
-            let header = self.header(0, self.door.term());
-            let answer = move |reply: RangeReply| {
+            let header = self.header(0, self.handle.term());
+            let response = move |reply: RangeReply| {
                 let header = pb::ResponseHeader { revision: reply.revision, ..header };
                 convert::range_response(reply, header)
             };
-            self.door.read(&caller, range, answer).await
+            self.handle.read(&caller, range, response).await
         })
         .await
     }
@@ -82,9 +82,9 @@ impl Api {
         credentials: Credentials,
         message: pb::PutRequest,
     ) -> Result<pb::PutResponse, Status> {
-        self.admitted(Method::Put, &credentials, |caller| async move {
-            within_limit(&message)?;
-            let applied = self.door.propose(&caller, Command::Put(convert::put(message))).await?;
+        self.authenticated(Method::Put, &credentials, |caller| async move {
+            check_request_size(&message)?;
+            let applied = self.handle.propose(&caller, Command::Put(convert::put(message))).await?;
             let Reply::Put(reply) = applied.reply else {
                 unreachable!("a put command returns a put reply");
             };
@@ -99,18 +99,20 @@ impl Api {
         credentials: Credentials,
         message: pb::DeleteRangeRequest,
     ) -> Result<pb::DeleteRangeResponse, Status> {
-        self.admitted(Method::DeleteRange, &credentials, |caller| async move {
-            within_limit(&message)?;
+        self.authenticated(Method::DeleteRange, &credentials, |caller| async move {
+            check_request_size(&message)?;
             let applied = self
-                .door
+                .handle
                 .propose(&caller, Command::DeleteRange(convert::delete_range(message)))
                 .await?;
             let Reply::DeleteRange(reply) = applied.reply else {
                 unreachable!("a delete command returns a delete reply");
             };
             let header = self.header(reply.revision, applied.term);
-            converted(reply.previous.len(), move || convert::delete_range_response(reply, header))
-                .await
+            convert_reply(reply.previous.len(), move || {
+                convert::delete_range_response(reply, header)
+            })
+            .await
         })
         .await
     }
@@ -122,23 +124,23 @@ impl Api {
     ) -> Result<pb::TxnResponse, Status> {
         // Convert before authentication, which may wait: a decoded message of many small operations
         // occupies a hundred times its wire size.
-        let txn = within_limit(&message).and_then(|()| {
-            let txn = convert::txn(message).map_err(status::refused)?;
+        let txn = check_request_size(&message).and_then(|()| {
+            let txn = convert::txn(message).map_err(status::malformed)?;
             validate_txn(&txn).map(|()| txn).map_err(status::rejected)
         });
-        self.admitted(Method::Txn, &credentials, |caller| async move {
+        self.authenticated(Method::Txn, &credentials, |caller| async move {
             let txn = txn?;
             let (reply, term) = if txn.is_read_only() {
-                (self.door.read_txn(&caller, txn).await?, self.door.term())
+                (self.handle.read_txn(&caller, txn).await?, self.handle.term())
             } else {
-                let applied = self.door.propose(&caller, Command::Txn(txn)).await?;
+                let applied = self.handle.propose(&caller, Command::Txn(txn)).await?;
                 let Reply::Txn(reply) = applied.reply else {
                     unreachable!("a txn command returns a txn reply");
                 };
                 (reply, applied.term)
             };
             let header = self.header(reply.revision, term);
-            converted(keys_in(&reply), move || convert::txn_response(reply, header)).await?
+            convert_reply(count_keys(&reply), move || convert::txn_response(reply, header)).await?
         })
         .await
     }
@@ -150,9 +152,9 @@ impl Api {
         credentials: Credentials,
         message: pb::CompactionRequest,
     ) -> Result<pb::CompactionResponse, Status> {
-        self.admitted(Method::Compact, &credentials, |caller| async move {
+        self.authenticated(Method::Compact, &credentials, |caller| async move {
             let revision = message.revision;
-            let applied = self.door.propose(&caller, Command::Compact { revision }).await?;
+            let applied = self.handle.propose(&caller, Command::Compact { revision }).await?;
             let Reply::Compact { revision } = applied.reply else {
                 unreachable!("a compact command returns a compact reply");
             };
@@ -166,9 +168,9 @@ impl Api {
         credentials: Credentials,
         _: pb::StatusRequest,
     ) -> Result<pb::StatusResponse, Status> {
-        self.admitted(Method::Status, &credentials, |caller| async move {
-            self.door.may(&caller, AccessRequest::ClusterInfo).await?;
-            let status = self.door.status();
+        self.authenticated(Method::Status, &credentials, |caller| async move {
+            self.handle.require_permission(&caller, AccessRequest::ClusterInfo).await?;
+            let status = self.handle.status();
             let mut errors = Vec::new();
             errors.extend(status.storage_failed);
             if status.leader.is_none() {
@@ -179,11 +181,11 @@ impl Api {
                 format!("memberID:{} alarm:{kind} ", alarm.member)
             };
             errors.extend(self.alarms().into_iter().map(alarm));
-            let revision = self.door.revision();
+            let revision = self.handle.revision();
             let bytes = i64::try_from(status.database_bytes).unwrap_or(i64::MAX);
             Ok(pb::StatusResponse {
                 header: Some(self.header(revision, status.term)),
-                version: VERSION_OF_ETCD.to_owned(),
+                version: ETCD_VERSION.to_owned(),
                 db_size: bytes,
                 db_size_in_use: bytes,
                 leader: status.leader.map_or(0, NodeId::number),
@@ -208,8 +210,8 @@ impl Api {
         credentials: Credentials,
         _: pb::DefragmentRequest,
     ) -> Result<pb::DefragmentResponse, Status> {
-        self.admitted(Method::Defragment, &credentials, |caller| async move {
-            self.door.may(&caller, AccessRequest::Administer).await?;
+        self.authenticated(Method::Defragment, &credentials, |caller| async move {
+            self.handle.require_permission(&caller, AccessRequest::Administer).await?;
             Ok(pb::DefragmentResponse { header: None })
         })
         .await
@@ -222,14 +224,14 @@ impl Api {
         credentials: Credentials,
         _: pb::HashRequest,
     ) -> Result<pb::HashResponse, Status> {
-        self.admitted(Method::Hash, &credentials, |caller| async move {
-            self.door.may(&caller, AccessRequest::Administer).await?;
+        self.authenticated(Method::Hash, &credentials, |caller| async move {
+            self.handle.require_permission(&caller, AccessRequest::Administer).await?;
             let (revision, hash) = self
-                .door
+                .handle
                 .hash(&caller, |snapshot| Ok((snapshot.revision(), snapshot.hash())))
                 .await?;
-            let header = Some(self.header(revision, self.door.term()));
-            Ok(pb::HashResponse { header, hash: folded(hash) })
+            let header = Some(self.header(revision, self.handle.term()));
+            Ok(pb::HashResponse { header, hash: fold_hash(hash) })
         })
         .await
     }
@@ -241,44 +243,44 @@ impl Api {
         credentials: Credentials,
         message: pb::HashKvRequest,
     ) -> Result<pb::HashKvResponse, Status> {
-        self.admitted(Method::HashKv, &credentials, |caller| async move {
-            self.door.may(&caller, AccessRequest::Administer).await?;
+        self.authenticated(Method::HashKv, &credentials, |caller| async move {
+            self.handle.require_permission(&caller, AccessRequest::Administer).await?;
             let (present, hash) = self
-                .door
+                .handle
                 .hash(&caller, move |snapshot| {
                     Ok((snapshot.revision(), snapshot.hash_of_keys(message.revision)?))
                 })
                 .await?;
-            let header = Some(self.header(present, self.door.term()));
+            let header = Some(self.header(present, self.handle.term()));
             let HashOfKeys { hash, compacted } = hash;
             // etcd reports -1 before the first compaction.
             let compact_revision = if compacted == 0 { -1 } else { compacted };
-            Ok(pb::HashKvResponse { header, hash: folded(hash), compact_revision })
+            Ok(pb::HashKvResponse { header, hash: fold_hash(hash), compact_revision })
         })
         .await
     }
 
     /// Whether writes are rejected because of the quota.
     pub(super) fn is_out_of_space(&self) -> bool {
-        let status = self.door.status();
-        self.door.has_space_alarm()
-            || status.database_bytes.saturating_add(SPACE_OF_A_WRITE) > status.quota_bytes
+        let status = self.handle.status();
+        self.handle.has_space_alarm()
+            || status.database_bytes.saturating_add(TYPICAL_WRITE_BYTES) > status.quota_bytes
     }
 
     pub(super) fn header(&self, revision: i64, raft_term: u64) -> pb::ResponseHeader {
         pb::ResponseHeader {
-            cluster_id: self.door.cluster().0,
-            member_id: self.door.node().number(),
+            cluster_id: self.handle.cluster().0,
+            member_id: self.handle.node().number(),
             revision,
             // Never report an older term than the current one: clients treat a decreasing term as a
             // sign of a stale member.
-            raft_term: raft_term.max(self.door.term()),
+            raft_term: raft_term.max(self.handle.term()),
         }
     }
 
     /// Authenticates and rate-limits the caller, runs `call`, and records the result in the metrics
     /// and the audit log.
-    pub(super) async fn admitted<T, F>(
+    pub(super) async fn authenticated<T, F>(
         &self,
         method: Method,
         credentials: &Credentials,
@@ -287,82 +289,77 @@ impl Api {
     where
         F: Future<Output = Result<T, Status>>,
     {
-        let mut who = None;
-        let answer = self
-            .counted(method, async {
+        let mut user = None;
+        let response = self
+            .record_outcome(method, async {
                 // The witness stores no users. It serves Status and MemberList without
                 // authentication.
                 let is_about_itself = matches!(method, Method::Status | Method::MemberList);
-                let caller = match is_about_itself && self.door.keeps_keys().is_err() {
+                let caller = match is_about_itself && self.handle.reject_if_witness().is_err() {
                     true => Principal::Anonymous,
-                    false => self.door.identify(credentials).await?,
+                    false => self.handle.authenticate_caller(credentials).await?,
                 };
                 if let Principal::User { name, .. } = &caller {
-                    who = Some(Arc::clone(name));
+                    user = Some(Arc::clone(name));
                 }
-                self.throttle.admit(&caller).map_err(status::rejected)?;
+                self.rate_limiter.admit(&caller).map_err(status::rejected)?;
                 call(caller).await
             })
             .await;
-        self.audit.ended(method, who.as_deref(), answer.as_ref().err());
-        answer
+        self.audit.record(method, user.as_deref(), response.as_ref().err());
+        response
     }
 
     /// Writes an audit entry for a request that was denied inside a running stream.
-    pub(super) fn tell_of_refusal(
-        &self,
-        method: Method,
-        caller: Option<&Principal>,
-        status: &Status,
-    ) {
-        let who = match caller {
+    pub(super) fn audit_denial(&self, method: Method, caller: Option<&Principal>, status: &Status) {
+        let user = match caller {
             Some(Principal::User { name, .. }) => Some(&**name),
             _ => None,
         };
-        self.audit.ended(method, who, Some(status));
+        self.audit.record(method, user, Some(status));
     }
 
-    pub(super) async fn counted<T>(
+    pub(super) async fn record_outcome<T>(
         &self,
         method: Method,
         call: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
-        let answer = call.await;
-        self.door.metrics().requests.answered(method, code(&answer));
-        answer
+        let response = call.await;
+        self.handle.metrics().requests.record(method, code(&response));
+        response
     }
 }
 
 /// Converts a reply with this many keys. A large reply is converted on another thread.
-async fn converted<T: Send + 'static>(
+async fn convert_reply<T: Send + 'static>(
     keys: usize,
     convert: impl FnOnce() -> T + Send + 'static,
 ) -> Result<T, Status> {
     const INLINE_KEYS_MAX: usize = 10_000;
-    if keys > INLINE_KEYS_MAX { beside(|| convert).await } else { Ok(convert()) }
+    if keys > INLINE_KEYS_MAX { run_blocking(|| convert).await } else { Ok(convert()) }
 }
 
-fn keys_in(reply: &TxnReply) -> usize {
+fn count_keys(reply: &TxnReply) -> usize {
     let keys = |reply: &OperationReply| match reply {
         OperationReply::Range(range) => range.kvs.len(),
         OperationReply::DeleteRange(delete) => delete.previous.len(),
-        OperationReply::Txn(txn) => keys_in(txn),
+        OperationReply::Txn(txn) => count_keys(txn),
         OperationReply::Put(_) | OperationReply::Skipped => 0,
     };
     reply.replies.iter().map(keys).sum()
 }
 
-fn code<T>(answer: &Result<T, Status>) -> Code {
-    answer.as_ref().err().map_or(Code::Ok, Status::code)
+fn code<T>(response: &Result<T, Status>) -> Code {
+    response.as_ref().err().map_or(Code::Ok, Status::code)
 }
 
 /// Folds a hash into the 32 bits that the etcd API provides.
-const fn folded(hash: u64) -> u32 {
+const fn fold_hash(hash: u64) -> u32 {
     (hash ^ (hash >> 32)) as u32
 }
 
 /// Rejects a message above the request size limit. As in etcd, plain range requests are exempt.
-fn within_limit(message: &impl Message) -> Result<(), Status> {
+fn check_request_size(message: &impl Message) -> Result<(), Status> {
     if message.encoded_len() > REQUEST_BYTES_MAX {
         return Err(status::rejected(Rejection::RequestTooLarge));
     }

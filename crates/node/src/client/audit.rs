@@ -7,7 +7,7 @@ use std::time::Instant;
 use althing_keyspace::Rejection;
 use tonic::{Code, Status};
 
-use super::bucket::{Bucket, Rate};
+use super::token_bucket::{Rate, TokenBucket};
 use crate::metrics::Method;
 
 /// The `tracing` target of audit log entries.
@@ -23,30 +23,30 @@ const NAME_LENGTH_MAX: usize = 128;
 /// of denials cannot suppress administrative entries.
 #[derive(Default)]
 pub(super) struct Audit {
-    deeds: Mutex<Lines>,
-    refusals: Mutex<Lines>,
+    admin_calls: Mutex<LimitedLog>,
+    denials: Mutex<LimitedLog>,
 }
 
 /// A token bucket for log entries, and the number of entries that it has dropped.
-struct Lines(Bucket, u64);
+struct LimitedLog(TokenBucket, u64);
 
-impl Default for Lines {
+impl Default for LimitedLog {
     fn default() -> Self {
-        Self(Bucket::full(RATE, Instant::now()), 0)
+        Self(TokenBucket::full(RATE, Instant::now()), 0)
     }
 }
 
 impl Audit {
-    /// Logs a finished call if it is administrative or was denied. `who` is `None` for an anonymous
-    /// caller.
-    pub(super) fn ended(&self, method: Method, who: Option<&str>, error: Option<&Status>) {
-        let is_refused = error.is_some_and(|error| is_refusal(method, error));
-        if !is_refused && !is_administrative(method) {
+    /// Logs a finished call if it is administrative or was denied. `user` is `None` for an
+    /// anonymous caller.
+    pub(super) fn record(&self, method: Method, user: Option<&str>, error: Option<&Status>) {
+        let is_denied = error.is_some_and(|error| is_denial(method, error));
+        if !is_denied && !is_administrative(method) {
             return;
         }
-        let lines = if is_refused { &self.refusals } else { &self.deeds };
-        let mut state = lines.lock().unwrap_or_else(PoisonError::into_inner);
-        let Lines(bucket, left_out) = &mut *state;
+        let log = if is_denied { &self.denials } else { &self.admin_calls };
+        let mut state = log.lock().unwrap_or_else(PoisonError::into_inner);
+        let LimitedLog(bucket, left_out) = &mut *state;
         if !bucket.take(RATE, Instant::now()) {
             *left_out += 1;
             return;
@@ -54,22 +54,22 @@ impl Audit {
         let left_out = std::mem::take(left_out);
         drop(state);
         if left_out > 0 {
-            tracing::warn!(target: AUDIT_TARGET, left_out, "audit log rate limit exceeded; entries were dropped");
+            tracing::warn!(target: AUDIT_TARGET, left_out, "rate limit dropped audit entries");
         }
         let (service, call) = (method.service(), method.name());
         // A name can be as long as a request.
-        let who: String = who.unwrap_or_default().chars().take(NAME_LENGTH_MAX).collect();
+        let user: String = user.unwrap_or_default().chars().take(NAME_LENGTH_MAX).collect();
         let outcome = error.map_or("ok", Status::message);
-        if is_refused {
-            tracing::warn!(target: AUDIT_TARGET, user = who, service, call, outcome, "refused");
+        if is_denied {
+            tracing::warn!(target: AUDIT_TARGET, user, service, call, outcome, "refused");
         } else {
-            tracing::info!(target: AUDIT_TARGET, user = who, service, call, outcome, "done");
+            tracing::info!(target: AUDIT_TARGET, user, service, call, outcome, "done");
         }
     }
 }
 
 /// Whether the error is an authentication or authorization failure.
-fn is_refusal(method: Method, error: &Status) -> bool {
+fn is_denial(method: Method, error: &Status) -> bool {
     match error.code() {
         Code::PermissionDenied | Code::Unauthenticated => true,
         // etcd uses this code for wrong passwords and for missing credentials.

@@ -18,7 +18,7 @@ use tonic::Status;
 
 /// An error from converting a protobuf request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Refusal {
+pub(super) enum ConvertError {
     /// The error has a matching keyspace rejection.
     Rejected(Rejection),
     /// A comparison has an unknown result or target. etcd treats such a comparison as true, which
@@ -30,13 +30,13 @@ pub(super) enum Refusal {
 ///
 /// # Errors
 /// Fails on an unknown sort order or sort target.
-pub(super) fn range(message: pb::RangeRequest) -> Result<Range, Refusal> {
+pub(super) fn range(message: pb::RangeRequest) -> Result<Range, ConvertError> {
     use pb::range_request::{SortOrder as Order, SortTarget as Target};
     let sort_order = match Order::try_from(message.sort_order) {
         Ok(Order::None) => SortOrder::None,
         Ok(Order::Ascend) => SortOrder::Ascend,
         Ok(Order::Descend) => SortOrder::Descend,
-        Err(_) => return Err(Refusal::Rejected(Rejection::InvalidSortOption)),
+        Err(_) => return Err(ConvertError::Rejected(Rejection::InvalidSortOption)),
     };
     let sort_target = match Target::try_from(message.sort_target) {
         Ok(Target::Key) => SortTarget::Key,
@@ -44,7 +44,7 @@ pub(super) fn range(message: pb::RangeRequest) -> Result<Range, Refusal> {
         Ok(Target::Create) => SortTarget::CreateRevision,
         Ok(Target::Mod) => SortTarget::ModRevision,
         Ok(Target::Value) => SortTarget::Value,
-        Err(_) => return Err(Refusal::Rejected(Rejection::InvalidSortOption)),
+        Err(_) => return Err(ConvertError::Rejected(Rejection::InvalidSortOption)),
     };
     Ok(Range {
         key: message.key.as_ref().into(),
@@ -86,7 +86,7 @@ pub(super) fn delete_range(message: pb::DeleteRangeRequest) -> DeleteRange {
 ///
 /// # Errors
 /// Fails on an empty operation, an unknown comparison or an unknown sort option at any depth.
-pub(super) fn txn(message: pb::TxnRequest) -> Result<Txn, Refusal> {
+pub(super) fn txn(message: pb::TxnRequest) -> Result<Txn, ConvertError> {
     Ok(Txn {
         compare: message.compare.into_iter().map(compare).collect::<Result<_, _>>()?,
         success: message.success.into_iter().map(operation).collect::<Result<_, _>>()?,
@@ -94,9 +94,9 @@ pub(super) fn txn(message: pb::TxnRequest) -> Result<Txn, Refusal> {
     })
 }
 
-fn operation(message: pb::RequestOp) -> Result<Operation, Refusal> {
+fn operation(message: pb::RequestOp) -> Result<Operation, ConvertError> {
     // etcd reports an empty operation as "key not found".
-    match message.request.ok_or(Refusal::Rejected(Rejection::KeyNotFound))? {
+    match message.request.ok_or(ConvertError::Rejected(Rejection::KeyNotFound))? {
         Request::RequestRange(message) => range(message).map(Operation::Range),
         Request::RequestPut(message) => Ok(Operation::Put(put(message))),
         Request::RequestDeleteRange(message) => Ok(Operation::DeleteRange(delete_range(message))),
@@ -104,14 +104,14 @@ fn operation(message: pb::RequestOp) -> Result<Operation, Refusal> {
     }
 }
 
-fn compare(message: pb::Compare) -> Result<Compare, Refusal> {
+fn compare(message: pb::Compare) -> Result<Compare, ConvertError> {
     use pb::compare::{CompareResult as Relation, CompareTarget as Target};
     let result = match Relation::try_from(message.result) {
         Ok(Relation::Equal) => CompareResult::Equal,
         Ok(Relation::Greater) => CompareResult::Greater,
         Ok(Relation::Less) => CompareResult::Less,
         Ok(Relation::NotEqual) => CompareResult::NotEqual,
-        Err(_) => return Err(Refusal::UnknownCompare),
+        Err(_) => return Err(ConvertError::UnknownCompare),
     };
     // As in etcd, the target selects the operand. A missing or mismatched operand is zero or empty.
     let given = message.target_union;
@@ -132,7 +132,7 @@ fn compare(message: pb::Compare) -> Result<Compare, Refusal> {
         (Ok(Target::Value), _) => CompareTarget::Value(Default::default()),
         (Ok(Target::Lease), Some(TargetUnion::Lease(given))) => CompareTarget::Lease(given),
         (Ok(Target::Lease), _) => CompareTarget::Lease(0),
-        (Err(_), _) => return Err(Refusal::UnknownCompare),
+        (Err(_), _) => return Err(ConvertError::UnknownCompare),
     };
     Ok(Compare {
         key: message.key.as_ref().into(),
@@ -350,10 +350,10 @@ mod tests {
             sort_target,
             ..pb::RangeRequest::default()
         };
-        let invalid_sort = Refusal::Rejected(Rejection::InvalidSortOption);
+        let invalid_sort = ConvertError::Rejected(Rejection::InvalidSortOption);
         assert_eq!(range(unsorted(3, 0)), Err(invalid_sort));
         assert_eq!(range(unsorted(0, -1)), Err(invalid_sort));
-        assert_eq!(compare(compare_message(5, None)), Err(Refusal::UnknownCompare));
+        assert_eq!(compare(compare_message(5, None)), Err(ConvertError::UnknownCompare));
 
         let inside = |operation: pb::RequestOp| {
             let inner = pb::TxnRequest { failure: vec![operation], ..Default::default() };
@@ -361,7 +361,7 @@ mod tests {
             txn(pb::TxnRequest { success: vec![pb::RequestOp { request }], ..Default::default() })
         };
         let nothing = pb::RequestOp { request: None };
-        assert_eq!(inside(nothing), Err(Refusal::Rejected(Rejection::KeyNotFound)));
+        assert_eq!(inside(nothing), Err(ConvertError::Rejected(Rejection::KeyNotFound)));
         let request = Some(Request::RequestRange(unsorted(9, 0)));
         assert_eq!(inside(pb::RequestOp { request }), Err(invalid_sort));
     }
@@ -389,8 +389,8 @@ mod tests {
             ],
         };
         let header = pb::ResponseHeader { cluster_id: 1, member_id: 2, revision: 5, raft_term: 3 };
-        let answer = txn_response(reply, header).expect("there is room");
-        assert_eq!((answer.header, answer.succeeded), (Some(header), true));
+        let response = txn_response(reply, header).expect("there is room");
+        assert_eq!((response.header, response.succeeded), (Some(header), true));
 
         let pair = mvccpb::KeyValue {
             key: "a".into(),
@@ -420,7 +420,7 @@ mod tests {
                 responses: Vec::new(),
             }),
         ];
-        let found: Vec<_> = answer.responses.into_iter().filter_map(|it| it.response).collect();
+        let found: Vec<_> = response.responses.into_iter().filter_map(|it| it.response).collect();
         assert_eq!(found, wanted);
     }
 }

@@ -36,12 +36,12 @@ pub(super) struct Credentials {
 
 impl Credentials {
     /// Reads the credentials of a gRPC request.
-    pub(super) fn of<T>(request: &Request<T>) -> Self {
-        Self::found(request.metadata().as_ref(), request.extensions())
+    pub(super) fn from_grpc<T>(request: &Request<T>) -> Self {
+        Self::from_http(request.metadata().as_ref(), request.extensions())
     }
 
     /// Reads the credentials of a gRPC or gateway request. A token may have the prefix `Bearer`.
-    pub(super) fn found(headers: &HeaderMap, extensions: &Extensions) -> Self {
+    pub(super) fn from_http(headers: &HeaderMap, extensions: &Extensions) -> Self {
         let header = |name| headers.get(name).and_then(|value| value.to_str().ok());
         let token = TOKEN_HEADERS.into_iter().find_map(header);
         let token = token.map(|token| token.strip_prefix("Bearer ").unwrap_or(token).trim());
@@ -72,7 +72,7 @@ mod tests {
         for (name, value) in headers {
             request.metadata_mut().insert(*name, value.parse().expect("ASCII"));
         }
-        Credentials::of(&request).token.map(|token| token.to_string())
+        Credentials::from_grpc(&request).token.map(|token| token.to_string())
     }
 
     #[test]
@@ -90,16 +90,19 @@ mod tests {
     fn the_name_of_a_certificate_comes_from_the_listener_alone() {
         let mut request = Request::new(());
         request.metadata_mut().insert("certificatename", "root".parse().expect("ASCII"));
-        assert_eq!(Credentials::of(&request).certificate, None);
+        assert_eq!(Credentials::from_grpc(&request).certificate, None);
         request.extensions_mut().insert(CertificateName("ann".into()));
-        assert_eq!(Credentials::of(&request).certificate, Some(CertificateName("ann".into())));
+        assert_eq!(
+            Credentials::from_grpc(&request).certificate,
+            Some(CertificateName("ann".into()))
+        );
     }
 
     #[test]
     fn a_token_is_not_shown() {
         let mut request = Request::new(());
         request.metadata_mut().insert("token", "secret".parse().expect("ASCII"));
-        let credentials = Credentials::of(&request);
+        let credentials = Credentials::from_grpc(&request);
         assert!(!format!("{credentials:?}").contains("secret"));
     }
 }

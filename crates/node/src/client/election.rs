@@ -12,12 +12,12 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Request, Response, Status};
 
 use super::credentials::Credentials;
-use super::{Api, convert, line};
+use super::{Api, convert, wait_queue};
 use crate::metrics::Method;
 use crate::watches::Mailbox;
 
 /// The response stream of an Observe call.
-pub(super) type Leaders = ReceiverStream<Result<pb::LeaderResponse, Status>>;
+pub(super) type LeaderStream = ReceiverStream<Result<pb::LeaderResponse, Status>>;
 
 impl Api {
     pub(super) async fn campaign(
@@ -25,12 +25,13 @@ impl Api {
         credentials: Credentials,
         message: pb::CampaignRequest,
     ) -> Result<pb::CampaignResponse, Status> {
-        self.admitted(Method::Campaign, &credentials, |caller| async move {
+        self.authenticated(Method::Campaign, &credentials, |caller| async move {
             let pb::CampaignRequest { name, lease, value } = message;
-            let place = self.take_place(&caller, &name, lease, value.as_ref().into()).await?;
-            let (place, revision) = place.turn().await?;
-            let header = Some(self.header(revision, self.door.term()));
-            let (key, rev, lease) = (convert::bytes(&place.key), place.created, place.lease);
+            let entry = self.enqueue(&caller, &name, lease, value.as_ref().into()).await?;
+            let (entry, revision) = entry.wait_until_first().await?;
+            let header = Some(self.header(revision, self.handle.term()));
+            let (key, rev, lease) =
+                (convert::bytes(&entry.key), entry.create_revision, entry.lease);
             let leader = Some(pb::LeaderKey { name, key, rev, lease });
             Ok(pb::CampaignResponse { header, leader })
         })
@@ -42,13 +43,13 @@ impl Api {
         credentials: Credentials,
         message: pb::ProclaimRequest,
     ) -> Result<pb::ProclaimResponse, Status> {
-        self.admitted(Method::Proclaim, &credentials, |caller| async move {
+        self.authenticated(Method::Proclaim, &credentials, |caller| async move {
             let leader = message.leader.ok_or_else(no_leader_key)?;
             let put = Put::new(leader.key.as_ref(), message.value.as_ref());
             let put = Operation::Put(Put { lease: leader.lease, ..put });
-            let done = self.while_placed(&caller, &leader.key, leader.rev, vec![put]).await?;
+            let done = self.txn_if_queued(&caller, &leader.key, leader.rev, vec![put]).await?;
             let done = done.ok_or_else(|| Status::unknown("election: not leader"))?;
-            let header = Some(self.header(done.revision, self.door.term()));
+            let header = Some(self.header(done.revision, self.handle.term()));
             Ok(pb::ProclaimResponse { header })
         })
         .await
@@ -59,16 +60,16 @@ impl Api {
         credentials: Credentials,
         message: pb::ResignRequest,
     ) -> Result<pb::ResignResponse, Status> {
-        self.admitted(Method::Resign, &credentials, |caller| async move {
+        self.authenticated(Method::Resign, &credentials, |caller| async move {
             let leader = message.leader.ok_or_else(no_leader_key)?;
             let delete = Operation::DeleteRange(DeleteRange::key(leader.key.as_ref()));
             // Resigning succeeds even if the caller is not the leader.
-            let done = self.while_placed(&caller, &leader.key, leader.rev, vec![delete]).await?;
+            let done = self.txn_if_queued(&caller, &leader.key, leader.rev, vec![delete]).await?;
             let revision = match done {
                 Some(done) => done.revision,
-                None => self.door.revision(),
+                None => self.handle.revision(),
             };
-            Ok(pb::ResignResponse { header: Some(self.header(revision, self.door.term())) })
+            Ok(pb::ResignResponse { header: Some(self.header(revision, self.handle.term())) })
         })
         .await
     }
@@ -78,9 +79,9 @@ impl Api {
         credentials: Credentials,
         message: pb::LeaderRequest,
     ) -> Result<pb::LeaderResponse, Status> {
-        self.admitted(Method::Leader, &credentials, |caller| async move {
-            self.door.linearizable().await?;
-            let leader = self.first(&caller, &line::prefix(&message.name)).await?;
+        self.authenticated(Method::Leader, &credentials, |caller| async move {
+            self.handle.linearizable().await?;
+            let leader = self.first_entry(&caller, &wait_queue::prefix(&message.name)).await?;
             let leader = leader.ok_or_else(|| Status::unknown("election: no leader"))?;
             Ok(self.leader_response(leader))
         })
@@ -88,51 +89,55 @@ impl Api {
     }
 
     /// Streams the current leader and later changes. A slow client skips intermediate states.
-    pub(super) fn observe(&self, credentials: Credentials, message: pb::LeaderRequest) -> Leaders {
-        let (answers, stream) = mpsc::channel(1);
+    pub(super) fn observe(
+        &self,
+        credentials: Credentials,
+        message: pb::LeaderRequest,
+    ) -> LeaderStream {
+        let (responses, stream) = mpsc::channel(1);
         let api = self.clone();
         tokio::spawn(async move {
-            let observed = api.admitted(Method::Observe, &credentials, |caller| {
-                let (api, name, answers) = (&api, &message.name, &answers);
+            let observed = api.authenticated(Method::Observe, &credentials, |caller| {
+                let (api, name, responses) = (&api, &message.name, &responses);
                 let credentials = &credentials;
                 async move {
-                    let stream = std::pin::pin!(api.observe_to(&caller, name, answers));
+                    let stream = std::pin::pin!(api.send_leaders(&caller, name, responses));
                     api.until_leader_lost(credentials, stream).await
                 }
             });
             if let Err(status) = observed.await {
                 // The client may have disconnected.
-                let _ = answers.send(Err(status)).await;
+                let _ = responses.send(Err(status)).await;
             }
         });
         ReceiverStream::new(stream)
     }
 
-    async fn observe_to(
+    async fn send_leaders(
         &self,
         caller: &Principal,
         name: &[u8],
-        answers: &mpsc::Sender<Result<pb::LeaderResponse, Status>>,
+        responses: &mpsc::Sender<Result<pb::LeaderResponse, Status>>,
     ) -> Result<(), Status> {
-        let prefix = line::prefix(name);
+        let prefix = wait_queue::prefix(name);
         let (key, end) = (Key::from(prefix.as_slice()), prefix_end(&prefix));
         let range = KeyRange::new(key, end).expect("a prefix that ends in a slash has room");
         let mailbox = Arc::new(Mailbox::default());
-        let _interest = self.door.watches().begin(&range, 0, &mailbox);
-        self.door.linearizable().await?;
-        let mut told = 0;
+        let _subscription = self.handle.watches().subscribe(&range, 0, &mailbox);
+        self.handle.linearizable().await?;
+        let mut last_sent = 0;
         loop {
-            let leader = self.first(caller, &prefix).await?;
-            if let Some(leader) = leader.filter(|leader| leader.mod_revision != told) {
-                told = leader.mod_revision;
-                if answers.send(Ok(self.leader_response(leader))).await.is_err() {
+            let leader = self.first_entry(caller, &prefix).await?;
+            if let Some(leader) = leader.filter(|leader| leader.mod_revision != last_sent) {
+                last_sent = leader.mod_revision;
+                if responses.send(Ok(self.leader_response(leader))).await.is_err() {
                     return Ok(());
                 }
             }
             tokio::select! {
                 () = mailbox.filled() => drop(mailbox.take()),
-                () = answers.closed() => return Ok(()),
-                () = self.door.stopping() => {
+                () = responses.closed() => return Ok(()),
+                () = self.handle.stopping() => {
                     return Err(Status::unavailable("etcdserver: server stopped"));
                 }
             }
@@ -140,8 +145,8 @@ impl Api {
     }
 
     fn leader_response(&self, leader: KeyValue) -> pb::LeaderResponse {
-        let revision = self.door.revision();
-        let header = Some(self.header(revision, self.door.term()));
+        let revision = self.handle.revision();
+        let header = Some(self.header(revision, self.handle.term()));
         pb::LeaderResponse { header, kv: Some(convert::key_value(leader)) }
     }
 }
@@ -156,36 +161,40 @@ impl pb::election_server::Election for Api {
         &self,
         request: Request<pb::CampaignRequest>,
     ) -> Result<Response<pb::CampaignResponse>, Status> {
-        self.campaign(Credentials::of(&request), request.into_inner()).await.map(Response::new)
+        self.campaign(Credentials::from_grpc(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn proclaim(
         &self,
         request: Request<pb::ProclaimRequest>,
     ) -> Result<Response<pb::ProclaimResponse>, Status> {
-        self.proclaim(Credentials::of(&request), request.into_inner()).await.map(Response::new)
+        self.proclaim(Credentials::from_grpc(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn leader(
         &self,
         request: Request<pb::LeaderRequest>,
     ) -> Result<Response<pb::LeaderResponse>, Status> {
-        self.leader(Credentials::of(&request), request.into_inner()).await.map(Response::new)
+        self.leader(Credentials::from_grpc(&request), request.into_inner()).await.map(Response::new)
     }
 
-    type ObserveStream = Leaders;
+    type ObserveStream = LeaderStream;
 
     async fn observe(
         &self,
         request: Request<pb::LeaderRequest>,
-    ) -> Result<Response<Leaders>, Status> {
-        Ok(Response::new(self.observe(Credentials::of(&request), request.into_inner())))
+    ) -> Result<Response<LeaderStream>, Status> {
+        Ok(Response::new(self.observe(Credentials::from_grpc(&request), request.into_inner())))
     }
 
     async fn resign(
         &self,
         request: Request<pb::ResignRequest>,
     ) -> Result<Response<pb::ResignResponse>, Status> {
-        self.resign(Credentials::of(&request), request.into_inner()).await.map(Response::new)
+        self.resign(Credentials::from_grpc(&request), request.into_inner()).await.map(Response::new)
     }
 }

@@ -23,10 +23,10 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::{Code, Status};
 
-use super::beside::beside;
+use super::blocking::run_blocking;
 use super::credentials::Credentials;
 use super::json::parse;
-use super::outgoing::Large;
+use super::response_memory::LargeResponse;
 use super::{Api, MESSAGE_BYTES_MAX, json_stream};
 
 /// Builds the gateway routes under `/v3` and under `/v3beta`, which etcd 3.4 still serves.
@@ -40,41 +40,74 @@ fn routes(api: &Api) -> Router {
     Router::new()
         .route(
             "/kv/range",
-            call(api, |api, who, request| async move { api.range(who, request).await }),
+            unary(
+                api,
+                |api, credentials, request| async move { api.range(credentials, request).await },
+            ),
         )
-        .route("/kv/put", call(api, |api, who, request| async move { api.put(who, request).await }))
+        .route(
+            "/kv/put",
+            unary(
+                api,
+                |api, credentials, request| async move { api.put(credentials, request).await },
+            ),
+        )
         .route(
             "/kv/deleterange",
-            call(api, |api, who, request| async move { api.delete_range(who, request).await }),
+            unary(api, |api, credentials, request| async move {
+                api.delete_range(credentials, request).await
+            }),
         )
-        .route("/kv/txn", call(api, |api, who, request| async move { api.txn(who, request).await }))
+        .route(
+            "/kv/txn",
+            unary(
+                api,
+                |api, credentials, request| async move { api.txn(credentials, request).await },
+            ),
+        )
         .route(
             "/kv/compaction",
-            call(api, |api, who, request| async move { api.compact(who, request).await }),
+            unary(api, |api, credentials, request| async move {
+                api.compact(credentials, request).await
+            }),
         )
         .route(
             "/maintenance/status",
-            call(api, |api, who, request| async move { api.status(who, request).await }),
+            unary(api, |api, credentials, request| async move {
+                api.status(credentials, request).await
+            }),
         )
         .route(
             "/maintenance/alarm",
-            call(api, |api, who, request| async move { api.alarm(who, request).await }),
+            unary(
+                api,
+                |api, credentials, request| async move { api.alarm(credentials, request).await },
+            ),
         )
         .route(
             "/maintenance/downgrade",
-            call(api, |api, who, request| async move { api.downgrade(who, request).await }),
+            unary(api, |api, credentials, request| async move {
+                api.downgrade(credentials, request).await
+            }),
         )
         .route("/maintenance/snapshot", snapshot(api))
-        .route("/watch", stream(api, |api, who, requests| api.watch(who, requests)))
+        .route(
+            "/watch",
+            streaming(api, |api, credentials, requests| api.watch(credentials, requests)),
+        )
         .route(
             "/lease/grant",
-            call(api, |api, who, request| async move { api.lease_grant(who, request).await }),
+            unary(api, |api, credentials, request| async move {
+                api.lease_grant(credentials, request).await
+            }),
         )
         .route("/lease/revoke", lease_revoke(api))
         .route("/kv/lease/revoke", lease_revoke(api))
         .route(
             "/lease/keepalive",
-            stream(api, |api, who, requests| api.lease_keep_alive(who, requests)),
+            streaming(api, |api, credentials, requests| {
+                api.lease_keep_alive(credentials, requests)
+            }),
         )
         .route("/lease/timetolive", lease_time_to_live(api))
         .route("/kv/lease/timetolive", lease_time_to_live(api))
@@ -82,203 +115,265 @@ fn routes(api: &Api) -> Router {
         .route("/kv/lease/leases", lease_leases(api))
         .route(
             "/maintenance/defragment",
-            call(api, |api, who, request| async move { api.defragment(who, request).await }),
+            unary(api, |api, credentials, request| async move {
+                api.defragment(credentials, request).await
+            }),
         )
-        .route("/maintenance/hash", call(api, hash))
+        .route("/maintenance/hash", unary(api, hash))
         .route(
             "/maintenance/hashkv",
-            call(api, |api, who, request| async move { api.hash_kv(who, request).await }),
+            unary(api, |api, credentials, request| async move {
+                api.hash_kv(credentials, request).await
+            }),
         )
-        .merge(members(api))
-        .merge(lines(api))
-        .merge(users(api))
-        .merge(roles(api))
-        .fallback(not_served)
+        .merge(member_routes(api))
+        .merge(lock_routes(api))
+        .merge(user_routes(api))
+        .merge(role_routes(api))
+        .fallback(unknown_route)
 }
 
 /// Builds the routes for membership and leadership transfer.
-fn members(api: &Api) -> Router {
+fn member_routes(api: &Api) -> Router {
     Router::new()
         .route(
             "/cluster/member/add",
-            call(api, |api, who, request| async move { api.member_add(who, request).await }),
+            unary(api, |api, credentials, request| async move {
+                api.member_add(credentials, request).await
+            }),
         )
         .route(
             "/cluster/member/remove",
-            call(api, |api, who, request| async move { api.member_remove(who, request).await }),
+            unary(api, |api, credentials, request| async move {
+                api.member_remove(credentials, request).await
+            }),
         )
         .route(
             "/cluster/member/update",
-            call(api, |api, who, request| async move { api.member_update(who, request).await }),
+            unary(api, |api, credentials, request| async move {
+                api.member_update(credentials, request).await
+            }),
         )
         .route(
             "/cluster/member/list",
-            call(api, |api, who, request| async move { api.member_list(who, request).await }),
+            unary(api, |api, credentials, request| async move {
+                api.member_list(credentials, request).await
+            }),
         )
         .route(
             "/cluster/member/promote",
-            call(api, |api, who, request| async move { api.member_promote(who, request).await }),
+            unary(api, |api, credentials, request| async move {
+                api.member_promote(credentials, request).await
+            }),
         )
         .route(
             "/maintenance/transfer-leadership",
-            call(api, |api, who, request| async move { api.move_leader(who, request).await }),
+            unary(api, |api, credentials, request| async move {
+                api.move_leader(credentials, request).await
+            }),
         )
 }
 
 /// Builds the routes for locks and elections.
-fn lines(api: &Api) -> Router {
+fn lock_routes(api: &Api) -> Router {
     Router::new()
         .route(
             "/lock/lock",
-            call(api, |api, who, request| async move { api.lock(who, request).await }),
+            unary(
+                api,
+                |api, credentials, request| async move { api.lock(credentials, request).await },
+            ),
         )
         .route(
             "/lock/unlock",
-            call(api, |api, who, request| async move { api.unlock(who, request).await }),
+            unary(api, |api, credentials, request| async move {
+                api.unlock(credentials, request).await
+            }),
         )
         .route(
             "/election/campaign",
-            call(api, |api, who, request| async move { api.campaign(who, request).await }),
+            unary(api, |api, credentials, request| async move {
+                api.campaign(credentials, request).await
+            }),
         )
         .route(
             "/election/proclaim",
-            call(api, |api, who, request| async move { api.proclaim(who, request).await }),
+            unary(api, |api, credentials, request| async move {
+                api.proclaim(credentials, request).await
+            }),
         )
         .route(
             "/election/leader",
-            call(api, |api, who, request| async move { api.leader(who, request).await }),
+            unary(api, |api, credentials, request| async move {
+                api.leader(credentials, request).await
+            }),
         )
         .route(
             "/election/resign",
-            call(api, |api, who, request| async move { api.resign(who, request).await }),
+            unary(api, |api, credentials, request| async move {
+                api.resign(credentials, request).await
+            }),
         )
         .route("/election/observe", observe(api))
 }
 
 /// Builds the routes for authentication and users.
-fn users(api: &Api) -> Router {
+fn user_routes(api: &Api) -> Router {
     Router::new()
         .route(
             "/auth/enable",
-            call(api, |api, who, request| async move { api.auth_enable(who, request).await }),
+            unary(api, |api, credentials, request| async move {
+                api.auth_enable(credentials, request).await
+            }),
         )
         .route(
             "/auth/disable",
-            call(api, |api, who, request| async move { api.auth_disable(who, request).await }),
+            unary(api, |api, credentials, request| async move {
+                api.auth_disable(credentials, request).await
+            }),
         )
         .route(
             "/auth/status",
-            call(api, |api, who, request| async move { api.auth_status(who, request).await }),
+            unary(api, |api, credentials, request| async move {
+                api.auth_status(credentials, request).await
+            }),
         )
         .route(
             "/auth/authenticate",
-            call(api, |api, who, request| async move { api.authenticate(who, request).await }),
+            unary(api, |api, credentials, request| async move {
+                api.authenticate(credentials, request).await
+            }),
         )
         .route(
             "/auth/user/add",
-            call(api, |api, who, request| async move { api.user_add(who, request).await }),
+            unary(api, |api, credentials, request| async move {
+                api.user_add(credentials, request).await
+            }),
         )
         .route(
             "/auth/user/get",
-            call(api, |api, who, request| async move { api.user_get(who, request).await }),
+            unary(api, |api, credentials, request| async move {
+                api.user_get(credentials, request).await
+            }),
         )
         .route(
             "/auth/user/list",
-            call(api, |api, who, request| async move { api.user_list(who, request).await }),
+            unary(api, |api, credentials, request| async move {
+                api.user_list(credentials, request).await
+            }),
         )
         .route(
             "/auth/user/delete",
-            call(api, |api, who, request| async move { api.user_delete(who, request).await }),
+            unary(api, |api, credentials, request| async move {
+                api.user_delete(credentials, request).await
+            }),
         )
         .route(
             "/auth/user/changepw",
-            call(
-                api,
-                |api, who, request| async move { api.user_change_password(who, request).await },
-            ),
+            unary(api, |api, credentials, request| async move {
+                api.user_change_password(credentials, request).await
+            }),
         )
         .route(
             "/auth/user/grant",
-            call(api, |api, who, request| async move { api.user_grant_role(who, request).await }),
+            unary(api, |api, credentials, request| async move {
+                api.user_grant_role(credentials, request).await
+            }),
         )
         .route(
             "/auth/user/revoke",
-            call(api, |api, who, request| async move { api.user_revoke_role(who, request).await }),
+            unary(api, |api, credentials, request| async move {
+                api.user_revoke_role(credentials, request).await
+            }),
         )
 }
 
 /// Builds the routes for roles.
-fn roles(api: &Api) -> Router {
+fn role_routes(api: &Api) -> Router {
     Router::new()
         .route(
             "/auth/role/add",
-            call(api, |api, who, request| async move { api.role_add(who, request).await }),
+            unary(api, |api, credentials, request| async move {
+                api.role_add(credentials, request).await
+            }),
         )
         .route(
             "/auth/role/get",
-            call(api, |api, who, request| async move { api.role_get(who, request).await }),
+            unary(api, |api, credentials, request| async move {
+                api.role_get(credentials, request).await
+            }),
         )
         .route(
             "/auth/role/list",
-            call(api, |api, who, request| async move { api.role_list(who, request).await }),
+            unary(api, |api, credentials, request| async move {
+                api.role_list(credentials, request).await
+            }),
         )
         .route(
             "/auth/role/delete",
-            call(api, |api, who, request| async move { api.role_delete(who, request).await }),
+            unary(api, |api, credentials, request| async move {
+                api.role_delete(credentials, request).await
+            }),
         )
         .route(
             "/auth/role/grant",
-            call(
-                api,
-                |api, who, request| async move { api.role_grant_permission(who, request).await },
-            ),
+            unary(api, |api, credentials, request| async move {
+                api.role_grant_permission(credentials, request).await
+            }),
         )
         .route(
             "/auth/role/revoke",
-            call(
-                api,
-                |api, who, request| async move { api.role_revoke_permission(who, request).await },
-            ),
+            unary(api, |api, credentials, request| async move {
+                api.role_revoke_permission(credentials, request).await
+            }),
         )
 }
 
 /// Serves Hash. A request with a revision means HashKV, which has the same path in etcd 3.4.
 async fn hash(
     api: Api,
-    who: Credentials,
+    credentials: Credentials,
     request: pb::HashKvRequest,
 ) -> Result<pb::HashKvResponse, Status> {
     if request.revision != 0 {
-        return api.hash_kv(who, request).await;
+        return api.hash_kv(credentials, request).await;
     }
-    let pb::HashResponse { header, hash } = api.hash(who, pb::HashRequest {}).await?;
+    let pb::HashResponse { header, hash } = api.hash(credentials, pb::HashRequest {}).await?;
     // JSON omits a zero, so this is the JSON form of a `HashResponse`.
     Ok(pb::HashKvResponse { header, hash, compact_revision: 0 })
 }
 
 fn lease_revoke(api: &Api) -> MethodRouter {
-    call(api, |api, who, request| async move { api.lease_revoke(who, request).await })
+    unary(
+        api,
+        |api, credentials, request| async move { api.lease_revoke(credentials, request).await },
+    )
 }
 
 fn lease_time_to_live(api: &Api) -> MethodRouter {
-    call(api, |api, who, request| async move { api.lease_time_to_live(who, request).await })
+    unary(api, |api, credentials, request| async move {
+        api.lease_time_to_live(credentials, request).await
+    })
 }
 
 fn lease_leases(api: &Api) -> MethodRouter {
-    call(api, |api, who, request| async move { api.lease_leases(who, request).await })
+    unary(
+        api,
+        |api, credentials, request| async move { api.lease_leases(credentials, request).await },
+    )
 }
 
 fn snapshot(api: &Api) -> MethodRouter {
     let api = api.clone();
     post(move |request: Request| async move {
-        let who = Credentials::found(request.headers(), request.extensions());
-        let stream = match read::<pb::SnapshotRequest>(request.into_body()).await {
-            Ok(_) => api.snapshot(who).await,
+        let credentials = Credentials::from_http(request.headers(), request.extensions());
+        let stream = match read_request::<pb::SnapshotRequest>(request.into_body()).await {
+            Ok(_) => api.snapshot(credentials).await,
             Err(status) => Err(status),
         };
         match stream {
-            Ok(stream) => as_lines(stream).await,
-            Err(status) => failure(&status),
+            Ok(stream) => ndjson_response(stream).await,
+            Err(status) => json_error(&status),
         }
     })
 }
@@ -286,16 +381,16 @@ fn snapshot(api: &Api) -> MethodRouter {
 fn observe(api: &Api) -> MethodRouter {
     let api = api.clone();
     post(move |request: Request| async move {
-        let who = Credentials::found(request.headers(), request.extensions());
-        match read(request.into_body()).await {
-            Ok(request) => as_lines(api.observe(who, request)).await,
-            Err(status) => failure(&status),
+        let credentials = Credentials::from_http(request.headers(), request.extensions());
+        match read_request(request.into_body()).await {
+            Ok(request) => ndjson_response(api.observe(credentials, request)).await,
+            Err(status) => json_error(&status),
         }
     })
 }
 
 /// Builds a route for a bidirectional streaming call.
-fn stream<Q, A, F, S>(api: &Api, method: F) -> MethodRouter
+fn streaming<Q, A, F, S>(api: &Api, method: F) -> MethodRouter
 where
     Q: DeserializeOwned + Default + Send + 'static,
     A: Message + Serialize + 'static,
@@ -304,27 +399,29 @@ where
 {
     let api = api.clone();
     post(move |request: Request| async move {
-        let who = Credentials::found(request.headers(), request.extensions());
-        as_lines(method(api, who, json_stream::read(request.into_body()))).await
+        let credentials = Credentials::from_http(request.headers(), request.extensions());
+        ndjson_response(method(api, credentials, json_stream::read(request.into_body()))).await
     })
 }
 
 /// Streams responses as newline-delimited JSON. The HTTP head waits for the first response, and
 /// takes its status code from it.
-async fn as_lines<A>(answers: impl Stream<Item = Result<A, Status>> + Send + 'static) -> Response
+async fn ndjson_response<A>(
+    responses: impl Stream<Item = Result<A, Status>> + Send + 'static,
+) -> Response
 where
     A: Message + Serialize + 'static,
 {
-    let mut answers = Box::pin(answers);
-    let first = answers.next().await;
+    let mut responses = Box::pin(responses);
+    let first = responses.next().await;
     let refused = first.as_ref().and_then(|first| first.as_ref().err());
     let code = refused.map_or(StatusCode::OK, |status| http_status(status.code()));
-    let lines = tokio_stream::iter(first).chain(answers).then(|answer| async {
-        let line = match answer {
-            Ok(answer) if Large::is(&answer) => {
-                beside(|| move || result_line(&answer)).await.flatten()
+    let lines = tokio_stream::iter(first).chain(responses).then(|response| async {
+        let line = match response {
+            Ok(response) if LargeResponse::is_large(&response) => {
+                run_blocking(|| move || result_line(&response)).await.flatten()
             }
-            answer => answer.and_then(|answer| result_line(&answer)),
+            response => response.and_then(|response| result_line(&response)),
         };
         let mut line = line.unwrap_or_else(|status| error_line(&status));
         line.push(b'\n');
@@ -334,8 +431,8 @@ where
     (code, [content_type], Body::from_stream(lines)).into_response()
 }
 
-fn result_line(answer: &impl Serialize) -> Result<Vec<u8>, Status> {
-    written(&BTreeMap::from([("result", answer)]))
+fn result_line(response: &impl Serialize) -> Result<Vec<u8>, Status> {
+    to_json(&BTreeMap::from([("result", response)]))
 }
 
 fn error_line(status: &Status) -> Vec<u8> {
@@ -350,7 +447,7 @@ fn error_line(status: &Status) -> Vec<u8> {
 }
 
 /// Builds a route for a unary call.
-fn call<Q, A, F, R>(api: &Api, method: F) -> MethodRouter
+fn unary<Q, A, F, R>(api: &Api, method: F) -> MethodRouter
 where
     Q: DeserializeOwned + Default + Send + 'static,
     A: Message + Serialize + 'static,
@@ -359,18 +456,20 @@ where
 {
     let api = api.clone();
     post(move |request: Request| async move {
-        let who = Credentials::found(request.headers(), request.extensions());
-        let answer = match read(request.into_body()).await {
-            Ok(request) => method(api, who, request).await,
+        let credentials = Credentials::from_http(request.headers(), request.extensions());
+        let response = match read_request(request.into_body()).await {
+            Ok(request) => method(api, credentials, request).await,
             Err(status) => Err(status),
         };
-        let body = match answer {
-            Ok(answer) if Large::is(&answer) => beside(|| move || written(&answer)).await.flatten(),
-            answer => answer.and_then(|answer| written(&answer)),
+        let body = match response {
+            Ok(response) if LargeResponse::is_large(&response) => {
+                run_blocking(|| move || to_json(&response)).await.flatten()
+            }
+            response => response.and_then(|response| to_json(&response)),
         };
         match body {
-            Ok(body) => as_json(StatusCode::OK, body),
-            Err(status) => failure(&status),
+            Ok(body) => json_response(StatusCode::OK, body),
+            Err(status) => json_error(&status),
         }
     })
 }
@@ -381,7 +480,7 @@ const BODY_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
 /// Maximum time to receive a request body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
-async fn read<Q: DeserializeOwned + Default>(body: Body) -> Result<Q, Status> {
+async fn read_request<Q: DeserializeOwned + Default>(body: Body) -> Result<Q, Status> {
     let body = tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, BODY_BYTES_MAX))
         .await
         .map_err(|_| Status::deadline_exceeded("timed out reading the request body"))?
@@ -393,8 +492,8 @@ async fn read<Q: DeserializeOwned + Default>(body: Body) -> Result<Q, Status> {
     parse(&body)
 }
 
-fn written(answer: &impl Serialize) -> Result<Vec<u8>, Status> {
-    serde_json::to_vec(answer).map_err(|error| Status::internal(error.to_string()))
+fn to_json(response: &impl Serialize) -> Result<Vec<u8>, Status> {
+    serde_json::to_vec(response).map_err(|error| Status::internal(error.to_string()))
 }
 
 /// Whether the headers have a gRPC content type.
@@ -404,24 +503,27 @@ pub(super) fn is_grpc(headers: &HeaderMap) -> bool {
 }
 
 /// Builds an error response as gRPC or JSON, depending on the content type in `headers`.
-pub(super) fn refused(headers: &HeaderMap, status: Status) -> http::Response<tonic::body::Body> {
+pub(super) fn error_response(
+    headers: &HeaderMap,
+    status: Status,
+) -> http::Response<tonic::body::Body> {
     if is_grpc(headers) {
         return status.into_http();
     }
-    failure(&status).map(tonic::body::Body::new)
+    json_error(&status).map(tonic::body::Body::new)
 }
 
 /// Builds an error response in the gateway's JSON format.
-pub(super) fn failure(status: &Status) -> Response {
+pub(super) fn json_error(status: &Status) -> Response {
     let body = json!({
         "error": status.message(),
         "code": status.code() as i32,
         "message": status.message(),
     });
-    as_json(http_status(status.code()), body.to_string().into_bytes())
+    json_response(http_status(status.code()), body.to_string().into_bytes())
 }
 
-fn as_json(status: StatusCode, body: Vec<u8>) -> Response {
+fn json_response(status: StatusCode, body: Vec<u8>) -> Response {
     let content_type = (CONTENT_TYPE, HeaderValue::from_static("application/json"));
     (status, [content_type], body).into_response()
 }
@@ -446,11 +548,11 @@ fn http_status(code: Code) -> StatusCode {
     }
 }
 
-async fn not_served(request: Request) -> Response {
+async fn unknown_route(request: Request) -> Response {
     let path = request.uri().path();
     let known = ["/cluster/", "/maintenance/"];
     if known.into_iter().any(|prefix| path.starts_with(prefix)) {
-        return failure(&Status::unimplemented(format!("althing does not serve {path} yet")));
+        return json_error(&Status::unimplemented(format!("althing does not serve {path} yet")));
     }
     StatusCode::NOT_FOUND.into_response()
 }
@@ -463,10 +565,10 @@ mod tests {
 
     #[tokio::test]
     async fn an_error_names_itself_twice_and_gives_its_code() {
-        let answer = failure(&Status::out_of_range("too far"));
-        assert_eq!(answer.status(), StatusCode::BAD_REQUEST);
-        assert_eq!(answer.headers()[CONTENT_TYPE], "application/json");
-        let body = to_bytes(answer.into_body(), 1000).await.expect("a small body");
+        let response = json_error(&Status::out_of_range("too far"));
+        assert_eq!(response.status(), StatusCode::BAD_REQUEST);
+        assert_eq!(response.headers()[CONTENT_TYPE], "application/json");
+        let body = to_bytes(response.into_body(), 1000).await.expect("a small body");
         let body: Value = serde_json::from_slice(&body).expect("JSON");
         assert_eq!(body, json!({ "error": "too far", "code": 11, "message": "too far" }));
     }

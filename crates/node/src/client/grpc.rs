@@ -12,16 +12,16 @@ use tonic::{Request, Response, Status};
 
 use super::Api;
 use super::credentials::Credentials;
-use super::outgoing::Large;
+use super::response_memory::LargeResponse;
 
 /// Wraps a message in a response, and marks a large one for encoding on a blocking thread.
-fn answer<T: Message>(message: T) -> Response<T> {
-    let is_large = Large::is(&message);
-    let mut answer = Response::new(message);
+fn sized_response<T: Message>(message: T) -> Response<T> {
+    let is_large = LargeResponse::is_large(&message);
+    let mut response = Response::new(message);
     if is_large {
-        answer.extensions_mut().insert(Large);
+        response.extensions_mut().insert(LargeResponse);
     }
-    answer
+    response
 }
 
 #[tonic::async_trait]
@@ -30,35 +30,39 @@ impl Kv for Api {
         &self,
         request: Request<pb::RangeRequest>,
     ) -> Result<Response<pb::RangeResponse>, Status> {
-        self.range(Credentials::of(&request), request.into_inner()).await.map(answer)
+        self.range(Credentials::from_grpc(&request), request.into_inner()).await.map(sized_response)
     }
 
     async fn put(
         &self,
         request: Request<pb::PutRequest>,
     ) -> Result<Response<pb::PutResponse>, Status> {
-        self.put(Credentials::of(&request), request.into_inner()).await.map(Response::new)
+        self.put(Credentials::from_grpc(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn delete_range(
         &self,
         request: Request<pb::DeleteRangeRequest>,
     ) -> Result<Response<pb::DeleteRangeResponse>, Status> {
-        self.delete_range(Credentials::of(&request), request.into_inner()).await.map(answer)
+        self.delete_range(Credentials::from_grpc(&request), request.into_inner())
+            .await
+            .map(sized_response)
     }
 
     async fn txn(
         &self,
         request: Request<pb::TxnRequest>,
     ) -> Result<Response<pb::TxnResponse>, Status> {
-        self.txn(Credentials::of(&request), request.into_inner()).await.map(answer)
+        self.txn(Credentials::from_grpc(&request), request.into_inner()).await.map(sized_response)
     }
 
     async fn compact(
         &self,
         request: Request<pb::CompactionRequest>,
     ) -> Result<Response<pb::CompactionResponse>, Status> {
-        self.compact(Credentials::of(&request), request.into_inner()).await.map(Response::new)
+        self.compact(Credentials::from_grpc(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 }
 
@@ -68,35 +72,43 @@ impl Cluster for Api {
         &self,
         request: Request<pb::MemberAddRequest>,
     ) -> Result<Response<pb::MemberAddResponse>, Status> {
-        self.member_add(Credentials::of(&request), request.into_inner()).await.map(Response::new)
+        self.member_add(Credentials::from_grpc(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn member_remove(
         &self,
         request: Request<pb::MemberRemoveRequest>,
     ) -> Result<Response<pb::MemberRemoveResponse>, Status> {
-        self.member_remove(Credentials::of(&request), request.into_inner()).await.map(Response::new)
+        self.member_remove(Credentials::from_grpc(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn member_update(
         &self,
         request: Request<pb::MemberUpdateRequest>,
     ) -> Result<Response<pb::MemberUpdateResponse>, Status> {
-        self.member_update(Credentials::of(&request), request.into_inner()).await.map(Response::new)
+        self.member_update(Credentials::from_grpc(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn member_list(
         &self,
         request: Request<pb::MemberListRequest>,
     ) -> Result<Response<pb::MemberListResponse>, Status> {
-        self.member_list(Credentials::of(&request), request.into_inner()).await.map(Response::new)
+        self.member_list(Credentials::from_grpc(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn member_promote(
         &self,
         request: Request<pb::MemberPromoteRequest>,
     ) -> Result<Response<pb::MemberPromoteResponse>, Status> {
-        self.member_promote(Credentials::of(&request), request.into_inner())
+        self.member_promote(Credentials::from_grpc(&request), request.into_inner())
             .await
             .map(Response::new)
     }
@@ -108,35 +120,39 @@ impl Maintenance for Api {
         &self,
         request: Request<pb::AlarmRequest>,
     ) -> Result<Response<pb::AlarmResponse>, Status> {
-        self.alarm(Credentials::of(&request), request.into_inner()).await.map(Response::new)
+        self.alarm(Credentials::from_grpc(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn status(
         &self,
         request: Request<pb::StatusRequest>,
     ) -> Result<Response<pb::StatusResponse>, Status> {
-        self.status(Credentials::of(&request), request.into_inner()).await.map(Response::new)
+        self.status(Credentials::from_grpc(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn defragment(
         &self,
         request: Request<pb::DefragmentRequest>,
     ) -> Result<Response<pb::DefragmentResponse>, Status> {
-        self.defragment(Credentials::of(&request), request.into_inner()).await.map(Response::new)
+        self.defragment(Credentials::from_grpc(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn hash(
         &self,
         request: Request<pb::HashRequest>,
     ) -> Result<Response<pb::HashResponse>, Status> {
-        self.hash(Credentials::of(&request), request.into_inner()).await.map(Response::new)
+        self.hash(Credentials::from_grpc(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn hash_kv(
         &self,
         request: Request<pb::HashKvRequest>,
     ) -> Result<Response<pb::HashKvResponse>, Status> {
-        self.hash_kv(Credentials::of(&request), request.into_inner()).await.map(Response::new)
+        self.hash_kv(Credentials::from_grpc(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     type SnapshotStream = Pin<Box<dyn Stream<Item = Result<pb::SnapshotResponse, Status>> + Send>>;
@@ -145,7 +161,7 @@ impl Maintenance for Api {
         &self,
         request: Request<pb::SnapshotRequest>,
     ) -> Result<Response<Self::SnapshotStream>, Status> {
-        let stream = self.snapshot(Credentials::of(&request)).await?;
+        let stream = self.snapshot(Credentials::from_grpc(&request)).await?;
         Ok(Response::new(Box::pin(stream)))
     }
 
@@ -153,13 +169,17 @@ impl Maintenance for Api {
         &self,
         request: Request<pb::MoveLeaderRequest>,
     ) -> Result<Response<pb::MoveLeaderResponse>, Status> {
-        self.move_leader(Credentials::of(&request), request.into_inner()).await.map(Response::new)
+        self.move_leader(Credentials::from_grpc(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn downgrade(
         &self,
         request: Request<pb::DowngradeRequest>,
     ) -> Result<Response<pb::DowngradeResponse>, Status> {
-        self.downgrade(Credentials::of(&request), request.into_inner()).await.map(Response::new)
+        self.downgrade(Credentials::from_grpc(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 }

@@ -15,9 +15,9 @@ pub(super) fn router(api: Api) -> Router {
     Router::new()
         .route("/health", get(health))
         .route("/livez", get(livez))
-        .route("/livez/{check}", get(one_of_livez))
+        .route("/livez/{check}", get(livez_check))
         .route("/readyz", get(readyz))
-        .route("/readyz/{check}", get(one_of_readyz))
+        .route("/readyz/{check}", get(readyz_check))
         .with_state(api)
 }
 
@@ -60,16 +60,16 @@ impl Check {
     /// Runs the check and returns the reason if it fails.
     async fn run(self, api: &Api) -> Result<(), String> {
         match self {
-            Self::Storage => match api.door.status().storage_failed {
+            Self::Storage => match api.handle.status().storage_failed {
                 Some(reason) => Err(reason),
                 None => Ok(()),
             },
             Self::SerializableRead => {
-                api.door.revision();
+                api.handle.revision();
                 Ok(())
             }
             Self::LinearizableRead => {
-                api.door.linearizable().await.map_err(|status| status.message().to_owned())
+                api.handle.linearizable().await.map_err(|status| status.message().to_owned())
             }
             Self::Space if api.is_out_of_space() => {
                 Err("the database has reached its quota".to_owned())
@@ -94,11 +94,11 @@ async fn readyz(State(api): State<Api>, RawQuery(query): RawQuery) -> Response {
     report("readyz", READYZ, &api, &Query(query)).await
 }
 
-async fn one_of_livez(State(api): State<Api>, Path(name): Path<String>) -> Response {
+async fn livez_check(State(api): State<Api>, Path(name): Path<String>) -> Response {
     report_one("livez", LIVEZ, &api, &name).await
 }
 
-async fn one_of_readyz(State(api): State<Api>, Path(name): Path<String>) -> Response {
+async fn readyz_check(State(api): State<Api>, Path(name): Path<String>) -> Response {
     report_one("readyz", READYZ, &api, &name).await
 }
 
@@ -112,23 +112,23 @@ async fn report_one(page: &str, checks: &[Check], api: &Api, name: &str) -> Resp
 /// Runs the checks. The response lists each result if `verbose` is set or a check failed.
 async fn report(page: &str, checks: &[Check], api: &Api, query: &Query) -> Response {
     let mut lines = String::new();
-    let mut is_well = true;
+    let mut is_healthy = true;
     for check in checks {
         let name = check.name();
-        if query.has("exclude", name) {
+        if query.has_pair("exclude", name) {
             lines.push_str(&format!("[+]{name} excluded: ok\n"));
             continue;
         }
         match check.run(api).await {
             Ok(()) => lines.push_str(&format!("[+]{name} ok\n")),
             Err(reason) => {
-                is_well = false;
+                is_healthy = false;
                 lines.push_str(&format!("[-]{name} failed: {reason}\n"));
             }
         }
     }
     let no_sniffing = [(X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"))];
-    let (status, body) = match (is_well, query.names("verbose")) {
+    let (status, body) = match (is_healthy, query.has_name("verbose")) {
         (true, false) => (StatusCode::OK, "ok".to_owned()),
         (true, true) => (StatusCode::OK, format!("{lines}{page} check passed\n")),
         (false, _) => (StatusCode::SERVICE_UNAVAILABLE, format!("{lines}{page} check failed\n")),
@@ -138,7 +138,7 @@ async fn report(page: &str, checks: &[Check], api: &Api, query: &Query) -> Respo
 
 /// Serves etcd's legacy `/health` endpoint, which load balancers and scripts use.
 async fn health(State(api): State<Api>, RawQuery(query): RawQuery) -> Response {
-    match ailment(&api, &Query(query)).await {
+    match unhealthy_reason(&api, &Query(query)).await {
         None => Json(json!({ "health": "true", "reason": "" })).into_response(),
         Some(reason) => {
             let body = Json(json!({ "health": "false", "reason": reason }));
@@ -147,14 +147,14 @@ async fn health(State(api): State<Api>, RawQuery(query): RawQuery) -> Response {
     }
 }
 
-async fn ailment(api: &Api, query: &Query) -> Option<String> {
+async fn unhealthy_reason(api: &Api, query: &Query) -> Option<String> {
     for (kind, name) in [(AlarmKind::NoSpace, "NOSPACE"), (AlarmKind::Corrupt, "CORRUPT")] {
-        if api.has_alarm(kind) && !query.has("exclude", name) {
+        if api.has_alarm(kind) && !query.has_pair("exclude", name) {
             return Some(format!("ALARM {name}"));
         }
     }
-    let serializable = query.has("serializable", "true");
-    if !serializable && api.door.status().leader.is_none() {
+    let serializable = query.has_pair("serializable", "true");
+    if !serializable && api.handle.status().leader.is_none() {
         return Some("RAFT NO LEADER".to_owned());
     }
     let check = if serializable { Check::SerializableRead } else { Check::LinearizableRead };
@@ -166,12 +166,12 @@ struct Query(Option<String>);
 
 impl Query {
     /// Whether the query has the parameter `name`, with or without a value.
-    fn names(&self, name: &str) -> bool {
+    fn has_name(&self, name: &str) -> bool {
         self.pairs().any(|(found, _)| found == name)
     }
 
     /// Whether the query contains `name=value`.
-    fn has(&self, name: &str, value: &str) -> bool {
+    fn has_pair(&self, name: &str, value: &str) -> bool {
         self.pairs().any(|pair| pair == (name, value))
     }
 
@@ -188,10 +188,10 @@ mod tests {
     #[test]
     fn a_query_is_read_name_by_name() {
         let query = Query(Some("verbose&exclude=space&exclude=storage".to_owned()));
-        assert!(query.names("verbose"));
-        assert!(query.has("exclude", "space") && query.has("exclude", "storage"));
-        assert!(!query.has("exclude", "linearizable_read"));
-        assert!(!query.names("verb"));
-        assert!(!Query(None).names("verbose"));
+        assert!(query.has_name("verbose"));
+        assert!(query.has_pair("exclude", "space") && query.has_pair("exclude", "storage"));
+        assert!(!query.has_pair("exclude", "linearizable_read"));
+        assert!(!query.has_name("verb"));
+        assert!(!Query(None).has_name("verbose"));
     }
 }

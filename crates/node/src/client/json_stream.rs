@@ -21,7 +21,7 @@ where
 {
     let (messages, stream) = mpsc::channel(1);
     tokio::spawn(async move {
-        if let Err(status) = read_to(body, &messages).await {
+        if let Err(status) = parse_body(body, &messages).await {
             // The receiver may have been dropped.
             let _ = messages.send(Err(status)).await;
         }
@@ -29,24 +29,24 @@ where
     ReceiverStream::new(stream)
 }
 
-async fn read_to<Q>(body: Body, messages: &mpsc::Sender<Result<Q, Status>>) -> Result<(), Status>
+async fn parse_body<Q>(body: Body, messages: &mpsc::Sender<Result<Q, Status>>) -> Result<(), Status>
 where
     Q: DeserializeOwned + Default,
 {
-    let mut pieces = body.into_data_stream();
+    let mut chunks = body.into_data_stream();
     let mut pending = Vec::new();
     loop {
-        let piece = tokio::select! {
-            piece = pieces.next() => piece,
+        let chunk = tokio::select! {
+            chunk = chunks.next() => chunk,
             () = messages.closed() => return Ok(()),
         };
-        let Some(piece) = piece else { break };
-        let piece = piece.map_err(|error| Status::cancelled(error.to_string()))?;
+        let Some(chunk) = chunk else { break };
+        let chunk = chunk.map_err(|error| Status::cancelled(error.to_string()))?;
         // A chunk can contain many messages. Only the incomplete remainder counts against the
         // limit.
-        pending.extend_from_slice(&piece);
-        let taken = take_messages(&pending, messages).await?;
-        pending.drain(..taken);
+        pending.extend_from_slice(&chunk);
+        let consumed = send_complete_messages(&pending, messages).await?;
+        pending.drain(..consumed);
         if pending.len() > MESSAGE_BYTES_MAX {
             let why = format!("a stream message exceeds {MESSAGE_BYTES_MAX} bytes");
             return Err(Status::resource_exhausted(why));
@@ -59,28 +59,28 @@ where
 }
 
 /// Sends all complete messages and returns the number of bytes consumed.
-async fn take_messages<Q>(
+async fn send_complete_messages<Q>(
     pending: &[u8],
     messages: &mpsc::Sender<Result<Q, Status>>,
 ) -> Result<usize, Status>
 where
     Q: DeserializeOwned + Default,
 {
-    let mut taken = 0;
+    let mut consumed = 0;
     loop {
-        let mut values = Deserializer::from_slice(&pending[taken..]).into_iter::<IgnoredAny>();
+        let mut values = Deserializer::from_slice(&pending[consumed..]).into_iter::<IgnoredAny>();
         match values.next() {
-            None => return Ok(taken),
-            Some(Err(error)) if error.is_eof() => return Ok(taken),
+            None => return Ok(consumed),
+            Some(Err(error)) if error.is_eof() => return Ok(consumed),
             Some(Err(error)) => return Err(Status::invalid_argument(error.to_string())),
             Some(Ok(IgnoredAny)) => {}
         }
-        let end = taken + values.byte_offset();
-        let message = parse(pending[taken..end].trim_ascii())?;
+        let end = consumed + values.byte_offset();
+        let message = parse(pending[consumed..end].trim_ascii())?;
         if messages.send(Ok(message)).await.is_err() {
             return Ok(pending.len());
         }
-        taken = end;
+        consumed = end;
     }
 }
 
@@ -91,10 +91,10 @@ mod tests {
 
     use super::*;
 
-    async fn ids(pieces: &[&'static str]) -> (Vec<i64>, Option<String>) {
-        let pieces: Vec<Result<&'static str, Infallible>> =
-            pieces.iter().map(|piece| Ok(*piece)).collect();
-        let body = Body::from_stream(tokio_stream::iter(pieces));
+    async fn ids(chunks: &[&'static str]) -> (Vec<i64>, Option<String>) {
+        let chunks: Vec<Result<&'static str, Infallible>> =
+            chunks.iter().map(|chunk| Ok(*chunk)).collect();
+        let body = Body::from_stream(tokio_stream::iter(chunks));
         let mut messages = read::<LeaseKeepAliveRequest>(body);
         let mut ids = Vec::new();
         while let Some(message) = messages.next().await {
@@ -110,16 +110,16 @@ mod tests {
     async fn messages_may_be_cut_and_joined_anywhere() {
         assert_eq!(ids(&[]).await, (vec![], None));
         assert_eq!(ids(&[r#"{"ID":1}"#]).await, (vec![1], None));
-        let pieces = [r#"{"ID":1}{"I"#, r#"D":"2"}"#, "\n", r#" {"ID": 3} "#];
-        assert_eq!(ids(&pieces).await, (vec![1, 2, 3], None));
+        let chunks = [r#"{"ID":1}{"I"#, r#"D":"2"}"#, "\n", r#" {"ID": 3} "#];
+        assert_eq!(ids(&chunks).await, (vec![1, 2, 3], None));
     }
 
     #[tokio::test]
     async fn what_is_no_message_ends_the_stream_with_a_reason() {
-        for pieces in [&[r#"{"ID":1}]"#][..], &[r#"{"ID":1}{"ID"#], &[r#"{"ID":1}{"ID":[]}"#]] {
-            let (found, error) = ids(pieces).await;
-            assert_eq!(found, [1], "{pieces:?}");
-            assert!(error.is_some_and(|error| !error.is_empty()), "{pieces:?}");
+        for chunks in [&[r#"{"ID":1}]"#][..], &[r#"{"ID":1}{"ID"#], &[r#"{"ID":1}{"ID":[]}"#]] {
+            let (found, error) = ids(chunks).await;
+            assert_eq!(found, [1], "{chunks:?}");
+            assert!(error.is_some_and(|error| !error.is_empty()), "{chunks:?}");
         }
     }
 

@@ -15,13 +15,13 @@ use crate::handle::RequestError;
 use crate::metrics::Method;
 
 /// The response stream of a keep-alive call.
-pub(super) type Answers = ReceiverStream<Result<pb::LeaseKeepAliveResponse, Status>>;
+pub(super) type Responses = ReceiverStream<Result<pb::LeaseKeepAliveResponse, Status>>;
 
 /// Maximum number of concurrent renewals per stream. Further requests wait.
-const AT_ONCE_MAX: usize = 64;
+const CONCURRENT_RENEWALS_MAX: usize = 64;
 
 /// Maximum number of attempts to find an unused lease ID.
-const TRIES_MAX: usize = 3;
+const ID_ATTEMPTS_MAX: usize = 3;
 
 impl Api {
     pub(super) async fn lease_grant(
@@ -29,13 +29,13 @@ impl Api {
         credentials: Credentials,
         message: pb::LeaseGrantRequest,
     ) -> Result<pb::LeaseGrantResponse, Status> {
-        self.admitted(Method::LeaseGrant, &credentials, |caller| async move {
-            let ttl = message.ttl.max(self.door.lease_seconds_min());
-            for _ in 0..TRIES_MAX {
+        self.authenticated(Method::LeaseGrant, &credentials, |caller| async move {
+            let ttl = message.ttl.max(self.handle.lease_seconds_min());
+            for _ in 0..ID_ATTEMPTS_MAX {
                 let id = if message.id == 0 { self.new_lease_id() } else { message.id };
                 match self.grant(&caller, id, ttl).await {
                     Err(RequestError::Rejected(Rejection::LeaseExists)) if message.id == 0 => {}
-                    answer => return answer.map_err(status::failed),
+                    response => return response.map_err(status::failed),
                 }
             }
             Err(status::rejected(Rejection::LeaseExists))
@@ -49,7 +49,7 @@ impl Api {
         id: i64,
         ttl: i64,
     ) -> Result<pb::LeaseGrantResponse, RequestError> {
-        let applied = self.door.try_propose(caller, Command::LeaseGrant { id, ttl }).await?;
+        let applied = self.handle.try_propose(caller, Command::LeaseGrant { id, ttl }).await?;
         let Reply::LeaseGrant { id, ttl, revision } = applied.reply else {
             unreachable!("a lease grant returns a lease grant reply");
         };
@@ -58,12 +58,16 @@ impl Api {
     }
 
     /// Grants a lease of `ttl` seconds under a new random ID, and returns the ID.
-    pub(super) async fn grant_any(&self, caller: &Principal, ttl: i64) -> Result<i64, Status> {
-        let ttl = ttl.max(self.door.lease_seconds_min());
-        for _ in 0..TRIES_MAX {
+    pub(super) async fn grant_with_new_id(
+        &self,
+        caller: &Principal,
+        ttl: i64,
+    ) -> Result<i64, Status> {
+        let ttl = ttl.max(self.handle.lease_seconds_min());
+        for _ in 0..ID_ATTEMPTS_MAX {
             match self.grant(caller, self.new_lease_id(), ttl).await {
                 Err(RequestError::Rejected(Rejection::LeaseExists)) => {}
-                answer => return answer.map(|granted| granted.id).map_err(status::failed),
+                response => return response.map(|granted| granted.id).map_err(status::failed),
             }
         }
         Err(status::rejected(Rejection::LeaseExists))
@@ -71,7 +75,7 @@ impl Api {
 
     /// Returns a random lease ID. It is positive, like the IDs that etcd generates.
     fn new_lease_id(&self) -> i64 {
-        ((self.door.fresh_number() >> 1) as i64).max(1)
+        ((self.handle.random_id() >> 1) as i64).max(1)
     }
 
     pub(super) async fn lease_revoke(
@@ -79,9 +83,9 @@ impl Api {
         credentials: Credentials,
         message: pb::LeaseRevokeRequest,
     ) -> Result<pb::LeaseRevokeResponse, Status> {
-        self.admitted(Method::LeaseRevoke, &credentials, |caller| async move {
+        self.authenticated(Method::LeaseRevoke, &credentials, |caller| async move {
             let applied =
-                self.door.propose(&caller, Command::LeaseRevoke { id: message.id }).await?;
+                self.handle.propose(&caller, Command::LeaseRevoke { id: message.id }).await?;
             let Reply::LeaseRevoke { revision, .. } = applied.reply else {
                 unreachable!("a lease revoke returns a lease revoke reply");
             };
@@ -96,16 +100,16 @@ impl Api {
         credentials: Credentials,
         message: pb::LeaseTimeToLiveRequest,
     ) -> Result<pb::LeaseTimeToLiveResponse, Status> {
-        self.admitted(Method::LeaseTimeToLive, &credentials, |caller| async move {
+        self.authenticated(Method::LeaseTimeToLive, &credentials, |caller| async move {
             let id = message.id;
-            let time = self.door.lease_time(&caller, id).await?;
-            let header = Some(self.header(self.door.revision(), self.door.term()));
+            let time = self.handle.lease_ttl(&caller, id).await?;
+            let header = Some(self.header(self.handle.revision(), self.handle.term()));
             let gone = pb::LeaseTimeToLiveResponse { header, id, ttl: -1, ..Default::default() };
             let Some(LeaseTtl { ttl: granted_ttl, remaining: ttl, .. }) = time else {
                 return Ok(gone);
             };
             let keys = match message.keys {
-                true => self.door.look(&caller, |view| view.lease_keys(id))?,
+                true => self.handle.with_view(&caller, |view| view.lease_keys(id))?,
                 false => Some(Vec::new()),
             };
             let Some(keys) = keys else { return Ok(gone) };
@@ -120,10 +124,10 @@ impl Api {
         credentials: Credentials,
         _: pb::LeaseLeasesRequest,
     ) -> Result<pb::LeaseLeasesResponse, Status> {
-        self.admitted(Method::LeaseLeases, &credentials, |caller| async move {
-            self.door.linearizable().await?;
-            let leases = self.door.look(&caller, |view| view.leases())?;
-            let header = Some(self.header(self.door.revision(), self.door.term()));
+        self.authenticated(Method::LeaseLeases, &credentials, |caller| async move {
+            self.handle.linearizable().await?;
+            let leases = self.handle.with_view(&caller, |view| view.leases())?;
+            let header = Some(self.header(self.handle.revision(), self.handle.term()));
             let leases = leases.into_iter().map(|id| pb::LeaseStatus { id }).collect();
             Ok(pb::LeaseLeasesResponse { header, leases })
         })
@@ -136,39 +140,39 @@ impl Api {
         &self,
         credentials: Credentials,
         requests: impl Stream<Item = Result<pb::LeaseKeepAliveRequest, Status>> + Send + 'static,
-    ) -> Answers {
-        let (answers, stream) = mpsc::channel(AT_ONCE_MAX);
+    ) -> Responses {
+        let (responses, stream) = mpsc::channel(CONCURRENT_RENEWALS_MAX);
         let api = self.clone();
         tokio::spawn(async move {
-            let kept = api.admitted(Method::LeaseKeepAlive, &credentials, |caller| async {
-                let stream = std::pin::pin!(keep_alive(&api, caller, requests, &answers));
+            let kept = api.authenticated(Method::LeaseKeepAlive, &credentials, |caller| async {
+                let stream = std::pin::pin!(keep_alive(&api, caller, requests, &responses));
                 api.until_leader_lost(&credentials, stream).await
             });
             if let Err(status) = kept.await {
                 // The client may have disconnected.
-                let _ = answers.send(Err(status)).await;
+                let _ = responses.send(Err(status)).await;
             }
         });
         ReceiverStream::new(stream)
     }
 
-    async fn keep_one_alive(
+    async fn renew_lease(
         &self,
         caller: &Principal,
         id: i64,
     ) -> Result<pb::LeaseKeepAliveResponse, Status> {
-        let ttl = match self.door.keep_alive(caller, id).await {
+        let ttl = match self.handle.keep_alive(caller, id).await {
             // A missing lease is reported with a TTL of zero, not as an error.
             Ok(ttl) => ttl.unwrap_or(0),
             // A denied renewal also gets a TTL of zero, because an error would end the stream for
             // all other leases.
             Err(status) if status.code() == Code::PermissionDenied => {
-                self.tell_of_refusal(Method::LeaseKeepAlive, Some(caller), &status);
+                self.audit_denial(Method::LeaseKeepAlive, Some(caller), &status);
                 0
             }
             Err(status) => return Err(status),
         };
-        let header = Some(self.header(self.door.revision(), self.door.term()));
+        let header = Some(self.header(self.handle.revision(), self.handle.term()));
         Ok(pb::LeaseKeepAliveResponse { header, id, ttl })
     }
 }
@@ -177,26 +181,27 @@ async fn keep_alive(
     api: &Api,
     caller: Principal,
     requests: impl Stream<Item = Result<pb::LeaseKeepAliveRequest, Status>>,
-    answers: &mpsc::Sender<Result<pb::LeaseKeepAliveResponse, Status>>,
+    responses: &mpsc::Sender<Result<pb::LeaseKeepAliveResponse, Status>>,
 ) -> Result<(), Status> {
     let mut requests = std::pin::pin!(requests);
-    let mut stopping = std::pin::pin!(api.door.stopping());
-    let mut asking = JoinSet::new();
+    let mut stopping = std::pin::pin!(api.handle.stopping());
+    let mut renewals = JoinSet::new();
     let mut has_more = true;
-    while has_more || !asking.is_empty() {
+    while has_more || !renewals.is_empty() {
+        let can_start = has_more && renewals.len() < CONCURRENT_RENEWALS_MAX;
         tokio::select! {
-            () = answers.closed() => return Ok(()),
+            () = responses.closed() => return Ok(()),
             () = &mut stopping => return Err(Status::unavailable("etcdserver: server stopped")),
-            request = requests.next(), if has_more && asking.len() < AT_ONCE_MAX => match request {
+            request = requests.next(), if can_start => match request {
                 Some(request) => {
                     let (api, caller, id) = (api.clone(), caller.clone(), request?.id);
-                    asking.spawn(async move { api.keep_one_alive(&caller, id).await });
+                    renewals.spawn(async move { api.renew_lease(&caller, id).await });
                 }
                 None => has_more = false,
             },
-            Some(answer) = asking.join_next() => {
-                let answer = answer.map_err(|error| Status::internal(error.to_string()))?;
-                if answers.send(Ok(answer?)).await.is_err() {
+            Some(response) = renewals.join_next() => {
+                let response = response.map_err(|error| Status::internal(error.to_string()))?;
+                if responses.send(Ok(response?)).await.is_err() {
                     return Ok(());
                 }
             }
@@ -211,30 +216,36 @@ impl pb::lease_server::Lease for Api {
         &self,
         request: Request<pb::LeaseGrantRequest>,
     ) -> Result<Response<pb::LeaseGrantResponse>, Status> {
-        self.lease_grant(Credentials::of(&request), request.into_inner()).await.map(Response::new)
+        self.lease_grant(Credentials::from_grpc(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
     async fn lease_revoke(
         &self,
         request: Request<pb::LeaseRevokeRequest>,
     ) -> Result<Response<pb::LeaseRevokeResponse>, Status> {
-        self.lease_revoke(Credentials::of(&request), request.into_inner()).await.map(Response::new)
+        self.lease_revoke(Credentials::from_grpc(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 
-    type LeaseKeepAliveStream = Answers;
+    type LeaseKeepAliveStream = Responses;
 
     async fn lease_keep_alive(
         &self,
         request: Request<Streaming<pb::LeaseKeepAliveRequest>>,
-    ) -> Result<Response<Answers>, Status> {
-        Ok(Response::new(self.lease_keep_alive(Credentials::of(&request), request.into_inner())))
+    ) -> Result<Response<Responses>, Status> {
+        Ok(Response::new(
+            self.lease_keep_alive(Credentials::from_grpc(&request), request.into_inner()),
+        ))
     }
 
     async fn lease_time_to_live(
         &self,
         request: Request<pb::LeaseTimeToLiveRequest>,
     ) -> Result<Response<pb::LeaseTimeToLiveResponse>, Status> {
-        self.lease_time_to_live(Credentials::of(&request), request.into_inner())
+        self.lease_time_to_live(Credentials::from_grpc(&request), request.into_inner())
             .await
             .map(Response::new)
     }
@@ -243,6 +254,8 @@ impl pb::lease_server::Lease for Api {
         &self,
         request: Request<pb::LeaseLeasesRequest>,
     ) -> Result<Response<pb::LeaseLeasesResponse>, Status> {
-        self.lease_leases(Credentials::of(&request), request.into_inner()).await.map(Response::new)
+        self.lease_leases(Credentials::from_grpc(&request), request.into_inner())
+            .await
+            .map(Response::new)
     }
 }

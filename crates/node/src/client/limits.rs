@@ -19,9 +19,9 @@ pub struct Limits {
     /// Memory budget for unread responses on all connections, in bytes. Watch streams have a second
     /// budget of this size. Large responses on one connection are charged at most half of the
     /// budget.
-    pub answer_bytes: usize,
+    pub response_bytes: usize,
     /// Maximum time that a client may read nothing of a pending response before it is disconnected.
-    pub answer_timeout: Duration,
+    pub response_timeout: Duration,
     /// Maximum requests per second for each user, with bursts of twice as many. Zero disables the
     /// limit.
     pub requests_per_user: u32,
@@ -57,8 +57,8 @@ impl Default for Limits {
             calls: 131_072,
             connection_window_bytes: 4 << 20,
             request_bytes: 256 << 20,
-            answer_bytes: 256 << 20,
-            answer_timeout: Duration::from_secs(60),
+            response_bytes: 256 << 20,
+            response_timeout: Duration::from_secs(60),
             requests_per_user: 20_000,
             handshake_timeout: Duration::from_secs(5),
             first_bytes_timeout: Duration::from_secs(10),

@@ -19,24 +19,24 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 
-use super::conversation::Conversation;
+use super::connection_service::ConnectionService;
 use super::credentials::ClientAddress;
-use super::seated::Seated;
+use super::rewind::Rewind;
 use super::{CertificateName, Limits, Services};
-use crate::places::{Place, Places};
-use crate::tls::{ClientTls, Current, Stream, name_in_certificate};
+use crate::connection_limit::{ConnectionLimiter, Slot};
+use crate::tls::{ClientTls, ReloadingTls, Stream, certificate_common_name};
 
 /// Serves clients until `shutdown` resolves, then waits for requests in flight.
 ///
 /// Requires a Tokio runtime of either flavor with I/O and timers enabled.
 pub(crate) async fn serve(
     listener: TcpListener,
-    tls: Option<Arc<Current<ClientTls>>>,
+    tls: Option<Arc<ReloadingTls<ClientTls>>>,
     services: Services,
     limits: Limits,
     shutdown: impl Future<Output = ()>,
 ) {
-    let (closing, _) = watch::channel(Closing::No);
+    let (closing, _) = watch::channel(Shutdown::No);
     let server = Arc::new(Server::new(services, tls, limits));
     let mut shutdown = pin!(shutdown);
     loop {
@@ -45,21 +45,21 @@ pub(crate) async fn serve(
             () = &mut shutdown => break,
         };
         match accepted {
-            Ok((stream, _)) => server.admit(stream, &closing),
-            Err(error) => refuse_for_a_while(&error).await,
+            Ok((stream, _)) => server.spawn_connection(stream, &closing),
+            Err(error) => back_off_after(&error).await,
         }
     }
     drop(listener);
-    closing.send_replace(Closing::AfterRequestsInFlight);
+    closing.send_replace(Shutdown::AfterRequestsInFlight);
     if timeout(server.limits.shutdown_grace, closing.closed()).await.is_err() {
-        closing.send_replace(Closing::Now);
+        closing.send_replace(Shutdown::Now);
         closing.closed().await;
     }
 }
 
 /// The shutdown signal for connection tasks.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Closing {
+enum Shutdown {
     No,
     AfterRequestsInFlight,
     Now,
@@ -67,15 +67,15 @@ enum Closing {
 
 struct Server {
     services: Services,
-    tls: Option<Arc<Current<ClientTls>>>,
+    tls: Option<Arc<ReloadingTls<ClientTls>>>,
     limits: Limits,
     http1: http1::Builder,
     http2: http2::Builder<TokioExecutor>,
-    places: Arc<Places>,
+    limiter: Arc<ConnectionLimiter>,
 }
 
 impl Server {
-    fn new(services: Services, tls: Option<Arc<Current<ClientTls>>>, limits: Limits) -> Self {
+    fn new(services: Services, tls: Option<Arc<ReloadingTls<ClientTls>>>, limits: Limits) -> Self {
         let mut http1 = http1::Builder::new();
         http1
             .timer(TokioTimer::new())
@@ -98,42 +98,43 @@ impl Server {
             .keep_alive_interval(limits.http2_ping_interval)
             .keep_alive_timeout(limits.http2_ping_timeout);
 
-        let places = Places::new(limits.connections);
-        Self { services, tls, limits, http1, http2, places }
+        let limiter = ConnectionLimiter::new(limits.connections);
+        Self { services, tls, limits, http1, http2, limiter }
     }
 
     /// Spawns the task for a connection, or closes it if no connection slot is available.
-    fn admit(self: &Arc<Self>, stream: TcpStream, closing: &watch::Sender<Closing>) {
-        let Some(place) = self.places.take() else {
+    fn spawn_connection(self: &Arc<Self>, stream: TcpStream, closing: &watch::Sender<Shutdown>) {
+        let Some(slot) = self.limiter.acquire() else {
             self.services.metrics().client_connections_refused.increment();
             return;
         };
         let server = Arc::clone(self);
         let closing = closing.subscribe();
-        tokio::spawn(async move { server.converse(stream, Arc::new(place), closing).await });
+        tokio::spawn(async move { server.serve_connection(stream, Arc::new(slot), closing).await });
     }
 
-    async fn converse(
+    async fn serve_connection(
         &self,
         stream: TcpStream,
-        place: Arc<Place>,
-        mut closing: watch::Receiver<Closing>,
+        slot: Arc<Slot>,
+        mut closing: watch::Receiver<Shutdown>,
     ) {
-        let _open = OpenConnection::new(&self.services);
+        let _open = ConnectionCounter::new(&self.services);
         let address = stream.peer_addr().ok().map(|address| ClientAddress(address.ip()));
         let opened = tokio::select! {
-            opened = self.open(stream, &place) => opened,
+            opened = self.open(stream, &slot) => opened,
             _ = closing.changed() => return,
-            () = place.must_be_left() => return self.evicted(),
+            () = slot.evicted() => return self.count_eviction(),
         };
-        let Ok(Opened { protocol, stream, certificate }) = opened else {
+        let Ok(ReadyConnection { protocol, stream, certificate }) = opened else {
             return;
         };
-        let outgoing = self.services.outgoing();
+        let response_memory = self.services.response_memory();
         let streams = self.limits.streams_per_connection;
         let client = (certificate, address);
-        let mut services = Seated::new(&self.services, &place, &outgoing, client, streams);
-        let conversing = async {
+        let mut services =
+            ConnectionService::new(&self.services, &slot, &response_memory, client, streams);
+        let serving = async {
             // Connection errors are caused by the client and are not logged.
             match protocol {
                 Protocol::Http1 => {
@@ -154,15 +155,15 @@ impl Server {
             }
         };
         tokio::select! {
-            () = conversing => {}
-            () = place.must_be_left() => self.evicted(),
-            () = outgoing.stalls(self.limits.answer_timeout) => {
+            () = serving => {}
+            () = slot.evicted() => self.count_eviction(),
+            () = response_memory.stalled(self.limits.response_timeout) => {
                 tracing::debug!("closed the connection of a client that stopped reading responses");
             }
         }
     }
 
-    fn evicted(&self) {
+    fn count_eviction(&self) {
         self.services.metrics().client_connections_refused.increment();
     }
 }
@@ -171,30 +172,30 @@ impl Server {
 const HEAD_BYTES_MAX: usize = 64 << 10;
 
 /// A connection that is ready for its first request.
-struct Opened {
+struct ReadyConnection {
     protocol: Protocol,
-    stream: Conversation<Stream>,
+    stream: Rewind<Stream>,
     certificate: Option<CertificateName>,
 }
 
 impl Server {
     /// Performs the TLS handshake, if configured, and detects the HTTP version.
-    async fn open(&self, stream: TcpStream, place: &Arc<Place>) -> io::Result<Opened> {
+    async fn open(&self, stream: TcpStream, slot: &Arc<Slot>) -> io::Result<ReadyConnection> {
         // Each response is a single write, so Nagle's algorithm would only delay it.
         stream.set_nodelay(true)?;
         let mut stream = match &self.tls {
             None => Either::Left(stream),
-            Some(tls) => self.shake_hands(&tls.get(), stream).await?,
+            Some(tls) => self.tls_handshake(&tls.get(), stream).await?,
         };
         let (protocol, first) =
-            timeout(self.limits.first_bytes_timeout, protocol_of(&mut stream)).await??;
-        let certificate = name_in_certificate(&stream).map(|name| CertificateName(name.into()));
-        let stream = Conversation::new(first, stream, Arc::clone(place));
-        Ok(Opened { protocol, stream, certificate })
+            timeout(self.limits.first_bytes_timeout, detect_protocol(&mut stream)).await??;
+        let certificate = certificate_common_name(&stream).map(|name| CertificateName(name.into()));
+        let stream = Rewind::new(first, stream, Arc::clone(slot));
+        Ok(ReadyConnection { protocol, stream, certificate })
     }
 
-    async fn shake_hands(&self, tls: &ClientTls, stream: TcpStream) -> io::Result<Stream> {
-        match timeout(self.limits.handshake_timeout, accept_under(tls, stream)).await {
+    async fn tls_handshake(&self, tls: &ClientTls, stream: TcpStream) -> io::Result<Stream> {
+        match timeout(self.limits.handshake_timeout, accept_tls(tls, stream)).await {
             Ok(Ok(stream)) => return Ok(Either::Right(Box::new(stream.into()))),
             Ok(Err(error)) => tracing::debug!("TLS handshake with a client failed: {error}"),
             Err(_) => tracing::debug!("TLS handshake with a client timed out"),
@@ -204,23 +205,24 @@ impl Server {
     }
 }
 
-async fn accept_under(tls: &ClientTls, mut stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+async fn accept_tls(tls: &ClientTls, mut stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
     /// The first byte of a TLS handshake record (RFC 8446 section 5.1).
-    const HANDSHAKE: u8 = 22;
+    const TLS_HANDSHAKE_BYTE: u8 = 22;
     /// The response to plain HTTP on a TLS port, with the same text as Go's server.
-    const EXPLANATION: &[u8] = b"HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\n\r\n\
+    const PLAIN_HTTP_RESPONSE: &[u8] =
+        b"HTTP/1.0 400 Bad Request\r\nContent-Type: text/plain\r\n\r\n\
         Client sent an HTTP request to an HTTPS server.\n";
-    let mut first = [HANDSHAKE];
+    let mut first = [TLS_HANDSHAKE_BYTE];
     stream.peek(&mut first).await?;
-    if first != [HANDSHAKE] {
-        stream.write_all(EXPLANATION).await?;
-        part(stream).await;
+    if first != [TLS_HANDSHAKE_BYTE] {
+        stream.write_all(PLAIN_HTTP_RESPONSE).await?;
+        close_gracefully(stream).await;
         return Err(io::Error::other("the client sent plain text to a TLS port"));
     }
     match tls.0.accept(stream).into_fallible().await {
         Ok(stream) => Ok(stream),
         Err((error, stream)) => {
-            part(stream).await;
+            close_gracefully(stream).await;
             Err(error)
         }
     }
@@ -228,7 +230,7 @@ async fn accept_under(tls: &ClientTls, mut stream: TcpStream) -> io::Result<TlsS
 
 /// Closes a connection after draining its input. Closing with unread input would make the client's
 /// system discard the last response (RFC 9112 section 9.6).
-async fn part(mut stream: TcpStream) {
+async fn close_gracefully(mut stream: TcpStream) {
     const LINGER_MAX: Duration = Duration::from_secs(1);
     const BYTES_MAX: u64 = 64 << 10;
     if stream.shutdown().await.is_ok() {
@@ -242,7 +244,7 @@ async fn part(mut stream: TcpStream) {
 async fn until_closed<C: Future>(
     mut connection: Pin<&mut C>,
     close: impl Fn(Pin<&mut C>),
-    mut closing: watch::Receiver<Closing>,
+    mut closing: watch::Receiver<Shutdown>,
 ) {
     loop {
         tokio::select! {
@@ -252,9 +254,9 @@ async fn until_closed<C: Future>(
             changed = closing.changed() => if changed.is_err() { return },
         }
         match *closing.borrow_and_update() {
-            Closing::No => {}
-            Closing::AfterRequestsInFlight => close(connection.as_mut()),
-            Closing::Now => return,
+            Shutdown::No => {}
+            Shutdown::AfterRequestsInFlight => close(connection.as_mut()),
+            Shutdown::Now => return,
         }
     }
 }
@@ -268,7 +270,7 @@ enum Protocol {
 ///
 /// An HTTP/2 client starts with a fixed preface (RFC 9113 section 3.4). Reading all of it here
 /// means that the HTTP/2 handshake, which has no timeout, never waits.
-async fn protocol_of(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<(Protocol, Vec<u8>)> {
+async fn detect_protocol(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<(Protocol, Vec<u8>)> {
     const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
     let mut first = Vec::with_capacity(PREFACE.len());
     let mut limited = stream.take(PREFACE.len() as u64);
@@ -286,23 +288,23 @@ async fn protocol_of(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<(Proto
 }
 
 /// Counts a connection in the metrics until dropped.
-struct OpenConnection<'a>(&'a Services);
+struct ConnectionCounter<'a>(&'a Services);
 
-impl<'a> OpenConnection<'a> {
+impl<'a> ConnectionCounter<'a> {
     fn new(services: &'a Services) -> Self {
         services.metrics().client_connections.increment();
         Self(services)
     }
 }
 
-impl Drop for OpenConnection<'_> {
+impl Drop for ConnectionCounter<'_> {
     fn drop(&mut self) {
         self.0.metrics().client_connections.decrement();
     }
 }
 
 /// Sleeps after a failed accept. Without free file descriptors, the loop would otherwise spin.
-async fn refuse_for_a_while(error: &io::Error) {
+async fn back_off_after(error: &io::Error) {
     use io::ErrorKind::{ConnectionAborted, ConnectionRefused, ConnectionReset};
     if matches!(error.kind(), ConnectionAborted | ConnectionRefused | ConnectionReset) {
         return;

@@ -14,12 +14,12 @@ impl Api {
         credentials: Credentials,
         message: pb::LockRequest,
     ) -> Result<pb::LockResponse, Status> {
-        self.admitted(Method::Lock, &credentials, |caller| async move {
-            let place =
-                self.take_place(&caller, &message.name, message.lease, Value::default()).await?;
-            let (place, revision) = place.turn().await?;
-            let header = Some(self.header(revision, self.door.term()));
-            Ok(pb::LockResponse { header, key: convert::bytes(&place.key) })
+        self.authenticated(Method::Lock, &credentials, |caller| async move {
+            let entry =
+                self.enqueue(&caller, &message.name, message.lease, Value::default()).await?;
+            let (entry, revision) = entry.wait_until_first().await?;
+            let header = Some(self.header(revision, self.handle.term()));
+            Ok(pb::LockResponse { header, key: convert::bytes(&entry.key) })
         })
         .await
     }
@@ -29,9 +29,9 @@ impl Api {
         credentials: Credentials,
         message: pb::UnlockRequest,
     ) -> Result<pb::UnlockResponse, Status> {
-        self.admitted(Method::Unlock, &credentials, |caller| async move {
+        self.authenticated(Method::Unlock, &credentials, |caller| async move {
             let delete = DeleteRange::key(message.key.as_ref());
-            let applied = self.door.propose(&caller, Command::DeleteRange(delete)).await?;
+            let applied = self.handle.propose(&caller, Command::DeleteRange(delete)).await?;
             let Reply::DeleteRange(reply) = applied.reply else {
                 unreachable!("a delete command returns a delete reply");
             };
@@ -47,13 +47,13 @@ impl pb::lock_server::Lock for Api {
         &self,
         request: Request<pb::LockRequest>,
     ) -> Result<Response<pb::LockResponse>, Status> {
-        self.lock(Credentials::of(&request), request.into_inner()).await.map(Response::new)
+        self.lock(Credentials::from_grpc(&request), request.into_inner()).await.map(Response::new)
     }
 
     async fn unlock(
         &self,
         request: Request<pb::UnlockRequest>,
     ) -> Result<Response<pb::UnlockResponse>, Status> {
-        self.unlock(Credentials::of(&request), request.into_inner()).await.map(Response::new)
+        self.unlock(Credentials::from_grpc(&request), request.into_inner()).await.map(Response::new)
     }
 }

@@ -7,7 +7,7 @@ use tonic::Status;
 
 use super::credentials::Credentials;
 use super::{Api, status};
-use crate::members::{Card, ChangeError, MemberError, is_peer_url};
+use crate::members::{ChangeError, MemberError, MemberInfo, is_peer_url};
 use crate::metrics::Method;
 
 impl Api {
@@ -16,14 +16,14 @@ impl Api {
         credentials: Credentials,
         message: pb::MemberAddRequest,
     ) -> Result<pb::MemberAddResponse, Status> {
-        self.admitted(Method::MemberAdd, &credentials, |caller| async move {
-            self.door.may(&caller, AccessRequest::Administer).await?;
-            let peer_urls = checked(message.peer_ur_ls)?;
+        self.authenticated(Method::MemberAdd, &credentials, |caller| async move {
+            self.handle.require_permission(&caller, AccessRequest::Administer).await?;
+            let peer_urls = validate_peer_urls(message.peer_ur_ls)?;
             let kind = (message.is_learner, message.is_witness);
-            let node = self.door.add_member(&caller, peer_urls, kind).await?;
+            let node = self.handle.add_member(&caller, peer_urls, kind).await?;
             let members = self.members();
             let member = members.iter().find(|member| member.id == node.number()).cloned();
-            let header = Some(self.header_of_members());
+            let header = Some(self.membership_header());
             Ok(pb::MemberAddResponse { header, member, members })
         })
         .await
@@ -34,9 +34,9 @@ impl Api {
         credentials: Credentials,
         message: pb::MemberRemoveRequest,
     ) -> Result<pb::MemberRemoveResponse, Status> {
-        self.admitted(Method::MemberRemove, &credentials, |caller| async move {
-            self.door.remove_member(&caller, member(message.id)?).await?;
-            let header = Some(self.header_of_members());
+        self.authenticated(Method::MemberRemove, &credentials, |caller| async move {
+            self.handle.remove_member(&caller, member_id(message.id)?).await?;
+            let header = Some(self.membership_header());
             Ok(pb::MemberRemoveResponse { header, members: self.members() })
         })
         .await
@@ -47,11 +47,11 @@ impl Api {
         credentials: Credentials,
         message: pb::MemberUpdateRequest,
     ) -> Result<pb::MemberUpdateResponse, Status> {
-        self.admitted(Method::MemberUpdate, &credentials, |caller| async move {
-            self.door.may(&caller, AccessRequest::Administer).await?;
-            let peer_urls = checked(message.peer_ur_ls)?;
-            self.door.move_member(&caller, member(message.id)?, peer_urls).await?;
-            let header = Some(self.header_of_members());
+        self.authenticated(Method::MemberUpdate, &credentials, |caller| async move {
+            self.handle.require_permission(&caller, AccessRequest::Administer).await?;
+            let peer_urls = validate_peer_urls(message.peer_ur_ls)?;
+            self.handle.update_member(&caller, member_id(message.id)?, peer_urls).await?;
+            let header = Some(self.membership_header());
             Ok(pb::MemberUpdateResponse { header, members: self.members() })
         })
         .await
@@ -62,9 +62,9 @@ impl Api {
         credentials: Credentials,
         message: pb::MemberPromoteRequest,
     ) -> Result<pb::MemberPromoteResponse, Status> {
-        self.admitted(Method::MemberPromote, &credentials, |caller| async move {
-            self.door.promote_member(&caller, member(message.id)?).await?;
-            let header = Some(self.header_of_members());
+        self.authenticated(Method::MemberPromote, &credentials, |caller| async move {
+            self.handle.promote_member(&caller, member_id(message.id)?).await?;
+            let header = Some(self.membership_header());
             Ok(pb::MemberPromoteResponse { header, members: self.members() })
         })
         .await
@@ -77,11 +77,11 @@ impl Api {
     ) -> Result<pb::MemberListResponse, Status> {
         // No permission is required, because some clients discover the endpoints before they log
         // in.
-        self.admitted(Method::MemberList, &credentials, |_| async move {
+        self.authenticated(Method::MemberList, &credentials, |_| async move {
             if message.linearizable {
-                self.door.linearizable().await?;
+                self.handle.linearizable().await?;
             }
-            let header = Some(self.header_of_members());
+            let header = Some(self.membership_header());
             Ok(pb::MemberListResponse { header, members: self.members() })
         })
         .await
@@ -92,29 +92,29 @@ impl Api {
         credentials: Credentials,
         message: pb::MoveLeaderRequest,
     ) -> Result<pb::MoveLeaderResponse, Status> {
-        self.admitted(Method::MoveLeader, &credentials, |caller: Principal| async move {
-            self.door.may(&caller, AccessRequest::Administer).await?;
+        self.authenticated(Method::MoveLeader, &credentials, |caller: Principal| async move {
+            self.handle.require_permission(&caller, AccessRequest::Administer).await?;
             // As in etcd, "not leader" takes precedence over an invalid target.
-            if self.door.status().leader != Some(self.door.node()) {
-                return Err(status::not_changed(ChangeError::NotLeader));
+            if self.handle.status().leader != Some(self.handle.node()) {
+                return Err(status::change_failed(ChangeError::NotLeader));
             }
             let Some(to) = NodeId::new(message.target_id) else {
-                return Err(status::not_changed(ChangeError::BadTransferee));
+                return Err(status::change_failed(ChangeError::BadTransferee));
             };
-            self.door.transfer_leadership(&caller, to).await?;
+            self.handle.transfer_leadership(&caller, to).await?;
             Ok(pb::MoveLeaderResponse { header: None })
         })
         .await
     }
 
     /// Builds a header without a revision, as etcd does for membership responses.
-    fn header_of_members(&self) -> pb::ResponseHeader {
-        self.header(0, self.door.term())
+    fn membership_header(&self) -> pb::ResponseHeader {
+        self.header(0, self.handle.term())
     }
 
     fn members(&self) -> Vec<pb::Member> {
-        let members = self.door.status().members.into_iter().map(|member| {
-            let mut shown = pb::Member {
+        let members = self.handle.status().members.into_iter().map(|member| {
+            let mut proto = pb::Member {
                 id: member.id.number(),
                 name: member.name,
                 peer_ur_ls: member.peer_urls,
@@ -124,25 +124,26 @@ impl Api {
             };
             // etcd clients assume that every member with client URLs serves keys.
             match member.is_witness {
-                true => shown.witness_ur_ls = member.client_urls,
-                false => shown.client_ur_ls = member.client_urls,
+                true => proto.witness_ur_ls = member.client_urls,
+                false => proto.client_ur_ls = member.client_urls,
             }
-            shown
+            proto
         });
         members.collect()
     }
 }
 
-fn member(id: u64) -> Result<NodeId, Status> {
-    NodeId::new(id).ok_or_else(|| status::not_changed(MemberError::NotFound.into()))
+fn member_id(id: u64) -> Result<NodeId, Status> {
+    NodeId::new(id).ok_or_else(|| status::change_failed(MemberError::NotFound.into()))
 }
 
 /// Validates peer URLs and removes consecutive duplicates.
-fn checked(mut urls: Vec<String>) -> Result<Vec<String>, Status> {
+fn validate_peer_urls(mut urls: Vec<String>) -> Result<Vec<String>, Status> {
     let count = urls.len();
     urls.dedup();
-    let are_good = (1..=Card::URLS_MAX).contains(&count) && urls.iter().all(|url| is_peer_url(url));
-    if are_good {
+    let are_valid =
+        (1..=MemberInfo::URLS_MAX).contains(&count) && urls.iter().all(|url| is_peer_url(url));
+    if are_valid {
         return Ok(urls);
     }
     Err(Status::invalid_argument("etcdserver: given member URLs are invalid"))

@@ -10,41 +10,41 @@ mod api;
 mod audit;
 mod auth;
 mod authority;
-mod beside;
-mod bucket;
-mod budget;
-mod conversation;
+mod authorized;
+mod blocking;
+mod connection_service;
 mod convert;
 mod cors;
 mod credentials;
-mod door;
 mod election;
 mod gateway;
 mod grpc;
+mod grpc_health;
 mod gzip;
 mod health;
 mod json;
 mod json_stream;
 mod lease;
 mod limits;
-mod line;
 mod listener;
 mod lock;
 mod members;
+mod memory_budget;
 mod metrics_format;
-mod outgoing;
+mod rate_limiter;
 mod require_leader;
+mod response_memory;
+mod rewind;
 mod scrape;
-mod seated;
 mod snapshot;
 mod status;
 #[cfg(test)]
 mod tests;
-mod throttle;
+mod token_bucket;
 mod traces;
+mod wait_queue;
 mod watch;
 mod websocket;
-mod wellness;
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -75,8 +75,8 @@ use tower::Service;
 use crate::handle::Handle;
 use crate::metrics::Metrics;
 use api::Api;
-use budget::{Budget, Metered};
-use outgoing::{Call, Large, Outgoing};
+use memory_budget::{MemoryBudget, MeteredBody};
+use response_memory::{InFlightRequest, LargeResponse, ResponseMemory};
 
 pub use audit::AUDIT_TARGET;
 pub(crate) use auth::hash_password;
@@ -98,7 +98,7 @@ const WATCH_BYTES_MAX: usize = 128 << 10;
 
 /// Maximum bytes charged for one watch stream. The stream stays open for long, but its requests are
 /// mostly freed after processing.
-const WATCH_BYTES_CHARGED: usize = 8 << 10;
+const WATCH_CHARGE_BYTES_MAX: usize = 8 << 10;
 
 /// Maximum size of a lease request in bytes.
 const LEASE_BYTES_MAX: usize = 4 << 10;
@@ -106,7 +106,7 @@ const LEASE_BYTES_MAX: usize = 4 << 10;
 /// The etcd version that this server reports. Clients select features by it. Patroni requires
 /// exactly three numbers, `kubeadm` rejects older versions, and Kubernetes does not request watch
 /// progress from older versions.
-pub const VERSION_OF_ETCD: &str = "3.5.24";
+pub const ETCD_VERSION: &str = "3.5.24";
 
 /// A request body, either straight from the connection or from an adapter.
 type RequestBody = Either<Incoming, Body>;
@@ -127,19 +127,19 @@ pub struct Services {
     is_for_monitoring: bool,
     allowed_origins: AllowedOrigins,
     handle: Handle,
-    budget: Arc<Budget>,
+    request_budget: Arc<MemoryBudget>,
     /// Memory budget for unread responses.
-    answers: Arc<Budget>,
-    streams: Arc<Budget>,
-    calls: Arc<Budget>,
+    response_budget: Arc<MemoryBudget>,
+    stream_budget: Arc<MemoryBudget>,
+    call_budget: Arc<MemoryBudget>,
 }
 
 impl Services {
     /// Creates the services for the node behind `handle`.
     pub fn new(handle: Handle, limits: &Limits, tokens: &TokenSettings) -> Self {
         let api = Api::new(handle.clone(), limits, tokens);
-        let http = pages(&api, &handle).merge(gateway::router(&api));
-        Self::with(api, http, handle, limits)
+        let http = monitoring_routes(&api, &handle).merge(gateway::router(&api));
+        Self::from_parts(api, http, handle, limits)
     }
 
     pub(crate) fn with_allowed_origins(self, allowed_origins: AllowedOrigins) -> Self {
@@ -149,11 +149,11 @@ impl Services {
     /// Creates only the monitoring endpoints, including gRPC health.
     fn for_monitoring(handle: Handle, limits: &Limits) -> Self {
         let api = Api::new(handle.clone(), limits, &TokenSettings::default());
-        let http = pages(&api, &handle);
-        Self { is_for_monitoring: true, ..Self::with(api, http, handle, limits) }
+        let http = monitoring_routes(&api, &handle);
+        Self { is_for_monitoring: true, ..Self::from_parts(api, http, handle, limits) }
     }
 
-    fn with(api: Api, http: Router, handle: Handle, limits: &Limits) -> Self {
+    fn from_parts(api: Api, http: Router, handle: Handle, limits: &Limits) -> Self {
         Self {
             kv: KvServer::new(api.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),
             cluster: ClusterServer::new(api.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),
@@ -164,21 +164,21 @@ impl Services {
             lock: LockServer::new(api.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),
             election: ElectionServer::new(api.clone()).max_decoding_message_size(MESSAGE_BYTES_MAX),
             auth: AuthServer::new(api).max_decoding_message_size(MESSAGE_BYTES_MAX),
-            http: wellness::add_to(http, &handle).fallback(nothing_here),
+            http: grpc_health::add_to(http, &handle).fallback(not_found),
             is_for_monitoring: false,
             allowed_origins: AllowedOrigins::default(),
             handle,
-            budget: Budget::new(limits.request_bytes),
-            answers: Budget::new(limits.answer_bytes),
-            streams: Budget::new(limits.answer_bytes),
-            calls: Budget::new(limits.calls),
+            request_budget: MemoryBudget::new(limits.request_bytes),
+            response_budget: MemoryBudget::new(limits.response_bytes),
+            stream_budget: MemoryBudget::new(limits.response_bytes),
+            call_budget: MemoryBudget::new(limits.calls),
         }
     }
 
-    fn metered(&self, mut request: Request<RequestBody>) -> Request<Metered> {
+    fn metered(&self, mut request: Request<RequestBody>) -> Request<MeteredBody> {
         let path = request.uri().path();
         let (charged_max, message_bytes_max) = if path.starts_with("/etcdserverpb.Watch/") {
-            (WATCH_BYTES_CHARGED, WATCH_BYTES_MAX)
+            (WATCH_CHARGE_BYTES_MAX, WATCH_BYTES_MAX)
         } else if path.starts_with("/etcdserverpb.Lease/") {
             (LEASE_BYTES_MAX, LEASE_BYTES_MAX)
         } else if path.ends_with("/watch") || path.ends_with("/lease/keepalive") {
@@ -186,7 +186,7 @@ impl Services {
         } else {
             (usize::MAX, MESSAGE_BYTES_MAX)
         };
-        let meter = |body| Metered::new(body, Arc::clone(&self.budget), charged_max);
+        let meter = |body| MeteredBody::new(body, Arc::clone(&self.request_budget), charged_max);
         if gzip::take_encoding(request.headers_mut()) && gateway::is_grpc(request.headers()) {
             // Both forms of a message occupy memory, so both are metered.
             request = request.map(|body| {
@@ -197,14 +197,14 @@ impl Services {
         request.map(meter)
     }
 
-    fn page(&self, request: Request<Metered>) -> Boxed {
-        let answer = self.http.clone().call(request.map(axum::body::Body::new));
-        Box::pin(async move { answer.await.map(|answer| answer.map(Body::new)) })
+    fn call_http(&self, request: Request<MeteredBody>) -> BoxedResponse {
+        let response = self.http.clone().call(request.map(axum::body::Body::new));
+        Box::pin(async move { response.await.map(|response| response.map(Body::new)) })
     }
 
     /// Creates the response memory accounting for a new connection.
-    fn outgoing(&self) -> Arc<Outgoing> {
-        Outgoing::new(&self.answers, &self.streams, &self.calls)
+    fn response_memory(&self) -> Arc<ResponseMemory> {
+        ResponseMemory::new(&self.response_budget, &self.stream_budget, &self.call_budget)
     }
 
     fn metrics(&self) -> &Metrics {
@@ -215,9 +215,9 @@ impl Services {
 impl hyper::service::Service<Request<Incoming>> for Services {
     type Response = Response<Body>;
     type Error = Infallible;
-    type Future = Answer;
+    type Future = ResponseFuture;
 
-    fn call(&self, request: Request<Incoming>) -> Answer {
+    fn call(&self, request: Request<Incoming>) -> ResponseFuture {
         self.dispatch(request.map(Either::Left))
     }
 }
@@ -225,15 +225,15 @@ impl hyper::service::Service<Request<Incoming>> for Services {
 impl Services {
     /// Routes a request. gRPC services are matched by path prefix and called directly, because a
     /// general router would take longer than the call.
-    fn dispatch(&self, request: Request<RequestBody>) -> Answer {
+    fn dispatch(&self, request: Request<RequestBody>) -> ResponseFuture {
         if !self.handle.has_leader() && require_leader::is_set(request.headers()) {
-            let refusal = gateway::refused(request.headers(), require_leader::no_leader());
-            return Answer::new(async { Ok(refusal) });
+            let refusal = gateway::error_response(request.headers(), require_leader::no_leader());
+            return ResponseFuture::new(async { Ok(refusal) });
         }
         let request = self.metered(request);
         let path = request.uri().path();
-        let answer = if self.is_for_monitoring {
-            self.page(request)
+        let response = if self.is_for_monitoring {
+            self.call_http(request)
         } else if path.starts_with("/etcdserverpb.KV/") {
             self.kv.clone().call(request)
         } else if path.starts_with("/etcdserverpb.Watch/") {
@@ -251,73 +251,74 @@ impl Services {
         } else if path.starts_with("/etcdserverpb.Auth/") {
             self.auth.clone().call(request)
         } else {
-            self.page(request)
+            self.call_http(request)
         };
-        Answer { answer, call: None }
+        ResponseFuture { response, call: None }
     }
 }
 
-type Boxed = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
+type BoxedResponse = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
 
 /// A future that resolves to an HTTP response.
-pub struct Answer {
-    answer: Boxed,
-    call: Option<Call>,
+pub struct ResponseFuture {
+    response: BoxedResponse,
+    call: Option<InFlightRequest>,
 }
 
-impl Answer {
+impl ResponseFuture {
     fn new(
-        answer: impl Future<Output = Result<Response<Body>, Infallible>> + Send + 'static,
+        response: impl Future<Output = Result<Response<Body>, Infallible>> + Send + 'static,
     ) -> Self {
-        Self { answer: Box::pin(answer), call: None }
+        Self { response: Box::pin(response), call: None }
     }
 
     /// Attaches the in-flight guard, which is held until the response body ends.
-    fn to(self, call: Call) -> Self {
+    fn with_guard(self, call: InFlightRequest) -> Self {
         Self { call: Some(call), ..self }
     }
 }
 
-impl Future for Answer {
+impl Future for ResponseFuture {
     type Output = Result<Response<Body>, Infallible>;
 
     fn poll(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Self::Output> {
-        let Ok(mut answer) = ready!(self.answer.as_mut().poll(context));
-        if answer.extensions_mut().remove::<Large>().is_some() {
-            self.answer = Box::pin(async move { Ok(Large::write_answer(answer).await) });
-            let Ok(written) = ready!(self.answer.as_mut().poll(context));
-            answer = written;
+        let Ok(mut response) = ready!(self.response.as_mut().poll(context));
+        if response.extensions_mut().remove::<LargeResponse>().is_some() {
+            self.response =
+                Box::pin(async move { Ok(LargeResponse::encode_off_thread(response).await) });
+            let Ok(written) = ready!(self.response.as_mut().poll(context));
+            response = written;
         }
-        if let Some(hint) = answer.extensions_mut().remove::<watch::EncodingHint>() {
-            answer = answer.map(|body| hint.wrap(body));
+        if let Some(hint) = response.extensions_mut().remove::<watch::EncodingHint>() {
+            response = response.map(|body| hint.wrap(body));
         }
-        let answer = in_the_words_of_etcd(answer);
+        let response = with_etcd_status(response);
         Poll::Ready(Ok(match self.call.take() {
-            Some(call) => call.answer(answer, context),
-            None => answer,
+            Some(call) => call.attach(response, context),
+            None => response,
         }))
     }
 }
 
 /// Replaces tonic's `OutOfRange` for an oversized message with `ResourceExhausted`, which etcd and
 /// other gRPC servers return.
-fn in_the_words_of_etcd(answer: Response<Body>) -> Response<Body> {
-    let headers = answer.headers();
+fn with_etcd_status(response: Response<Body>) -> Response<Body> {
+    let headers = response.headers();
     let is_out_of_range = headers.get(Status::GRPC_STATUS).is_some_and(|code| code == "11");
     let message = headers.get(Status::GRPC_MESSAGE).and_then(|message| message.to_str().ok());
     let limit = message
         .filter(|message| is_out_of_range && message.starts_with("Error,"))
         .and_then(|message| message.rsplit("limit%20is:%20").next()?.split("%20").next());
-    let Some(limit) = limit else { return answer };
+    let Some(limit) = limit else { return response };
     let message = format!("grpc: received message larger than max ({limit})");
     Status::new(Code::ResourceExhausted, message).into_http()
 }
 
 /// Builds the routes for health, version and metrics, which expose no user data.
-fn pages(api: &Api, handle: &Handle) -> Router {
+fn monitoring_routes(api: &Api, handle: &Handle) -> Router {
     let scraped = handle.clone();
     let metrics = async move |headers: http::HeaderMap| {
-        let (media_type, page) = metrics_format::negotiate(&headers, scrape::text(&scraped));
+        let (media_type, page) = metrics_format::negotiate(&headers, scrape::render(&scraped));
         ([(CONTENT_TYPE, media_type)], page)
     };
     Router::new()
@@ -346,13 +347,13 @@ pub async fn serve_monitoring(
 
 async fn version() -> impl IntoResponse {
     Json(json!({
-        "etcdserver": VERSION_OF_ETCD,
-        "etcdcluster": VERSION_OF_ETCD,
+        "etcdserver": ETCD_VERSION,
+        "etcdcluster": ETCD_VERSION,
         "althing": env!("CARGO_PKG_VERSION"),
     }))
 }
 
-async fn nothing_here(request: axum::extract::Request) -> axum::response::Response {
+async fn not_found(request: axum::extract::Request) -> axum::response::Response {
     if gateway::is_grpc(request.headers()) {
         let path = request.uri().path();
         return Status::unimplemented(format!("althing does not serve {path} yet")).into_http();

@@ -16,36 +16,36 @@ use prometheus_client::registry::{Registry, Unit};
 use tonic::Code;
 
 use crate::handle::Handle;
-use crate::metrics::{Durations, Method, Metrics, RoundTrips};
+use crate::metrics::{Histogram, Method, Metrics, RoundTrips};
 
 /// Renders all metrics in the OpenMetrics text format.
-pub(super) fn text(handle: &Handle) -> String {
+pub(super) fn render(handle: &Handle) -> String {
     let mut registry = Registry::with_prefix("althing");
-    registry.register_collector(Box::new(Scrape(handle.clone())));
+    registry.register_collector(Box::new(NodeCollector(handle.clone())));
     let mut text = String::with_capacity(8 << 10);
     encode(&mut text, &registry).expect("writing to a string does not fail");
     text
 }
 
-struct Scrape(Handle);
+struct NodeCollector(Handle);
 
-impl fmt::Debug for Scrape {
+impl fmt::Debug for NodeCollector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("Scrape")
     }
 }
 
-impl Collector for Scrape {
+impl Collector for NodeCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
-        let mut page = Page(&mut encoder);
-        from_status(&self.0, &mut page)?;
-        from_counters(self.0.metrics(), &mut page)
+        let mut page = MetricWriter(&mut encoder);
+        write_status_metrics(&self.0, &mut page)?;
+        write_recorded_metrics(self.0.metrics(), &mut page)
     }
 }
 
-fn from_status(handle: &Handle, page: &mut Page<'_, '_>) -> fmt::Result {
+fn write_status_metrics(handle: &Handle, page: &mut MetricWriter<'_, '_>) -> fmt::Result {
     let status = handle.status();
-    let leads = status.leader == Some(status.node);
+    let is_leader = status.leader == Some(status.node);
     let is_corrupt = handle.keyspace().has_alarm(AlarmKind::Corrupt);
     let flags = [
         (
@@ -53,7 +53,7 @@ fn from_status(handle: &Handle, page: &mut Page<'_, '_>) -> fmt::Result {
             "1 if this member knows a leader, otherwise 0.",
             status.leader.is_some(),
         ),
-        ("server_is_leader", "1 if this member is the leader, otherwise 0.", leads),
+        ("server_is_leader", "1 if this member is the leader, otherwise 0.", is_leader),
         (
             "server_is_corrupt",
             "1 if the CORRUPT alarm is active: the members' data differs and writes are rejected.",
@@ -89,13 +89,13 @@ fn from_status(handle: &Handle, page: &mut Page<'_, '_>) -> fmt::Result {
         "Size of keys, values and their history in bytes. The quota limits this size.",
         status.database_bytes,
     )?;
-    let (leases, tied) = {
+    let (leases, attached) = {
         let keyspace = handle.keyspace();
-        let tied: usize = keyspace.leases().map(|(_, lease)| lease.keys().len()).sum();
-        (keyspace.leases().len(), tied)
+        let attached: usize = keyspace.leases().map(|(_, lease)| lease.keys().len()).sum();
+        (keyspace.leases().len(), attached)
     };
     page.gauge("lease_count", "Number of active leases.", leases as u64)?;
-    page.gauge("lease_keys", "Number of keys attached to a lease.", tied as u64)?;
+    page.gauge("lease_keys", "Number of keys attached to a lease.", attached as u64)?;
     page.gauge(
         "server_quota_backend_bytes",
         "Storage quota in bytes. Writes that would exceed it are rejected.",
@@ -103,7 +103,7 @@ fn from_status(handle: &Handle, page: &mut Page<'_, '_>) -> fmt::Result {
     )
 }
 
-fn from_counters(metrics: &Metrics, page: &mut Page<'_, '_>) -> fmt::Result {
+fn write_recorded_metrics(metrics: &Metrics, page: &mut MetricWriter<'_, '_>) -> fmt::Result {
     page.counter(
         "server_leader_changes_seen",
         "Number of leader changes that this member has seen.",
@@ -119,17 +119,17 @@ fn from_counters(metrics: &Metrics, page: &mut Page<'_, '_>) -> fmt::Result {
         "Number of proposals from this member's clients that timed out with an unknown outcome.",
         metrics.proposals_failed.get(),
     )?;
-    page.durations(
+    page.histogram(
         "disk_wal_fsync_duration",
         "Time to write and sync one batch to the write-ahead log.",
         &metrics.wal_fsync,
     )?;
-    page.durations(
+    page.histogram(
         "server_commit_duration",
         "Time from the arrival of a proposal at this member until it is applied.",
         &metrics.commit,
     )?;
-    page.durations(
+    page.histogram(
         "server_apply_duration",
         "Time to apply one batch of committed entries.",
         &metrics.apply,
@@ -153,12 +153,12 @@ fn from_counters(metrics: &Metrics, page: &mut Page<'_, '_>) -> fmt::Result {
     page.gauge(
         "server_client_certificate_not_after_seconds",
         "Expiry of the certificate presented to clients, in Unix seconds; 0 without TLS.",
-        metrics.client_certificate_end.get(),
+        metrics.client_certificate_expiry.get(),
     )?;
     page.gauge(
         "server_peer_certificate_not_after_seconds",
         "Expiry of the certificate presented to peers, in Unix seconds; 0 without TLS.",
-        metrics.peer_certificate_end.get(),
+        metrics.peer_certificate_expiry.get(),
     )?;
     page.gauge(
         "mvcc_watch_stream_total",
@@ -171,9 +171,9 @@ fn from_counters(metrics: &Metrics, page: &mut Page<'_, '_>) -> fmt::Result {
 }
 
 /// Writes metrics to the page, one at a time.
-struct Page<'a, 'b>(&'a mut DescriptorEncoder<'b>);
+struct MetricWriter<'a, 'b>(&'a mut DescriptorEncoder<'b>);
 
-impl Page<'_, '_> {
+impl MetricWriter<'_, '_> {
     fn gauge<N>(&mut self, name: &str, help: &str, value: N) -> fmt::Result
     where
         ConstGauge<N>: EncodeMetric,
@@ -189,7 +189,7 @@ impl Page<'_, '_> {
     }
 
     /// Writes a histogram. The text format appends `_seconds` to the name.
-    fn durations(&mut self, name: &str, help: &str, durations: &Durations) -> fmt::Result {
+    fn histogram(&mut self, name: &str, help: &str, durations: &Histogram) -> fmt::Result {
         let unit = Unit::Seconds;
         let mut metric =
             self.0.encode_descriptor(name, help, Some(&unit), MetricType::Histogram)?;
@@ -205,7 +205,7 @@ impl Page<'_, '_> {
             Some(&Unit::Seconds),
             MetricType::Histogram,
         )?;
-        round_trips.look(|peer, durations| {
+        round_trips.visit(|peer, durations| {
             let labels = [("To", format!("{:x}", peer.number()))];
             let buckets = durations.buckets();
             let count = buckets.iter().map(|(_, count)| count).sum();
@@ -231,7 +231,7 @@ impl Page<'_, '_> {
                 let labels = [
                     ("grpc_service", method.service().to_owned()),
                     ("grpc_method", method.name().to_owned()),
-                    ("grpc_code", name(code)),
+                    ("grpc_code", code_label(code)),
                 ];
                 ConstCounter::new(count).encode(family.encode_family(&labels)?)?;
             }
@@ -241,6 +241,6 @@ impl Page<'_, '_> {
 }
 
 /// Returns the `grpc_code` label for a status code.
-fn name(code: Code) -> String {
+fn code_label(code: Code) -> String {
     if code == Code::Ok { "OK".to_owned() } else { format!("{code:?}") }
 }

@@ -17,14 +17,14 @@ use crate::backup;
 use crate::metrics::Method;
 
 /// Minimum size of a backup message in bytes, except for the last two.
-const BLOB_SIZE: usize = 256 << 10;
+const BLOB_SIZE_MIN: usize = 256 << 10;
 /// Maximum number of messages buffered for a slow client.
-const MESSAGES_WAITING: usize = 4;
+const BUFFERED_MESSAGES_MAX: usize = 4;
 /// Maximum time that the client may read nothing. The download keeps an old state in memory.
-const SILENCE_MAX: Duration = Duration::from_secs(60);
+const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The client has disconnected or stopped reading.
-struct Gone;
+struct ClientGone;
 
 impl Api {
     /// Streams a backup of this node's state, followed by its SHA-256.
@@ -35,8 +35,8 @@ impl Api {
         &self,
         credentials: Credentials,
     ) -> Result<ReceiverStream<Result<pb::SnapshotResponse, Status>>, Status> {
-        self.door.caught_up().await?;
-        let (messages, stream) = mpsc::channel(MESSAGES_WAITING);
+        self.handle.wait_until_caught_up().await?;
+        let (messages, stream) = mpsc::channel(BUFFERED_MESSAGES_MAX);
         let api = self.clone();
         tokio::spawn(async move {
             if let Err(status) = api.send_snapshot(&credentials, &messages).await {
@@ -53,7 +53,7 @@ impl Api {
         messages: &mpsc::Sender<Result<pb::SnapshotResponse, Status>>,
     ) -> Result<(), Status> {
         let send = |caller| self.send_snapshot_to(caller, messages);
-        self.admitted(Method::Snapshot, credentials, send).await
+        self.authenticated(Method::Snapshot, credentials, send).await
     }
 
     async fn send_snapshot_to(
@@ -62,8 +62,8 @@ impl Api {
         messages: &mpsc::Sender<Result<pb::SnapshotResponse, Status>>,
     ) -> Result<(), Status> {
         // Authorize first, so that a denied caller does not occupy a download permit.
-        let snapshot = self.door.whole(&caller).await?;
-        let turn = self.backups.try_acquire().map_err(|_| {
+        let snapshot = self.handle.snapshot_for_backup(&caller).await?;
+        let permit = self.backups.try_acquire().map_err(|_| {
             Status::resource_exhausted(
                 "two snapshot downloads are already in progress; retry later",
             )
@@ -72,12 +72,12 @@ impl Api {
         let runtime = Runtime::current();
         let sending = tokio::task::spawn_blocking(move || {
             let size = backup::state_size(&snapshot);
-            let mut sender = Sender { messages, runtime, left: backup::whole_size(size) };
+            let mut sender = Sender { messages, runtime, left: backup::file_size(size) };
             // Sending only fails if the client is gone, so there is no receiver for the error.
             let _ = sender.send(snapshot, size);
         });
         let sent = sending.await;
-        drop(turn);
+        drop(permit);
         sent.map_err(|_| Status::unavailable("etcdserver: server stopped"))
     }
 }
@@ -89,35 +89,35 @@ struct Sender {
 }
 
 impl Sender {
-    fn send(&mut self, snapshot: Snapshot, size: u64) -> Result<(), Gone> {
+    fn send(&mut self, snapshot: Snapshot, size: u64) -> Result<(), ClientGone> {
         let mut digest = Context::new(&SHA256);
-        let mut blob = backup::head(size);
+        let mut blob = backup::header(size);
         digest.update(&blob);
         snapshot.write(&mut |block| {
             digest.update(block);
             blob.extend_from_slice(block);
-            if blob.len() < BLOB_SIZE {
+            if blob.len() < BLOB_SIZE_MIN {
                 return Ok(());
             }
-            self.pass_on(std::mem::take(&mut blob))
+            self.send_blob(std::mem::take(&mut blob))
         })?;
         let padding = backup::padding(size);
         digest.update(&padding);
         blob.extend_from_slice(&padding);
         if !blob.is_empty() {
-            self.pass_on(blob)?;
+            self.send_blob(blob)?;
         }
-        self.pass_on(digest.finish().as_ref().to_vec())
+        self.send_blob(digest.finish().as_ref().to_vec())
     }
 
-    fn pass_on(&mut self, blob: Vec<u8>) -> Result<(), Gone> {
+    fn send_blob(&mut self, blob: Vec<u8>) -> Result<(), ClientGone> {
         self.left -= blob.len() as u64;
         let message =
             pb::SnapshotResponse { header: None, remaining_bytes: self.left, blob: blob.into() };
-        let sending = timeout(SILENCE_MAX, self.messages.send(Ok(message)));
+        let sending = timeout(SEND_TIMEOUT, self.messages.send(Ok(message)));
         match self.runtime.block_on(sending) {
             Ok(Ok(())) => Ok(()),
-            _ => Err(Gone),
+            _ => Err(ClientGone),
         }
     }
 }

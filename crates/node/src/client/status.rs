@@ -4,7 +4,7 @@
 use althing_keyspace::{Rejection, RejectionKind};
 use tonic::{Code, Status};
 
-use super::convert::Refusal;
+use super::convert::ConvertError;
 use crate::handle::RequestError;
 use crate::members::{ChangeError, MemberError, address};
 
@@ -21,7 +21,7 @@ pub(super) fn failed(error: RequestError) -> Status {
 }
 
 /// Converts a failed membership change or leadership transfer to a gRPC status.
-pub(super) fn not_changed(error: ChangeError) -> Status {
+pub(super) fn change_failed(error: ChangeError) -> Status {
     let code = match error {
         ChangeError::Request(error) => return failed(error),
         ChangeError::Refused(MemberError::NotFound) => Code::NotFound,
@@ -47,12 +47,12 @@ pub(super) fn not_changed(error: ChangeError) -> Status {
 /// endpoint.
 pub(super) fn witness(server: &crate::handle::Status) -> Status {
     let full = server.members.iter().filter(|member| !member.is_witness);
-    let whereabouts = full.map(|member| {
+    let locations = full.map(|member| {
         let url = member.peer_urls.first().map_or("", |url| address(url));
         let host = url.rsplit_once(':').map_or(url, |(host, _)| host);
         if member.name.is_empty() { host.to_owned() } else { format!("{} on {host}", member.name) }
     });
-    let others = whereabouts.collect::<Vec<_>>().join(" or ");
+    let others = locations.collect::<Vec<_>>().join(" or ");
     let why = "etcdserver: this member is the witness and keeps no keys";
     Status::unavailable(format!("{why}; ask {others}"))
 }
@@ -73,10 +73,10 @@ pub(super) fn rejected(rejection: Rejection) -> Status {
 }
 
 /// Converts a malformed request to a gRPC status.
-pub(super) fn refused(refusal: Refusal) -> Status {
-    match refusal {
-        Refusal::Rejected(rejection) => rejected(rejection),
-        Refusal::UnknownCompare => {
+pub(super) fn malformed(error: ConvertError) -> Status {
+    match error {
+        ConvertError::Rejected(rejection) => rejected(rejection),
+        ConvertError::UnknownCompare => {
             Status::invalid_argument("etcdserver: unknown compare result or target")
         }
     }

@@ -15,7 +15,7 @@ use tokio::task::JoinHandle;
 
 use super::*;
 use crate::envelope::Envelope;
-use crate::handle::{Applied, Facts, Request as Asked, RequestError, RequestLimits, Shared};
+use crate::handle::{Applied, NodeInfo, Request as Asked, RequestError, RequestLimits, Shared};
 
 /// A server under test.
 struct Server {
@@ -36,21 +36,21 @@ impl Server {
         let node = NodeId::new(2).expect("not zero");
         let name = "only".to_owned();
         let keyspace = Keyspace::new();
-        let facts = Facts {
+        let info = NodeInfo {
             consensus: crate::Consensus::Raft,
             cluster: ClusterId(1),
             node,
             name,
-            founding: BTreeMap::new(),
+            initial_members: BTreeMap::new(),
             quota_bytes: 1 << 20,
             limits: RequestLimits {
                 timeout: Duration::from_secs(5),
                 lease_seconds_min: 2,
-                token_time: Duration::from_secs(300),
+                token_ttl: Duration::from_secs(300),
             },
         };
         let (stop, stopping) = watch::channel(false);
-        let shared = Arc::new(Shared::new(facts, 0, stopping, keyspace));
+        let shared = Arc::new(Shared::new(info, 0, stopping, keyspace));
         let (requests, inbox) = mpsc::channel(16);
         let (note, asked) = mpsc::unbounded_channel();
         let (answering, is_answering) = watch::channel(true);
@@ -122,7 +122,7 @@ async fn stand_in(
             }
             Asked::Propose { envelope, respond, .. } => {
                 index = index.next();
-                let command = Envelope::open(&envelope).expect("just sealed").command;
+                let command = Envelope::decode(&envelope).expect("just sealed").command;
                 let applied = shared.keyspace_mut().apply(index, command);
                 let applied = applied.map(|reply| Applied { reply, term: 3, index });
                 drop(respond.send(applied.map_err(Into::into)));
@@ -143,11 +143,11 @@ const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 #[tokio::test]
 async fn a_write_and_a_read_go_round() {
     let mut server = Server::start(Limits::default()).await;
-    let answer = server.post("/v3/kv/put", r#"{"key":"YQ==","value":"Yg=="}"#).await;
+    let response = server.post("/v3/kv/put", r#"{"key":"YQ==","value":"Yg=="}"#).await;
     let header = r#"{"header":{"cluster_id":"1","member_id":"2","revision":"2","raft_term":"3"}}"#;
-    assert!(answer.starts_with("HTTP/1.1 200") && answer.ends_with(header), "{answer}");
-    let answer = server.post("/v3/kv/range", r#"{"key":"YQ=="}"#).await;
-    assert!(answer.contains(r#""value":"Yg==""#), "{answer}");
+    assert!(response.starts_with("HTTP/1.1 200") && response.ends_with(header), "{response}");
+    let response = server.post("/v3/kv/range", r#"{"key":"YQ=="}"#).await;
+    assert!(response.contains(r#""value":"Yg==""#), "{response}");
     assert_eq!(server.asked.try_recv(), Ok("propose"));
     assert_eq!(server.asked.try_recv(), Ok("read"));
     let puts = server.shared.metrics.requests.get(crate::metrics::Method::Put, Code::Ok);
@@ -179,12 +179,13 @@ async fn only_what_may_be_stale_skips_the_question_to_the_cluster() {
 async fn a_request_over_the_limit_is_refused_before_anybody_is_asked() {
     let mut server = Server::start(Limits::default()).await;
     let value = "AAAA".repeat(REQUEST_BYTES_MAX / 3);
-    let answer = server.post("/v3/kv/put", &format!(r#"{{"key":"YQ==","value":"{value}"}}"#)).await;
-    assert!(answer.starts_with("HTTP/1.1 400"), "{answer}");
-    assert!(answer.contains("etcdserver: request is too large"), "{answer}");
+    let response =
+        server.post("/v3/kv/put", &format!(r#"{{"key":"YQ==","value":"{value}"}}"#)).await;
+    assert!(response.starts_with("HTTP/1.1 400"), "{response}");
+    assert!(response.contains("etcdserver: request is too large"), "{response}");
     let many = vec![r#"{"request_put":{"key":"YQ=="}}"#; 129].join(",");
-    let answer = server.post("/v3/kv/txn", &format!(r#"{{"success":[{many}]}}"#)).await;
-    assert!(answer.contains("etcdserver: too many operations in txn request"), "{answer}");
+    let response = server.post("/v3/kv/txn", &format!(r#"{{"success":[{many}]}}"#)).await;
+    assert!(response.contains("etcdserver: too many operations in txn request"), "{response}");
     assert!(server.asked.try_recv().is_err());
 }
 
@@ -196,12 +197,15 @@ async fn a_full_store_is_not_ready_and_says_why() {
     // The quota is a mebibyte.
     let value = "AAAA".repeat((1 << 20) / 3 - 500);
     server.post("/v3/kv/put", &format!(r#"{{"key":"YQ==","value":"{value}"}}"#)).await;
-    let answer = server.post("/v3/kv/put", r#"{"key":"YQ==","value":"YQ=="}"#).await;
-    assert!(answer.starts_with("HTTP/1.1 200"), "there is still room for a little: {answer}");
+    let response = server.post("/v3/kv/put", r#"{"key":"YQ==","value":"YQ=="}"#).await;
+    assert!(response.starts_with("HTTP/1.1 200"), "there is still room for a little: {response}");
     while server.post("/v3/kv/put", r#"{"key":"YQ=="}"#).await.starts_with("HTTP/1.1 200") {}
-    let answer = server.get("/readyz?verbose").await;
-    assert!(answer.starts_with("HTTP/1.1 503"), "{answer}");
-    assert!(answer.contains("[-]space failed: ") && answer.contains("[+]storage ok"), "{answer}");
+    let response = server.get("/readyz?verbose").await;
+    assert!(response.starts_with("HTTP/1.1 503"), "{response}");
+    assert!(
+        response.contains("[-]space failed: ") && response.contains("[+]storage ok"),
+        "{response}"
+    );
     assert!(server.get("/health").await.contains("ALARM NOSPACE"));
     assert!(server.post("/v3/maintenance/alarm", "{}").await.contains("NOSPACE"));
     assert!(server.get("/livez").await.starts_with("HTTP/1.1 200"), "a restart would not help");
@@ -212,8 +216,11 @@ async fn a_full_store_is_not_ready_and_says_why() {
 async fn a_stream_that_begins_with_an_error_is_one() {
     let server = Server::start(Limits::default()).await;
     for path in ["/v3/lease/keepalive", "/v3/watch"] {
-        let answer = server.post(path, "[]").await;
-        assert!(answer.starts_with("HTTP/1.1 400") && answer.contains("\"error\""), "{answer}");
+        let response = server.post(path, "[]").await;
+        assert!(
+            response.starts_with("HTTP/1.1 400") && response.contains("\"error\""),
+            "{response}"
+        );
     }
 }
 
@@ -231,16 +238,19 @@ async fn one_port_speaks_both_protocols() {
 #[tokio::test]
 async fn what_is_not_served_says_so_in_the_askers_protocol() {
     let server = Server::start(Limits::default()).await;
-    let answer = server.post("/v3/maintenance/later", "{}").await;
-    assert!(answer.starts_with("HTTP/1.1 501") && answer.contains("\"code\":12"), "{answer}");
+    let response = server.post("/v3/maintenance/later", "{}").await;
+    assert!(response.starts_with("HTTP/1.1 501") && response.contains("\"code\":12"), "{response}");
     assert!(server.post("/v3/nothing", "{}").await.starts_with("HTTP/1.1 404"));
     assert!(server.get("/nothing").await.starts_with("HTTP/1.1 404"));
     let mut stream = server.connect().await;
     let request = "POST /etcdserverpb.Moon/Land HTTP/1.1\r\nHost: a\r\nConnection: close\r\n\
         Content-Type: application/grpc\r\nContent-Length: 0\r\n\r\n";
     stream.write_all(request.as_bytes()).await.expect("the server reads");
-    let answer = read_to_end(stream).await;
-    assert!(answer.starts_with("HTTP/1.1 200") && answer.contains("grpc-status: 12"), "{answer}");
+    let response = read_to_end(stream).await;
+    assert!(
+        response.starts_with("HTTP/1.1 200") && response.contains("grpc-status: 12"),
+        "{response}"
+    );
 }
 
 #[tokio::test]
@@ -264,8 +274,8 @@ async fn silence_and_half_a_preface_and_garbage_are_hung_up_on() {
     for said in [&b""[..], b"PRI * HT", &[0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3]] {
         let mut stream = server.connect().await;
         stream.write_all(said).await.expect("the server reads");
-        let answer = read_to_end(stream).await;
-        assert!(answer.is_empty() || answer.starts_with("HTTP/1.1 400"), "{answer}");
+        let response = read_to_end(stream).await;
+        assert!(response.is_empty() || response.starts_with("HTTP/1.1 400"), "{response}");
     }
     let mut silent = server.connect().await;
     assert_eq!(silent.read(&mut [0; 1]).await.expect("an orderly end"), 0);
@@ -276,7 +286,7 @@ async fn silence_and_half_a_preface_and_garbage_are_hung_up_on() {
 async fn who_reads_nothing_of_a_large_answer_is_hung_up_on() {
     // Enough responses to overflow the socket buffers.
     const ANSWERS: usize = 100;
-    let limits = Limits { answer_timeout: Duration::from_millis(200), ..Limits::default() };
+    let limits = Limits { response_timeout: Duration::from_millis(200), ..Limits::default() };
     let server = Server::start(limits).await;
     let value = "AAAA".repeat((1 << 19) / 3);
     server.post("/v3/kv/put", &format!(r#"{{"key":"YQ==","value":"{value}"}}"#)).await;
@@ -293,8 +303,8 @@ async fn who_reads_nothing_of_a_large_answer_is_hung_up_on() {
     connections(1).await;
     let hung_up = tokio::time::timeout(Duration::from_secs(60), connections(0)).await;
     hung_up.expect("it does not wait for ever");
-    let answers = read_to_end(stream).await;
-    assert!(answers.matches("HTTP/1.1 200").count() < ANSWERS);
+    let responses = read_to_end(stream).await;
+    assert!(responses.matches("HTTP/1.1 200").count() < ANSWERS);
 }
 
 #[tokio::test]
@@ -329,18 +339,18 @@ async fn a_shutdown_does_not_wait_for_ever() {
 
 #[test]
 fn a_message_over_the_limit_is_a_resource_exhausted() {
-    let code = |answer: &Response<Body>| {
-        Status::from_header_map(answer.headers()).map(|status| status.code())
+    let code = |response: &Response<Body>| {
+        Status::from_header_map(response.headers()).map(|status| status.code())
     };
     let by_tonic = Status::out_of_range(
         "Error, decoded message length too large: found 9 bytes, the limit is: 1 bytes",
     );
-    let answer = in_the_words_of_etcd(by_tonic.into_http());
-    assert_eq!(code(&answer), Some(Code::ResourceExhausted));
-    let told = Status::from_header_map(answer.headers()).expect("a status");
+    let response = with_etcd_status(by_tonic.into_http());
+    assert_eq!(code(&response), Some(Code::ResourceExhausted));
+    let told = Status::from_header_map(response.headers()).expect("a status");
     assert_eq!(told.message(), "grpc: received message larger than max (1)");
     let by_the_keyspace =
         Status::out_of_range("etcdserver: mvcc: required revision has been compacted");
-    let answer = in_the_words_of_etcd(by_the_keyspace.into_http());
-    assert_eq!(code(&answer), Some(Code::OutOfRange));
+    let response = with_etcd_status(by_the_keyspace.into_http());
+    assert_eq!(code(&response), Some(Code::OutOfRange));
 }

@@ -38,15 +38,15 @@ pub(super) fn span<B>(request: &Request<B>) -> Span {
 }
 
 /// Awaits the response head inside `span` and records its status.
-pub(super) async fn follow<E>(
+pub(super) async fn record_response<E>(
     span: Span,
-    answer: impl Future<Output = Result<Response<Body>, E>>,
+    response: impl Future<Output = Result<Response<Body>, E>>,
 ) -> Result<Response<Body>, E> {
-    let answer = answer.instrument(span.clone()).await;
-    if let Ok(answer) = &answer {
-        let status = answer.status();
+    let response = response.instrument(span.clone()).await;
+    if let Ok(response) = &response {
+        let status = response.status();
         span.record("http.response.status_code", status.as_u16());
-        let code = answer.headers().get(Status::GRPC_STATUS);
+        let code = response.headers().get(Status::GRPC_STATUS);
         let code = code.and_then(|code| code.to_str().ok()?.parse::<i64>().ok());
         if let Some(code) = code {
             span.record("rpc.grpc.status_code", code);
@@ -55,7 +55,7 @@ pub(super) async fn follow<E>(
             span.record("otel.status_code", "ERROR");
         }
     }
-    answer
+    response
 }
 
 /// Runs `part` of a request in a child span called `name`.

@@ -25,7 +25,7 @@ use tonic::Status;
 use tonic::body::Body;
 
 use super::json_stream::MESSAGE_BYTES_MAX;
-use super::{Answer, RequestBody};
+use super::{RequestBody, ResponseFuture};
 
 /// Longer messages are fragmented, because the write buffer is outside the memory budget.
 const FRAGMENT_BYTES: usize = 16 << 10;
@@ -80,7 +80,7 @@ pub(super) fn handshake(headers: &HeaderMap) -> Response<Body> {
 /// Serves the socket that `request` opened until either side ends the stream.
 pub(super) async fn serve(
     mut request: Request<()>,
-    dispatch: impl FnOnce(Request<RequestBody>) -> Answer,
+    dispatch: impl FnOnce(Request<RequestBody>) -> ResponseFuture,
 ) {
     let Ok(connection) = hyper::upgrade::on(&mut request).await else { return };
     let config = WebSocketConfig::default()
@@ -99,7 +99,7 @@ pub(super) async fn serve(
     }
     let (sender, body) = mpsc::channel::<Bytes>(1);
     let body = ReceiverStream::new(body).map(|data| Ok::<_, Status>(http_body::Frame::data(data)));
-    let answer = dispatch(request.map(|()| Either::Right(Body::new(StreamBody::new(body)))));
+    let response = dispatch(request.map(|()| Either::Right(Body::new(StreamBody::new(body)))));
     let receive = async {
         while let Some(Ok(message)) = messages.next().await {
             if message.is_text() || message.is_binary() {
@@ -110,7 +110,7 @@ pub(super) async fn serve(
     };
     tokio::select! {
         () = receive => {}
-        _ = send_lines(answer, &mut sink) => {}
+        _ = send_lines(response, &mut sink) => {}
     }
     // Closing a socket with unread input can discard the last message, so the input is drained.
     let close = async {
@@ -130,10 +130,10 @@ fn bearer_token(headers: &HeaderMap) -> Option<HeaderValue> {
 /// Sends each response line as one text message. The gateway never puts two lines into one body
 /// frame.
 async fn send_lines<S: Sink<Message> + Unpin>(
-    answer: Answer,
+    future: ResponseFuture,
     sink: &mut S,
 ) -> Result<(), S::Error> {
-    let Ok(response) = answer.await;
+    let Ok(response) = future.await;
     let mut body = response.into_body();
     let mut kind = Data::Text;
     while let Some(Ok(frame)) = body.frame().await {

@@ -8,16 +8,16 @@ use althing_core::{Ballot, Entry, LogId, Payload, Time};
 use althing_keyspace::{Alarm, AlarmKind, Command, Keyspace, Principal, Rejection, Reply};
 
 use super::Driver;
-use super::long_command::{LongCommand, SHORT_KEYS_MAX};
+use super::long_command::{INLINE_KEYS_MAX, LongCommand};
 use crate::envelope::Envelope;
 use crate::handle::{Applied, RequestError, Shared};
 use crate::leases::Leases;
 use crate::proposals::Proposals;
 
 /// Approximate number of entry bytes to apply before the driver checks its inputs again.
-const APPLY_BYTES: usize = 1 << 20;
+const APPLY_BYTES_MAX: usize = 1 << 20;
 /// Maximum time for one batch, because a small entry can delete thousands of keys.
-const APPLY_TIME: Duration = Duration::from_millis(20);
+const APPLY_TIME_MAX: Duration = Duration::from_millis(20);
 
 impl<R: Replica> Driver<R> {
     pub(super) fn can_apply(&self) -> bool {
@@ -32,26 +32,26 @@ impl<R: Replica> Driver<R> {
         let started = Instant::now();
         let shared = Arc::clone(&self.shared);
         let mut keyspace = shared.keyspace_mut();
-        let mut opened = None;
-        let mut settled = None;
-        let mut hashed = None;
-        for entry in self.replica.committed(self.applied.index, APPLY_BYTES) {
+        let mut leader_ballot = None;
+        let mut committed_configuration = None;
+        let mut to_hash = None;
+        for entry in self.replica.committed(self.applied.index, APPLY_BYTES_MAX) {
             match &entry.payload {
                 Payload::Noop => {
                     keyspace.skip_entry(entry.id.index);
-                    self.proposals.opened(entry.id.ballot);
-                    self.leases.opened(now, &keyspace);
-                    opened = Some(entry.id.ballot);
+                    self.proposals.on_leader_entry(entry.id.ballot);
+                    self.leases.on_leader_entry(now, &keyspace);
+                    leader_ballot = Some(entry.id.ballot);
                 }
                 Payload::Configuration(configuration) => {
                     keyspace.skip_entry(entry.id.index);
-                    settled = Some((entry.id.index, Arc::clone(configuration)));
+                    committed_configuration = Some((entry.id.index, Arc::clone(configuration)));
                 }
                 Payload::Withheld => {
                     keyspace.skip_entry(entry.id.index);
                     // The entry may be a local proposal from before this node learned that it is
                     // the witness.
-                    self.proposals.passed_over();
+                    self.proposals.mark_in_doubt();
                 }
                 Payload::Command(bytes) => {
                     let waiting = (&mut self.proposals, &mut self.leases);
@@ -64,49 +64,49 @@ impl<R: Replica> Driver<R> {
             }
             self.applied = entry.id;
             self.since_snapshot.count(entry);
-            if let Some(asked) = self.hash_after.take_if(|(index, _)| *index <= entry.id.index)
-                && asked.0 == entry.id.index
+            if let Some(request) = self.pending_hash.take_if(|(index, _)| *index <= entry.id.index)
+                && request.0 == entry.id.index
             {
-                hashed = Some((asked, keyspace.snapshot()));
+                to_hash = Some((request, keyspace.snapshot()));
             }
-            if started.elapsed() > APPLY_TIME {
+            if started.elapsed() > APPLY_TIME_MAX {
                 break;
             }
         }
-        if let Some(ballot) = opened {
-            self.lead_leases(now, ballot, &keyspace);
+        if let Some(ballot) = leader_ballot {
+            self.update_lease_timers(now, ballot, &keyspace);
         }
-        shared.watches.notice(&keyspace);
+        shared.watches.notify(&keyspace);
         drop(keyspace);
         shared.metrics.apply.observe(started.elapsed());
-        if let Some((index, configuration)) = settled {
-            shared.settle(index, configuration);
+        if let Some((index, configuration)) = committed_configuration {
+            shared.publish_committed_configuration(index, configuration);
         }
-        if let Some((asked, snapshot)) = hashed {
-            self.hash(asked, snapshot);
+        if let Some((request, snapshot)) = to_hash {
+            self.start_hash(request, snapshot);
         }
-        self.show_applied();
+        self.publish_applied();
     }
 
     /// Starts the lease timers if this node is still the leader under `ballot`, and stops them
     /// otherwise.
-    fn lead_leases(&mut self, now: Time, ballot: Ballot, keyspace: &Keyspace) {
+    fn update_lease_timers(&mut self, now: Time, ballot: Ballot, keyspace: &Keyspace) {
         let status = self.replica.status();
         if status.leader == Some(self.shared.node) && status.promise == ballot {
-            self.leases.begin(now, ballot, keyspace);
+            self.leases.start(now, ballot, keyspace);
         } else {
-            self.leases.end();
+            self.leases.stop();
         }
     }
 
     /// Proposes due lease expiries and checkpoints. They are never forwarded, because they may be
     /// wrong according to another leader's timers.
-    pub(super) fn propose_due(&mut self, now: Time) {
+    pub(super) fn propose_lease_commands(&mut self, now: Time) {
         if self.leases_wake_at() > now {
             return;
         }
         let (replica, shared) = (&mut self.replica, &self.shared);
-        self.leases.propose_due(now, |ballot, command| {
+        self.leases.propose_lease_commands(now, |ballot, command| {
             let status = replica.status();
             if status.leader != Some(shared.node) || status.promise != ballot {
                 return false;
@@ -114,14 +114,14 @@ impl<R: Replica> Driver<R> {
             let id = shared.next_proposal();
             let authorized = shared.keyspace().authorize(&Principal::Server, command);
             let authorized = authorized.expect("only servers ask for the ends of leases");
-            let envelope = Envelope::seal(shared.node, id, authorized);
+            let envelope = Envelope::encode(shared.node, id, authorized);
             replica.propose(now, id, envelope).is_ok()
         });
     }
 
-    pub(super) fn show_applied(&mut self) {
-        self.shared.gauge.show_applied_ballot(self.applied.ballot);
-        self.reads.applied(self.applied.index);
+    pub(super) fn publish_applied(&mut self) {
+        self.shared.published.publish_applied_ballot(self.applied.ballot);
+        self.reads.on_applied(self.applied.index);
     }
 }
 
@@ -136,7 +136,7 @@ fn apply_command(
     now: Time,
 ) -> Option<LongCommand> {
     let index = entry.id.index;
-    let Ok(Envelope { origin, proposal, command }) = Envelope::open(bytes) else {
+    let Ok(Envelope { origin, proposal, command }) = Envelope::decode(bytes) else {
         // No node writes a malformed entry. All nodes skip it, so their states stay equal.
         keyspace.skip_entry(index);
         return None;
@@ -144,19 +144,20 @@ fn apply_command(
     if Command::is_compaction(command) {
         // Notify watches before the compaction deletes the history that shows which of them are
         // affected.
-        shared.watches.notice(keyspace);
+        shared.watches.notify(keyspace);
     }
-    let is_heard = origin == Some(shared.node) && proposals.age(now, proposal).is_some();
-    let Some(outcome) = keyspace.apply_bounded(index, command, is_heard, SHORT_KEYS_MAX) else {
-        let (copy, proposal) = (keyspace.clone(), is_heard.then_some(proposal));
+    let has_local_client = origin == Some(shared.node) && proposals.age(now, proposal).is_some();
+    let Some(outcome) = keyspace.apply_bounded(index, command, has_local_client, INLINE_KEYS_MAX)
+    else {
+        let (copy, proposal) = (keyspace.clone(), has_local_client.then_some(proposal));
         return Some(LongCommand::start(copy, entry.clone(), command.to_vec(), proposal, now));
     };
     if let Ok(reply) = &outcome {
-        leases.applied(now, reply);
+        leases.on_applied(now, reply);
         match reply {
-            Reply::Auth { .. } => shared.show_users(keyspace),
+            Reply::Auth { .. } => shared.publish_auth_enabled(keyspace),
             Reply::SignIn { sign_in, .. } => {
-                shared.tokens.signed_in(sign_in, shared.has_caught_up())
+                shared.tokens.add_from_log(sign_in, shared.has_caught_up())
             }
             Reply::Alarm { .. } if disarms_space_alarm(command, shared) => {
                 shared.space_alarm.clear()
@@ -164,14 +165,14 @@ fn apply_command(
             _ => {}
         }
     }
-    if is_heard {
-        answer(proposals, proposal, entry.id, outcome, shared, now);
+    if has_local_client {
+        complete_proposal(proposals, proposal, entry.id, outcome, shared, now);
     }
     None
 }
 
 /// Passes the outcome of an entry to the local client that proposed it.
-pub(super) fn answer(
+pub(super) fn complete_proposal(
     proposals: &mut Proposals,
     proposal: ProposalId,
     entry: LogId,
@@ -183,7 +184,7 @@ pub(super) fn answer(
         shared.metrics.commit.observe(age);
         let applied =
             outcome.map(|reply| Applied { reply, term: entry.ballot.round, index: entry.index });
-        proposals.answer(proposal, applied.map_err(RequestError::Rejected));
+        proposals.complete(proposal, applied.map_err(RequestError::Rejected));
     }
 }
 

@@ -26,36 +26,36 @@ pub(crate) enum Event {
     /// The state hash that member `to` requested is ready.
     Hashed { index: Index, to: NodeId, hash: u64 },
     /// A peer reports that this node was removed from the cluster.
-    ToldRemoved { by: NodeId },
+    ReportedRemoved { by: NodeId },
     /// A peer reports that this node once held the log up to `held`, but the local log ends at
     /// `last`.
-    ToldForgotten { held: Index, last: Index },
+    ReportedRollback { held: Index, last: Index },
 }
 
 /// The reason why the driver stopped without a shutdown request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum StopReason {
     /// The storage failed, so the node must not continue.
     StorageFailed(String),
     /// This node was removed from the cluster.
     Removed,
     /// This node once held the log up to `held`, and started with one that ends at `last`.
-    Forgot { held: Index, last: Index },
+    LogRolledBack { held: Index, last: Index },
 }
 
-impl From<String> for End {
+impl From<String> for StopReason {
     fn from(why: String) -> Self {
         Self::StorageFailed(why)
     }
 }
 
 /// Reports a panic of its thread to the driver when dropped.
-pub(crate) struct Alarm {
+pub(crate) struct PanicGuard {
     pub(crate) thread: &'static str,
     pub(crate) events: mpsc::UnboundedSender<Event>,
 }
 
-impl Drop for Alarm {
+impl Drop for PanicGuard {
     fn drop(&mut self) {
         if std::thread::panicking() {
             // The driver may have stopped already.

@@ -11,21 +11,21 @@ use althing_core::{Entry, Time};
 use althing_keyspace::{Key, Keyspace, Rejection, Reply};
 use tokio::task::{JoinHandle, spawn_blocking};
 
-use super::apply::answer;
-use super::{Driver, LATE};
+use super::apply::complete_proposal;
+use super::{Driver, STALL_THRESHOLD};
 
 /// A command is long if it visits more keys than this. One key takes about a microsecond.
-pub(super) const SHORT_KEYS_MAX: usize = 10_000;
+pub(super) const INLINE_KEYS_MAX: usize = 10_000;
 
 /// Requests wait this much longer behind a long command. A timeout would report an unknown outcome
 /// for writes that are already committed.
-const EXTRA_WAIT: Duration = Duration::from_secs(30);
+const TIMEOUT_EXTENSION: Duration = Duration::from_secs(30);
 
 /// A running long command. Dropping it discards the result.
-pub(super) struct LongCommand(JoinHandle<Finished>);
+pub(super) struct LongCommand(JoinHandle<LongCommandResult>);
 
 /// The result of a long command.
-pub(super) struct Finished {
+pub(super) struct LongCommandResult {
     entry: Entry,
     /// The local proposal that waits for the outcome.
     proposal: Option<ProposalId>,
@@ -53,12 +53,12 @@ impl LongCommand {
             let writes = keyspace.events_since(revision).expect("a new revision is not compacted");
             let mut changed: Vec<Key> = writes.map(|write| write.key().clone()).collect();
             changed.sort_unstable();
-            Finished { entry, proposal, started, keyspace, outcome, changed }
+            LongCommandResult { entry, proposal, started, keyspace, outcome, changed }
         }))
     }
 
     /// Waits for the running command, if there is one. This is cancel safe.
-    pub(super) async fn finished(running: &mut Option<Self>) -> Option<Finished> {
+    pub(super) async fn finished(running: &mut Option<Self>) -> Option<LongCommandResult> {
         let finished = (&mut running.as_mut()?.0).await;
         *running = None;
         Some(finished.expect("applying a command does not panic"))
@@ -67,43 +67,43 @@ impl LongCommand {
 
 impl<R: Replica> Driver<R> {
     /// Publishes the result of a long command.
-    pub(super) fn finish_long_command(&mut self, finished: Finished) {
-        let Finished { entry, proposal, started, keyspace, outcome, changed } = finished;
+    pub(super) fn finish_long_command(&mut self, finished: LongCommandResult) {
+        let LongCommandResult { entry, proposal, started, keyspace, outcome, changed } = finished;
         let (now, shared) = (self.clock.now(), Arc::clone(&self.shared));
         let mut current = shared.keyspace_mut();
         let replaced = std::mem::replace(&mut *current, keyspace);
-        shared.watches.notice_keys(current.revision(), &changed);
+        shared.watches.notify_keys(current.revision(), &changed);
         drop(current);
         self.applied = entry.id;
         self.delayed_through = self.commit;
         self.since_snapshot.count(&entry);
         shared.metrics.apply.observe(now.since(started));
         if let Ok(reply) = &outcome {
-            self.leases.applied(now, reply);
+            self.leases.on_applied(now, reply);
         }
         let mut outcome = Some(outcome);
         if let Some(proposal) = proposal
             && let Some(outcome) = outcome.take()
         {
-            answer(&mut self.proposals, proposal, entry.id, outcome, &shared, now);
+            complete_proposal(&mut self.proposals, proposal, entry.id, outcome, &shared, now);
         }
         // Freeing millions of keys also takes longer than a heartbeat may wait.
         spawn_blocking(move || drop((replaced, changed, outcome)));
-        if let Some(asked) = self.hash_after.take_if(|(index, _)| *index == entry.id.index) {
-            self.hash(asked, shared.keyspace().snapshot());
+        if let Some(request) = self.pending_hash.take_if(|(index, _)| *index == entry.id.index) {
+            self.start_hash(request, shared.keyspace().snapshot());
         }
-        self.show_applied();
-        if now > started + LATE {
+        self.publish_applied();
+        if now > started + STALL_THRESHOLD {
             self.postpone_lease_expiry(now);
         }
         // Consecutive long commands must not keep leases alive indefinitely.
-        self.propose_due(now);
+        self.propose_lease_commands(now);
     }
 
     /// Returns how long requests may currently wait beyond their timeout.
-    pub(super) fn extra_wait(&self) -> Duration {
+    pub(super) fn timeout_extension(&self) -> Duration {
         let is_delayed = self.long_command.is_some() || self.applied.index < self.delayed_through;
-        if is_delayed { EXTRA_WAIT } else { Duration::ZERO }
+        if is_delayed { TIMEOUT_EXTENSION } else { Duration::ZERO }
     }
 
     /// Returns when the lease timers need attention. They wait during a long command, because

@@ -10,78 +10,80 @@ use tokio::sync::oneshot;
 use super::Driver;
 use crate::handle::RequestError;
 use crate::members::{
-    ChangeError, MemberAnswer, MemberChange, MemberError, MemberMessage, Verdict,
+    ChangeDecision, ChangeError, MemberChange, MemberError, MemberMessage, MemberResponse,
 };
 
 /// A client that waits for a leadership transfer.
 #[derive(Debug)]
-pub(super) struct Waiting {
+pub(super) struct PendingTransfer {
     to: NodeId,
     respond: oneshot::Sender<Result<(), ChangeError>>,
 }
 
 /// Maximum lag in entries for the automatic promotion of a learner. A learner this close does not
 /// delay commits when it becomes a voter.
-const NEAR: u64 = 4096;
+const PROMOTION_LAG_MAX: u64 = 4096;
 /// Maximum number of clients that wait for a leadership transfer.
 const TRANSFERS_MAX: usize = 64;
 
 impl<R: Replica> Driver<R> {
     /// Handles a client's membership change, or forwards it to the leader.
-    pub(super) fn ask_for_members(
+    pub(super) fn request_member_change(
         &mut self,
         now: Time,
         change: MemberChange,
-        respond: oneshot::Sender<Result<MemberAnswer, RequestError>>,
+        respond: oneshot::Sender<Result<MemberResponse, RequestError>>,
     ) {
         // The client may have disconnected.
-        if let Some(answer) = self.judge(now, &change) {
-            let _ = respond.send(Ok(answer));
+        if let Some(response) = self.evaluate_change(now, &change) {
+            let _ = respond.send(Ok(response));
             return;
         }
         let Some(leader) = self.leader else {
             let _ = respond.send(Err(RequestError::NoLeader));
             return;
         };
-        if let Some(number) = self.questions.ask(now, respond) {
-            self.peers.push_members(leader, &MemberMessage::Ask { number, change });
+        if let Some(number) = self.member_requests.register(now, respond) {
+            self.peers.push_members(leader, &MemberMessage::Request { number, change });
         }
     }
 
-    pub(super) fn hear_of_members(&mut self, now: Time, from: NodeId, message: MemberMessage) {
+    pub(super) fn on_member_message(&mut self, now: Time, from: NodeId, message: MemberMessage) {
         match message {
             // Unknown peers may replicate to this node, but may not request membership changes.
-            MemberMessage::Ask { .. } if !self.shared.roster().knows(from) => {}
-            MemberMessage::Ask { number, change } => {
-                if let Some(answer) = self.judge(now, &change) {
-                    self.peers.push_members(from, &MemberMessage::Answer { number, answer });
+            MemberMessage::Request { .. } if !self.shared.membership().contains(from) => {}
+            MemberMessage::Request { number, change } => {
+                if let Some(response) = self.evaluate_change(now, &change) {
+                    self.peers.push_members(from, &MemberMessage::Response { number, response });
                 }
             }
-            MemberMessage::Answer { number, answer } => self.questions.answer(number, answer),
+            MemberMessage::Response { number, response } => {
+                self.member_requests.complete(number, response)
+            }
         }
     }
 
     /// Validates and proposes a membership change. Returns `None` if this node is not the leader.
-    fn judge(&mut self, now: Time, change: &MemberChange) -> Option<MemberAnswer> {
+    fn evaluate_change(&mut self, now: Time, change: &MemberChange) -> Option<MemberResponse> {
         let status = self.replica.status();
         if status.leader != Some(self.shared.node) {
             return None;
         }
-        let answer = |verdict| Some(MemberAnswer { ballot: status.promise, verdict });
-        let roster = self.shared.roster();
+        let response = |decision| Some(MemberResponse { ballot: status.promise, decision });
+        let membership = self.shared.membership();
         let current = &status.configuration;
         if current.is_joint() {
-            return answer(Verdict::Later);
+            return response(ChangeDecision::Retry);
         }
-        if change.is_made(&roster, current) {
-            return answer(Verdict::Begun);
+        if change.is_reflected_in(&membership, current) {
+            return response(ChangeDecision::Proposed);
         }
-        let (steps, next) = match change.plan(&roster, current) {
+        let (steps, next) = match change.plan(&membership, current) {
             Ok(plan) => plan,
-            Err(why) => return answer(Verdict::Refused(why)),
+            Err(why) => return response(ChangeDecision::Rejected(why)),
         };
         // The new voters must be able to form a quorum.
-        if next.is_joint() && !self.reaches_enough(&next) {
+        if next.is_joint() && !self.has_reachable_quorum(&next) {
             let why = match change {
                 // The learner itself is unreachable, so report that instead of an unhealthy
                 // cluster.
@@ -90,54 +92,56 @@ impl<R: Replica> Driver<R> {
                 }
                 _ => MemberError::Unhealthy,
             };
-            return answer(Verdict::Refused(why));
+            return response(ChangeDecision::Rejected(why));
         }
-        answer(self.begin(now, &steps))
+        response(self.propose_change(now, &steps))
     }
 
-    fn begin(&mut self, now: Time, steps: &[Change]) -> Verdict {
+    fn propose_change(&mut self, now: Time, steps: &[Change]) -> ChangeDecision {
         match self.replica.reconfigure(now, steps) {
             Ok(id) => {
                 tracing::info!("proposed a membership change in log entry {id}");
-                Verdict::Begun
+                ChangeDecision::Proposed
             }
             Err(
                 ReconfigureError::NotLeader(_)
                 | ReconfigureError::NotYet
                 | ReconfigureError::UnderWay(_)
                 | ReconfigureError::Transferring,
-            ) => Verdict::Later,
-            Err(ReconfigureError::Behind { .. }) => Verdict::Refused(MemberError::NotReady),
-            Err(ReconfigureError::InvalidChange(misfit)) => Verdict::Refused(misfit.into()),
+            ) => ChangeDecision::Retry,
+            Err(ReconfigureError::Behind { .. }) => ChangeDecision::Rejected(MemberError::NotReady),
+            Err(ReconfigureError::InvalidChange(invalid)) => {
+                ChangeDecision::Rejected(invalid.into())
+            }
         }
     }
 
     /// Whether the reachable voters of `next` form both a write quorum and an election quorum.
-    fn reaches_enough(&self, next: &Configuration) -> bool {
+    fn has_reachable_quorum(&self, next: &Configuration) -> bool {
         let reaches = |node| node == self.shared.node || self.peers.is_connected(node);
         next.voters().is_phase_one(&reaches) && next.voters().is_phase_two(&reaches)
     }
 
     /// Promotes a learner that is marked for automatic promotion and has caught up. Only the leader
     /// does this.
-    pub(super) fn promote(&mut self, now: Time) {
-        let roster = self.shared.roster();
-        let is_learner = |node| roster.current.is_learner(node);
-        if !roster.current.members().any(|(node, _)| is_learner(node)) {
+    pub(super) fn promote_learners(&mut self, now: Time) {
+        let membership = self.shared.membership();
+        let is_learner = |node| membership.current.is_learner(node);
+        if !membership.current.members().any(|(node, _)| is_learner(node)) {
             return;
         }
         let status = self.replica.status();
-        let is_near = |node: NodeId| {
+        let is_caught_up = |node: NodeId| {
             let matched = status.matched.iter().find(|(other, _)| *other == node);
-            matched.is_some_and(|(_, index)| index.0 + NEAR >= status.last.index.0)
+            matched.is_some_and(|(_, index)| index.0 + PROMOTION_LAG_MAX >= status.last.index.0)
         };
-        for (node, card) in roster.cards(&roster.current) {
-            let is_due = card.will_vote && is_learner(node) && is_near(node);
+        for (node, info) in membership.member_infos(&membership.current) {
+            let is_due = info.auto_promote && is_learner(node) && is_caught_up(node);
             if !is_due || !self.peers.is_connected(node) {
                 continue;
             }
-            let answer = self.judge(now, &MemberChange::Promote { node });
-            if answer.is_some_and(|answer| answer.verdict == Verdict::Begun) {
+            let response = self.evaluate_change(now, &MemberChange::Promote { node });
+            if response.is_some_and(|response| response.decision == ChangeDecision::Proposed) {
                 tracing::info!("promoting learner {node} to voter: it has caught up");
                 // Only one membership change can be in progress.
                 return;
@@ -146,7 +150,7 @@ impl<R: Replica> Driver<R> {
     }
 
     /// Starts a leadership transfer to `to`, or to the best successor if `to` is `None`.
-    pub(super) fn hand_over(
+    pub(super) fn start_transfer(
         &mut self,
         now: Time,
         to: Option<NodeId>,
@@ -172,7 +176,7 @@ impl<R: Replica> Driver<R> {
             None if self.transfers.len() >= TRANSFERS_MAX => {
                 let _ = respond.send(Err(RequestError::Overloaded.into()));
             }
-            None => self.transfers.push(Waiting { to, respond }),
+            None => self.transfers.push(PendingTransfer { to, respond }),
             Some(outcome) => {
                 let _ = respond.send(outcome);
             }
@@ -182,9 +186,9 @@ impl<R: Replica> Driver<R> {
     /// Returns the reachable voter with the most up-to-date log, excluding the witness.
     fn successor(&self) -> Option<NodeId> {
         let Status { configuration, matched, .. } = self.replica.status();
-        let reached: Vec<NodeId> = self.peers.reached().collect();
+        let connected: Vec<NodeId> = self.peers.connected_members().collect();
         let can_lead = |node: NodeId| {
-            reached.contains(&node)
+            connected.contains(&node)
                 && configuration.voters().contains(node)
                 && !configuration.is_witness(node)
         };
@@ -194,23 +198,23 @@ impl<R: Replica> Driver<R> {
 
     /// Transfers the leadership away while this node installs a snapshot and cannot serve requests.
     /// The pause prevents two nodes in that state from passing the leadership back and forth.
-    pub(super) fn step_aside(&mut self, now: Time) {
-        const PAUSE: Duration = Duration::from_secs(10);
+    pub(super) fn transfer_if_installing(&mut self, now: Time) {
+        const TRANSFER_INTERVAL_MIN: Duration = Duration::from_secs(10);
         if self.installing.is_some()
-            && now >= self.step_aside_at
+            && now >= self.next_transfer_at
             && self.leader == Some(self.shared.node)
             && let Some(to) = self.successor()
             && self.replica.transfer(now, to).is_ok()
         {
-            self.step_aside_at = now + PAUSE;
+            self.next_transfer_at = now + TRANSFER_INTERVAL_MIN;
         }
     }
 
-    pub(super) fn handed_over(&mut self, to: NodeId, outcome: TransferOutcome) {
+    pub(super) fn on_transfer_finished(&mut self, to: NodeId, outcome: TransferOutcome) {
         let outcome = match outcome {
             TransferOutcome::Done => Ok(()),
             TransferOutcome::Abandoned => {
-                self.step_aside_at = Time::ZERO;
+                self.next_transfer_at = Time::ZERO;
                 Err(ChangeError::TransferTookTooLong)
             }
         };
@@ -220,30 +224,30 @@ impl<R: Replica> Driver<R> {
     }
 
     /// Publishes a new active configuration and updates the peer connections.
-    pub(super) fn configured(&mut self, configuration: Arc<Configuration>) {
+    pub(super) fn on_configuration(&mut self, configuration: Arc<Configuration>) {
         tracing::info!("cluster membership is now {configuration}");
-        self.shared.configure(configuration);
-        self.dial_members();
+        self.shared.publish_configuration(configuration);
+        self.update_peer_connections();
     }
 
-    pub(super) fn dial_members(&mut self) {
-        let roster = self.shared.roster();
-        self.peers.follow(roster.addresses());
-        self.shared.metrics.round_trips.keep(|peer| roster.current.contains(peer));
+    pub(super) fn update_peer_connections(&mut self) {
+        let membership = self.shared.membership();
+        self.peers.set_members(membership.addresses());
+        self.shared.metrics.round_trips.retain(|peer| membership.current.contains(peer));
     }
 
     /// Schedules the shutdown of this node after its removal. The delay lets pending messages go
     /// out, such as a former leader's handover to its successor.
-    pub(super) fn is_removed(&mut self, now: Time, told_by: Option<NodeId>) {
-        if self.ends_at.is_some() {
+    pub(super) fn on_removed(&mut self, now: Time, reported_by: Option<NodeId>) {
+        if self.stop_at.is_some() {
             return;
         }
-        match told_by {
+        match reported_by {
             Some(member) => tracing::warn!(
                 "member {member} reports that this node was removed from the cluster"
             ),
             None => tracing::warn!("this node was removed from the cluster"),
         }
-        self.ends_at = Some(now + self.farewell);
+        self.stop_at = Some(now + self.removal_grace);
     }
 }

@@ -45,16 +45,17 @@ impl<R: Replica> Driver<R> {
     /// Starts saving a snapshot in the background if one is due.
     pub(super) fn save_snapshot(&mut self, now: Time) -> Result<(), String> {
         let since = &mut self.since_snapshot;
-        let SnapshotPolicy { entries, bytes, bytes_max } = self.policy;
+        let SnapshotPolicy { entries, bytes, bytes_max } = self.snapshot_policy;
         if since.is_saving || (since.entries < entries && since.bytes < bytes) {
             return Ok(());
         }
-        let held = self.shared.keyspace().size_bytes();
-        let is_due = since.entries >= entries || since.bytes >= held.clamp(bytes, bytes_max);
+        let keyspace_bytes = self.shared.keyspace().size_bytes();
+        let is_due =
+            since.entries >= entries || since.bytes >= keyspace_bytes.clamp(bytes, bytes_max);
         // Defer while a peer downloads a snapshot, but not for too long: the log retained behind
         // the next snapshot must still cover the entries after the downloaded one.
-        let is_lending = now < self.lending_until && since.bytes < bytes_max / 4 * 3;
-        if !is_due || is_lending || self.installing.is_some() {
+        let is_downloading = now < self.snapshot_download_until && since.bytes < bytes_max / 4 * 3;
+        if !is_due || is_downloading || self.installing.is_some() {
             return Ok(());
         }
         let Some(configuration) = self.replica.configuration_at(self.applied.index) else {
@@ -67,26 +68,26 @@ impl<R: Replica> Driver<R> {
     }
 
     /// Replaces the keyspace with a snapshot from the leader.
-    pub(super) fn restored(&mut self, id: LogId, keyspace: Keyspace) {
+    pub(super) fn install_snapshot(&mut self, id: LogId, keyspace: Keyspace) {
         if self.installing != Some(id) {
             return;
         }
         self.installing = None;
-        self.leases.restored();
+        self.leases.on_snapshot_installed();
         self.applied = id;
         self.since_snapshot.entries = 0;
         self.since_snapshot.bytes = 0;
-        let mut present = self.shared.keyspace_mut();
-        let replaced = std::mem::replace(&mut *present, keyspace);
-        self.shared.show_users(&present);
-        self.shared.watches.notice(&present);
-        drop(present);
+        let mut current = self.shared.keyspace_mut();
+        let replaced = std::mem::replace(&mut *current, keyspace);
+        self.shared.publish_auth_enabled(&current);
+        self.shared.watches.notify(&current);
+        drop(current);
         if let Some(configuration) = self.replica.configuration_at(id.index) {
-            self.shared.settle(id.index, Arc::clone(configuration));
+            self.shared.publish_committed_configuration(id.index, Arc::clone(configuration));
         }
         // If the snapshot thread is gone, the old keyspace is freed here.
         let _ = self.snapshots.send(Job::Discard(Box::new(replaced)));
-        self.show_applied();
+        self.publish_applied();
         tracing::info!("installed snapshot {id} from the leader");
     }
 }

@@ -16,25 +16,25 @@ use tokio::sync::{mpsc, oneshot, watch};
 use super::*;
 use crate::Consensus;
 use crate::clock::Clock;
-use crate::driver::{Event, Parts};
+use crate::driver::{DriverConfig, Event};
 use crate::envelope::Envelope;
-use crate::handle::{Facts, Handle, RequestLimits, Shared};
-use crate::peers::{Membership, Peers, Surroundings};
-use crate::recollection::Recollection;
+use crate::handle::{Handle, NodeInfo, RequestLimits, Shared};
+use crate::peer_positions::PeerPositionTracker;
+use crate::peers::{NodeIdentity, PeerContext, Peers};
 
 fn id(index: u64) -> LogId {
     LogId { ballot: Ballot::unvoted(1), index: Index(index) }
 }
 
 /// A follower with more committed entries than the driver applies in one batch.
-struct Late {
+struct LaggingReplica {
     begin: LogId,
     entries: Vec<Entry>,
     outputs: Vec<Output<Message<RaftRules>>>,
     configuration: Arc<Configuration>,
 }
 
-impl Late {
+impl LaggingReplica {
     fn new() -> Self {
         let payload = || Payload::Command(vec![0; 1 << 20].into());
         let entry = |index| Entry { id: id(index), payload: payload() };
@@ -47,7 +47,7 @@ impl Late {
     }
 }
 
-impl Replica for Late {
+impl Replica for LaggingReplica {
     type Message = Message<RaftRules>;
 
     fn receive(&mut self, _: Time, _: NodeId, _: Self::Message) {}
@@ -101,70 +101,73 @@ impl Replica for Late {
     }
 }
 
-async fn driver(replica: Late, keyspace: Keyspace) -> (Driver<Late>, Receiver<Job>) {
+async fn driver(
+    replica: LaggingReplica,
+    keyspace: Keyspace,
+) -> (Driver<LaggingReplica>, Receiver<Job>) {
     let applied = id(keyspace.applied().0);
     let (node, cluster) = (NodeId::new(1).expect("not zero"), ClusterId(1));
     let second = Duration::from_secs(1);
     let (_stop, stopping) = watch::channel(false);
-    let facts = Facts {
+    let info = NodeInfo {
         cluster,
         node,
         name: "late".into(),
         consensus: Consensus::Raft,
-        founding: [].into(),
+        initial_members: [].into(),
         quota_bytes: u64::MAX,
-        limits: RequestLimits { timeout: second, lease_seconds_min: 1, token_time: second },
+        limits: RequestLimits { timeout: second, lease_seconds_min: 1, token_ttl: second },
     };
-    let shared = Arc::new(Shared::new(facts, 1, stopping, keyspace));
+    let shared = Arc::new(Shared::new(info, 1, stopping, keyspace));
     let (events, _events) = mpsc::unbounded_channel::<Event>();
     let folder = tempfile::tempdir().expect("a temporary folder");
     let disk = althing_storage::RealDisk::open(folder.path()).expect("an empty folder");
-    let surroundings = Surroundings {
-        membership: Membership { cluster, node },
-        founded: cluster,
+    let context = PeerContext {
+        identity: NodeIdentity { cluster, node },
+        configured_cluster_id: cluster,
         tls: None,
-        roster: shared.follow_roster(),
-        own: Arc::new([]),
+        membership: shared.subscribe_membership(),
+        own_addresses: Arc::new([]),
         handle: Handle::new(shared.clone(), mpsc::channel(1).0),
-        recollection: Arc::new(Recollection::of(disk)),
+        peer_positions: Arc::new(PeerPositionTracker::load(disk)),
         events,
     };
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let (log, _log) = channel();
     let (snapshots, jobs) = channel();
-    let driver = Driver::new(Parts {
+    let driver = Driver::new(DriverConfig {
         replica,
         clock: Clock::start(),
-        peers: Peers::start::<Message<RaftRules>>(surroundings, listener, mpsc::channel(1).0),
+        peers: Peers::start::<Message<RaftRules>>(context, listener, mpsc::channel(1).0),
         shared,
         log,
         snapshots,
         applied,
-        policy: SnapshotPolicy { entries: u64::MAX, bytes: u64::MAX, bytes_max: u64::MAX },
+        snapshot_policy: SnapshotPolicy { entries: u64::MAX, bytes: u64::MAX, bytes_max: u64::MAX },
         request_timeout: second,
-        compare_interval: second,
+        corruption_check_interval: second,
         read_retry: second,
-        first_read: 1,
-        first_question: 1,
+        first_read_id: 1,
+        first_request_id: 1,
     });
     (driver, jobs)
 }
 
 #[tokio::test]
 async fn a_snapshot_overtakes_entries_that_are_not_applied_yet() {
-    let (mut driver, jobs) = driver(Late::new(), Keyspace::new()).await;
+    let (mut driver, jobs) = driver(LaggingReplica::new(), Keyspace::new()).await;
     driver.step().expect("nothing fails");
     assert!(driver.can_apply(), "it is late");
     let stored = ChunkOutcome::Complete { configuration: Arc::default() };
-    driver.event(Event::ChunkStored { id: id(3), stored }).expect("nothing fails");
+    driver.on_event(Event::ChunkStored { id: id(3), stored }).expect("nothing fails");
     driver.step().expect("nothing fails");
     assert!(matches!(jobs.try_recv(), Ok(Job::Restore { id: it }) if it == id(3)));
 }
 
-const KEYS: usize = long_command::SHORT_KEYS_MAX + 1;
+const KEYS: usize = long_command::INLINE_KEYS_MAX + 1;
 
 /// Returns a driver whose next entries are a long delete (proposal 1) and a put (proposal 2).
-async fn before_a_long_delete() -> (Driver<Late>, Receiver<Job>) {
+async fn before_a_long_delete() -> (Driver<LaggingReplica>, Receiver<Job>) {
     let mut keyspace = Keyspace::new();
     for number in 0..KEYS {
         let put = Command::Put(Put::new(format!("k{number}").as_str(), ""));
@@ -173,14 +176,15 @@ async fn before_a_long_delete() -> (Driver<Late>, Receiver<Job>) {
     let entry = |number, command| {
         let command =
             keyspace.authorize(&Principal::Anonymous, &command).expect("there are no users");
-        let bytes = Envelope::seal(NodeId::new(1).expect("not zero"), ProposalId(number), command);
+        let bytes =
+            Envelope::encode(NodeId::new(1).expect("not zero"), ProposalId(number), command);
         Entry { id: id(KEYS as u64 + number), payload: Payload::Command(bytes) }
     };
     let delete = DeleteRange { key: "k".into(), range_end: "l".into(), prev_kv: false };
     let entries =
         vec![entry(1, Command::DeleteRange(delete)), entry(2, Command::Put(Put::new("k0", "")))];
     let outputs = vec![Output::Commit { to: entries[1].id.index }];
-    driver(Late { entries, outputs, ..Late::new() }, keyspace).await
+    driver(LaggingReplica { entries, outputs, ..LaggingReplica::new() }, keyspace).await
 }
 
 #[tokio::test]
@@ -203,7 +207,7 @@ async fn the_driver_keeps_running_during_a_long_delete() {
     let _watches =
         [(1, "k5", ""), (2, "a", "k0"), (3, "k5x", ""), (4, "a", "z")].map(|(id, key, end)| {
             let range = KeyRange::new(key.into(), end.into()).expect("not empty");
-            shared.watches.begin(&range, id, &mailbox)
+            shared.watches.subscribe(&range, id, &mailbox)
         });
 
     let finished = LongCommand::finished(&mut driver.long_command).await;
@@ -225,6 +229,6 @@ async fn a_snapshot_discards_a_running_long_command() {
     driver.step().expect("nothing fails");
     assert!(driver.long_command.is_some());
     let stored = ChunkOutcome::Complete { configuration: Arc::default() };
-    driver.event(Event::ChunkStored { id: id(2 * KEYS as u64), stored }).expect("nothing fails");
+    driver.on_event(Event::ChunkStored { id: id(2 * KEYS as u64), stored }).expect("nothing fails");
     assert!(LongCommand::finished(&mut driver.long_command).await.is_none());
 }

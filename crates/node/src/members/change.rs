@@ -5,20 +5,20 @@ use std::collections::BTreeMap;
 use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_core::{Change, Configuration, InvalidChange, NodeId, Quorum as _};
 
-use super::card::{Card, decode_texts, encode_texts};
-use super::roster::Roster;
+use super::info::{MemberInfo, decode_strings, encode_strings};
+use super::view::MembershipView;
 
 /// A membership change that an operator requests. Repeating a completed change is harmless.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum MemberChange {
     /// Adds a learner with a new member ID.
-    Add { node: NodeId, peer_urls: Vec<String>, will_vote: bool, is_witness: bool },
+    Add { node: NodeId, peer_urls: Vec<String>, auto_promote: bool, is_witness: bool },
     /// Removes a member permanently.
     Remove { node: NodeId },
     /// Promotes a learner to voter.
     Promote { node: NodeId },
     /// Replaces the peer URLs of a member.
-    Move { node: NodeId, peer_urls: Vec<String> },
+    UpdateUrls { node: NodeId, peer_urls: Vec<String> },
 }
 
 /// The reason why a membership change was rejected.
@@ -78,8 +78,8 @@ impl MemberError {
 }
 
 impl From<InvalidChange> for MemberError {
-    fn from(misfit: InvalidChange) -> Self {
-        match misfit {
+    fn from(invalid: InvalidChange) -> Self {
+        match invalid {
             InvalidChange::NotAMember(_) | InvalidChange::WasRemoved(_) => Self::NotFound,
             InvalidChange::NotALearner(_) => Self::NotALearner,
             InvalidChange::NoVoters => Self::NotEnoughStarted,
@@ -88,7 +88,7 @@ impl From<InvalidChange> for MemberError {
             InvalidChange::Nothing
             | InvalidChange::AlreadyMember(_)
             | InvalidChange::MetadataTooLong(_) => {
-                unreachable!("no plan has {misfit:?}")
+                unreachable!("no plan has {invalid:?}")
             }
         }
     }
@@ -100,12 +100,16 @@ impl MemberChange {
             Self::Add { node, .. }
             | Self::Remove { node }
             | Self::Promote { node }
-            | Self::Move { node, .. } => *node,
+            | Self::UpdateUrls { node, .. } => *node,
         }
     }
 
     /// Whether `configuration` already reflects this change.
-    pub(crate) fn is_made(&self, roster: &Roster, configuration: &Configuration) -> bool {
+    pub(crate) fn is_reflected_in(
+        &self,
+        membership: &MembershipView,
+        configuration: &Configuration,
+    ) -> bool {
         if configuration.is_joint() {
             return false;
         }
@@ -116,9 +120,9 @@ impl MemberChange {
             }
             Self::Remove { node } => configuration.was_removed(*node),
             Self::Promote { node } => configuration.voters().contains(*node),
-            Self::Move { node, peer_urls } => {
-                let cards = roster.cards(configuration);
-                cards.get(node).is_some_and(|card| card.peer_urls == *peer_urls)
+            Self::UpdateUrls { node, peer_urls } => {
+                let member_infos = membership.member_infos(configuration);
+                member_infos.get(node).is_some_and(|info| info.peer_urls == *peer_urls)
             }
         }
     }
@@ -127,20 +131,20 @@ impl MemberChange {
     /// `configuration` must not be joint.
     pub(crate) fn plan(
         &self,
-        roster: &Roster,
+        membership: &MembershipView,
         configuration: &Configuration,
     ) -> Result<(Vec<Change>, Configuration), MemberError> {
-        let cards = roster.cards(configuration);
+        let member_infos = membership.member_infos(configuration);
         let node = self.node();
         let is_new = matches!(self, Self::Add { .. });
         if !is_new && !configuration.contains(node) {
             return Err(MemberError::NotFound);
         }
-        if let Self::Add { peer_urls, .. } | Self::Move { peer_urls, .. } = self {
-            let has = |(other, card): (&NodeId, &Card)| {
-                *other != node && card.peer_urls.iter().any(|url| peer_urls.contains(url))
+        if let Self::Add { peer_urls, .. } | Self::UpdateUrls { peer_urls, .. } = self {
+            let has = |(other, info): (&NodeId, &MemberInfo)| {
+                *other != node && info.peer_urls.iter().any(|url| peer_urls.contains(url))
             };
-            if cards.iter().any(has) {
+            if member_infos.iter().any(has) {
                 return Err(MemberError::PeerUrlsExist);
             }
         }
@@ -148,26 +152,26 @@ impl MemberChange {
         if matches!(self, Self::Add { is_witness: true, .. }) && is_early {
             return Err(MemberError::WitnessTooEarly);
         }
-        let mut steps = fill_in(configuration, &cards, node);
-        steps.push(self.step(&cards));
+        let mut steps = missing_metadata(configuration, &member_infos, node);
+        steps.push(self.step(&member_infos));
         let next = configuration.changed(&steps)?;
         Ok((steps, next))
     }
 
-    fn step(&self, cards: &BTreeMap<NodeId, Card>) -> Change {
+    fn step(&self, member_infos: &BTreeMap<NodeId, MemberInfo>) -> Change {
         match self.clone() {
-            Self::Add { node, peer_urls, will_vote, is_witness } => {
-                let card = Card { name: String::new(), peer_urls, will_vote }.encode();
+            Self::Add { node, peer_urls, auto_promote, is_witness } => {
+                let info = MemberInfo { name: String::new(), peer_urls, auto_promote }.encode();
                 match is_witness {
-                    true => Change::AddWitness { node, metadata: card },
-                    false => Change::AddLearner { node, metadata: card },
+                    true => Change::AddWitness { node, metadata: info },
+                    false => Change::AddLearner { node, metadata: info },
                 }
             }
             Self::Remove { node } => Change::Remove { node },
             Self::Promote { node } => Change::Promote { node },
-            Self::Move { node, peer_urls } => {
-                let card = cards.get(&node).cloned().unwrap_or_default();
-                Change::SetMetadata { node, metadata: Card { peer_urls, ..card }.encode() }
+            Self::UpdateUrls { node, peer_urls } => {
+                let info = member_infos.get(&node).cloned().unwrap_or_default();
+                Change::SetMetadata { node, metadata: MemberInfo { peer_urls, ..info }.encode() }
             }
         }
     }
@@ -178,47 +182,47 @@ impl MemberChange {
             Self::Add { is_witness: true, .. } => 5,
             Self::Remove { .. } => 2,
             Self::Promote { .. } => 3,
-            Self::Move { .. } => 4,
+            Self::UpdateUrls { .. } => 4,
         };
         writer.u8(tag);
         writer.u64(self.node().number());
         match self {
-            Self::Add { peer_urls, will_vote, .. } => {
-                encode_texts(peer_urls, writer);
-                writer.bool(*will_vote);
+            Self::Add { peer_urls, auto_promote, .. } => {
+                encode_strings(peer_urls, writer);
+                writer.bool(*auto_promote);
             }
-            Self::Move { peer_urls, .. } => encode_texts(peer_urls, writer),
+            Self::UpdateUrls { peer_urls, .. } => encode_strings(peer_urls, writer),
             Self::Remove { .. } | Self::Promote { .. } => {}
         }
     }
 
     pub(super) fn decode(reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         let tag = reader.u8()?;
-        let nobody = DecodeError::Invalid { what: "node zero" };
-        let node = NodeId::new(reader.u64()?).ok_or(nobody)?;
+        let zero_id = DecodeError::Invalid { what: "node zero" };
+        let node = NodeId::new(reader.u64()?).ok_or(zero_id)?;
         Ok(match tag {
             1 | 5 => {
-                let peer_urls = decode_texts(reader)?;
-                Self::Add { node, peer_urls, will_vote: reader.bool()?, is_witness: tag == 5 }
+                let peer_urls = decode_strings(reader)?;
+                Self::Add { node, peer_urls, auto_promote: reader.bool()?, is_witness: tag == 5 }
             }
             2 => Self::Remove { node },
             3 => Self::Promote { node },
-            4 => Self::Move { node, peer_urls: decode_texts(reader)? },
+            4 => Self::UpdateUrls { node, peer_urls: decode_strings(reader)? },
             tag => return Err(DecodeError::UnknownTag { what: "membership change", tag }),
         })
     }
 }
 
 /// Returns steps that store the missing metadata of all initial members except `changing`.
-fn fill_in(
+fn missing_metadata(
     configuration: &Configuration,
-    cards: &BTreeMap<NodeId, Card>,
+    member_infos: &BTreeMap<NodeId, MemberInfo>,
     changing: NodeId,
 ) -> Vec<Change> {
     let is_empty = |node: &NodeId, bytes: &[u8]| bytes.is_empty() && *node != changing;
     let empty = configuration.members().filter(|(node, bytes)| is_empty(node, bytes));
-    let known = empty.filter_map(|(node, _)| Some((node, cards.get(&node)?)));
-    known.map(|(node, card)| Change::SetMetadata { node, metadata: card.encode() }).collect()
+    let known = empty.filter_map(|(node, _)| Some((node, member_infos.get(&node)?)));
+    known.map(|(node, info)| Change::SetMetadata { node, metadata: info.encode() }).collect()
 }
 
 #[cfg(test)]
@@ -226,7 +230,7 @@ mod tests {
     use std::sync::Arc;
 
     use super::*;
-    use crate::members::card::address;
+    use crate::members::info::address;
 
     fn node(number: u64) -> NodeId {
         NodeId::new(number).expect("not zero")
@@ -236,29 +240,38 @@ mod tests {
         vec![format!("http://n{number}:2380")]
     }
 
-    fn founded() -> (Roster, Configuration) {
-        let card =
-            |number| Card { name: format!("n{number}"), peer_urls: url(number), will_vote: false };
-        let founding = (1..=3).map(|number| (node(number), card(number))).collect();
-        let roster = Roster { founding: Arc::new(founding), ..Roster::default() };
-        (roster, Configuration::of((1..=3).map(node)))
+    fn initial_cluster() -> (MembershipView, Configuration) {
+        let info = |number| MemberInfo {
+            name: format!("n{number}"),
+            peer_urls: url(number),
+            auto_promote: false,
+        };
+        let initial_members = (1..=3).map(|number| (node(number), info(number))).collect();
+        let membership = MembershipView {
+            initial_members: Arc::new(initial_members),
+            ..MembershipView::default()
+        };
+        (membership, Configuration::of((1..=3).map(node)))
     }
 
     fn add(number: u64) -> MemberChange {
         let peer_urls = url(number);
-        MemberChange::Add { node: node(number), peer_urls, will_vote: true, is_witness: false }
+        MemberChange::Add { node: node(number), peer_urls, auto_promote: true, is_witness: false }
     }
 
     #[test]
     fn the_first_change_writes_down_where_the_founders_are() {
-        let (roster, founding) = founded();
-        let (_, next) = add(4).plan(&roster, &founding).expect("it fits");
-        let elsewhere = Roster::default();
-        let cards = elsewhere.cards(&next);
+        let (membership, initial_members) = initial_cluster();
+        let (_, next) = add(4).plan(&membership, &initial_members).expect("it fits");
+        let elsewhere = MembershipView::default();
+        let member_infos = elsewhere.member_infos(&next);
         for number in 1..=4 {
-            assert_eq!(cards[&node(number)].peer_urls, url(number), "a new node can tell");
+            assert_eq!(member_infos[&node(number)].peer_urls, url(number), "a new node can tell");
         }
-        assert!(add(4).is_made(&elsewhere, &next) && !add(4).is_made(&elsewhere, &founding));
+        assert!(
+            add(4).is_reflected_in(&elsewhere, &next)
+                && !add(4).is_reflected_in(&elsewhere, &initial_members)
+        );
         assert!(next.is_learner(node(4)), "nothing waits for it");
         let (steps, _) = add(5).plan(&elsewhere, &next).expect("it fits");
         assert_eq!(steps.len(), 1, "nobody's card is written twice");
@@ -266,57 +279,57 @@ mod tests {
 
     #[test]
     fn what_makes_no_sense_is_refused_in_etcds_words() {
-        let (roster, founding) = founded();
-        let refused = |change: MemberChange| change.plan(&roster, &founding).map(|_| ());
+        let (membership, initial_members) = initial_cluster();
+        let refused = |change: MemberChange| change.plan(&membership, &initial_members).map(|_| ());
         let (node4, node1) = (node(4), node(1));
         assert_eq!(refused(MemberChange::Remove { node: node4 }), Err(MemberError::NotFound));
         assert_eq!(refused(MemberChange::Promote { node: node1 }), Err(MemberError::NotALearner));
-        let moved = MemberChange::Move { node: node1, peer_urls: url(2) };
+        let moved = MemberChange::UpdateUrls { node: node1, peer_urls: url(2) };
         assert_eq!(refused(moved), Err(MemberError::PeerUrlsExist));
         let twice = MemberChange::Add {
             node: node4,
             peer_urls: url(3),
-            will_vote: true,
+            auto_promote: true,
             is_witness: false,
         };
         assert_eq!(refused(twice), Err(MemberError::PeerUrlsExist));
         let alone = Configuration::of([node1]);
-        let last = MemberChange::Remove { node: node1 }.plan(&roster, &alone).map(|_| ());
+        let last = MemberChange::Remove { node: node1 }.plan(&membership, &alone).map(|_| ());
         assert_eq!(last, Err(MemberError::NotEnoughStarted));
     }
 
     #[test]
     fn a_witness_joins_as_others_do_and_is_the_only_one() {
-        let (roster, founding) = founded();
+        let (membership, initial_members) = initial_cluster();
         let witness = |number| MemberChange::Add {
             node: node(number),
             peer_urls: url(number),
-            will_vote: true,
+            auto_promote: true,
             is_witness: true,
         };
-        let (_, next) = witness(4).plan(&roster, &founding).expect("it fits");
+        let (_, next) = witness(4).plan(&membership, &initial_members).expect("it fits");
         assert!(next.is_learner(node(4)) && next.is_witness(node(4)));
-        let second = witness(5).plan(&roster, &next).map(|_| ());
+        let second = witness(5).plan(&membership, &next).map(|_| ());
         assert_eq!(second, Err(MemberError::SecondWitness));
-        let early = witness(5).plan(&roster, &Configuration::of([node(1)])).map(|_| ());
+        let early = witness(5).plan(&membership, &Configuration::of([node(1)])).map(|_| ());
         assert_eq!(early, Err(MemberError::WitnessTooEarly));
     }
 
     #[test]
     fn a_member_that_moves_keeps_its_name() {
-        let (roster, founding) = founded();
-        let change = MemberChange::Move { node: node(2), peer_urls: url(9) };
-        let (_, next) = change.plan(&roster, &founding).expect("it fits");
-        let card = &roster.cards(&next)[&node(2)];
-        assert_eq!((card.name.as_str(), &card.peer_urls), ("n2", &url(9)));
-        assert!(change.is_made(&roster, &next));
+        let (membership, initial_members) = initial_cluster();
+        let change = MemberChange::UpdateUrls { node: node(2), peer_urls: url(9) };
+        let (_, next) = change.plan(&membership, &initial_members).expect("it fits");
+        let info = &membership.member_infos(&next)[&node(2)];
+        assert_eq!((info.name.as_str(), &info.peer_urls), ("n2", &url(9)));
+        assert!(change.is_reflected_in(&membership, &next));
         // The addresses from the settings are a fallback, in case all members have moved.
-        let roster = Roster { current: Arc::new(next), ..roster };
+        let membership = MembershipView { current: Arc::new(next), ..membership };
         let addresses = |number| url(number).iter().map(|it| address(it).to_owned()).collect();
         let wanted: Vec<String> =
             [9, 2].into_iter().flat_map::<Vec<String>, _>(addresses).collect();
-        assert_eq!(roster.addresses()[&node(2)], wanted);
-        assert_eq!(roster.addresses()[&node(1)], addresses(1));
+        assert_eq!(membership.addresses()[&node(2)], wanted);
+        assert_eq!(membership.addresses()[&node(1)], addresses(1));
     }
 
     #[test]
@@ -324,10 +337,10 @@ mod tests {
         let peer_urls = url(6);
         let changes = [
             add(4),
-            MemberChange::Add { node: node(6), peer_urls, will_vote: false, is_witness: true },
+            MemberChange::Add { node: node(6), peer_urls, auto_promote: false, is_witness: true },
             MemberChange::Remove { node: node(1) },
             MemberChange::Promote { node: node(2) },
-            MemberChange::Move { node: node(3), peer_urls: url(5) },
+            MemberChange::UpdateUrls { node: node(3), peer_urls: url(5) },
         ];
         for change in changes {
             let mut bytes = Vec::new();

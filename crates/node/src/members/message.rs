@@ -9,46 +9,46 @@ use super::change::{MemberChange, MemberError};
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum MemberMessage {
     /// A request to the presumed leader.
-    Ask { number: u64, change: MemberChange },
+    Request { number: u64, change: MemberChange },
     /// The leader's response. Other nodes ignore requests.
-    Answer { number: u64, answer: MemberAnswer },
+    Response { number: u64, response: MemberResponse },
 }
 
 /// The leader's response to a membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct MemberAnswer {
+pub(crate) struct MemberResponse {
     /// The ballot of the responding leader.
     pub(crate) ballot: Ballot,
-    pub(crate) verdict: Verdict,
+    pub(crate) decision: ChangeDecision,
 }
 
 /// The leader's immediate decision on a membership change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
+pub(crate) enum ChangeDecision {
     /// The change is in the leader's log. The requester must wait for it to commit.
-    Begun,
+    Proposed,
     /// The leader cannot start a change now. The requester should retry.
-    Later,
+    Retry,
     /// The change is invalid or unsafe.
-    Refused(MemberError),
+    Rejected(MemberError),
 }
 
 impl MemberMessage {
     pub(crate) fn encode(&self, writer: &mut Writer<'_>) {
         match self {
-            Self::Ask { number, change } => {
+            Self::Request { number, change } => {
                 writer.u8(1);
                 writer.u64(*number);
                 change.encode(writer);
             }
-            Self::Answer { number, answer: MemberAnswer { ballot, verdict } } => {
+            Self::Response { number, response: MemberResponse { ballot, decision } } => {
                 writer.u8(2);
                 writer.u64(*number);
                 writer.ballot(*ballot);
-                match verdict {
-                    Verdict::Begun => writer.u8(1),
-                    Verdict::Later => writer.u8(2),
-                    Verdict::Refused(error) => {
+                match decision {
+                    ChangeDecision::Proposed => writer.u8(1),
+                    ChangeDecision::Retry => writer.u8(2),
+                    ChangeDecision::Rejected(error) => {
                         writer.u8(3);
                         error.encode(writer);
                     }
@@ -61,16 +61,16 @@ impl MemberMessage {
         let tag = reader.u8()?;
         let number = reader.u64()?;
         Ok(match tag {
-            1 => Self::Ask { number, change: MemberChange::decode(reader)? },
+            1 => Self::Request { number, change: MemberChange::decode(reader)? },
             2 => {
                 let ballot = reader.ballot()?;
-                let verdict = match reader.u8()? {
-                    1 => Verdict::Begun,
-                    2 => Verdict::Later,
-                    3 => Verdict::Refused(MemberError::decode(reader)?),
+                let decision = match reader.u8()? {
+                    1 => ChangeDecision::Proposed,
+                    2 => ChangeDecision::Retry,
+                    3 => ChangeDecision::Rejected(MemberError::decode(reader)?),
                     tag => return Err(DecodeError::UnknownTag { what: "verdict", tag }),
                 };
-                Self::Answer { number, answer: MemberAnswer { ballot, verdict } }
+                Self::Response { number, response: MemberResponse { ballot, decision } }
             }
             tag => return Err(DecodeError::UnknownTag { what: "membership message", tag }),
         })
@@ -86,15 +86,15 @@ mod tests {
     #[test]
     fn messages_come_back_as_they_went() {
         let node = NodeId::new(7).expect("not zero");
-        let answer = |verdict| MemberMessage::Answer {
+        let response = |decision| MemberMessage::Response {
             number: 3,
-            answer: MemberAnswer { ballot: Ballot::new(4, node), verdict },
+            response: MemberResponse { ballot: Ballot::new(4, node), decision },
         };
         for message in [
-            MemberMessage::Ask { number: 9, change: MemberChange::Remove { node } },
-            answer(Verdict::Begun),
-            answer(Verdict::Later),
-            answer(Verdict::Refused(MemberError::Unhealthy)),
+            MemberMessage::Request { number: 9, change: MemberChange::Remove { node } },
+            response(ChangeDecision::Proposed),
+            response(ChangeDecision::Retry),
+            response(ChangeDecision::Rejected(MemberError::Unhealthy)),
         ] {
             let mut bytes = Vec::new();
             message.encode(&mut Writer(&mut bytes));

@@ -9,10 +9,10 @@
 //! promotes it once it has caught up. A single-node cluster therefore stays available while it
 //! grows, even if the new member never starts.
 
-mod card;
 mod change;
+mod info;
 mod message;
-mod roster;
+mod view;
 
 use std::time::Duration;
 
@@ -20,20 +20,20 @@ use althing_core::NodeId;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, sleep, timeout};
 
-pub(crate) use card::{Card, address, decode_texts, encode_texts, is_peer_url};
 pub(crate) use change::MemberChange;
 pub use change::MemberError;
-pub(crate) use message::{MemberAnswer, MemberMessage, Verdict};
-pub(crate) use roster::Roster;
+pub(crate) use info::{MemberInfo, address, decode_strings, encode_strings, is_peer_url};
+pub(crate) use message::{ChangeDecision, MemberMessage, MemberResponse};
+pub(crate) use view::MembershipView;
 
 use crate::handle::{Handle, Request, RequestError};
 
 /// Maximum number of forwarded membership changes that await a response.
-pub(crate) const MEMBER_QUESTIONS_MAX: usize = 1024;
+pub(crate) const FORWARDED_CHANGES_MAX: usize = 1024;
 /// Delay before retrying a change that the leader could not start.
-const PAUSE: Duration = Duration::from_millis(20);
+const RETRY_DELAY: Duration = Duration::from_millis(20);
 /// Maximum time to wait for a proposed change to commit before it is sent again.
-const DOUBT: Duration = Duration::from_secs(1);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// An error from a membership change or a leadership transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -68,14 +68,14 @@ impl Handle {
         is_witness: bool,
     ) -> Result<NodeId, ChangeError> {
         let node = loop {
-            let known = self.roster();
+            let known = self.membership();
             // Member IDs are never reused.
-            match NodeId::new(self.fresh_number()) {
-                Some(node) if !known.knows(node) && !known.has_removed(node) => break node,
+            match NodeId::new(self.random_id()) {
+                Some(node) if !known.contains(node) && !known.was_removed(node) => break node,
                 _ => {}
             }
         };
-        let change = MemberChange::Add { node, peer_urls, will_vote: !is_learner, is_witness };
+        let change = MemberChange::Add { node, peer_urls, auto_promote: !is_learner, is_witness };
         self.change_members(change).await.map(|()| node)
     }
 
@@ -99,12 +99,12 @@ impl Handle {
     ///
     /// # Errors
     /// See [`ChangeError`].
-    pub async fn move_member(
+    pub async fn update_member(
         &self,
         node: NodeId,
         peer_urls: Vec<String>,
     ) -> Result<(), ChangeError> {
-        self.change_members(MemberChange::Move { node, peer_urls }).await
+        self.change_members(MemberChange::UpdateUrls { node, peer_urls }).await
     }
 
     /// Transfers the leadership from this node to another member.
@@ -126,7 +126,7 @@ impl Handle {
 
     async fn transfer(&self, to: Option<NodeId>) -> Result<(), ChangeError> {
         let (respond, outcome) = oneshot::channel();
-        self.ask(Request::Transfer { to, respond })?;
+        self.send(Request::Transfer { to, respond })?;
         let outcome = timeout(self.request_timeout(), outcome).await;
         let outcome = outcome.map_err(|_| ChangeError::TransferTookTooLong)?;
         outcome.unwrap_or_else(|_| Err(RequestError::Stopped.into()))
@@ -135,21 +135,23 @@ impl Handle {
     async fn change_members(&self, change: MemberChange) -> Result<(), ChangeError> {
         let deadline = Instant::now() + self.request_timeout();
         self.linearizable().await?;
-        let known = self.roster();
-        if !known.settled.is_joint() {
-            change.plan(&known, &known.settled)?;
+        let known = self.membership();
+        if !known.committed.is_joint() {
+            change.plan(&known, &known.committed)?;
         }
         loop {
-            let unsettled = match self.ask_for(&change).await {
-                Ok(MemberAnswer { verdict: Verdict::Begun, .. }) => {
+            let last_error = match self.request_change(&change).await {
+                Ok(MemberResponse { decision: ChangeDecision::Proposed, .. }) => {
                     let left = deadline.saturating_duration_since(Instant::now());
-                    if self.is_made_within(left.min(DOUBT), &change).await {
+                    if self.wait_until_committed(left.min(COMMIT_TIMEOUT), &change).await {
                         return Ok(());
                     }
                     RequestError::TimedOut
                 }
-                Ok(MemberAnswer { verdict: Verdict::Later, .. }) => RequestError::TimedOut,
-                Ok(MemberAnswer { ballot, verdict: Verdict::Refused(why) }) => {
+                Ok(MemberResponse { decision: ChangeDecision::Retry, .. }) => {
+                    RequestError::TimedOut
+                }
+                Ok(MemberResponse { ballot, decision: ChangeDecision::Rejected(why) }) => {
                     // Trust the rejection only if a later linearizable read shows no newer leader.
                     // Lease responses are verified in the same way.
                     self.linearizable().await?;
@@ -163,21 +165,22 @@ impl Handle {
                 Err(error) => return Err(error.into()),
             };
             if Instant::now() >= deadline {
-                return Err(unsettled.into());
+                return Err(last_error.into());
             }
-            sleep(PAUSE).await;
+            sleep(RETRY_DELAY).await;
         }
     }
 
-    async fn is_made_within(&self, time: Duration, change: &MemberChange) -> bool {
-        let mut seen = self.follow_roster();
-        let made = seen.wait_for(|roster| change.is_made(roster, &roster.settled));
+    async fn wait_until_committed(&self, time: Duration, change: &MemberChange) -> bool {
+        let mut seen = self.subscribe_membership();
+        let made =
+            seen.wait_for(|membership| change.is_reflected_in(membership, &membership.committed));
         timeout(time, made).await.is_ok_and(|made| made.is_ok())
     }
 
-    async fn ask_for(&self, change: &MemberChange) -> Result<MemberAnswer, RequestError> {
+    async fn request_change(&self, change: &MemberChange) -> Result<MemberResponse, RequestError> {
         let (respond, outcome) = oneshot::channel();
-        self.ask(Request::Members { change: change.clone(), respond })?;
+        self.send(Request::Members { change: change.clone(), respond })?;
         outcome.await.unwrap_or(Err(RequestError::Stopped))
     }
 }

@@ -86,7 +86,7 @@ pub(super) struct FrameReader<R> {
     stream: R,
     buffer: Vec<u8>,
     /// Number of bytes at the start of `buffer` that are already consumed.
-    taken: usize,
+    consumed: usize,
 }
 
 impl<R: AsyncRead + Unpin> FrameReader<R> {
@@ -94,7 +94,7 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     const READ_SIZE: usize = 64 << 10;
 
     pub(super) fn new(stream: R) -> Self {
-        Self { stream, buffer: Vec::with_capacity(Self::READ_SIZE), taken: 0 }
+        Self { stream, buffer: Vec::with_capacity(Self::READ_SIZE), consumed: 0 }
     }
 
     /// Returns the underlying stream.
@@ -106,26 +106,26 @@ impl<R: AsyncRead + Unpin> FrameReader<R> {
     /// field.
     pub(super) async fn next(&mut self) -> Result<&[u8], FrameError> {
         let length = loop {
-            if let Some(length) = self.whole_frame()? {
+            if let Some(length) = self.complete_frame_length()? {
                 break length;
             }
-            if self.taken > 0 {
-                self.buffer.drain(..self.taken);
-                self.taken = 0;
+            if self.consumed > 0 {
+                self.buffer.drain(..self.consumed);
+                self.consumed = 0;
             }
             self.buffer.reserve(Self::READ_SIZE);
             if self.stream.read_buf(&mut self.buffer).await? == 0 {
                 return Err(io::Error::from(io::ErrorKind::UnexpectedEof).into());
             }
         };
-        let start = self.taken + HEADER_SIZE;
-        self.taken = start + length;
-        Ok(&self.buffer[start..self.taken])
+        let start = self.consumed + HEADER_SIZE;
+        self.consumed = start + length;
+        Ok(&self.buffer[start..self.consumed])
     }
 
     /// Returns the length of the next payload if its frame is complete and its checksum matches.
-    fn whole_frame(&self) -> Result<Option<usize>, FrameError> {
-        let frame = &self.buffer[self.taken..];
+    fn complete_frame_length(&self) -> Result<Option<usize>, FrameError> {
+        let frame = &self.buffer[self.consumed..];
         let Some((length, rest)) = frame.split_first_chunk::<4>() else { return Ok(None) };
         let size = u32::from_le_bytes(*length) as usize;
         if size > PAYLOAD_SIZE_MAX {

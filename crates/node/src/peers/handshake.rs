@@ -5,7 +5,7 @@ use std::fmt;
 use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_core::{ClusterId, Index, NodeId};
 
-use crate::members::{Card, decode_texts, encode_texts};
+use crate::members::{MemberInfo, decode_strings, encode_strings};
 
 /// The first bytes of every connection between peers.
 const MAGIC: &[u8; 8] = b"althing\n";
@@ -19,15 +19,15 @@ const PROTOCOL_SIZE_MAX: usize = 64;
 
 /// The first message on a peer connection, sent by the dialing node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Greeting {
+pub(super) enum Handshake {
     /// A member opens a connection for its messages.
     Hello(Hello),
     /// A joining node requests its member ID.
-    Inquiry(Inquiry),
+    Join(JoinRequest),
     /// An initial member with an empty data folder checks whether it may bootstrap the cluster.
-    Founder(Founder),
+    Bootstrap(BootstrapRequest),
     /// The sender uses a different version, so the rest of the message cannot be decoded.
-    Foreign,
+    OtherVersion,
 }
 
 /// The handshake request of a member.
@@ -40,7 +40,7 @@ pub(super) struct Hello {
     /// The consensus protocol, with the version of its messages.
     pub(super) protocol: String,
     /// The log index of the sender's last committed configuration.
-    pub(super) settled_at: Index,
+    pub(super) committed_index: Index,
     /// The last index of the sender's log.
     pub(super) last: Index,
     /// The sender's peer addresses, as `host:port`.
@@ -49,7 +49,7 @@ pub(super) struct Hello {
 
 /// The request of a joining node for its cluster and member ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Inquiry {
+pub(crate) struct JoinRequest {
     /// The consensus protocol, with the version of its messages.
     pub(crate) protocol: String,
     /// The joining node's peer address, as `host:port`.
@@ -58,7 +58,7 @@ pub(crate) struct Inquiry {
 
 /// The request of an initial member with an empty data folder.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Founder {
+pub(crate) struct BootstrapRequest {
     pub(crate) cluster: ClusterId,
     pub(crate) node: NodeId,
     /// The consensus protocol, with the version of its messages.
@@ -67,9 +67,9 @@ pub(crate) struct Founder {
 
 /// The response to a [`Hello`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Answer {
+pub(super) enum HelloResponse {
     /// The connection is accepted.
-    Welcome,
+    Accepted,
     /// The responder belongs to this other cluster.
     OtherCluster(ClusterId),
     /// The responder is this member, not the one that the caller intended to reach.
@@ -81,12 +81,12 @@ pub(super) enum Answer {
     /// The caller was removed from the cluster.
     Removed,
     /// The caller once held the log up to `held`, but now has a shorter log.
-    Forgot { held: Index },
+    RolledBack { held: Index },
 }
 
-/// The response to an [`Inquiry`].
+/// The response to an [`JoinRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Admission {
+pub(crate) enum JoinResponse {
     /// The cluster and member ID of the caller.
     Member { cluster: ClusterId, node: NodeId },
     /// No member has the caller's address.
@@ -99,11 +99,11 @@ pub(crate) enum Admission {
     OtherProtocol(String),
 }
 
-/// The response to a [`Founder`].
+/// The response to a [`BootstrapRequest`].
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Opinion {
+pub(super) enum BootstrapResponse {
     /// The responder has no cluster data either.
-    Nothing,
+    Empty,
     /// The cluster is running, and a linearizable read confirms that the caller has never started.
     NeverStarted,
     /// The caller has started before, or the cluster was restored from a backup that the caller
@@ -132,18 +132,18 @@ pub struct OtherProtocol {
     pub theirs: String,
 }
 
-impl Answer {
+impl HelloResponse {
     /// Builds the response to a handshake of a different version. It decodes as any of the response
     /// types.
-    pub(super) fn to_foreigner(protocol: &str) -> Self {
+    pub(super) fn version_mismatch(protocol: &str) -> Self {
         Self::OtherProtocol(format!("{protocol} in version {VERSION} of what members say"))
     }
 }
 
-impl fmt::Display for Answer {
+impl fmt::Display for HelloResponse {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Welcome => f.write_str("the peer accepted the connection"),
+            Self::Accepted => f.write_str("the peer accepted the connection"),
             Self::OtherCluster(cluster) => write!(
                 f,
                 "cluster ID mismatch: the peer belongs to cluster {cluster}; check the initial \
@@ -162,14 +162,14 @@ impl fmt::Display for Answer {
             Self::Removed => {
                 f.write_str("the peer reports that this node was removed from the cluster")
             }
-            Self::Forgot { held } => {
+            Self::RolledBack { held } => {
                 write!(f, "the peer reports that this node once held the log up to index {held}")
             }
         }
     }
 }
 
-impl Greeting {
+impl Handshake {
     pub(super) fn encode(&self, buffer: &mut Vec<u8>) {
         buffer.extend_from_slice(MAGIC);
         let mut writer = Writer(buffer);
@@ -181,22 +181,22 @@ impl Greeting {
                 writer.u64(hello.from.number());
                 writer.u64(hello.to.number());
                 writer.bytes(hello.protocol.as_bytes());
-                writer.index(hello.settled_at);
+                writer.index(hello.committed_index);
                 writer.index(hello.last);
-                encode_texts(&hello.addresses, &mut writer);
+                encode_strings(&hello.addresses, &mut writer);
             }
-            Self::Founder(Founder { cluster, node, protocol }) => {
+            Self::Bootstrap(BootstrapRequest { cluster, node, protocol }) => {
                 writer.u8(3);
                 writer.u64(cluster.0);
                 writer.u64(node.number());
                 writer.bytes(protocol.as_bytes());
             }
-            Self::Inquiry(Inquiry { protocol, address }) => {
+            Self::Join(JoinRequest { protocol, address }) => {
                 writer.u8(2);
                 writer.bytes(protocol.as_bytes());
                 writer.bytes(address.as_bytes());
             }
-            Self::Foreign => unreachable!("a node only sends handshakes of its own version"),
+            Self::OtherVersion => unreachable!("a node only sends handshakes of its own version"),
         }
     }
 
@@ -206,23 +206,23 @@ impl Greeting {
             return Err(DecodeError::Invalid { what: "not a peer handshake" });
         }
         if reader.u32()? != VERSION {
-            return Ok(Self::Foreign);
+            return Ok(Self::OtherVersion);
         }
-        let greeting = match reader.u8()? {
+        let handshake = match reader.u8()? {
             1 => Self::Hello(Hello {
                 cluster: ClusterId(reader.u64()?),
                 from: node(&mut reader)?,
                 to: node(&mut reader)?,
                 protocol: reader.string(PROTOCOL_SIZE_MAX)?,
-                settled_at: reader.index()?,
+                committed_index: reader.index()?,
                 last: reader.index()?,
-                addresses: decode_texts(&mut reader)?,
+                addresses: decode_strings(&mut reader)?,
             }),
-            2 => Self::Inquiry(Inquiry {
+            2 => Self::Join(JoinRequest {
                 protocol: reader.string(PROTOCOL_SIZE_MAX)?,
-                address: reader.string(Card::TEXT_SIZE_MAX)?,
+                address: reader.string(MemberInfo::STRING_SIZE_MAX)?,
             }),
-            3 => Self::Founder(Founder {
+            3 => Self::Bootstrap(BootstrapRequest {
                 cluster: ClusterId(reader.u64()?),
                 node: node(&mut reader)?,
                 protocol: reader.string(PROTOCOL_SIZE_MAX)?,
@@ -230,15 +230,15 @@ impl Greeting {
             tag => return Err(DecodeError::UnknownTag { what: "greeting", tag }),
         };
         reader.finish()?;
-        Ok(greeting)
+        Ok(handshake)
     }
 }
 
-impl Answer {
+impl HelloResponse {
     pub(super) fn encode(&self, buffer: &mut Vec<u8>) {
         let mut writer = Writer(buffer);
         match self {
-            Self::Welcome => writer.u8(0),
+            Self::Accepted => writer.u8(0),
             Self::OtherCluster(cluster) => {
                 writer.u8(1);
                 writer.u64(cluster.0);
@@ -253,7 +253,7 @@ impl Answer {
                 writer.bytes(protocol.as_bytes());
             }
             Self::Removed => writer.u8(5),
-            Self::Forgot { held } => {
+            Self::RolledBack { held } => {
                 writer.u8(6);
                 writer.index(*held);
             }
@@ -262,22 +262,22 @@ impl Answer {
 
     pub(super) fn decode(payload: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(payload);
-        let answer = match reader.u8()? {
-            0 => Self::Welcome,
+        let response = match reader.u8()? {
+            0 => Self::Accepted,
             1 => Self::OtherCluster(ClusterId(reader.u64()?)),
             2 => Self::OtherNode(node(&mut reader)?),
             3 => Self::NotAMember,
             OTHER_PROTOCOL => Self::OtherProtocol(reader.string(PROTOCOL_SIZE_MAX)?),
             5 => Self::Removed,
-            6 => Self::Forgot { held: reader.index()? },
+            6 => Self::RolledBack { held: reader.index()? },
             tag => return Err(DecodeError::UnknownTag { what: "answer", tag }),
         };
         reader.finish()?;
-        Ok(answer)
+        Ok(response)
     }
 }
 
-impl Admission {
+impl JoinResponse {
     pub(super) fn encode(&self, buffer: &mut Vec<u8>) {
         let mut writer = Writer(buffer);
         match self {
@@ -301,7 +301,7 @@ impl Admission {
 
     pub(super) fn decode(payload: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(payload);
-        let admission = match reader.u8()? {
+        let response = match reader.u8()? {
             0 => Self::Member { cluster: ClusterId(reader.u64()?), node: node(&mut reader)? },
             1 => Self::NotAMember,
             2 => Self::StartedBefore(node(&mut reader)?),
@@ -310,15 +310,15 @@ impl Admission {
             tag => return Err(DecodeError::UnknownTag { what: "admission", tag }),
         };
         reader.finish()?;
-        Ok(admission)
+        Ok(response)
     }
 }
 
-impl Opinion {
+impl BootstrapResponse {
     pub(super) fn encode(&self, buffer: &mut Vec<u8>) {
         let mut writer = Writer(buffer);
         match self {
-            Self::Nothing => writer.u8(0),
+            Self::Empty => writer.u8(0),
             Self::NeverStarted => writer.u8(1),
             Self::StartedBefore => writer.u8(2),
             Self::Removed => writer.u8(3),
@@ -336,8 +336,8 @@ impl Opinion {
 
     pub(super) fn decode(payload: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(payload);
-        let opinion = match reader.u8()? {
-            0 => Self::Nothing,
+        let response = match reader.u8()? {
+            0 => Self::Empty,
             1 => Self::NeverStarted,
             2 => Self::StartedBefore,
             3 => Self::Removed,
@@ -347,7 +347,7 @@ impl Opinion {
             tag => return Err(DecodeError::UnknownTag { what: "opinion", tag }),
         };
         reader.finish()?;
-        Ok(opinion)
+        Ok(response)
     }
 }
 
@@ -370,82 +370,82 @@ mod tests {
             from: node(1),
             to: node(2),
             protocol: "raft/1".to_owned(),
-            settled_at: Index(9),
+            committed_index: Index(9),
             last: Index(12),
             addresses: vec!["a:1".to_owned()],
         };
-        let inquiry = Inquiry { protocol: "raft/1".to_owned(), address: "a:1".to_owned() };
+        let request = JoinRequest { protocol: "raft/1".to_owned(), address: "a:1".to_owned() };
         let (cluster, protocol) = (ClusterId(7), "raft/1".to_owned());
-        let founder = Founder { cluster, node: node(1), protocol };
-        for greeting in
-            [Greeting::Hello(hello), Greeting::Inquiry(inquiry), Greeting::Founder(founder)]
+        let bootstrap = BootstrapRequest { cluster, node: node(1), protocol };
+        for handshake in
+            [Handshake::Hello(hello), Handshake::Join(request), Handshake::Bootstrap(bootstrap)]
         {
             let mut bytes = Vec::new();
-            greeting.encode(&mut bytes);
+            handshake.encode(&mut bytes);
             for cut in 0..bytes.len() {
-                assert!(Greeting::decode(&bytes[..cut]).is_err(), "cut at {cut}");
+                assert!(Handshake::decode(&bytes[..cut]).is_err(), "cut at {cut}");
             }
-            assert_eq!(Greeting::decode(&bytes), Ok(greeting));
+            assert_eq!(Handshake::decode(&bytes), Ok(handshake));
         }
     }
 
     #[test]
     fn who_is_of_another_version_is_told_so_whatever_it_asked() {
-        let mut greeting = Vec::new();
-        let inquiry = Inquiry { protocol: "raft/1".to_owned(), address: "a:1".to_owned() };
-        Greeting::Inquiry(inquiry).encode(&mut greeting);
-        greeting[MAGIC.len()] += 1;
-        assert_eq!(Greeting::decode(&greeting), Ok(Greeting::Foreign));
-        greeting.truncate(MAGIC.len() + 4);
-        assert_eq!(Greeting::decode(&greeting), Ok(Greeting::Foreign), "whatever follows");
+        let mut handshake = Vec::new();
+        let request = JoinRequest { protocol: "raft/1".to_owned(), address: "a:1".to_owned() };
+        Handshake::Join(request).encode(&mut handshake);
+        handshake[MAGIC.len()] += 1;
+        assert_eq!(Handshake::decode(&handshake), Ok(Handshake::OtherVersion));
+        handshake.truncate(MAGIC.len() + 4);
+        assert_eq!(Handshake::decode(&handshake), Ok(Handshake::OtherVersion), "whatever follows");
 
-        let refusal = Answer::to_foreigner("paxos/1");
+        let refusal = HelloResponse::version_mismatch("paxos/1");
         let mut bytes = Vec::new();
         refusal.encode(&mut bytes);
-        assert_eq!(Answer::decode(&bytes).as_ref(), Ok(&refusal));
-        let Answer::OtherProtocol(theirs) = refusal else { panic!("{refusal:?}") };
-        assert_eq!(Admission::decode(&bytes), Ok(Admission::OtherProtocol(theirs.clone())));
-        assert_eq!(Opinion::decode(&bytes), Ok(Opinion::OtherProtocol(theirs)));
+        assert_eq!(HelloResponse::decode(&bytes).as_ref(), Ok(&refusal));
+        let HelloResponse::OtherProtocol(theirs) = refusal else { panic!("{refusal:?}") };
+        assert_eq!(JoinResponse::decode(&bytes), Ok(JoinResponse::OtherProtocol(theirs.clone())));
+        assert_eq!(BootstrapResponse::decode(&bytes), Ok(BootstrapResponse::OtherProtocol(theirs)));
     }
 
     #[test]
     fn answers_come_back_as_they_went() {
-        for answer in [
-            Answer::Welcome,
-            Answer::OtherCluster(ClusterId(3)),
-            Answer::OtherNode(node(3)),
-            Answer::NotAMember,
-            Answer::OtherProtocol("paxos/1".to_owned()),
-            Answer::Removed,
-            Answer::Forgot { held: Index(7) },
+        for response in [
+            HelloResponse::Accepted,
+            HelloResponse::OtherCluster(ClusterId(3)),
+            HelloResponse::OtherNode(node(3)),
+            HelloResponse::NotAMember,
+            HelloResponse::OtherProtocol("paxos/1".to_owned()),
+            HelloResponse::Removed,
+            HelloResponse::RolledBack { held: Index(7) },
         ] {
             let mut bytes = Vec::new();
-            answer.encode(&mut bytes);
-            assert_eq!(Answer::decode(&bytes), Ok(answer));
+            response.encode(&mut bytes);
+            assert_eq!(HelloResponse::decode(&bytes), Ok(response));
         }
-        for admission in [
-            Admission::Member { cluster: ClusterId(3), node: node(4) },
-            Admission::NotAMember,
-            Admission::StartedBefore(node(5)),
-            Admission::Unknown,
-            Admission::OtherProtocol("paxos/1".to_owned()),
+        for response in [
+            JoinResponse::Member { cluster: ClusterId(3), node: node(4) },
+            JoinResponse::NotAMember,
+            JoinResponse::StartedBefore(node(5)),
+            JoinResponse::Unknown,
+            JoinResponse::OtherProtocol("paxos/1".to_owned()),
         ] {
             let mut bytes = Vec::new();
-            admission.encode(&mut bytes);
-            assert_eq!(Admission::decode(&bytes), Ok(admission));
+            response.encode(&mut bytes);
+            assert_eq!(JoinResponse::decode(&bytes), Ok(response));
         }
-        for opinion in [
-            Opinion::Nothing,
-            Opinion::NeverStarted,
-            Opinion::StartedBefore,
-            Opinion::Removed,
-            Opinion::Unknown,
-            Opinion::OtherCluster(ClusterId(3)),
-            Opinion::OtherProtocol("paxos/1".to_owned()),
+        for response in [
+            BootstrapResponse::Empty,
+            BootstrapResponse::NeverStarted,
+            BootstrapResponse::StartedBefore,
+            BootstrapResponse::Removed,
+            BootstrapResponse::Unknown,
+            BootstrapResponse::OtherCluster(ClusterId(3)),
+            BootstrapResponse::OtherProtocol("paxos/1".to_owned()),
         ] {
             let mut bytes = Vec::new();
-            opinion.encode(&mut bytes);
-            assert_eq!(Opinion::decode(&bytes), Ok(opinion));
+            response.encode(&mut bytes);
+            assert_eq!(BootstrapResponse::decode(&bytes), Ok(response));
         }
     }
 }

@@ -15,19 +15,21 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use tokio_util::either::Either;
 
 use super::frame::{Frame, FrameError, FrameReader};
-use super::handshake::{Admission, Answer, Founder, Greeting, Hello, Inquiry, Opinion};
-use super::outbound::prepare;
-use super::parcel::Parcel;
-use super::{Membership, Tls};
+use super::handshake::{
+    BootstrapRequest, BootstrapResponse, Handshake, Hello, HelloResponse, JoinRequest, JoinResponse,
+};
+use super::message::PeerMessage;
+use super::outbound::configure_socket;
+use super::{NodeIdentity, Tls};
+use crate::connection_limit::{ConnectionLimiter, Slot};
 use crate::handle::Handle;
-use crate::members::Roster;
-use crate::places::{Place, Places};
+use crate::members::MembershipView;
+use crate::peer_positions::PeerPositionTracker;
 use crate::probes::Probe;
-use crate::recollection::Recollection;
-use crate::tls::{Stream, is_of_a_server};
+use crate::tls::{Stream, has_server_certificate};
 
 /// Maximum time for a new connection to complete TLS and send its handshake.
-const GREETING_TIMEOUT: Duration = Duration::from_secs(5);
+const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum time for the linearizable read that confirms that a member has never started.
 const CONFIRMATION_TIMEOUT: Duration = Duration::from_secs(1);
 /// Maximum number of inbound peer connections: one per possible member, and as many again for
@@ -38,39 +40,39 @@ const CONNECTIONS_MAX: usize = 128;
 #[derive(Debug)]
 pub(crate) struct Inbound<M> {
     pub(crate) from: NodeId,
-    pub(crate) word: Word<M>,
+    pub(crate) event: PeerEvent<M>,
 }
 
 /// An event on an inbound peer connection.
 #[derive(Debug)]
-pub(crate) enum Word<M> {
+pub(crate) enum PeerEvent<M> {
     /// The peer connected and reported its addresses. They may be newer than the local
     /// configuration.
-    Hello { addresses: Vec<String>, knows_better: bool },
+    Connected { addresses: Vec<String>, has_newer_addresses: bool },
     /// The peer sent a message.
-    Parcel(Parcel<M>),
+    Message(PeerMessage<M>),
 }
 
 /// Accepts and serves inbound peer connections.
-pub(super) struct Reception<M> {
-    pub(super) membership: Membership,
-    pub(super) founded: ClusterId,
+pub(super) struct Acceptor<M> {
+    pub(super) identity: NodeIdentity,
+    pub(super) configured_cluster_id: ClusterId,
     pub(super) tls: Tls,
-    pub(super) roster: watch::Receiver<Roster>,
+    pub(super) membership: watch::Receiver<MembershipView>,
     /// Used to serve join and bootstrap requests.
     pub(super) handle: Handle,
     pub(super) received: mpsc::Sender<Inbound<M>>,
     /// The log positions that the peers have reported.
-    pub(super) recollection: Arc<Recollection>,
+    pub(super) peer_positions: Arc<PeerPositionTracker>,
     /// The members that have connected since this node started.
-    pub(super) met: Mutex<BTreeSet<NodeId>>,
+    pub(super) connected_once: Mutex<BTreeSet<NodeId>>,
 }
 
-impl<M: Message> Reception<M> {
+impl<M: Message> Acceptor<M> {
     /// Accepts peers and forwards their messages to the driver, until dropped.
     pub(super) async fn accept(self, listener: TcpListener) {
         let this = Arc::new(self);
-        let places = Places::new(CONNECTIONS_MAX);
+        let limiter = ConnectionLimiter::new(CONNECTIONS_MAX);
         let mut connections = JoinSet::new();
         loop {
             while connections.try_join_next().is_some() {}
@@ -82,7 +84,7 @@ impl<M: Message> Reception<M> {
                     continue;
                 }
             };
-            let Some(place) = places.take() else {
+            let Some(slot) = limiter.acquire() else {
                 tracing::debug!(
                     "rejected peer connection from {address}: connection limit reached"
                 );
@@ -91,8 +93,8 @@ impl<M: Message> Reception<M> {
             let this = Arc::clone(&this);
             connections.spawn(async move {
                 let ended = tokio::select! {
-                    ended = this.listen(stream, &place) => ended,
-                    () = place.must_be_left() => Ok(()),
+                    ended = this.serve_connection(stream, &slot) => ended,
+                    () = slot.evicted() => Ok(()),
                 };
                 if let Err(error) = ended {
                     tracing::debug!("connection from {address}: {error}");
@@ -101,95 +103,99 @@ impl<M: Message> Reception<M> {
         }
     }
 
-    async fn listen(&self, stream: TcpStream, place: &Place) -> Result<(), FrameError> {
-        prepare(&stream)?;
-        let deadline = Instant::now() + GREETING_TIMEOUT;
-        let stream = timeout_at(deadline, accept_under(&self.tls, stream)).await??;
+    async fn serve_connection(&self, stream: TcpStream, slot: &Slot) -> Result<(), FrameError> {
+        configure_socket(&stream)?;
+        let deadline = Instant::now() + HANDSHAKE_TIMEOUT;
+        let stream = timeout_at(deadline, accept_tls(&self.tls, stream)).await??;
         let (reader, mut writer) = split(stream);
         let mut reader = FrameReader::new(reader);
-        let greeting = timeout_at(deadline, reader.next()).await?;
-        let hello = match Greeting::decode(greeting?)? {
-            Greeting::Hello(hello) => hello,
-            Greeting::Inquiry(inquiry) => {
-                let admission = self.admit(&inquiry).await;
-                return reply(&mut writer, |payload| admission.encode(payload)).await;
+        let handshake = timeout_at(deadline, reader.next()).await?;
+        let hello = match Handshake::decode(handshake?)? {
+            Handshake::Hello(hello) => hello,
+            Handshake::Join(request) => {
+                let response = self.handle_join_request(&request).await;
+                return reply(&mut writer, |payload| response.encode(payload)).await;
             }
-            Greeting::Founder(founder) => {
-                let opinion = self.opinion(&founder).await;
-                return reply(&mut writer, |payload| opinion.encode(payload)).await;
+            Handshake::Bootstrap(request) => {
+                let response = self.handle_bootstrap_request(&request).await;
+                return reply(&mut writer, |payload| response.encode(payload)).await;
             }
-            Greeting::Foreign => {
-                let refusal = Answer::to_foreigner(M::PROTOCOL);
+            Handshake::OtherVersion => {
+                let refusal = HelloResponse::version_mismatch(M::PROTOCOL);
                 return reply(&mut writer, |payload| refusal.encode(payload)).await;
             }
         };
-        let (answer, knows_better) = consider(self.membership, &self.roster.borrow(), &hello);
-        let answer = match self.recollection.rolled_back_from(hello.from, hello.last) {
-            _ if hello.protocol != M::PROTOCOL => Answer::OtherProtocol(M::PROTOCOL.to_owned()),
-            Some(held) if answer == Answer::Welcome => Answer::Forgot { held },
-            _ => answer,
+        let (response, has_newer_addresses) =
+            check_hello(self.identity, &self.membership.borrow(), &hello);
+        let response = match self.peer_positions.rolled_back_from(hello.from, hello.last) {
+            _ if hello.protocol != M::PROTOCOL => {
+                HelloResponse::OtherProtocol(M::PROTOCOL.to_owned())
+            }
+            Some(held) if response == HelloResponse::Accepted => HelloResponse::RolledBack { held },
+            _ => response,
         };
-        reply(&mut writer, |payload| answer.encode(payload)).await?;
+        reply(&mut writer, |payload| response.encode(payload)).await?;
         let from = hello.from;
-        match answer {
-            Answer::Welcome => {
-                if self.roster.borrow().knows(from) {
-                    self.met.lock().unwrap_or_else(PoisonError::into_inner).insert(from);
+        match response {
+            HelloResponse::Accepted => {
+                if self.membership.borrow().contains(from) {
+                    self.connected_once.lock().unwrap_or_else(PoisonError::into_inner).insert(from);
                 }
             }
             // The removed peer shuts down after this response, so there is nothing to log.
-            Answer::Removed => return Ok(()),
+            HelloResponse::Removed => return Ok(()),
             // Reject the peer's messages, but dial it back. If it knows a longer log of this node,
             // its handshake response reveals that this node was rolled back.
-            Answer::NotAMember => {
-                let word = Word::Hello { addresses: hello.addresses, knows_better };
-                let _ = self.received.send(Inbound { from, word }).await;
+            HelloResponse::NotAMember => {
+                let event =
+                    PeerEvent::Connected { addresses: hello.addresses, has_newer_addresses };
+                let _ = self.received.send(Inbound { from, event }).await;
                 return Ok(());
             }
-            Answer::OtherCluster(_)
-            | Answer::OtherNode(_)
-            | Answer::OtherProtocol(_)
-            | Answer::Forgot { .. } => {
+            HelloResponse::OtherCluster(_)
+            | HelloResponse::OtherNode(_)
+            | HelloResponse::OtherProtocol(_)
+            | HelloResponse::RolledBack { .. } => {
                 let Hello { cluster, protocol, .. } = hello;
                 tracing::warn!(
-                    "rejected peer {from} (cluster {cluster}, protocol {protocol}): {answer:?}"
+                    "rejected peer {from} (cluster {cluster}, protocol {protocol}): {response:?}"
                 );
                 return Ok(());
             }
         }
-        place.asked();
-        let word = Word::Hello { addresses: hello.addresses, knows_better };
-        if self.received.send(Inbound { from, word }).await.is_err() {
+        slot.mark_request();
+        let event = PeerEvent::Connected { addresses: hello.addresses, has_newer_addresses };
+        if self.received.send(Inbound { from, event }).await.is_err() {
             return Ok(());
         }
-        let mut roster = self.roster.clone();
-        let removed = roster.wait_for(|roster| roster.has_removed(from));
+        let mut membership = self.membership.clone();
+        let removed = membership.wait_for(|membership| membership.was_removed(from));
         tokio::select! {
-            ended = self.hand_on(from, &mut reader, place) => ended,
+            ended = self.forward_messages(from, &mut reader, slot) => ended,
             // The removed peer reconnects and learns of its removal in the handshake.
             _ = removed => Ok(()),
         }
     }
 
-    async fn hand_on(
+    async fn forward_messages(
         &self,
         from: NodeId,
         reader: &mut FrameReader<tokio::io::ReadHalf<Stream>>,
-        place: &Place,
+        slot: &Slot,
     ) -> Result<(), FrameError> {
         loop {
-            let parcel = Parcel::decode(reader.next().await?)?;
-            place.heard();
-            if let Parcel::Probe(Probe::Ask { held, last, .. }) = parcel {
-                if self.recollection.rolled_back_from(from, last).is_some() {
+            let message = PeerMessage::decode(reader.next().await?)?;
+            slot.mark_active();
+            if let PeerMessage::Probe(Probe::Request { held, last, .. }) = message {
+                if self.peer_positions.rolled_back_from(from, last).is_some() {
                     // The probe may only be delayed. Close the connection, and let the next
                     // handshake decide.
                     return Ok(());
                 }
-                self.recollection.record(from, held);
+                self.peer_positions.record(from, held);
             }
-            let word = Word::Parcel(parcel);
-            if self.received.send(Inbound { from, word }).await.is_err() {
+            let event = PeerEvent::Message(message);
+            if self.received.send(Inbound { from, event }).await.is_err() {
                 return Ok(());
             }
         }
@@ -197,70 +203,76 @@ impl<M: Message> Reception<M> {
 
     /// Responds to a bootstrap request. Local state is enough to reject the member, but only a
     /// linearizable read can confirm that it has never started.
-    async fn opinion(&self, founder: &Founder) -> Opinion {
-        if founder.cluster == self.founded && self.founded != self.membership.cluster {
+    async fn handle_bootstrap_request(&self, request: &BootstrapRequest) -> BootstrapResponse {
+        if request.cluster == self.configured_cluster_id
+            && self.configured_cluster_id != self.identity.cluster
+        {
             // This cluster was restored from a backup, and the caller would start without it.
-            return Opinion::StartedBefore;
+            return BootstrapResponse::StartedBefore;
         }
-        if founder.cluster != self.membership.cluster {
-            return Opinion::OtherCluster(self.membership.cluster);
+        if request.cluster != self.identity.cluster {
+            return BootstrapResponse::OtherCluster(self.identity.cluster);
         }
-        if founder.protocol != M::PROTOCOL {
-            return Opinion::OtherProtocol(M::PROTOCOL.to_owned());
+        if request.protocol != M::PROTOCOL {
+            return BootstrapResponse::OtherProtocol(M::PROTOCOL.to_owned());
         }
-        if let Some(opinion) = self.past_of(founder.node) {
-            return opinion;
+        if let Some(response) = self.known_history(request.node) {
+            return response;
         }
-        if self.handle.is_blank() {
-            return Opinion::Nothing;
+        if self.handle.has_empty_log() {
+            return BootstrapResponse::Empty;
         }
         if self.handle.status().leader.is_none() {
-            return Opinion::Unknown;
+            return BootstrapResponse::Unknown;
         }
         match timeout(CONFIRMATION_TIMEOUT, self.handle.linearizable()).await {
-            Ok(Ok(())) => self.past_of(founder.node).unwrap_or(Opinion::NeverStarted),
-            Ok(Err(_)) | Err(_) => Opinion::Unknown,
+            Ok(Ok(())) => {
+                self.known_history(request.node).unwrap_or(BootstrapResponse::NeverStarted)
+            }
+            Ok(Err(_)) | Err(_) => BootstrapResponse::Unknown,
         }
     }
 
     /// Returns a rejection if the local state shows that the member has started before or was
     /// removed.
-    fn past_of(&self, node: NodeId) -> Option<Opinion> {
-        if self.roster.borrow().has_removed(node) {
-            return Some(Opinion::Removed);
+    fn known_history(&self, node: NodeId) -> Option<BootstrapResponse> {
+        if self.membership.borrow().was_removed(node) {
+            return Some(BootstrapResponse::Removed);
         }
-        self.has_started(node).then_some(Opinion::StartedBefore)
+        self.has_started(node).then_some(BootstrapResponse::StartedBefore)
     }
 
     /// Whether the member has connected to this node or has published its client URLs.
     fn has_started(&self, node: NodeId) -> bool {
-        self.met.lock().unwrap_or_else(PoisonError::into_inner).contains(&node)
+        self.connected_once.lock().unwrap_or_else(PoisonError::into_inner).contains(&node)
             || self.handle.keyspace().members().contains_key(&node)
     }
 
     /// Responds to a join request by looking up its address after a linearizable read.
-    async fn admit(&self, inquiry: &Inquiry) -> Admission {
-        if inquiry.protocol != M::PROTOCOL {
-            return Admission::OtherProtocol(M::PROTOCOL.to_owned());
+    async fn handle_join_request(&self, request: &JoinRequest) -> JoinResponse {
+        if request.protocol != M::PROTOCOL {
+            return JoinResponse::OtherProtocol(M::PROTOCOL.to_owned());
         }
         if self.handle.linearizable().await.is_err() {
-            return Admission::Unknown;
+            return JoinResponse::Unknown;
         }
         let members = self.handle.status().members;
-        let is_there = |url: &String| crate::members::address(url) == inquiry.address;
+        let is_there = |url: &String| crate::members::address(url) == request.address;
         let found = members.iter().find(|member| member.peer_urls.iter().any(is_there));
         match found {
-            None => Admission::NotAMember,
-            Some(member) if self.has_started(member.id) => Admission::StartedBefore(member.id),
-            Some(member) => Admission::Member { cluster: self.membership.cluster, node: member.id },
+            None => JoinResponse::NotAMember,
+            Some(member) if self.has_started(member.id) => JoinResponse::StartedBefore(member.id),
+            Some(member) => {
+                JoinResponse::Member { cluster: self.identity.cluster, node: member.id }
+            }
         }
     }
 }
 
-pub(super) async fn accept_under(tls: &Tls, stream: TcpStream) -> io::Result<Stream> {
+pub(super) async fn accept_tls(tls: &Tls, stream: TcpStream) -> io::Result<Stream> {
     let Some(tls) = tls else { return Ok(Either::Left(stream)) };
     let stream = Either::Right(Box::new(tls.get().acceptor.accept(stream).await?.into()));
-    if !is_of_a_server(&stream) {
+    if !has_server_certificate(&stream) {
         tracing::warn!("rejected a peer that presented a client certificate");
         return Err(io::ErrorKind::PermissionDenied.into());
     }
@@ -284,20 +296,25 @@ pub(super) async fn reply(
 /// down, and may even be the leader or need this node's vote. Its configuration index proves
 /// nothing, because it may have just restarted. The exception is a node that is the only voter,
 /// because no member can be added without it.
-fn consider(membership: Membership, roster: &Roster, hello: &Hello) -> (Answer, bool) {
-    let knows_better = !roster.knows(hello.from) || hello.settled_at > roster.settled_at;
-    let answer = if hello.cluster != membership.cluster {
-        Answer::OtherCluster(membership.cluster)
-    } else if hello.to != membership.node {
-        Answer::OtherNode(membership.node)
-    } else if roster.has_removed(hello.from) {
-        Answer::Removed
-    } else if !roster.knows(hello.from) && roster.votes_alone(membership.node) {
-        Answer::NotAMember
+fn check_hello(
+    identity: NodeIdentity,
+    membership: &MembershipView,
+    hello: &Hello,
+) -> (HelloResponse, bool) {
+    let has_newer_addresses =
+        !membership.contains(hello.from) || hello.committed_index > membership.committed_index;
+    let response = if hello.cluster != identity.cluster {
+        HelloResponse::OtherCluster(identity.cluster)
+    } else if hello.to != identity.node {
+        HelloResponse::OtherNode(identity.node)
+    } else if membership.was_removed(hello.from) {
+        HelloResponse::Removed
+    } else if !membership.contains(hello.from) && membership.is_only_voter(identity.node) {
+        HelloResponse::NotAMember
     } else {
-        Answer::Welcome
+        HelloResponse::Accepted
     };
-    (answer, knows_better)
+    (response, has_newer_addresses)
 }
 
 #[cfg(test)]
@@ -310,53 +327,66 @@ mod tests {
         NodeId::new(number).expect("not zero")
     }
 
-    fn hello(from: u64, settled_at: u64) -> Hello {
+    fn hello(from: u64, committed_index: u64) -> Hello {
         Hello {
             cluster: ClusterId(7),
             from: node(from),
             to: node(1),
             protocol: String::new(),
-            settled_at: Index(settled_at),
+            committed_index: Index(committed_index),
             last: Index::ZERO,
             addresses: Vec::new(),
         }
     }
 
-    fn roster(settled: Configuration, settled_at: u64) -> Roster {
-        let settled = Arc::new(settled);
-        let settled_at = Index(settled_at);
-        Roster { current: Arc::clone(&settled), settled, settled_at, ..Roster::default() }
+    fn membership(committed: Configuration, committed_index: u64) -> MembershipView {
+        let committed = Arc::new(committed);
+        let committed_index = Index(committed_index);
+        MembershipView {
+            current: Arc::clone(&committed),
+            committed,
+            committed_index,
+            ..MembershipView::default()
+        }
     }
 
     #[test]
     fn members_come_in_also_unknown_ones_and_who_was_removed_is_told() {
-        let membership = Membership { cluster: ClusterId(7), node: node(1) };
+        let identity = NodeIdentity { cluster: ClusterId(7), node: node(1) };
         let removal = [Change::Remove { node: node(3) }];
         let joint = Configuration::of((1..=3).map(node)).changed(&removal).expect("it fits");
-        let roster = roster(joint.leave_joint(), 10);
-        let consider = |hello: &Hello| consider(membership, &roster, hello);
-        assert_eq!(consider(&hello(2, 10)), (Answer::Welcome, false));
-        assert_eq!(consider(&hello(2, 11)), (Answer::Welcome, true), "it may have moved");
-        assert_eq!(consider(&hello(3, 11)), (Answer::Removed, true), "for good");
-        assert_eq!(consider(&hello(4, 11)), (Answer::Welcome, true), "added meanwhile");
-        assert_eq!(consider(&hello(4, 0)), (Answer::Welcome, true), "and started anew since");
+        let membership = membership(joint.leave_joint(), 10);
+        let check_hello = |hello: &Hello| check_hello(identity, &membership, hello);
+        assert_eq!(check_hello(&hello(2, 10)), (HelloResponse::Accepted, false));
+        assert_eq!(
+            check_hello(&hello(2, 11)),
+            (HelloResponse::Accepted, true),
+            "it may have moved"
+        );
+        assert_eq!(check_hello(&hello(3, 11)), (HelloResponse::Removed, true), "for good");
+        assert_eq!(check_hello(&hello(4, 11)), (HelloResponse::Accepted, true), "added meanwhile");
+        assert_eq!(
+            check_hello(&hello(4, 0)),
+            (HelloResponse::Accepted, true),
+            "and started anew since"
+        );
         let elsewhere = Hello { cluster: ClusterId(8), ..hello(2, 10) };
-        assert_eq!(consider(&elsewhere).0, Answer::OtherCluster(ClusterId(7)));
+        assert_eq!(check_hello(&elsewhere).0, HelloResponse::OtherCluster(ClusterId(7)));
         let mistaken = Hello { to: node(2), ..hello(2, 10) };
-        assert_eq!(consider(&mistaken).0, Answer::OtherNode(node(1)));
+        assert_eq!(check_hello(&mistaken).0, HelloResponse::OtherNode(node(1)));
     }
 
     #[test]
     fn who_votes_alone_lets_no_stranger_in() {
-        let membership = Membership { cluster: ClusterId(7), node: node(1) };
-        let alone = roster(Configuration::of([node(1)]), 10);
-        assert_eq!(consider(membership, &alone, &hello(4, 11)).0, Answer::NotAMember);
+        let identity = NodeIdentity { cluster: ClusterId(7), node: node(1) };
+        let alone = membership(Configuration::of([node(1)]), 10);
+        assert_eq!(check_hello(identity, &alone, &hello(4, 11)).0, HelloResponse::NotAMember);
     }
 
     #[test]
     fn a_node_that_knows_nobody_yet_lets_the_cluster_in() {
-        let membership = Membership { cluster: ClusterId(7), node: node(1) };
-        let nobody = roster(Configuration::default(), 0);
-        assert_eq!(consider(membership, &nobody, &hello(2, 0)), (Answer::Welcome, true));
+        let identity = NodeIdentity { cluster: ClusterId(7), node: node(1) };
+        let nobody = membership(Configuration::default(), 0);
+        assert_eq!(check_hello(identity, &nobody, &hello(2, 0)), (HelloResponse::Accepted, true));
     }
 }

@@ -9,13 +9,13 @@
 //! learn of its removal. An unknown peer that connected is a guest, because it may know a newer
 //! configuration and needs responses.
 
-mod founding;
+mod bootstrap;
 mod frame;
 mod handshake;
 mod inbound;
 mod joining;
+mod message;
 mod outbound;
-mod parcel;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -27,48 +27,48 @@ use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tokio::task::{AbortHandle, JoinSet};
 
-pub(crate) use founding::{Founding, NotFounding};
+pub(crate) use bootstrap::{Bootstrap, BootstrapError};
 use frame::Frame;
-pub(crate) use handshake::Founder;
+pub(crate) use handshake::BootstrapRequest;
 pub use handshake::OtherProtocol;
-use inbound::Reception;
-pub(crate) use inbound::{Inbound, Word};
-pub(crate) use joining::{Joining, NotAdmitted};
-use outbound::{Queue, Speaker, Whereabouts};
-pub(crate) use parcel::Parcel;
+use inbound::Acceptor;
+pub(crate) use inbound::{Inbound, PeerEvent};
+pub(crate) use joining::{JoinError, Joiner};
+pub(crate) use message::PeerMessage;
+use outbound::{PeerAddress, PeerSender, SendQueue};
 
-use crate::comparison::ComparisonMessage;
+use crate::corruption_check::HashMessage;
 use crate::driver::Event;
 use crate::handle::Handle;
 use crate::leases::LeaseMessage;
-use crate::members::{Card, MemberMessage, Roster};
+use crate::members::{MemberInfo, MemberMessage, MembershipView};
+use crate::peer_positions::PeerPositionTracker;
 use crate::probes::Probe;
-use crate::recollection::Recollection;
-use crate::tls::{Current, PeerTls};
+use crate::tls::{PeerTls, ReloadingTls};
 
 /// The TLS configuration for peer connections, or `None` for plain TCP.
-pub(crate) type Tls = Option<Arc<Current<PeerTls>>>;
+pub(crate) type Tls = Option<Arc<ReloadingTls<PeerTls>>>;
 
 /// The cluster and member ID of this node.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Membership {
+pub(crate) struct NodeIdentity {
     pub(crate) cluster: ClusterId,
     pub(crate) node: NodeId,
 }
 
 /// The node state that peer connections need.
 #[derive(Debug)]
-pub(crate) struct Surroundings {
-    pub(crate) membership: Membership,
+pub(crate) struct PeerContext {
+    pub(crate) identity: NodeIdentity,
     /// The cluster ID derived from the settings alone. It differs from the actual ID if the cluster
     /// was restored from a backup.
-    pub(crate) founded: ClusterId,
+    pub(crate) configured_cluster_id: ClusterId,
     pub(crate) tls: Tls,
-    pub(crate) roster: watch::Receiver<Roster>,
+    pub(crate) membership: watch::Receiver<MembershipView>,
     /// The peer addresses of this node, as `host:port`.
-    pub(crate) own: Arc<[String]>,
+    pub(crate) own_addresses: Arc<[String]>,
     pub(crate) handle: Handle,
-    pub(crate) recollection: Arc<Recollection>,
+    pub(crate) peer_positions: Arc<PeerPositionTracker>,
     /// Notifies the driver if a peer reports that this node was removed or rolled back.
     pub(crate) events: mpsc::UnboundedSender<Event>,
 }
@@ -76,21 +76,21 @@ pub(crate) struct Surroundings {
 /// The driver's connections to all peers.
 #[derive(Debug)]
 pub(crate) struct Peers {
-    surroundings: Surroundings,
+    context: PeerContext,
     protocol: &'static str,
-    lines: BTreeMap<NodeId, Line>,
+    connections: BTreeMap<NodeId, PeerConnection>,
     tasks: JoinSet<()>,
 }
 
 /// The send queue and the dialing task for one peer.
 #[derive(Debug)]
-struct Line {
-    queue: Arc<Queue>,
-    whereabouts: watch::Sender<Whereabouts>,
+struct PeerConnection {
+    queue: Arc<SendQueue>,
+    peer_address: watch::Sender<PeerAddress>,
     task: AbortHandle,
 }
 
-impl Drop for Line {
+impl Drop for PeerConnection {
     fn drop(&mut self) {
         self.task.abort();
     }
@@ -103,166 +103,184 @@ impl Peers {
     /// Starts to accept peer connections, but dials no peer yet. Dropping the result closes all
     /// connections.
     pub(crate) fn start<M: Message>(
-        surroundings: Surroundings,
+        context: PeerContext,
         listener: TcpListener,
         received: mpsc::Sender<Inbound<M>>,
     ) -> Self {
         let mut tasks = JoinSet::new();
-        let reception = Reception {
-            membership: surroundings.membership,
-            founded: surroundings.founded,
-            tls: surroundings.tls.clone(),
-            roster: surroundings.roster.clone(),
-            handle: surroundings.handle.clone(),
-            recollection: Arc::clone(&surroundings.recollection),
+        let acceptor = Acceptor {
+            identity: context.identity,
+            configured_cluster_id: context.configured_cluster_id,
+            tls: context.tls.clone(),
+            membership: context.membership.clone(),
+            handle: context.handle.clone(),
+            peer_positions: Arc::clone(&context.peer_positions),
             received,
-            met: Mutex::default(),
+            connected_once: Mutex::default(),
         };
-        tasks.spawn(reception.accept(listener));
-        Self { surroundings, protocol: M::PROTOCOL, lines: BTreeMap::new(), tasks }
+        tasks.spawn(acceptor.accept(listener));
+        Self { context, protocol: M::PROTOCOL, connections: BTreeMap::new(), tasks }
     }
 
     /// Sets the members to dial and their addresses. Former members become guests.
-    pub(crate) fn follow(&mut self, members: BTreeMap<NodeId, Vec<String>>) {
-        for (peer, line) in &self.lines {
+    pub(crate) fn set_members(&mut self, members: BTreeMap<NodeId, Vec<String>>) {
+        for (peer, connection) in &self.connections {
             if !members.contains_key(peer) {
-                line.whereabouts
+                connection
+                    .peer_address
                     .send_if_modified(|known| std::mem::replace(&mut known.is_member, false));
             }
         }
         for (peer, addresses) in members {
-            if peer != self.surroundings.membership.node {
-                self.dial(peer, Whereabouts { addresses, is_member: true });
+            if peer != self.context.identity.node {
+                self.dial(peer, PeerAddress { addresses, is_member: true });
             }
         }
     }
 
     /// Merges the addresses from a peer's handshake into the known ones, and dials the peer. They
-    /// are tried first if `knows_better` is set.
-    pub(crate) fn greeted(&mut self, peer: NodeId, said: Vec<String>, knows_better: bool) {
-        let known = self.lines.get(&peer).filter(|line| !line.task.is_finished());
+    /// are tried first if `has_newer_addresses` is set.
+    pub(crate) fn on_handshake(
+        &mut self,
+        peer: NodeId,
+        reported: Vec<String>,
+        has_newer_addresses: bool,
+    ) {
+        let known = self.connections.get(&peer).filter(|connection| !connection.task.is_finished());
         let (known, is_member) = match known {
-            Some(line) => {
-                let known = line.whereabouts.borrow();
+            Some(connection) => {
+                let known = connection.peer_address.borrow();
                 (known.addresses.clone(), known.is_member)
             }
             None => (Vec::new(), false),
         };
-        let (mut addresses, others) = if knows_better { (said, known) } else { (known, said) };
+        let (mut addresses, others) =
+            if has_newer_addresses { (reported, known) } else { (known, reported) };
         for address in others {
             if !addresses.contains(&address) {
                 addresses.push(address);
             }
         }
-        addresses.truncate(2 * Card::URLS_MAX);
-        self.dial(peer, Whereabouts { addresses, is_member });
+        addresses.truncate(2 * MemberInfo::URLS_MAX);
+        self.dial(peer, PeerAddress { addresses, is_member });
     }
 
     /// Resumes dialing a peer that has sent a message, because it may be waiting for a response.
-    pub(crate) fn heard(&mut self, peer: NodeId) {
-        if let Some(line) = self.lines.get(&peer).filter(|line| line.task.is_finished()) {
-            let whereabouts = line.whereabouts.borrow().clone();
-            self.dial(peer, whereabouts);
+    pub(crate) fn on_message(&mut self, peer: NodeId) {
+        if let Some(connection) =
+            self.connections.get(&peer).filter(|connection| connection.task.is_finished())
+        {
+            let peer_address = connection.peer_address.borrow().clone();
+            self.dial(peer, peer_address);
         }
     }
 
-    fn dial(&mut self, peer: NodeId, whereabouts: Whereabouts) {
+    fn dial(&mut self, peer: NodeId, peer_address: PeerAddress) {
         while self.tasks.try_join_next().is_some() {}
-        if let Some(line) = self.lines.get(&peer).filter(|line| !line.task.is_finished()) {
-            line.whereabouts.send_if_modified(|known| {
-                let is_news = *known != whereabouts;
-                *known = whereabouts;
-                is_news
+        if let Some(connection) =
+            self.connections.get(&peer).filter(|connection| !connection.task.is_finished())
+        {
+            connection.peer_address.send_if_modified(|known| {
+                let is_changed = *known != peer_address;
+                *known = peer_address;
+                is_changed
             });
             return;
         }
-        if !whereabouts.is_member && !self.has_room_for_a_guest() {
+        if !peer_address.is_member && !self.has_guest_capacity() {
             return;
         }
-        let queue = Arc::new(Queue::default());
-        let (whereabouts, seen) = watch::channel(whereabouts);
-        let speaker = Speaker {
-            membership: self.surroundings.membership,
+        let queue = Arc::new(SendQueue::default());
+        let (peer_address, seen) = watch::channel(peer_address);
+        let sender = PeerSender {
+            identity: self.context.identity,
             peer,
             protocol: self.protocol,
-            tls: self.surroundings.tls.clone(),
+            tls: self.context.tls.clone(),
             queue: Arc::clone(&queue),
-            whereabouts: seen,
-            roster: self.surroundings.roster.clone(),
-            handle: self.surroundings.handle.clone(),
-            own: Arc::clone(&self.surroundings.own),
-            events: self.surroundings.events.clone(),
+            peer_address: seen,
+            membership: self.context.membership.clone(),
+            handle: self.context.handle.clone(),
+            own_addresses: Arc::clone(&self.context.own_addresses),
+            events: self.context.events.clone(),
         };
-        let task = self.tasks.spawn(speaker.keep_speaking());
-        self.lines.insert(peer, Line { queue, whereabouts, task });
+        let task = self.tasks.spawn(sender.run());
+        self.connections.insert(peer, PeerConnection { queue, peer_address, task });
     }
 
-    fn has_room_for_a_guest(&mut self) -> bool {
+    fn has_guest_capacity(&mut self) -> bool {
         // Keep stopped connections for as long as possible: their addresses are needed if the peer
         // sends again.
-        if self.lines.len() > 2 * Self::GUESTS_MAX {
-            self.lines.retain(|_, line| !line.task.is_finished());
+        if self.connections.len() > 2 * Self::GUESTS_MAX {
+            self.connections.retain(|_, connection| !connection.task.is_finished());
         }
-        let is_guest =
-            |line: &&Line| !line.task.is_finished() && !line.whereabouts.borrow().is_member;
-        self.lines.values().filter(is_guest).count() < Self::GUESTS_MAX
+        let is_guest = |connection: &&PeerConnection| {
+            !connection.task.is_finished() && !connection.peer_address.borrow().is_member
+        };
+        self.connections.values().filter(is_guest).count() < Self::GUESTS_MAX
     }
 
     /// Whether the outbound connection to `peer` is established.
     pub(crate) fn is_connected(&self, peer: NodeId) -> bool {
-        self.lines.get(&peer).is_some_and(|line| line.queue.is_connected())
+        self.connections.get(&peer).is_some_and(|connection| connection.queue.is_connected())
     }
 
     /// Returns the members with an established outbound connection.
-    pub(crate) fn reached(&self) -> impl Iterator<Item = NodeId> {
-        let is_reached =
-            |line: &Line| line.queue.is_connected() && line.whereabouts.borrow().is_member;
-        self.lines.iter().filter(move |(_, line)| is_reached(line)).map(|(peer, _)| *peer)
+    pub(crate) fn connected_members(&self) -> impl Iterator<Item = NodeId> {
+        let is_reached = |connection: &PeerConnection| {
+            connection.queue.is_connected() && connection.peer_address.borrow().is_member
+        };
+        self.connections
+            .iter()
+            .filter(move |(_, connection)| is_reached(connection))
+            .map(|(peer, _)| *peer)
     }
 
     /// Records the peers' log positions from the leader's match indexes, without waiting for their
     /// probes.
-    pub(crate) fn recollect(&self, status: &Status) {
+    pub(crate) fn record_positions(&self, status: &Status) {
         for (member, matched) in &status.matched {
-            self.surroundings.recollection.record(*member, status.commit.min(*matched));
+            self.context.peer_positions.record(*member, status.commit.min(*matched));
         }
     }
 
     /// Queues a consensus message for the next [`Self::flush`].
     pub(crate) fn push<M: Message>(&self, to: NodeId, message: &M) {
-        self.push_frame(to, |writer| Parcel::encode_consensus(message, writer));
+        self.push_frame(to, |writer| PeerMessage::encode_consensus(message, writer));
     }
 
     /// Queues a lease message for the next [`Self::flush`].
     pub(crate) fn push_lease(&self, to: NodeId, message: &LeaseMessage) {
-        self.push_frame(to, |writer| parcel::encode_lease(message, writer));
+        self.push_frame(to, |writer| message::encode_lease(message, writer));
     }
 
     /// Queues a membership message for the next [`Self::flush`].
     pub(crate) fn push_members(&self, to: NodeId, message: &MemberMessage) {
-        self.push_frame(to, |writer| parcel::encode_members(message, writer));
+        self.push_frame(to, |writer| message::encode_members(message, writer));
     }
 
     /// Queues a probe for the next [`Self::flush`].
     pub(crate) fn push_probe(&self, to: NodeId, probe: Probe) {
-        self.push_frame(to, |writer| parcel::encode_probe(probe, writer));
+        self.push_frame(to, |writer| message::encode_probe(probe, writer));
     }
 
     /// Queues a corruption check message for the next [`Self::flush`].
-    pub(crate) fn push_comparison(&self, to: NodeId, message: ComparisonMessage) {
-        self.push_frame(to, |writer| parcel::encode_comparison(message, writer));
+    pub(crate) fn push_hash_message(&self, to: NodeId, message: HashMessage) {
+        self.push_frame(to, |writer| message::encode_hash_message(message, writer));
     }
 
     fn push_frame(&self, to: NodeId, encode: impl FnOnce(&mut Writer<'_>)) {
-        if let Some(line) = self.lines.get(&to) {
-            line.queue.push(|buffer| Frame::write(buffer, |payload| encode(&mut Writer(payload))));
+        if let Some(connection) = self.connections.get(&to) {
+            connection
+                .queue
+                .push(|buffer| Frame::write(buffer, |payload| encode(&mut Writer(payload))));
         }
     }
 
     /// Wakes the sender tasks that have queued messages.
     pub(crate) fn flush(&self) {
-        for line in self.lines.values() {
-            line.queue.flush();
+        for connection in self.connections.values() {
+            connection.queue.flush();
         }
     }
 }

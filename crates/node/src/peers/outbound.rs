@@ -18,35 +18,36 @@ use tokio_util::either::Either;
 
 use super::frame::{Frame, FrameReader};
 use super::handshake::{
-    Admission, Answer, Founder, Greeting, Hello, Inquiry, Opinion, OtherProtocol,
+    BootstrapRequest, BootstrapResponse, Handshake, Hello, HelloResponse, JoinRequest,
+    JoinResponse, OtherProtocol,
 };
-use super::{Arc, Membership, Tls};
+use super::{Arc, NodeIdentity, Tls};
 use crate::driver::Event;
 use crate::handle::Handle;
-use crate::members::Roster;
+use crate::members::MembershipView;
 use crate::tls::Stream;
 
 /// Maximum time to connect to a peer and complete the handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
 /// Timeout of a join request, which includes a linearizable read on the peer.
-const INQUIRY_TIMEOUT: Duration = Duration::from_secs(10);
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 /// Timeout of a bootstrap request, which can include a linearizable read on the peer.
-const CONSULTATION_TIMEOUT: Duration = Duration::from_secs(2);
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(2);
 /// Maximum time that sent bytes may stay unacknowledged before the connection is closed. It is also
 /// the TCP keepalive idle time.
-const SILENCE_MAX: Duration = Duration::from_secs(5);
+const TCP_TIMEOUT: Duration = Duration::from_secs(5);
 const BACKOFF_MIN: Duration = Duration::from_millis(20);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// Frames that wait to be sent to one peer.
 #[derive(Debug, Default)]
-pub(super) struct Queue {
+pub(super) struct SendQueue {
     frames: Mutex<Vec<u8>>,
     is_connected: AtomicBool,
     filled: Notify,
 }
 
-impl Queue {
+impl SendQueue {
     /// Maximum number of queued bytes. Consensus flow control stays far below it, so it only limits
     /// a peer that stops reading.
     const BYTES_MAX: usize = 64 << 20;
@@ -89,7 +90,7 @@ impl Queue {
 
 /// The addresses of a peer, and whether to keep dialing it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Whereabouts {
+pub(super) struct PeerAddress {
     /// The addresses as `host:port`, the most likely one first.
     pub(super) addresses: Vec<String>,
     /// Whether the peer is a member. Dialing a non-member stops after a few failures.
@@ -97,33 +98,34 @@ pub(super) struct Whereabouts {
 }
 
 /// The task that maintains the outbound connection to one peer.
-pub(super) struct Speaker {
-    pub(super) membership: Membership,
+pub(super) struct PeerSender {
+    pub(super) identity: NodeIdentity,
     pub(super) peer: NodeId,
     pub(super) protocol: &'static str,
     pub(super) tls: Tls,
-    pub(super) queue: Arc<Queue>,
-    pub(super) whereabouts: watch::Receiver<Whereabouts>,
-    pub(super) roster: watch::Receiver<Roster>,
+    pub(super) queue: Arc<SendQueue>,
+    pub(super) peer_address: watch::Receiver<PeerAddress>,
+    pub(super) membership: watch::Receiver<MembershipView>,
     pub(super) handle: Handle,
     /// The peer addresses of this node.
-    pub(super) own: Arc<[String]>,
+    pub(super) own_addresses: Arc<[String]>,
     /// Notifies the driver if the peer reports that this node was removed or rolled back.
     pub(super) events: mpsc::UnboundedSender<Event>,
 }
 
-impl Speaker {
+impl PeerSender {
     /// Maximum number of consecutive failed attempts to dial a non-member.
-    const TRIES_MAX: usize = 5;
+    const GUEST_ATTEMPTS_MAX: usize = 5;
 
     /// Connects to the peer, sends the queued frames, and reconnects after failures.
-    pub(super) async fn keep_speaking(mut self) {
+    pub(super) async fn run(mut self) {
         let mut backoff = BACKOFF_MIN;
-        let mut told = BTreeMap::new();
+        let mut logged = BTreeMap::new();
         let mut failures = 0_usize;
         loop {
-            let Whereabouts { addresses, is_member } = self.whereabouts.borrow_and_update().clone();
-            if !is_member && failures >= Self::TRIES_MAX {
+            let PeerAddress { addresses, is_member } =
+                self.peer_address.borrow_and_update().clone();
+            if !is_member && failures >= Self::GUEST_ATTEMPTS_MAX {
                 return;
             }
             // For a member, try the first address on every second attempt. The others may be
@@ -137,10 +139,10 @@ impl Speaker {
                 Some(address) => match self.connect(address).await {
                     Ok((reader, writer)) => {
                         tracing::debug!("connected to {} at {address}", self.peer);
-                        told.clear();
+                        logged.clear();
                         backoff = BACKOFF_MIN;
                         self.queue.open();
-                        let end = speak(reader, writer, &self.queue).await;
+                        let end = send_frames(reader, writer, &self.queue).await;
                         self.queue.close();
                         tracing::debug!("lost connection to {} at {address}: {end}", self.peer);
                         failures = 0;
@@ -148,9 +150,9 @@ impl Speaker {
                     Err(why) => {
                         failures += 1;
                         // Log each error only once per address.
-                        if told.get(address) != Some(&why) {
+                        if logged.get(address) != Some(&why) {
                             tracing::info!("cannot reach {} at {address}: {why}", self.peer);
-                            told.insert(address.clone(), why);
+                            logged.insert(address.clone(), why);
                         }
                     }
                 },
@@ -158,7 +160,7 @@ impl Speaker {
             }
             tokio::select! {
                 () = sleep(backoff) => backoff = (backoff * 2).min(BACKOFF_MAX),
-                changed = self.whereabouts.changed() => {
+                changed = self.peer_address.changed() => {
                     if changed.is_err() {
                         return;
                     }
@@ -173,31 +175,33 @@ impl Speaker {
         address: &str,
     ) -> Result<(FrameReader<ReadHalf<Stream>>, WriteHalf<Stream>), String> {
         let last = self.handle.last_index();
-        let hello = Greeting::Hello(Hello {
-            cluster: self.membership.cluster,
-            from: self.membership.node,
+        let hello = Handshake::Hello(Hello {
+            cluster: self.identity.cluster,
+            from: self.identity.node,
             to: self.peer,
             protocol: self.protocol.to_owned(),
-            settled_at: self.roster.borrow().settled_at,
+            committed_index: self.membership.borrow().committed_index,
             last,
-            addresses: self.own.to_vec(),
+            addresses: self.own_addresses.to_vec(),
         });
         let connection = async {
-            let (mut reader, writer) = greet(&self.tls, address, &hello).await?;
-            let answer = reader.next().await.map_err(|error| error.to_string())?;
-            match Answer::decode(answer) {
-                Ok(Answer::Welcome) => Ok((reader, writer)),
+            let (mut reader, writer) = open_connection(&self.tls, address, &hello).await?;
+            let response = reader.next().await.map_err(|error| error.to_string())?;
+            match HelloResponse::decode(response) {
+                Ok(HelloResponse::Accepted) => Ok((reader, writer)),
                 Ok(refusal) => {
-                    let told = match refusal {
-                        Answer::Removed => Some(Event::ToldRemoved { by: self.peer }),
-                        Answer::Forgot { held } => Some(Event::ToldForgotten { held, last }),
+                    let logged = match refusal {
+                        HelloResponse::Removed => Some(Event::ReportedRemoved { by: self.peer }),
+                        HelloResponse::RolledBack { held } => {
+                            Some(Event::ReportedRollback { held, last })
+                        }
                         _ => None,
                     };
                     // The driver may have stopped already.
-                    let _ = told.map(|event| self.events.send(event));
+                    let _ = logged.map(|event| self.events.send(event));
                     Err(self.explain(refusal))
                 }
-                Err(error) => Err(not_a_peer(&error)),
+                Err(error) => Err(not_a_peer_error(&error)),
             }
         };
         timeout(HANDSHAKE_TIMEOUT, connection)
@@ -205,9 +209,9 @@ impl Speaker {
             .unwrap_or_else(|_| Err("timed out waiting for a response".to_owned()))
     }
 
-    fn explain(&self, refusal: Answer) -> String {
+    fn explain(&self, refusal: HelloResponse) -> String {
         match refusal {
-            Answer::OtherProtocol(theirs) => {
+            HelloResponse::OtherProtocol(theirs) => {
                 let ours = self.protocol.to_owned();
                 OtherProtocol { ours, theirs }.to_string()
             }
@@ -217,56 +221,61 @@ impl Speaker {
 }
 
 /// Sends a join request to `address` and returns the response.
-pub(super) async fn inquire(
+pub(super) async fn request_join(
     tls: &Tls,
     address: &str,
-    inquiry: Inquiry,
-) -> Result<Admission, String> {
-    let question = ask(tls, address, Greeting::Inquiry(inquiry), Admission::decode);
-    timeout(INQUIRY_TIMEOUT, question)
+    request: JoinRequest,
+) -> Result<JoinResponse, String> {
+    let exchange = round_trip(tls, address, Handshake::Join(request), JoinResponse::decode);
+    timeout(JOIN_TIMEOUT, exchange)
         .await
         .unwrap_or_else(|_| Err("timed out waiting for a response".to_owned()))
 }
 
 /// Sends a bootstrap request to `address` and returns the response.
-pub(super) async fn consult(tls: &Tls, address: &str, founder: Founder) -> Result<Opinion, String> {
-    let question = ask(tls, address, Greeting::Founder(founder), Opinion::decode);
-    timeout(CONSULTATION_TIMEOUT, question)
+pub(super) async fn request_bootstrap(
+    tls: &Tls,
+    address: &str,
+    request: BootstrapRequest,
+) -> Result<BootstrapResponse, String> {
+    let exchange =
+        round_trip(tls, address, Handshake::Bootstrap(request), BootstrapResponse::decode);
+    timeout(BOOTSTRAP_TIMEOUT, exchange)
         .await
         .unwrap_or_else(|_| Err("timed out waiting for a response".to_owned()))
 }
 
-async fn ask<A>(
+async fn round_trip<A>(
     tls: &Tls,
     address: &str,
-    greeting: Greeting,
+    handshake: Handshake,
     decode: fn(&[u8]) -> Result<A, DecodeError>,
 ) -> Result<A, String> {
-    let (mut reader, _writer) = greet(tls, address, &greeting).await?;
-    let answer = reader.next().await.map_err(|error| error.to_string())?;
-    decode(answer).map_err(|error| not_a_peer(&error))
+    let (mut reader, _writer) = open_connection(tls, address, &handshake).await?;
+    let response = reader.next().await.map_err(|error| error.to_string())?;
+    decode(response).map_err(|error| not_a_peer_error(&error))
 }
 
-fn not_a_peer(error: &DecodeError) -> String {
+fn not_a_peer_error(error: &DecodeError) -> String {
     format!("not an Althing peer port: {error}")
 }
 
-async fn greet(
+async fn open_connection(
     tls: &Tls,
     address: &str,
-    greeting: &Greeting,
+    handshake: &Handshake,
 ) -> Result<(FrameReader<ReadHalf<Stream>>, WriteHalf<Stream>), String> {
     let stream = TcpStream::connect(address).await.map_err(|error| error.to_string())?;
-    prepare(&stream).map_err(|error| error.to_string())?;
-    let (reader, mut writer) = split(dial_under(tls, address, stream).await?);
+    configure_socket(&stream).map_err(|error| error.to_string())?;
+    let (reader, mut writer) = split(connect_tls(tls, address, stream).await?);
     let mut frame = Vec::new();
-    Frame::write(&mut frame, |payload| greeting.encode(payload));
+    Frame::write(&mut frame, |payload| handshake.encode(payload));
     writer.write_all(&frame).await.map_err(|error| error.to_string())?;
     writer.flush().await.map_err(|error| error.to_string())?;
     Ok((FrameReader::new(reader), writer))
 }
 
-async fn dial_under(tls: &Tls, address: &str, stream: TcpStream) -> Result<Stream, String> {
+async fn connect_tls(tls: &Tls, address: &str, stream: TcpStream) -> Result<Stream, String> {
     let Some(tls) = tls else { return Ok(Either::Left(stream)) };
     let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
     let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
@@ -277,24 +286,24 @@ async fn dial_under(tls: &Tls, address: &str, stream: TcpStream) -> Result<Strea
 }
 
 /// Sets TCP options that disable Nagle's algorithm and detect a dead peer within seconds.
-pub(super) fn prepare(stream: &TcpStream) -> io::Result<()> {
+pub(super) fn configure_socket(stream: &TcpStream) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let socket = SockRef::from(stream);
-    let keepalive = TcpKeepalive::new().with_time(SILENCE_MAX).with_interval(SILENCE_MAX / 5);
+    let keepalive = TcpKeepalive::new().with_time(TCP_TIMEOUT).with_interval(TCP_TIMEOUT / 5);
     socket.set_tcp_keepalive(&keepalive)?;
     #[cfg(target_os = "linux")]
-    socket.set_tcp_user_timeout(Some(SILENCE_MAX))?;
+    socket.set_tcp_user_timeout(Some(TCP_TIMEOUT))?;
     Ok(())
 }
 
 /// Sends queued frames until the connection closes, and returns the reason.
-async fn speak(
+async fn send_frames(
     mut reader: FrameReader<ReadHalf<Stream>>,
     mut writer: WriteHalf<Stream>,
-    queue: &Queue,
+    queue: &SendQueue,
 ) -> String {
     let mut sending = Vec::new();
-    let ended = reader.ended();
+    let ended = reader.closed();
     tokio::pin!(ended);
     loop {
         tokio::select! {
@@ -318,7 +327,7 @@ async fn speak(
 impl FrameReader<ReadHalf<Stream>> {
     /// Waits until the peer closes the connection. The peer sends nothing on it after the
     /// handshake.
-    async fn ended(&mut self) -> String {
+    async fn closed(&mut self) -> String {
         let mut nothing = [0; 1];
         match self.stream().read(&mut nothing).await {
             Ok(0) => "the peer closed the connection".to_owned(),

@@ -3,8 +3,8 @@
 //! Certificate renewal tools can replace the files while the node runs. Each connection keeps the
 //! configuration that it started with.
 
-mod current;
-mod material;
+mod pem_files;
+mod reload;
 mod revocation;
 #[cfg(test)]
 mod tests;
@@ -19,8 +19,8 @@ use tokio_util::either::Either;
 use x509_parser::certificate::X509Certificate;
 use x509_parser::prelude::FromDer as _;
 
-pub(crate) use current::{ClientTls, Current, PeerTls};
-pub use material::TlsError;
+pub use pem_files::TlsError;
+pub(crate) use reload::{ClientTls, PeerTls, ReloadingTls};
 
 use crate::handle::Shared;
 use crate::settings::Settings;
@@ -43,7 +43,7 @@ pub struct TlsFiles {
 }
 
 /// Returns the common name of the other side's verified certificate, if it has one.
-pub(crate) fn name_in_certificate(stream: &Stream) -> Option<String> {
+pub(crate) fn certificate_common_name(stream: &Stream) -> Option<String> {
     let Either::Right(stream) = stream else { return None };
     let (_, connection) = stream.get_ref();
     let first = connection.peer_certificates()?.first()?;
@@ -55,7 +55,7 @@ pub(crate) fn name_in_certificate(stream: &Stream) -> Option<String> {
 /// Whether the other side's certificate allows server authentication, as every member's does. This
 /// keeps clients of the same CA from acting as peers. A certificate without extended key usage
 /// allows every use.
-pub(crate) fn is_of_a_server(stream: &Stream) -> bool {
+pub(crate) fn has_server_certificate(stream: &Stream) -> bool {
     let Either::Right(stream) = stream else { return true };
     let (_, connection) = stream.get_ref();
     let Some(first) = connection.peer_certificates().and_then(<[_]>::first) else { return false };
@@ -69,32 +69,32 @@ pub(crate) fn is_of_a_server(stream: &Stream) -> bool {
 
 /// The client and peer TLS configurations of a node. `None` means plain TCP.
 pub(crate) struct Tls {
-    pub(crate) client: Option<Arc<Current<ClientTls>>>,
-    pub(crate) peer: Option<Arc<Current<PeerTls>>>,
+    pub(crate) client: Option<Arc<ReloadingTls<ClientTls>>>,
+    pub(crate) peer: Option<Arc<ReloadingTls<PeerTls>>>,
 }
 
 impl Tls {
     /// Loads all configured TLS files.
     pub(crate) fn open(settings: &Settings) -> Result<Self, TlsError> {
         Ok(Self {
-            client: settings.client_tls.clone().map(Current::open).transpose()?,
-            peer: settings.peer_tls.clone().map(Current::open).transpose()?,
+            client: settings.client_tls.clone().map(ReloadingTls::open).transpose()?,
+            peer: settings.peer_tls.clone().map(ReloadingTls::open).transpose()?,
         })
     }
 
     /// Spawns the tasks that reload the files. Dropping the set aborts them.
-    pub(crate) fn follow(&self, shared: &Arc<Shared>) -> JoinSet<()> {
-        let mut following = JoinSet::new();
+    pub(crate) fn spawn_reloaders(&self, shared: &Arc<Shared>) -> JoinSet<()> {
+        let mut tasks = JoinSet::new();
         if let Some(client) = &self.client {
             let shared = Arc::clone(shared);
-            let tell = move |end| shared.metrics.client_certificate_end.set(end);
-            following.spawn(Arc::clone(client).follow(tell));
+            let report = move |end| shared.metrics.client_certificate_expiry.set(end);
+            tasks.spawn(Arc::clone(client).reload_periodically(report));
         }
         if let Some(peer) = &self.peer {
             let shared = Arc::clone(shared);
-            let tell = move |end| shared.metrics.peer_certificate_end.set(end);
-            following.spawn(Arc::clone(peer).follow(tell));
+            let report = move |end| shared.metrics.peer_certificate_expiry.set(end);
+            tasks.spawn(Arc::clone(peer).reload_periodically(report));
         }
-        following
+        tasks
     }
 }

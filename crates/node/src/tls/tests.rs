@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 
-use super::current::ending;
+use super::reload::expiry_warning;
 use super::*;
 
 type Authority = CertifiedIssuer<'static, KeyPair>;
@@ -71,14 +71,14 @@ fn folder() -> TempDir {
     tempfile::tempdir().expect("a temporary folder")
 }
 
-/// Whether `dialler` and `acceptor` can complete a TLS handshake and exchange data.
-async fn agree(dialler: &Current<PeerTls>, acceptor: &Current<PeerTls>) -> bool {
+/// Whether `dialer` and `acceptor` can complete a TLS handshake and exchange data.
+async fn can_connect(dialer: &ReloadingTls<PeerTls>, acceptor: &ReloadingTls<PeerTls>) -> bool {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("it is bound");
-    let dialled = async {
+    let dialed = async {
         let stream = TcpStream::connect(address).await?;
         let name = ServerName::try_from("localhost").expect("a name");
-        let mut stream = dialler.get().connector.connect(name, stream).await?;
+        let mut stream = dialer.get().connector.connect(name, stream).await?;
         stream.write_all(b"hello").await?;
         stream.flush().await?;
         stream.read_u8().await
@@ -90,27 +90,28 @@ async fn agree(dialler: &Current<PeerTls>, acceptor: &Current<PeerTls>) -> bool 
         stream.write_u8(1).await?;
         stream.flush().await
     };
-    let (dialled, accepted) = tokio::join!(dialled, accepted);
-    dialled.is_ok() && accepted.is_ok()
+    let (dialed, accepted) = tokio::join!(dialed, accepted);
+    dialed.is_ok() && accepted.is_ok()
 }
 
 #[tokio::test]
 async fn members_of_one_authority_agree_and_a_stranger_finds_nobody() {
     let (ours, theirs) = (authority(), authority());
     let (one, other, strange) = (folder(), folder(), folder());
-    let one = Current::<PeerTls>::open(files(one.path(), &ours)).expect("right files");
-    let other = Current::<PeerTls>::open(files(other.path(), &ours)).expect("right files");
-    let stranger = Current::<PeerTls>::open(files(strange.path(), &theirs)).expect("right files");
-    assert!(agree(&one, &other).await);
-    assert!(agree(&other, &one).await);
-    assert!(!agree(&stranger, &one).await);
-    assert!(!agree(&one, &stranger).await);
+    let one = ReloadingTls::<PeerTls>::open(files(one.path(), &ours)).expect("right files");
+    let other = ReloadingTls::<PeerTls>::open(files(other.path(), &ours)).expect("right files");
+    let stranger =
+        ReloadingTls::<PeerTls>::open(files(strange.path(), &theirs)).expect("right files");
+    assert!(can_connect(&one, &other).await);
+    assert!(can_connect(&other, &one).await);
+    assert!(!can_connect(&stranger, &one).await);
+    assert!(!can_connect(&one, &stranger).await);
 
     // A node with a foreign certificate is rejected even if it trusts both CAs.
     let both = strange.path().join("ca.crt");
     fs::write(&both, theirs.pem() + &ours.pem()).expect("writable");
-    assert!(stranger.look().expect("right files"));
-    assert!(!agree(&stranger, &one).await);
+    assert!(stranger.reload().expect("right files"));
+    assert!(!can_connect(&stranger, &one).await);
 }
 
 /// The same CA may sign both client and member certificates.
@@ -119,27 +120,28 @@ async fn the_certificate_of_a_client_is_not_that_of_a_member() {
     use ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
     let authority = authority();
     let acceptor = folder();
-    let acceptor = Current::<PeerTls>::open(files(acceptor.path(), &authority)).expect("right");
+    let acceptor =
+        ReloadingTls::<PeerTls>::open(files(acceptor.path(), &authority)).expect("right");
     for (uses, expected) in
         [(&[][..], true), (&[ClientAuth][..], false), (&[ServerAuth, ClientAuth][..], true)]
     {
-        let dialler = folder();
-        let files = files_for(dialler.path(), &authority, uses);
-        let dialler = Current::<PeerTls>::open(files).expect("right files");
+        let dialer = folder();
+        let files = files_for(dialer.path(), &authority, uses);
+        let dialer = ReloadingTls::<PeerTls>::open(files).expect("right files");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("it is bound");
-        let dialled = async {
+        let dialed = async {
             let stream = TcpStream::connect(address).await.expect("it listens");
             let name = ServerName::try_from("localhost").expect("a name");
-            dialler.get().connector.connect(name, stream).await.expect("it is trusted")
+            dialer.get().connector.connect(name, stream).await.expect("it is trusted")
         };
         let accepted = async {
             let (stream, _) = listener.accept().await.expect("somebody dials");
             acceptor.get().acceptor.accept(stream).await.expect("it is trusted")
         };
-        let (_dialled, accepted) = tokio::join!(dialled, accepted);
+        let (_dialled, accepted) = tokio::join!(dialed, accepted);
         let accepted: Stream = Either::Right(Box::new(accepted.into()));
-        assert_eq!(is_of_a_server(&accepted), expected, "{uses:?}");
+        assert_eq!(has_server_certificate(&accepted), expected, "{uses:?}");
     }
 }
 
@@ -147,23 +149,27 @@ async fn the_certificate_of_a_client_is_not_that_of_a_member() {
 async fn files_are_followed_and_wrong_ones_are_not() {
     let (before, after) = (authority(), authority());
     let (moving, fixed) = (folder(), folder());
-    let current = Current::<PeerTls>::open(files(moving.path(), &before)).expect("right files");
-    let other = Current::<PeerTls>::open(files(fixed.path(), &after)).expect("right files");
-    assert!(!current.look().expect("the same files"));
-    assert!(!agree(&current, &other).await);
+    let current =
+        ReloadingTls::<PeerTls>::open(files(moving.path(), &before)).expect("right files");
+    let other = ReloadingTls::<PeerTls>::open(files(fixed.path(), &after)).expect("right files");
+    assert!(!current.reload().expect("the same files"));
+    assert!(!can_connect(&current, &other).await);
 
     let files = files(moving.path(), &after);
     let key = fs::read(&files.key).expect("readable");
     fs::write(&files.key, KeyPair::generate().expect("randomness").serialize_pem())
         .expect("writable");
-    let told = current.look().expect_err("the key is another's").to_string();
-    assert!(told.contains("node.crt") && told.contains("cannot be used together"), "{told}");
-    assert!(agree(&current, &current).await, "the old certificates stay in use");
-    assert!(!agree(&current, &other).await);
+    let last_error = current.reload().expect_err("the key is another's").to_string();
+    assert!(
+        last_error.contains("node.crt") && last_error.contains("cannot be used together"),
+        "{last_error}"
+    );
+    assert!(can_connect(&current, &current).await, "the old certificates stay in use");
+    assert!(!can_connect(&current, &other).await);
 
     fs::write(&files.key, key).expect("writable");
-    assert!(current.look().expect("right files"));
-    assert!(agree(&current, &other).await);
+    assert!(current.reload().expect("right files"));
+    assert!(can_connect(&current, &other).await);
 }
 
 #[tokio::test]
@@ -171,25 +177,25 @@ async fn a_certificate_that_was_taken_back_is_refused() {
     let authority = authority();
     let (one, other) = (folder(), folder());
     let mut guarded = files(one.path(), &authority);
-    let taken_back =
-        Current::<PeerTls>::open(files(other.path(), &authority)).expect("right files");
+    let revoked_node =
+        ReloadingTls::<PeerTls>::open(files(other.path(), &authority)).expect("right files");
     let write = |numbers: &[SerialNumber]| {
         let list = revocation_list(&authority, numbers);
         fs::write(one.path().join("crl.pem"), list).expect("writable");
     };
     guarded.revoked = Some(one.path().join("crl.pem"));
     write(&[]);
-    let guarded = Current::<PeerTls>::open(guarded).expect("right files");
-    assert!(agree(&taken_back, &guarded).await);
+    let guarded = ReloadingTls::<PeerTls>::open(guarded).expect("right files");
+    assert!(can_connect(&revoked_node, &guarded).await);
 
     let pem = fs::read(other.path().join("node.crt")).expect("readable");
     let der = CertificateDer::from_pem_slice(&pem).expect("a certificate");
     let (_, certificate) = X509Certificate::from_der(&der).expect("a certificate");
     write(&[SerialNumber::from_slice(certificate.raw_serial())]);
-    assert!(guarded.look().expect("right files"));
-    assert!(!agree(&taken_back, &guarded).await, "as a client");
-    assert!(!agree(&guarded, &taken_back).await, "as a server");
-    assert!(agree(&taken_back, &taken_back).await, "who has no list does not know");
+    assert!(guarded.reload().expect("right files"));
+    assert!(!can_connect(&revoked_node, &guarded).await, "as a client");
+    assert!(!can_connect(&guarded, &revoked_node).await, "as a server");
+    assert!(can_connect(&revoked_node, &revoked_node).await, "who has no list does not know");
 }
 
 #[test]
@@ -202,27 +208,28 @@ fn the_end_of_a_certificate_is_known() {
     let certificate = params.signed_by(&key, &authority).expect("it signs");
     fs::write(&files.certificate, certificate.pem()).expect("writable");
     fs::write(&files.key, key.serialize_pem()).expect("writable");
-    let current = Current::<ClientTls>::open(files).expect("right files");
+    let current = ReloadingTls::<ClientTls>::open(files).expect("right files");
     assert_eq!(current.not_after(), 4_136_832_000, "midnight of 3 February 2101, UTC");
 }
 
 #[test]
 fn the_log_says_in_time_that_a_certificate_ends() {
-    const DAY: i64 = 86_400;
-    let said = |left| ending(100 * DAY, 100 * DAY - left).unwrap_or_default();
-    assert_eq!(said(14 * DAY + 1), "");
-    assert!(said(14 * DAY).starts_with("expires in 14 days; replace the file"));
-    assert_eq!(said(2 * DAY), said(3 * DAY - 1), "a day has one warning");
-    assert!(said(DAY - 1).starts_with("expires within a day;"));
-    assert!(said(-1).starts_with("has expired,") && said(-1) == said(-900 * DAY));
-    assert_eq!(ending(0, DAY), None, "nobody knows when it ends");
+    const DAY_SECONDS: i64 = 86_400;
+    let said =
+        |left| expiry_warning(100 * DAY_SECONDS, 100 * DAY_SECONDS - left).unwrap_or_default();
+    assert_eq!(said(14 * DAY_SECONDS + 1), "");
+    assert!(said(14 * DAY_SECONDS).starts_with("expires in 14 days; replace the file"));
+    assert_eq!(said(2 * DAY_SECONDS), said(3 * DAY_SECONDS - 1), "a day has one warning");
+    assert!(said(DAY_SECONDS - 1).starts_with("expires within a day;"));
+    assert!(said(-1).starts_with("has expired,") && said(-1) == said(-900 * DAY_SECONDS));
+    assert_eq!(expiry_warning(0, DAY_SECONDS), None, "nobody knows when it ends");
 }
 
 #[test]
 fn wrong_files_are_named() {
     let folder = folder();
     let right = files(folder.path(), &authority());
-    let open = |files: &TlsFiles| match Current::<PeerTls>::open(files.clone()) {
+    let open = |files: &TlsFiles| match ReloadingTls::<PeerTls>::open(files.clone()) {
         Ok(_) => "nothing".to_owned(),
         Err(error) => error.to_string(),
     };
@@ -230,7 +237,7 @@ fn wrong_files_are_named() {
 
     let without = TlsFiles { authorities: None, ..right.clone() };
     assert!(open(&without).contains("requires a CA certificate"), "{}", open(&without));
-    assert!(Current::<ClientTls>::open(without).is_ok(), "clients may be anybody");
+    assert!(ReloadingTls::<ClientTls>::open(without).is_ok(), "clients may be anybody");
 
     let nowhere = TlsFiles { key: folder.path().join("nowhere"), ..right.clone() };
     assert!(open(&nowhere).contains("cannot read"), "{}", open(&nowhere));
@@ -254,7 +261,7 @@ fn key_errors_name_the_fault_and_never_quote_the_key() {
     let secret = key.lines().nth(2).expect("a line of base64");
     let as_numbers = format!("{:?}", secret.as_bytes()).replace(['[', ']'], "");
     let check = |files: &TlsFiles, reason: &str| {
-        let tls = Current::<ClientTls>::open(files.clone()).expect_err("a bad key");
+        let tls = ReloadingTls::<ClientTls>::open(files.clone()).expect_err("a bad key");
         let jwt = crate::client::JwtKey::read("ES256", &files.key).expect_err("a bad key");
         for text in [format!("{tls} {tls:?}"), format!("{jwt} {jwt:?}")] {
             assert!(!text.contains(secret) && !text.contains(&as_numbers), "{text}");
@@ -288,8 +295,8 @@ async fn a_bom_hides_no_pem_section() {
             let text = fs::read_to_string(path).expect("readable");
             fs::write(path, format!("\u{feff}{text}")).expect("writable");
         }
-        let member = Current::<PeerTls>::open(files).expect("valid files");
-        assert!(agree(&member, &member).await);
+        let member = ReloadingTls::<PeerTls>::open(files).expect("valid files");
+        assert!(can_connect(&member, &member).await);
     }
 }
 
@@ -307,7 +314,7 @@ async fn revocation_lists_reject_only_the_certificates_they_name() {
     let leaf = fs::read_to_string(&files.certificate).expect("readable");
     fs::write(&files.certificate, leaf + &intermediate.pem()).expect("writable");
     fs::write(folder.path().join("ca.crt"), root.pem()).expect("writable");
-    let member = Current::<PeerTls>::open(files.clone()).expect("valid files");
+    let member = ReloadingTls::<PeerTls>::open(files.clone()).expect("valid files");
     let list = revocation_list;
     for (case, lists, is_accepted) in [
         ("the root has no list", list(&intermediate, &[]), true),
@@ -320,8 +327,8 @@ async fn revocation_lists_reject_only_the_certificates_they_name() {
         let path = folder.path().join("crl.pem");
         fs::write(&path, lists).expect("writable");
         let files = TlsFiles { revoked: Some(path), ..files.clone() };
-        let checking = Current::<PeerTls>::open(files).expect("valid files");
-        assert_eq!(agree(&member, &checking).await, is_accepted, "as a client: {case}");
-        assert_eq!(agree(&checking, &member).await, is_accepted, "as a server: {case}");
+        let checking = ReloadingTls::<PeerTls>::open(files).expect("valid files");
+        assert_eq!(can_connect(&member, &checking).await, is_accepted, "as a client: {case}");
+        assert_eq!(can_connect(&checking, &member).await, is_accepted, "as a server: {case}");
     }
 }

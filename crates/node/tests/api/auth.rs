@@ -14,9 +14,9 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Code, Request, Status};
 
-use crate::{Server, soon};
+use crate::{Server, within_timeout};
 
-fn by<T>(token: &str, message: T) -> Request<T> {
+fn with_token<T>(token: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
     request.metadata_mut().insert("token", token.parse().expect("ASCII"));
     request
@@ -34,7 +34,7 @@ impl Server {
 
     /// Enables authentication with the users root and ann. ann may read `a`. Each password equals
     /// the user name.
-    async fn with_users(&self) {
+    async fn enable_auth(&self) {
         let mut auth = self.auth().await;
         for name in ["root", "ann"] {
             let (name, password) = (name.to_owned(), name.to_owned());
@@ -59,10 +59,10 @@ impl Server {
         Ok(self.auth().await.authenticate(request).await?.into_inner().token)
     }
 
-    async fn reads_as(&self, token: &str) -> Result<i64, Code> {
+    async fn read_with_token(&self, token: &str) -> Result<i64, Code> {
         let request = pb::RangeRequest { key: "a".into(), ..Default::default() };
-        let answer = self.kv().await.range(by(token, request)).await;
-        answer.map(|answer| answer.into_inner().count).map_err(|status| status.code())
+        let response = self.kv().await.range(with_token(token, request)).await;
+        response.map(|response| response.into_inner().count).map_err(|status| status.code())
     }
 }
 
@@ -70,20 +70,20 @@ impl Server {
 async fn a_token_outlives_a_restart_and_ends_with_its_password() {
     let server = Server::start().await;
     server.put("a", "1").await;
-    server.with_users().await;
+    server.enable_auth().await;
     let (root, ann) = (server.sign_in("root", "root").await, server.sign_in("ann", "ann").await);
     let (root, ann) = (root.expect("it is the password"), ann.expect("it is the password"));
     let server = server.restart().await;
-    assert_eq!(server.reads_as(&ann).await, Ok(1), "the log tells of it again");
+    assert_eq!(server.read_with_token(&ann).await, Ok(1), "the log tells of it again");
     let mut auth = server.auth().await;
-    auth.user_change_password(by(&root, password("ann", "new"))).await.expect("root may");
-    assert_eq!(server.reads_as(&ann).await, Err(Code::Unauthenticated));
+    auth.user_change_password(with_token(&root, password("ann", "new"))).await.expect("root may");
+    assert_eq!(server.read_with_token(&ann).await, Err(Code::Unauthenticated));
     assert!(server.sign_in("ann", "ann").await.is_err());
     let ann = server.sign_in("ann", "new").await.expect("it is the password");
-    assert_eq!(server.reads_as(&ann).await, Ok(1));
-    auth.auth_disable(by(&root, pb::AuthDisableRequest {})).await.expect("root may");
+    assert_eq!(server.read_with_token(&ann).await, Ok(1));
+    auth.auth_disable(with_token(&root, pb::AuthDisableRequest {})).await.expect("root may");
     auth.auth_enable(pb::AuthEnableRequest {}).await.expect("everybody may");
-    assert_eq!(server.reads_as(&ann).await, Err(Code::Unauthenticated), "it was forgotten");
+    assert_eq!(server.read_with_token(&ann).await, Err(Code::Unauthenticated), "it was forgotten");
 }
 
 #[tokio::test]
@@ -93,12 +93,12 @@ async fn a_token_that_is_not_used_ends() {
         settings.tokens = TokenSettings::Simple { time };
     })
     .await;
-    server.with_users().await;
+    server.enable_auth().await;
     let ann = server.sign_in("ann", "ann").await.expect("it is the password");
-    crate::until("it has had its time", async || {
+    crate::wait_until("it has had its time", async || {
         // Each request extends the token, so stay idle between attempts.
         tokio::time::sleep(2 * time).await;
-        server.reads_as(&ann).await == Err(Code::Unauthenticated)
+        server.read_with_token(&ann).await == Err(Code::Unauthenticated)
     })
     .await;
 }
@@ -114,23 +114,23 @@ async fn a_signed_token_is_known_to_whoever_has_the_key() {
     };
     let server = Server::start_with(signed).await;
     server.put("a", "1").await;
-    server.with_users().await;
+    server.enable_auth().await;
     let ann = server.sign_in("ann", "ann").await.expect("it is the password");
     assert_eq!(ann.split('.').count(), 3, "{ann}");
-    assert_eq!(server.reads_as(&ann).await, Ok(1));
+    assert_eq!(server.read_with_token(&ann).await, Ok(1));
     let server = server.restart().await;
-    assert_eq!(server.reads_as(&ann).await, Ok(1));
-    assert_eq!(server.reads_as(&format!("{ann}x")).await, Err(Code::Unauthenticated));
+    assert_eq!(server.read_with_token(&ann).await, Ok(1));
+    assert_eq!(server.read_with_token(&format!("{ann}x")).await, Err(Code::Unauthenticated));
     let root = server.sign_in("root", "root").await.expect("it is the password");
     let mut auth = server.auth().await;
-    auth.user_change_password(by(&root, password("ann", "new"))).await.expect("root may");
-    assert_eq!(server.reads_as(&ann).await, Err(Code::Unauthenticated));
+    auth.user_change_password(with_token(&root, password("ann", "new"))).await.expect("root may");
+    assert_eq!(server.read_with_token(&ann).await, Err(Code::Unauthenticated));
 }
 
 #[tokio::test]
 async fn a_watch_ends_when_its_user_loses_the_right() {
     let server = Server::start().await;
-    server.with_users().await;
+    server.enable_auth().await;
     let root = server.sign_in("root", "root").await.expect("it is the password");
     let ann = server.sign_in("ann", "ann").await.expect("it is the password");
     let mut client = WatchClient::new(server.channel().await);
@@ -138,22 +138,25 @@ async fn a_watch_ends_when_its_user_loses_the_right() {
     let create = pb::WatchCreateRequest { key: "a".into(), ..Default::default() };
     let union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
     requests.send(pb::WatchRequest { request_union: union }).await.expect("there is room");
-    let answers = client.watch(by(&ann, ReceiverStream::new(stream))).await;
-    let mut answers = answers.expect("it is served").into_inner();
-    let first = answers.message().await.expect("it goes on").expect("an answer");
+    let responses = client.watch(with_token(&ann, ReceiverStream::new(stream))).await;
+    let mut responses = responses.expect("it is served").into_inner();
+    let first = responses.message().await.expect("it goes on").expect("an answer");
     assert!(first.created && !first.canceled, "{first:?}");
 
     let put = pb::PutRequest { key: "a".into(), ..Default::default() };
-    server.kv().await.put(by(&root, put.clone())).await.expect("root may");
-    let told = answers.message().await.expect("it goes on").expect("an answer");
-    assert_eq!(told.events.len(), 1);
+    server.kv().await.put(with_token(&root, put.clone())).await.expect("root may");
+    let received = responses.message().await.expect("it goes on").expect("an answer");
+    assert_eq!(received.events.len(), 1);
 
     let (role, key) = ("r".to_owned(), "a".into());
     let revoke = pb::AuthRoleRevokePermissionRequest { role, key, range_end: "".into() };
     let mut auth = server.auth().await;
-    auth.role_revoke_permission(by(&root, revoke)).await.expect("it is there");
+    auth.role_revoke_permission(with_token(&root, revoke)).await.expect("it is there");
     // The watch is cancelled immediately, without another write.
-    let ended = soon("the end", answers.message()).await.expect("it goes on").expect("an answer");
+    let ended = within_timeout("the end", responses.message())
+        .await
+        .expect("it goes on")
+        .expect("an answer");
     assert!(ended.canceled && ended.events.is_empty(), "{ended:?}");
     assert!(ended.cancel_reason.contains("permission denied"), "{ended:?}");
 }
@@ -164,27 +167,29 @@ async fn a_lease_that_may_not_be_renewed_ends_no_other() {
     let (own, foreign) = (server.grant(300).await, server.grant(300).await);
     let tied = pb::PutRequest { key: "x".into(), lease: foreign, ..Default::default() };
     server.kv().await.put(tied).await.expect("it is put");
-    server.with_users().await;
+    server.enable_auth().await;
     let ann = server.sign_in("ann", "ann").await.expect("that is her password");
     let requests = [foreign, own, foreign, own].map(|id| pb::LeaseKeepAliveRequest { id });
     let mut client = LeaseClient::new(server.channel().await);
-    let answers = client.lease_keep_alive(by(&ann, tokio_stream::iter(requests))).await;
-    let mut answers = answers.expect("it is served").into_inner();
-    let mut told = Vec::new();
-    while let Some(answer) = soon("an answer", answers.message()).await.expect("it goes on") {
-        told.push((answer.id, answer.ttl > 0));
+    let responses = client.lease_keep_alive(with_token(&ann, tokio_stream::iter(requests))).await;
+    let mut responses = responses.expect("it is served").into_inner();
+    let mut received = Vec::new();
+    while let Some(response) =
+        within_timeout("an answer", responses.message()).await.expect("it goes on")
+    {
+        received.push((response.id, response.ttl > 0));
     }
-    told.sort_unstable();
+    received.sort_unstable();
     let mut wanted = [(own, true), (own, true), (foreign, false), (foreign, false)];
     wanted.sort_unstable();
-    assert_eq!(told, wanted);
+    assert_eq!(received, wanted);
 }
 
 #[tokio::test]
 async fn a_flood_of_wrong_passwords_is_bounded_and_others_are_served() {
     let server = Server::start().await;
     server.put("a", "1").await;
-    server.with_users().await;
+    server.enable_auth().await;
     let ann = server.sign_in("ann", "ann").await.expect("it is the password");
     let mut flood = JoinSet::new();
     let channel = server.channel().await;
@@ -197,7 +202,7 @@ async fn a_flood_of_wrong_passwords_is_bounded_and_others_are_served() {
         });
     }
     for _ in 0..20 {
-        assert_eq!(server.reads_as(&ann).await, Ok(1));
+        assert_eq!(server.read_with_token(&ann).await, Ok(1));
     }
     let codes = flood.join_all().await;
     let count = |code: Code| codes.iter().filter(|other| **other == code).count();

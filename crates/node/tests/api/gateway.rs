@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
-use crate::{Server, exchange, soon};
+use crate::{Server, exchange, within_timeout};
 
 /// The response to a POST request, read line by line.
 pub(crate) struct Lines(BufReader<TcpStream>);
@@ -23,7 +23,7 @@ impl Lines {
 
     /// Returns the next line that is a JSON object, or `None` at the end.
     async fn next(&mut self) -> Option<Value> {
-        soon("a line", async {
+        within_timeout("a line", async {
             loop {
                 let mut line = String::new();
                 if self.0.read_line(&mut line).await.expect("it can be read") == 0 {
@@ -53,7 +53,7 @@ async fn put_with(server: &Server, fields: &str) -> String {
     stream.write_all(request.as_bytes()).await.expect("the node reads");
     let mut first = String::new();
     let answered = async { BufReader::new(stream).read_line(&mut first).await };
-    soon("an answer", answered).await.expect("it can be read");
+    within_timeout("an answer", answered).await.expect("it can be read");
     first.trim().to_owned()
 }
 
@@ -76,13 +76,17 @@ async fn a_watch_goes_on_after_the_request_has_ended() {
     assert_eq!(created["result"]["created"], json!(true), "{created}");
     for number in ["1", "2"] {
         server.put("a", number).await;
-        let told = watch.next().await.expect("an event");
-        let event = &told["result"]["events"][0];
-        assert_eq!((&event["kv"]["key"], &event["type"]), (&json!("YQ=="), &Value::Null), "{told}");
+        let received = watch.next().await.expect("an event");
+        let event = &received["result"]["events"][0];
+        assert_eq!(
+            (&event["kv"]["key"], &event["type"]),
+            (&json!("YQ=="), &Value::Null),
+            "{received}"
+        );
     }
     server.delete("a", "").await;
-    let told = watch.next().await.expect("an event");
-    assert_eq!(told["result"]["events"][0]["type"], json!("DELETE"), "{told}");
+    let received = watch.next().await.expect("an event");
+    assert_eq!(received["result"]["events"][0]["type"], json!("DELETE"), "{received}");
 }
 
 #[tokio::test]
@@ -103,10 +107,10 @@ async fn leases_are_granted_kept_and_ended() {
     let granted = Lines::only(&server, "/v3/lease/grant", r#"{"TTL":"30","ID":"7"}"#).await;
     assert_eq!((&granted["ID"], &granted["TTL"]), (&json!("7"), &json!("30")), "{granted}");
     let mut kept = Lines::post(&server, "/v3/lease/keepalive", r#"{"ID":7}{"ID":8}"#).await;
-    let mut answers = vec![kept.next().await.expect("one"), kept.next().await.expect("two")];
-    answers.sort_by_key(|answer| answer["result"]["ID"].to_string());
-    assert_eq!(answers[0]["result"]["TTL"], json!("30"), "{answers:?}");
-    assert_eq!(answers[1]["result"].get("TTL"), None, "there is no such lease: {answers:?}");
+    let mut responses = vec![kept.next().await.expect("one"), kept.next().await.expect("two")];
+    responses.sort_by_key(|response| response["result"]["ID"].to_string());
+    assert_eq!(responses[0]["result"]["TTL"], json!("30"), "{responses:?}");
+    assert_eq!(responses[1]["result"].get("TTL"), None, "there is no such lease: {responses:?}");
     assert_eq!(kept.next().await, None, "it ends with its requests");
     for path in ["/v3/lease/timetolive", "/v3/kv/lease/timetolive"] {
         let time = Lines::only(&server, path, r#"{"ID":7}"#).await;
@@ -133,16 +137,16 @@ async fn locks_and_elections_are_served() {
     assert_eq!(seen["result"]["kv"]["value"], json!("bWU="), "{seen}");
     let resign = json!({ "leader": won["leader"] }).to_string();
     Lines::only(&server, "/v3/election/resign", &resign).await;
-    let nobody = Lines::only(&server, "/v3/election/leader", r#"{"name":"ZQ=="}"#).await;
-    assert_eq!(nobody["error"], json!("election: no leader"), "{nobody}");
+    let no_leader = Lines::only(&server, "/v3/election/leader", r#"{"name":"ZQ=="}"#).await;
+    assert_eq!(no_leader["error"], json!("election: no leader"), "{no_leader}");
 }
 
 #[tokio::test]
 async fn what_is_no_message_is_said_in_the_stream() {
     let server = Server::start().await;
     let mut watch = Lines::post(&server, "/v3/watch", "nonsense").await;
-    let answer = watch.next().await.expect("an answer");
-    assert_eq!(answer["error"]["grpc_code"], json!(3), "{answer}");
+    let response = watch.next().await.expect("an answer");
+    assert_eq!(response["error"]["grpc_code"], json!(3), "{response}");
     assert_eq!(watch.next().await, None);
 }
 

@@ -6,10 +6,10 @@ use althing_etcd_api::etcdserverpb as pb;
 use althing_node::Retention;
 use tonic::Code;
 
-use crate::{Server, until};
+use crate::{Server, wait_until};
 
 /// Whether revision 2 is still readable.
-async fn remembers(server: &Server) -> bool {
+async fn has_old_revision(server: &Server) -> bool {
     let request = pb::RangeRequest { key: "a".into(), revision: 2, ..Default::default() };
     match server.kv().await.range(request).await {
         Ok(_) => true,
@@ -26,7 +26,7 @@ async fn what_is_older_than_the_retention_is_compacted() {
     let server = Server::start_with(|settings| settings.retention = retention).await;
     server.put("a", "1").await;
     server.put("a", "2").await;
-    until("the end of its history", async || !remembers(&server).await).await;
+    wait_until("the end of its history", async || !has_old_revision(&server).await).await;
     assert!(server.exists("a").await, "what is, stays");
 }
 
@@ -40,6 +40,6 @@ async fn all_of_it_is_kept_for_who_wants_that() {
         server.put("a", "2").await;
     }
     // The compaction on the other server shows that enough time has passed.
-    until("the other one's forgetting", async || !remembers(&other).await).await;
-    assert!(remembers(&server).await);
+    wait_until("the other one's forgetting", async || !has_old_revision(&other).await).await;
+    assert!(has_old_revision(&server).await);
 }

@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
 
-use crate::{Server, soon, until};
+use crate::{Server, wait_until, within_timeout};
 
 async fn time_to_live(server: &Server, id: i64) -> pb::LeaseTimeToLiveResponse {
     let request = pb::LeaseTimeToLiveRequest { id, keys: true };
@@ -22,11 +22,13 @@ async fn keep_alive(server: &Server, ids: &[i64]) -> Vec<(i64, i64)> {
     }
     drop(requests);
     let mut client = server.lease().await;
-    let answers = client.lease_keep_alive(ReceiverStream::new(stream)).await;
-    let mut answers = answers.expect("it is served").into_inner();
+    let responses = client.lease_keep_alive(ReceiverStream::new(stream)).await;
+    let mut responses = responses.expect("it is served").into_inner();
     let mut times = Vec::new();
-    while let Some(answer) = soon("an answer", answers.message()).await.expect("no error") {
-        times.push((answer.id, answer.ttl));
+    while let Some(response) =
+        within_timeout("an answer", responses.message()).await.expect("no error")
+    {
+        times.push((response.id, response.ttl));
     }
     times.sort_unstable();
     times
@@ -36,10 +38,10 @@ async fn keep_alive(server: &Server, ids: &[i64]) -> Vec<(i64, i64)> {
 async fn keys_die_with_their_lease() {
     let server = Server::start().await;
     let id = server.grant(3).await;
-    server.put_tied("a", "1", id).await;
-    server.put_tied("b", "1", id).await;
+    server.put_with_lease("a", "1", id).await;
+    server.put_with_lease("b", "1", id).await;
     assert!(server.exists("a").await);
-    until("the end of the lease", async || !server.exists("a").await).await;
+    wait_until("the end of the lease", async || !server.exists("a").await).await;
     assert!(!server.exists("b").await, "both at one revision");
     assert_eq!(keep_alive(&server, &[id]).await, [(id, 0)], "there is no such lease any more");
     assert_eq!(time_to_live(&server, id).await.ttl, -1);
@@ -49,13 +51,13 @@ async fn keys_die_with_their_lease() {
 async fn a_lease_that_is_kept_alive_lives() {
     let server = Server::start().await;
     let (kept, left) = (server.grant(3).await, server.grant(3).await);
-    server.put_tied("kept", "", kept).await;
-    server.put_tied("left", "", left).await;
+    server.put_with_lease("kept", "", kept).await;
+    server.put_with_lease("left", "", left).await;
     // The expiry of the other lease shows that enough time has passed.
-    until("the end of the other lease", async || {
+    wait_until("the end of the other lease", async || {
         // A delayed response reports a shorter TTL.
-        let answers = keep_alive(&server, &[kept]).await;
-        assert!(matches!(answers[..], [(id, 1..=3)] if id == kept), "{answers:?}");
+        let responses = keep_alive(&server, &[kept]).await;
+        assert!(matches!(responses[..], [(id, 1..=3)] if id == kept), "{responses:?}");
         !server.exists("left").await
     })
     .await;
@@ -66,10 +68,10 @@ async fn a_lease_that_is_kept_alive_lives() {
 async fn revoking_ends_a_lease_at_once() {
     let server = Server::start().await;
     let id = server.grant(1000).await;
-    server.put_tied("a", "", id).await;
-    let told = time_to_live(&server, id).await;
-    assert_eq!((told.granted_ttl, told.keys), (1000, vec!["a".into()]));
-    assert!((990..=1000).contains(&told.ttl), "{}", told.ttl);
+    server.put_with_lease("a", "", id).await;
+    let received = time_to_live(&server, id).await;
+    assert_eq!((received.granted_ttl, received.keys), (1000, vec!["a".into()]));
+    assert!((990..=1000).contains(&received.ttl), "{}", received.ttl);
     server.revoke(id).await;
     assert!(!server.exists("a").await);
     let mut client = server.lease().await;
@@ -85,16 +87,16 @@ async fn a_lease_has_the_number_and_the_time_that_were_asked_for_within_reason()
     let granted = grant(60, 77).await.expect("it is free").into_inner();
     assert_eq!((granted.id, granted.ttl), (77, 60));
     let taken = grant(60, 77).await.expect_err("it is taken");
-    let words = "etcdserver: lease already exists";
-    assert_eq!((taken.code(), taken.message()), (Code::FailedPrecondition, words));
+    let updates = "etcdserver: lease already exists";
+    assert_eq!((taken.code(), taken.message()), (Code::FailedPrecondition, updates));
     let long = grant(9_000_000_001, 0).await.expect_err("too long");
-    let words = "etcdserver: too large lease TTL";
-    assert_eq!((long.code(), long.message()), (Code::OutOfRange, words));
+    let updates = "etcdserver: too large lease TTL";
+    assert_eq!((long.code(), long.message()), (Code::OutOfRange, updates));
     let short = grant(-5, 0).await.expect("it is made longer").into_inner();
     assert_eq!(short.ttl, 1, "it outlives an election");
     assert!(short.id > 0);
-    let answer = client.lease_leases(pb::LeaseLeasesRequest {}).await.expect("they are known");
-    let ids: Vec<i64> = answer.into_inner().leases.into_iter().map(|lease| lease.id).collect();
+    let response = client.lease_leases(pb::LeaseLeasesRequest {}).await.expect("they are known");
+    let ids: Vec<i64> = response.into_inner().leases.into_iter().map(|lease| lease.id).collect();
     assert!(ids.contains(&77) && ids.len() <= 2, "{ids:?}");
 }
 
@@ -117,8 +119,8 @@ async fn a_key_of_a_lease_that_is_not_there_is_refused() {
     let server = Server::start().await;
     let request = pb::PutRequest { key: "a".into(), lease: 5, ..Default::default() };
     let refused = server.kv().await.put(request).await.expect_err("there is no such lease");
-    let words = "etcdserver: requested lease not found";
-    assert_eq!((refused.code(), refused.message()), (Code::NotFound, words));
+    let updates = "etcdserver: requested lease not found";
+    assert_eq!((refused.code(), refused.message()), (Code::NotFound, updates));
 }
 
 #[tokio::test]
@@ -126,11 +128,11 @@ async fn a_restart_ends_no_lease_early() {
     let server = Server::start().await;
     let asked = Instant::now();
     let id = server.grant(4).await;
-    server.put_tied("a", "", id).await;
+    server.put_with_lease("a", "", id).await;
     // After half of the TTL, the leader has checkpointed the remaining time for its successor.
     tokio::time::sleep_until((asked + Duration::from_millis(2_050)).into()).await;
     let server = server.restart().await;
-    until("the end of the lease", async || !server.exists("a").await).await;
+    wait_until("the end of the lease", async || !server.exists("a").await).await;
     let lived = asked.elapsed();
     assert!(lived >= Duration::from_secs(4), "a lease of 4 s has ended after {lived:?}");
 }

@@ -2,14 +2,14 @@
 
 mod auth;
 mod gateway;
+mod grpc_health;
 mod gzip;
 mod history;
 mod lease;
-mod line;
 mod space;
+mod wait_queue;
 mod watch;
 mod websocket;
-mod wellness;
 
 use std::net::{SocketAddr, TcpListener};
 use std::time::Duration;
@@ -22,7 +22,7 @@ use tempfile::TempDir;
 use tonic::transport::Channel;
 
 /// Timeout for operations that are expected to succeed.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A single-node cluster.
 struct Server {
@@ -88,25 +88,26 @@ impl Server {
 
     /// Writes a key and returns the revision of the write.
     async fn put(&self, key: &str, value: &str) -> i64 {
-        self.put_tied(key, value, 0).await
+        self.put_with_lease(key, value, 0).await
     }
 
-    async fn put_tied(&self, key: &str, value: &str, lease: i64) -> i64 {
+    async fn put_with_lease(&self, key: &str, value: &str, lease: i64) -> i64 {
         let request = pb::PutRequest {
             key: key.to_owned().into(),
             value: value.to_owned().into(),
             lease,
             ..Default::default()
         };
-        let answer = self.kv().await.put(request).await.expect("it is written").into_inner();
-        answer.header.expect("a header").revision
+        let response = self.kv().await.put(request).await.expect("it is written").into_inner();
+        response.header.expect("a header").revision
     }
 
     async fn delete(&self, key: &str, range_end: &str) -> i64 {
         let (key, range_end) = (key.to_owned().into(), range_end.to_owned().into());
         let request = pb::DeleteRangeRequest { key, range_end, prev_kv: false };
-        let answer = self.kv().await.delete_range(request).await.expect("it is done").into_inner();
-        answer.header.expect("a header").revision
+        let response =
+            self.kv().await.delete_range(request).await.expect("it is done").into_inner();
+        response.header.expect("a header").revision
     }
 
     async fn compact(&self, revision: i64) {
@@ -148,21 +149,21 @@ async fn exchange(address: &str, target: &str, headers: &str) -> String {
     let mut stream = tokio::net::TcpStream::connect(address).await.expect("the node listens");
     let request = format!("{target} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n{headers}\r\n");
     stream.write_all(request.as_bytes()).await.expect("the node reads");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).await.expect("the page is text");
-    answer
+    let mut response = String::new();
+    stream.read_to_string(&mut response).await.expect("the page is text");
+    response
 }
 
 /// Awaits `future`, and panics if it times out.
-async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
-    let outcome = tokio::time::timeout(PATIENCE, future).await;
-    outcome.unwrap_or_else(|_| panic!("waited {PATIENCE:?} for {what}"))
+async fn within_timeout<T>(what: &str, future: impl Future<Output = T>) -> T {
+    let outcome = tokio::time::timeout(TIMEOUT, future).await;
+    outcome.unwrap_or_else(|_| panic!("waited {TIMEOUT:?} for {what}"))
 }
 
 /// Polls the condition until it is true, and panics if that times out.
-async fn until(what: &str, mut is_so: impl AsyncFnMut() -> bool) {
-    soon(what, async {
-        while !is_so().await {
+async fn wait_until(what: &str, mut condition: impl AsyncFnMut() -> bool) {
+    within_timeout(what, async {
+        while !condition().await {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     })

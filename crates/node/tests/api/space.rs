@@ -4,7 +4,7 @@ use althing_etcd_api::etcdserverpb as pb;
 use pb::alarm_request::AlarmAction;
 use pb::maintenance_client::MaintenanceClient;
 
-use crate::{Server, get, until};
+use crate::{Server, get, wait_until};
 
 #[tokio::test]
 async fn the_first_rejected_write_raises_nospace_until_it_fits() {
@@ -35,6 +35,6 @@ async fn the_first_rejected_write_raises_nospace_until_it_fits() {
     let revision = server.put("k", "small").await;
     assert_eq!(list().await, raised);
     server.compact(revision).await;
-    until("the alarm clears", async || list().await.is_empty()).await;
+    wait_until("the alarm clears", async || list().await.is_empty()).await;
     kv.put(put).await.expect("the value fits again");
 }

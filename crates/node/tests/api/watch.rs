@@ -14,11 +14,11 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, Streaming};
 
-use crate::{Server, soon, until};
+use crate::{Server, wait_until, within_timeout};
 
 struct Stream {
     requests: mpsc::Sender<pb::WatchRequest>,
-    answers: Streaming<pb::WatchResponse>,
+    responses: Streaming<pb::WatchResponse>,
 }
 
 impl Stream {
@@ -35,21 +35,24 @@ impl Stream {
         change(request.metadata_mut());
         let mut client =
             WatchClient::new(server.channel().await).max_decoding_message_size(1 << 30);
-        let answers = client.watch(request).await.expect("it is served").into_inner();
-        Self { requests, answers }
+        let responses = client.watch(request).await.expect("it is served").into_inner();
+        Self { requests, responses }
     }
 
-    async fn ask(&self, request: RequestUnion) {
+    async fn send(&self, request: RequestUnion) {
         let request = pb::WatchRequest { request_union: Some(request) };
         self.requests.send(request).await.expect("the stream is open");
     }
 
     /// Creates a watch and returns its ID and the revision in the response.
     async fn create(&mut self, request: pb::WatchCreateRequest) -> (i64, i64) {
-        self.ask(RequestUnion::CreateRequest(request)).await;
-        let answer = self.next().await;
-        assert!(answer.created && !answer.canceled && answer.events.is_empty(), "{answer:?}");
-        (answer.watch_id, answer.header.expect("a header").revision)
+        self.send(RequestUnion::CreateRequest(request)).await;
+        let response = self.next().await;
+        assert!(
+            response.created && !response.canceled && response.events.is_empty(),
+            "{response:?}"
+        );
+        (response.watch_id, response.header.expect("a header").revision)
     }
 
     async fn next(&mut self) -> pb::WatchResponse {
@@ -57,24 +60,24 @@ impl Stream {
     }
 
     async fn try_next(&mut self) -> Result<pb::WatchResponse, Status> {
-        let answer = soon("an answer of the watch", self.answers.message()).await?;
-        Ok(answer.expect("the stream goes on"))
+        let response = within_timeout("an answer of the watch", self.responses.message()).await?;
+        Ok(response.expect("the stream goes on"))
     }
 
     /// Returns the next `count` events, formatted as text.
-    async fn told(&mut self, count: usize) -> Vec<String> {
-        let mut told = Vec::new();
-        while told.len() < count {
-            let answer = self.next().await;
-            assert!(!answer.canceled && !answer.created, "{answer:?}");
-            told.extend(answer.events.iter().map(in_words));
+    async fn received(&mut self, count: usize) -> Vec<String> {
+        let mut received = Vec::new();
+        while received.len() < count {
+            let response = self.next().await;
+            assert!(!response.canceled && !response.created, "{response:?}");
+            received.extend(response.events.iter().map(describe));
         }
-        assert_eq!(told.len(), count, "{told:?}");
-        told
+        assert_eq!(received.len(), count, "{received:?}");
+        received
     }
 }
 
-fn in_words(event: &althing_etcd_api::mvccpb::Event) -> String {
+fn describe(event: &althing_etcd_api::mvccpb::Event) -> String {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     let kv = event.kv.as_ref().expect("every event has a key");
     let before = event.prev_kv.as_ref().map_or_else(|| "-".to_owned(), |kv| text(&kv.value));
@@ -101,7 +104,7 @@ async fn a_watch_is_told_what_happens_from_now_on() {
     server.put("b", "not asked for").await;
     server.put("a", "1").await;
     server.delete("a", "").await;
-    assert_eq!(stream.told(2).await, ["5 a ->1", "6 a ->-"]);
+    assert_eq!(stream.received(2).await, ["5 a ->1", "6 a ->-"]);
 }
 
 #[tokio::test]
@@ -113,9 +116,9 @@ async fn a_watch_from_the_past_catches_up_and_goes_on() {
     let mut stream = Stream::open(&server).await;
     let request = pb::WatchCreateRequest { prev_kv: true, ..watch("", "\0", 4) };
     stream.create(request).await;
-    assert_eq!(stream.told(2).await, ["4 a 1>2", "5 a 2>3"]);
+    assert_eq!(stream.received(2).await, ["4 a 1>2", "5 a 2>3"]);
     server.put("b", "1").await;
-    assert_eq!(stream.told(1).await, ["6 b ->1"]);
+    assert_eq!(stream.received(1).await, ["6 b ->1"]);
 }
 
 #[tokio::test]
@@ -126,7 +129,7 @@ async fn a_watch_of_the_future_waits_for_it() {
     for number in 3..=6 {
         assert_eq!(server.put("a", &number.to_string()).await, number);
     }
-    assert_eq!(stream.told(2).await, ["5 a ->5", "6 a ->6"]);
+    assert_eq!(stream.received(2).await, ["5 a ->5", "6 a ->6"]);
 }
 
 #[tokio::test]
@@ -139,13 +142,13 @@ async fn filters_leave_out_what_they_name() {
     }
     server.put("a", "1").await;
     server.delete("a", "").await;
-    let mut told: Vec<(i64, String)> = Vec::new();
-    while told.len() < 2 {
-        let answer = stream.next().await;
-        told.extend(answer.events.iter().map(|event| (answer.watch_id, in_words(event))));
+    let mut received: Vec<(i64, String)> = Vec::new();
+    while received.len() < 2 {
+        let response = stream.next().await;
+        received.extend(response.events.iter().map(|event| (response.watch_id, describe(event))));
     }
-    told.sort();
-    assert_eq!(told, [(0, "4 a ->-".to_owned()), (1, "3 a ->1".to_owned())]);
+    received.sort();
+    assert_eq!(received, [(0, "4 a ->-".to_owned()), (1, "3 a ->1".to_owned())]);
 }
 
 #[tokio::test]
@@ -157,23 +160,23 @@ async fn all_events_of_a_revision_come_in_one_answer() {
     let mut stream = Stream::open(&server).await;
     stream.create(watch("k", "l", 0)).await;
     let revision = server.delete("k", "l").await;
-    let answer = stream.next().await;
-    assert_eq!(answer.events.len(), 300);
-    assert_eq!(answer.header.expect("a header").revision, revision);
+    let response = stream.next().await;
+    assert_eq!(response.events.len(), 300);
+    assert_eq!(response.header.expect("a header").revision, revision);
 
     // History arrives in several batches, none of which splits a revision.
     let mut past = Stream::open(&server).await;
     past.create(pb::WatchCreateRequest { prev_kv: true, ..watch("k", "l", 2) }).await;
-    let (mut puts, mut deletes, mut answers) = (0, 0, 0);
+    let (mut puts, mut deletes, mut responses) = (0, 0, 0);
     while deletes == 0 {
-        let answer = past.next().await;
-        answers += 1;
-        puts += answer.events.iter().filter(|event| event.r#type() == EventType::Put).count();
-        deletes = answer.events.len();
-        deletes -= answer.events.iter().filter(|event| event.r#type() == EventType::Put).count();
+        let response = past.next().await;
+        responses += 1;
+        puts += response.events.iter().filter(|event| event.r#type() == EventType::Put).count();
+        deletes = response.events.len();
+        deletes -= response.events.iter().filter(|event| event.r#type() == EventType::Put).count();
     }
     assert_eq!((puts, deletes), (300, 300));
-    assert!(answers > 1, "600,000 bytes are more than a piece");
+    assert!(responses > 1, "600,000 bytes are more than a piece");
 }
 
 #[tokio::test]
@@ -188,9 +191,9 @@ async fn what_is_too_large_is_split_for_who_asked_for_that() {
     server.delete("k", "l").await;
     let mut parts = Vec::new();
     loop {
-        let answer = stream.next().await;
-        parts.push(answer.events.len());
-        if !answer.fragment {
+        let response = stream.next().await;
+        parts.push(response.events.len());
+        if !response.fragment {
             break;
         }
     }
@@ -206,12 +209,12 @@ async fn a_watch_before_the_compacted_revision_ends_and_says_where_history_begin
     server.compact(6).await;
     let mut stream = Stream::open(&server).await;
     stream.create(watch("a", "", 4)).await;
-    let answer = stream.next().await;
-    assert!(answer.canceled && answer.events.is_empty(), "{answer:?}");
-    assert_eq!(answer.compact_revision, 6);
-    assert!(answer.cancel_reason.contains("compacted"), "{answer:?}");
+    let response = stream.next().await;
+    assert!(response.canceled && response.events.is_empty(), "{response:?}");
+    assert_eq!(response.compact_revision, 6);
+    assert!(response.cancel_reason.contains("compacted"), "{response:?}");
     stream.create(watch("a", "", 6)).await;
-    assert_eq!(stream.told(3).await, ["6 a ->6", "7 a ->7", "8 a ->8"]);
+    assert_eq!(stream.received(3).await, ["6 a ->6", "7 a ->7", "8 a ->8"]);
 }
 
 #[tokio::test]
@@ -227,25 +230,27 @@ async fn watches_of_a_stream_have_numbers_and_end_one_by_one() {
         pb::WatchCreateRequest { watch_id: 7, ..watch("a", "", 0) },
         pb::WatchCreateRequest { watch_id: 8, ..watch("b", "a", 0) },
     ] {
-        stream.ask(RequestUnion::CreateRequest(request)).await;
-        let answer = stream.next().await;
+        stream.send(RequestUnion::CreateRequest(request)).await;
+        let response = stream.next().await;
         assert!(
-            answer.created && answer.canceled && !answer.cancel_reason.is_empty(),
-            "{answer:?}"
+            response.created && response.canceled && !response.cancel_reason.is_empty(),
+            "{response:?}"
         );
     }
-    until("five watches", async || server.metric("althing_mvcc_watcher_total").await == 5.0).await;
+    wait_until("five watches", async || server.metric("althing_mvcc_watcher_total").await == 5.0)
+        .await;
     for id in [0, 2, 3, 1] {
         let request = pb::WatchCancelRequest { watch_id: id };
-        stream.ask(RequestUnion::CancelRequest(request)).await;
-        let answer = stream.next().await;
-        assert!(answer.canceled && answer.watch_id == id, "{answer:?}");
+        stream.send(RequestUnion::CancelRequest(request)).await;
+        let response = stream.next().await;
+        assert!(response.canceled && response.watch_id == id, "{response:?}");
     }
     server.put("a", "1").await;
-    let answer = stream.next().await;
-    assert_eq!((answer.watch_id, answer.events.len()), (7, 1), "only one is left");
+    let response = stream.next().await;
+    assert_eq!((response.watch_id, response.events.len()), (7, 1), "only one is left");
     drop(stream);
-    until("no watches", async || server.metric("althing_mvcc_watcher_total").await == 0.0).await;
+    wait_until("no watches", async || server.metric("althing_mvcc_watcher_total").await == 0.0)
+        .await;
 }
 
 #[tokio::test]
@@ -256,16 +261,16 @@ async fn progress_is_told_after_everything_it_covers() {
     stream.create(watch("b", "", 2)).await;
     for round in 0..20 {
         let written = server.put("a", &round.to_string()).await;
-        stream.ask(RequestUnion::ProgressRequest(pb::WatchProgressRequest {})).await;
+        stream.send(RequestUnion::ProgressRequest(pb::WatchProgressRequest {})).await;
         let mut last = 0;
         loop {
-            let answer = stream.next().await;
-            if answer.watch_id == -1 {
-                assert!(answer.events.is_empty());
-                assert_eq!(answer.header.expect("a header").revision, written);
+            let response = stream.next().await;
+            if response.watch_id == -1 {
+                assert!(response.events.is_empty());
+                assert_eq!(response.header.expect("a header").revision, written);
                 break;
             }
-            last = answer.events[0].kv.as_ref().expect("a key").mod_revision;
+            last = response.events[0].kv.as_ref().expect("a key").mod_revision;
         }
         assert_eq!(last, written, "the event came first");
     }
@@ -280,7 +285,7 @@ async fn a_watch_of_the_future_makes_no_progress_before_it_has_begun() {
     let mut stream = Stream::open(&server).await;
     let request = pb::WatchCreateRequest { progress_notify: true, ..watch("a", "", 5) };
     stream.create(request).await;
-    stream.ask(RequestUnion::ProgressRequest(pb::WatchProgressRequest {})).await;
+    stream.send(RequestUnion::ProgressRequest(pb::WatchProgressRequest {})).await;
     assert!(timeout(Duration::from_millis(200), stream.next()).await.is_err(), "nothing to tell");
     for revision in 3..=4 {
         assert_eq!(server.put("b", "somebody else's").await, revision);
@@ -288,10 +293,10 @@ async fn a_watch_of_the_future_makes_no_progress_before_it_has_begun() {
     // Expect both the requested and the periodic progress notification.
     let (mut asked, mut by_itself) = (false, false);
     while !(asked && by_itself) {
-        let answer = stream.next().await;
-        assert_eq!((answer.events.len(), answer.header.expect("a header").revision), (0, 4));
-        asked |= answer.watch_id == -1;
-        by_itself |= answer.watch_id != -1;
+        let response = stream.next().await;
+        assert_eq!((response.events.len(), response.header.expect("a header").revision), (0, 4));
+        asked |= response.watch_id == -1;
+        by_itself |= response.watch_id != -1;
     }
 }
 
@@ -307,9 +312,9 @@ async fn who_asked_for_it_is_told_now_and_then_that_nothing_happened() {
     let (id, _) = stream.create(request).await;
     let revision = server.put("b", "somebody else's").await;
     loop {
-        let answer = stream.next().await;
-        assert_eq!((answer.watch_id, answer.events.len()), (id, 0));
-        if answer.header.expect("a header").revision == revision {
+        let response = stream.next().await;
+        assert_eq!((response.watch_id, response.events.len()), (id, 0));
+        if response.header.expect("a header").revision == revision {
             break;
         }
     }
@@ -346,18 +351,18 @@ async fn a_watcher_whose_history_is_compacted_away_is_told_so() {
         last = server.put("k", &value).await;
     }
     server.compact(last).await;
-    let mut told = 0;
+    let mut received = 0;
     let end = loop {
-        let answer = slow.next().await;
-        if answer.canceled {
-            break answer;
+        let response = slow.next().await;
+        if response.canceled {
+            break response;
         }
-        for event in answer.events {
-            told = event.kv.expect("a key").mod_revision;
+        for event in response.events {
+            received = event.kv.expect("a key").mod_revision;
         }
     };
     assert_eq!(end.compact_revision, last);
-    assert!(told < last, "it was too slow to see the last one");
+    assert!(received < last, "it was too slow to see the last one");
 }
 
 #[tokio::test]
@@ -400,9 +405,9 @@ async fn a_stream_has_a_bounded_number_of_watches() {
     for _ in 0..3 {
         stream.create(watch("a", "", 0)).await;
     }
-    stream.ask(RequestUnion::CreateRequest(watch("a", "", 0))).await;
-    let answer = stream.next().await;
-    assert!(answer.canceled && answer.cancel_reason.contains("too many"), "{answer:?}");
+    stream.send(RequestUnion::CreateRequest(watch("a", "", 0))).await;
+    let response = stream.next().await;
+    assert!(response.canceled && response.cancel_reason.contains("too many"), "{response:?}");
 }
 
 #[tokio::test]
@@ -412,12 +417,12 @@ async fn a_server_has_a_bounded_number_of_watches() {
     for stream in &mut streams {
         stream.create(watch("a", "", 0)).await;
     }
-    streams[0].ask(RequestUnion::CreateRequest(watch("a", "", 0))).await;
-    let answer = streams[0].next().await;
-    assert!(answer.canceled && answer.cancel_reason.contains("on this server"), "{answer:?}");
+    streams[0].send(RequestUnion::CreateRequest(watch("a", "", 0))).await;
+    let response = streams[0].next().await;
+    assert!(response.canceled && response.cancel_reason.contains("on this server"), "{response:?}");
     let [rest, gone] = streams;
     drop(gone);
-    until("a place", async || server.metric("althing_mvcc_watcher_total").await == 1.0).await;
+    wait_until("a place", async || server.metric("althing_mvcc_watcher_total").await == 1.0).await;
     let mut rest = rest;
     rest.create(watch("a", "", 0)).await;
 }

@@ -9,7 +9,7 @@ use tokio_tungstenite::tungstenite::Message;
 use tokio_tungstenite::tungstenite::protocol::Role;
 
 use crate::gateway::Lines;
-use crate::{Server, soon, until};
+use crate::{Server, wait_until, within_timeout};
 
 const CREATE: &str = r#"{"create_request":{"key":"YQ=="}}"#;
 
@@ -27,7 +27,9 @@ impl Socket {
         stream.write_all(request.as_bytes()).await.expect("the node reads");
         let mut head = String::new();
         while !head.ends_with("\r\n\r\n") {
-            head.push(soon("the head", stream.read_u8()).await.expect("a response").into());
+            head.push(
+                within_timeout("the head", stream.read_u8()).await.expect("a response").into(),
+            );
         }
         if !head.contains("s3pPLMBiTxaQ9kYGzzhZRbK+xOo=") {
             return Err(head);
@@ -35,14 +37,14 @@ impl Socket {
         Ok(Self(WebSocketStream::from_raw_socket(stream, Role::Client, None).await))
     }
 
-    async fn ask(&mut self, text: &str) -> Option<Value> {
+    async fn send(&mut self, text: &str) -> Option<Value> {
         self.0.send(Message::text(text)).await.ok()?;
         self.next().await
     }
 
     /// Returns `None` when the socket closes.
     async fn next(&mut self) -> Option<Value> {
-        let Message::Text(text) = soon("a message", self.0.next()).await?.ok()? else {
+        let Message::Text(text) = within_timeout("a message", self.0.next()).await?.ok()? else {
             return None;
         };
         Some(serde_json::from_str(&text).expect("one JSON document"))
@@ -53,17 +55,17 @@ impl Socket {
 async fn a_watch_delivers_events_and_ends_with_its_socket() {
     let server = Server::start().await;
     let mut socket = Socket::open(&server, "/v3/watch", "Host: a").await.expect("an upgrade");
-    assert_eq!(socket.ask(CREATE).await.expect("a response")["result"]["created"], true);
+    assert_eq!(socket.send(CREATE).await.expect("a response")["result"]["created"], true);
     for count in [1, 100_000, 2] {
         server.put("a", &"abc".repeat(count)).await;
         let message = socket.next().await.expect("an event");
         assert_eq!(message["result"]["events"][0]["kv"]["value"], "YWJj".repeat(count));
     }
     socket.0.send(Message::Ping("p".into())).await.expect("the node reads");
-    assert!(matches!(soon("a pong", socket.0.next()).await, Some(Ok(Message::Pong(_)))));
+    assert!(matches!(within_timeout("a pong", socket.0.next()).await, Some(Ok(Message::Pong(_)))));
     assert!(server.metric("althing_server_client_connections").await >= 2.0);
     drop(socket);
-    until("the end", async || server.metric("althing_mvcc_watcher_total").await == 0.0).await;
+    wait_until("the end", async || server.metric("althing_mvcc_watcher_total").await == 0.0).await;
 }
 
 #[tokio::test]
@@ -72,10 +74,10 @@ async fn invalid_and_oversized_messages_close_the_socket() {
     let open =
         async || Socket::open(&server, "/v3/lease/keepalive", "Host: a").await.expect("an upgrade");
     let mut socket = open().await;
-    assert_eq!(socket.ask(r#"{"ID":7}"#).await.expect("a response")["result"]["ID"], "7");
-    assert_eq!(socket.ask("nonsense").await.expect("an error")["error"]["grpc_code"], 3);
+    assert_eq!(socket.send(r#"{"ID":7}"#).await.expect("a response")["result"]["ID"], "7");
+    assert_eq!(socket.send("nonsense").await.expect("an error")["error"]["grpc_code"], 3);
     assert_eq!(socket.next().await, None);
-    assert_eq!(open().await.ask(&"{}".repeat(10_000)).await, None);
+    assert_eq!(open().await.send(&"{}".repeat(10_000)).await, None);
 }
 
 #[tokio::test]
@@ -110,7 +112,7 @@ async fn a_watch_needs_a_token_when_authentication_is_enabled() {
     ] {
         let headers = format!("Host: a\r\n{header} {token}");
         let mut socket = Socket::open(&server, "/v3/watch", &headers).await.expect("an upgrade");
-        let created = socket.ask(CREATE).await.expect("a response");
+        let created = socket.send(CREATE).await.expect("a response");
         assert_eq!(created["result"]["canceled"] == true, is_rejected, "{header} {created}");
     }
 }

@@ -12,7 +12,7 @@ use tonic::{Code, Request, Status};
 
 /// The transport of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Way {
+pub(crate) enum Transport {
     Grpc,
     Json,
 }
@@ -37,8 +37,8 @@ where
     let mut client = Grpc::new(channel);
     client.ready().await.expect("the node listens");
     let path: PathAndQuery = path.parse().expect("a path");
-    let answer = client.streaming(request, path, FittedCodec::<Q, A>::default()).await?;
-    let message = answer.into_inner().message().await?;
+    let response = client.streaming(request, path, FittedCodec::<Q, A>::default()).await?;
+    let message = response.into_inner().message().await?;
     Ok(serde_json::to_string(&message).expect("every message has a JSON form"))
 }
 
@@ -126,9 +126,10 @@ pub(crate) async fn json(
     body: &str,
 ) -> Result<String, Status> {
     let mut stream = TcpStream::connect(address).await.expect("the node listens");
-    let who = if token.is_empty() { String::new() } else { format!("Authorization: {token}\r\n") };
+    let caller =
+        if token.is_empty() { String::new() } else { format!("Authorization: {token}\r\n") };
     let request = format!(
-        "POST {path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n{who}\
+        "POST {path} HTTP/1.1\r\nHost: a\r\nConnection: close\r\n{caller}\
          Content-Length: {}\r\n\r\n{body}",
         body.len()
     );
@@ -143,9 +144,9 @@ pub(crate) async fn json(
             break;
         }
     }
-    let answer: serde_json::Value = serde_json::from_str(&line).expect("an object");
-    let of_stream = answer["error"].as_object().map(|error| &error["grpc_code"]);
-    let code = of_stream.unwrap_or_else(|| &answer["code"]).as_i64().unwrap_or(0);
+    let response: serde_json::Value = serde_json::from_str(&line).expect("an object");
+    let of_stream = response["error"].as_object().map(|error| &error["grpc_code"]);
+    let code = of_stream.unwrap_or_else(|| &response["code"]).as_i64().unwrap_or(0);
     match Code::from_i32(i32::try_from(code).expect("a code of gRPC")) {
         Code::Ok => Ok(line),
         code => Err(Status::new(code, line)),

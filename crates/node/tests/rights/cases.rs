@@ -11,9 +11,9 @@ pub(crate) struct Case {
     /// The gateway path, if the call has one.
     pub(crate) path: Option<&'static str>,
     /// The description of the request for the generated page.
-    pub(crate) asked: String,
+    pub(crate) description: String,
     /// The position of the operation: standalone, or a branch and depth of a transaction.
-    pub(crate) place: String,
+    pub(crate) position: String,
     pub(crate) body: Value,
     /// Whether the user ann is permitted to make the request.
     pub(crate) ann: bool,
@@ -27,33 +27,33 @@ pub(crate) fn bytes(text: &str) -> String {
 /// Returns all test cases.
 pub(crate) fn cases() -> Vec<Case> {
     let mut cases = Vec::new();
-    for (operation, asked, body, ann) in operations() {
-        in_every_place(&mut cases, operation, asked, &body, ann);
+    for (operation, description, body, ann) in operations() {
+        in_every_position(&mut cases, operation, description, &body, ann);
     }
-    for (asked, key, end, ann) in [
+    for (description, key, end, ann) in [
         ("to compare what may be read", "read", "", true),
         ("to compare what may only be written", "write", "", false),
         ("to compare from a key on that alone may be read", "read", "\0", false),
     ] {
         let compare = json!({ "key": bytes(key), "range_end": bytes(end), "target": "VERSION" });
         let txn = json!({ "compare": [compare] });
-        let mut place = |place: String, body: Value| {
+        let mut position = |position: String, body: Value| {
             let path = Some("/v3/kv/txn");
-            let asked = asked.to_owned();
-            cases.push(Case { call: "KV.Txn", path, asked, place, body, ann });
+            let description = description.to_owned();
+            cases.push(Case { call: "KV.Txn", path, description, position, body, ann });
         };
-        place("of a transaction".to_owned(), txn.clone());
+        position("of a transaction".to_owned(), txn.clone());
         for depth in [1, 3] {
             for branch in ["success", "failure"] {
-                place(format!("{branch}, {depth} deep"), nested(&txn, depth, branch));
+                position(format!("{branch}, {depth} deep"), nested(&txn, depth, branch));
             }
         }
     }
-    cases.extend(alone().into_iter().map(|(call, path, asked, body, ann)| Case {
+    cases.extend(standalone().into_iter().map(|(call, path, description, body, ann)| Case {
         call,
         path: Some(path).filter(|path| !path.is_empty()),
-        asked: asked.to_owned(),
-        place: "alone".to_owned(),
+        description: description.to_owned(),
+        position: "alone".to_owned(),
         body,
         ann,
     }));
@@ -61,17 +61,24 @@ pub(crate) fn cases() -> Vec<Case> {
 }
 
 /// Adds cases for an operation alone and in both branches of nested transactions.
-fn in_every_place(
+fn in_every_position(
     cases: &mut Vec<Case>,
     (call, path, name): (&'static str, &'static str, &str),
-    asked: &str,
+    description: &str,
     body: &Value,
     ann: bool,
 ) {
-    let asked = asked.to_owned();
-    let place = "alone".to_owned();
+    let description = description.to_owned();
+    let position = "alone".to_owned();
     let (path, body) = (Some(path), body.clone());
-    cases.push(Case { call, path, asked: asked.clone(), place, body: body.clone(), ann });
+    cases.push(Case {
+        call,
+        path,
+        description: description.clone(),
+        position,
+        body: body.clone(),
+        ann,
+    });
     let operation = json!({ name: body });
     for depth in [0, 1, 3] {
         for branch in ["success", "failure"] {
@@ -82,8 +89,8 @@ fn in_every_place(
             cases.push(Case {
                 call,
                 path: Some("/v3/kv/txn"),
-                asked: asked.clone(),
-                place: format!("{branch}, {depth} deep"),
+                description: description.clone(),
+                position: format!("{branch}, {depth} deep"),
                 body: nested(&txn, depth, branch),
                 ann,
             });
@@ -138,9 +145,9 @@ fn operations() -> Vec<(Operation, &'static str, Value, bool)> {
     ]
 }
 
-type Alone = (&'static str, &'static str, &'static str, Value, bool);
+type Standalone = (&'static str, &'static str, &'static str, Value, bool);
 
-fn alone() -> Vec<Alone> {
+fn standalone() -> Vec<Standalone> {
     let watch = |key: &str, end: &str| {
         let (key, range_end) = (bytes(key), bytes(end));
         json!({ "create_request": { "key": key, "range_end": range_end } })
@@ -161,25 +168,25 @@ fn alone() -> Vec<Alone> {
         ("Watch.Watch", "/v3/watch", "everything", watch("", "\0"), false),
     ];
     all.extend(leases());
-    all.extend(lines());
-    all.extend(servers());
+    all.extend(locks_and_elections());
+    all.extend(administration());
     all.extend(users());
     all
 }
 
-fn leases() -> Vec<Alone> {
+fn leases() -> Vec<Standalone> {
     const TIME: &str = "/v3/lease/timetolive";
     let id = |id: &str| json!({ "ID": id });
     let keys = |id: &str| json!({ "ID": id, "keys": true });
     let grant = json!({ "TTL": "60" });
-    const MINE: &str = "one whose keys may be written";
-    const THEIRS: &str = "one whose keys may not be written";
+    const PERMITTED: &str = "one whose keys may be written";
+    const FORBIDDEN: &str = "one whose keys may not be written";
     vec![
         ("Lease.LeaseGrant", "/v3/lease/grant", "", grant, true),
-        ("Lease.LeaseRevoke", "/v3/lease/revoke", MINE, id("1"), true),
-        ("Lease.LeaseRevoke", "/v3/lease/revoke", THEIRS, id("2"), false),
-        ("Lease.LeaseKeepAlive", "/v3/lease/keepalive", MINE, id("1"), true),
-        ("Lease.LeaseKeepAlive", "/v3/lease/keepalive", THEIRS, id("2"), false),
+        ("Lease.LeaseRevoke", "/v3/lease/revoke", PERMITTED, id("1"), true),
+        ("Lease.LeaseRevoke", "/v3/lease/revoke", FORBIDDEN, id("2"), false),
+        ("Lease.LeaseKeepAlive", "/v3/lease/keepalive", PERMITTED, id("1"), true),
+        ("Lease.LeaseKeepAlive", "/v3/lease/keepalive", FORBIDDEN, id("2"), false),
         ("Lease.LeaseTimeToLive", TIME, "any", id("2"), true),
         ("Lease.LeaseTimeToLive", TIME, "with keys that may be read", keys("1"), true),
         ("Lease.LeaseTimeToLive", TIME, "with keys that may not be read", keys("2"), false),
@@ -187,9 +194,9 @@ fn leases() -> Vec<Alone> {
     ]
 }
 
-fn lines() -> Vec<Alone> {
-    const MINE: &str = "one below what may be read and written";
-    const THEIRS: &str = "one below what may not";
+fn locks_and_elections() -> Vec<Standalone> {
+    const PERMITTED: &str = "one below what may be read and written";
+    const FORBIDDEN: &str = "one below what may not";
     const CAMPAIGN: &str = "/v3/election/campaign";
     const PROCLAIM: &str = "/v3/election/proclaim";
     const OBSERVE: &str = "/v3/election/observe";
@@ -198,24 +205,24 @@ fn lines() -> Vec<Alone> {
     let key = |key: &str| json!({ "key": bytes(key) });
     let leader = |key: &str| json!({ "leader": { "key": bytes(key), "rev": "1", "lease": "3" } });
     vec![
-        ("Lock.Lock", "/v3/lock/lock", MINE, with_lease("both/lock"), true),
-        ("Lock.Lock", "/v3/lock/lock", THEIRS, with_lease("other"), false),
-        ("Lock.Unlock", "/v3/lock/unlock", MINE, key("both/lock/3"), true),
-        ("Lock.Unlock", "/v3/lock/unlock", THEIRS, key("other/3"), false),
-        ("Election.Campaign", CAMPAIGN, MINE, with_lease("both/election"), true),
-        ("Election.Campaign", CAMPAIGN, THEIRS, with_lease("other"), false),
-        ("Election.Proclaim", PROCLAIM, MINE, leader("both/election/3"), true),
-        ("Election.Proclaim", PROCLAIM, THEIRS, leader("other/3"), false),
-        ("Election.Leader", "/v3/election/leader", MINE, name("both/led"), true),
-        ("Election.Leader", "/v3/election/leader", THEIRS, name("other"), false),
-        ("Election.Observe", OBSERVE, MINE, name("both/led"), true),
-        ("Election.Observe", OBSERVE, THEIRS, name("others"), false),
-        ("Election.Resign", "/v3/election/resign", MINE, leader("both/election/3"), true),
-        ("Election.Resign", "/v3/election/resign", THEIRS, leader("other/3"), false),
+        ("Lock.Lock", "/v3/lock/lock", PERMITTED, with_lease("both/lock"), true),
+        ("Lock.Lock", "/v3/lock/lock", FORBIDDEN, with_lease("other"), false),
+        ("Lock.Unlock", "/v3/lock/unlock", PERMITTED, key("both/lock/3"), true),
+        ("Lock.Unlock", "/v3/lock/unlock", FORBIDDEN, key("other/3"), false),
+        ("Election.Campaign", CAMPAIGN, PERMITTED, with_lease("both/election"), true),
+        ("Election.Campaign", CAMPAIGN, FORBIDDEN, with_lease("other"), false),
+        ("Election.Proclaim", PROCLAIM, PERMITTED, leader("both/election/3"), true),
+        ("Election.Proclaim", PROCLAIM, FORBIDDEN, leader("other/3"), false),
+        ("Election.Leader", "/v3/election/leader", PERMITTED, name("both/led"), true),
+        ("Election.Leader", "/v3/election/leader", FORBIDDEN, name("other"), false),
+        ("Election.Observe", OBSERVE, PERMITTED, name("both/led"), true),
+        ("Election.Observe", OBSERVE, FORBIDDEN, name("others"), false),
+        ("Election.Resign", "/v3/election/resign", PERMITTED, leader("both/election/3"), true),
+        ("Election.Resign", "/v3/election/resign", FORBIDDEN, leader("other/3"), false),
     ]
 }
 
-fn servers() -> Vec<Alone> {
+fn administration() -> Vec<Standalone> {
     const MOVE: &str = "/v3/maintenance/transfer-leadership";
     let (none, id) = (json!({}), json!({ "ID": "404" }));
     let address = json!({ "peerURLs": ["nonsense"] });
@@ -239,7 +246,7 @@ fn servers() -> Vec<Alone> {
     ]
 }
 
-fn users() -> Vec<Alone> {
+fn users() -> Vec<Standalone> {
     let none = json!({});
     let name = |name: &str| json!({ "name": name });
     let role = |role: &str| json!({ "role": role });

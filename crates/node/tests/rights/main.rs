@@ -13,18 +13,18 @@ use std::time::Duration;
 
 use tonic::{Code, Status};
 
-use call::Way;
+use call::Transport;
 use cases::{Case, cases};
 use server::Server;
 
 /// Timeout for operations that are expected to succeed.
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The identity that a request is sent with.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Who {
+enum Caller {
     /// A client without a token.
-    Nobody,
+    Anonymous,
     /// The user ann, who may read `read`, write `write`, and read and write the prefix `both/`.
     Ann,
     /// A user with the role root.
@@ -32,19 +32,19 @@ enum Who {
 }
 
 impl Case {
-    /// Whether `who` is expected to be permitted.
-    fn may(&self, who: Who) -> bool {
-        match who {
-            Who::Nobody => ["Auth.Authenticate", "Cluster.MemberList"].contains(&self.call),
-            Who::Ann => self.ann,
-            Who::Root => true,
+    /// Whether `caller` is expected to be permitted.
+    fn is_permitted(&self, caller: Caller) -> bool {
+        match caller {
+            Caller::Anonymous => ["Auth.Authenticate", "Cluster.MemberList"].contains(&self.call),
+            Caller::Ann => self.ann,
+            Caller::Root => true,
         }
     }
 }
 
 /// Whether the call passed authorization. It may still have failed for another reason.
-fn was_admitted(call: &str, answer: &Result<String, Status>) -> bool {
-    match answer {
+fn was_permitted(call: &str, response: &Result<String, Status>) -> bool {
+    match response {
         // A denied renewal is reported as a missing TTL, so that the stream stays open for other
         // leases.
         Ok(text) if call == "Lease.LeaseKeepAlive" => text.contains("\"TTL\""),
@@ -63,29 +63,33 @@ async fn everybody_may_do_what_the_page_says_and_nothing_else() {
     let cases = cases();
     let mut wrong = String::new();
     for case in &cases {
-        for way in [Way::Grpc, Way::Json] {
-            if way == Way::Json && case.path.is_none() {
+        for transport in [Transport::Grpc, Transport::Json] {
+            if transport == Transport::Json && case.path.is_none() {
                 continue;
             }
-            for who in [Who::Nobody, Who::Ann, Who::Root] {
-                let leaves_traces = !case.call.starts_with("KV.");
-                if leaves_traces {
+            for caller in [Caller::Anonymous, Caller::Ann, Caller::Root] {
+                let has_side_effects = !case.call.starts_with("KV.");
+                if has_side_effects {
                     server.prepare().await;
                 }
-                let asking = tokio::time::timeout(PATIENCE, server.ask(case, way, who));
-                let Ok(answer) = asking.await else {
-                    panic!("{way:?} {who:?} never had an answer to {}, {}", case.call, case.asked);
+                let request = tokio::time::timeout(TIMEOUT, server.send(case, transport, caller));
+                let Ok(response) = request.await else {
+                    panic!(
+                        "{transport:?} {caller:?} never had an answer to {}, {}",
+                        case.call, case.description
+                    );
                 };
-                if leaves_traces {
-                    server.tidy().await;
+                if has_side_effects {
+                    server.clean_up().await;
                 }
-                let is_right = was_admitted(case.call, &answer) == case.may(who);
+                let is_right = was_permitted(case.call, &response) == case.is_permitted(caller);
                 if !is_right {
-                    let Case { call, asked, place, .. } = case;
-                    wrong += &format!("{call}, {asked}, {place}, {way:?}, {who:?}: {answer:?}\n");
+                    let Case { call, description, position, .. } = case;
+                    let request = format!("{call}, {description}, {position}");
+                    wrong += &format!("{request}, {transport:?}, {caller:?}: {response:?}\n");
                 }
-                if case.call == "Auth.AuthDisable" && who == Who::Root {
-                    server.enable_again().await;
+                if case.call == "Auth.AuthDisable" && caller == Caller::Root {
+                    server.enable_auth().await;
                 }
             }
         }

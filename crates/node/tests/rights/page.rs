@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::{Case, Who};
+use crate::{Caller, Case};
 
 const PAGE: &str = "../../docs/authorization.md";
 
@@ -32,13 +32,19 @@ pub(crate) fn check(cases: &[Case]) {
     let mut page = INTRODUCTION.to_owned();
     let mut rest = cases;
     while let Some(case) = rest.first() {
-        let is_same = |other: &&Case| (other.call, &other.asked) == (case.call, &case.asked);
-        let places = rest.iter().take_while(is_same).count();
-        rest = &rest[places..];
-        let may = |who| if case.may(who) { "may" } else { "" };
-        let (nobody, user, root) = (may(Who::Nobody), may(Who::Ann), may(Who::Root));
-        let Case { call, asked, .. } = case;
-        page += &format!("| {call} | {asked} | {places} | {nobody} | {user} | {root} |\n");
+        let is_same =
+            |other: &&Case| (other.call, &other.description) == (case.call, &case.description);
+        let positions = rest.iter().take_while(is_same).count();
+        rest = &rest[positions..];
+        let is_permitted = |caller| if case.is_permitted(caller) { "may" } else { "" };
+        let (anonymous, user, root) = (
+            is_permitted(Caller::Anonymous),
+            is_permitted(Caller::Ann),
+            is_permitted(Caller::Root),
+        );
+        let Case { call, description, .. } = case;
+        page +=
+            &format!("| {call} | {description} | {positions} | {anonymous} | {user} | {root} |\n");
     }
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(PAGE);
     if std::env::var_os("UPDATE_DOCUMENTS").is_some() {

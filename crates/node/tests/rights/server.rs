@@ -9,8 +9,8 @@ use tempfile::TempDir;
 use tonic::Status;
 use tonic::transport::Channel;
 
-use crate::Who;
-use crate::call::{Way, grpc, json as post};
+use crate::Caller;
+use crate::call::{Transport, grpc, json as post};
 use crate::cases::{Case, bytes};
 
 /// The node and the tokens of its users.
@@ -40,40 +40,41 @@ impl Server {
         let channel = channel.connect().await.expect("the node listens");
         let (ann, root) = (String::new(), String::new());
         let mut server = Self { _node: node, _data: data, address, channel, ann, root };
-        server.begin().await;
+        server.create_users().await;
         server.prepare().await;
         server
     }
 
-    async fn begin(&mut self) {
+    async fn create_users(&mut self) {
         for (name, password) in [("root", "r"), ("ann", "a")] {
-            self.done("Auth.UserAdd", json!({ "name": name, "password": password })).await;
+            self.call_as_root("Auth.UserAdd", json!({ "name": name, "password": password })).await;
         }
-        self.done("Auth.RoleAdd", json!({ "name": "r" })).await;
+        self.call_as_root("Auth.RoleAdd", json!({ "name": "r" })).await;
         for (key, end, kind) in
             [("read", "", "READ"), ("write", "", "WRITE"), ("both/", "both0", "READWRITE")]
         {
             let perm = json!({ "permType": kind, "key": bytes(key), "range_end": bytes(end) });
-            self.done("Auth.RoleGrantPermission", json!({ "name": "r", "perm": perm })).await;
+            self.call_as_root("Auth.RoleGrantPermission", json!({ "name": "r", "perm": perm }))
+                .await;
         }
-        self.done("Auth.UserGrantRole", json!({ "user": "ann", "role": "r" })).await;
-        self.done("Auth.UserGrantRole", json!({ "user": "root", "role": "root" })).await;
-        self.enable_again().await;
+        self.call_as_root("Auth.UserGrantRole", json!({ "user": "ann", "role": "r" })).await;
+        self.call_as_root("Auth.UserGrantRole", json!({ "user": "root", "role": "root" })).await;
+        self.enable_auth().await;
     }
 
     /// Enables authentication and logs in both users.
-    pub(crate) async fn enable_again(&mut self) {
+    pub(crate) async fn enable_auth(&mut self) {
         (self.root, self.ann) = (String::new(), String::new());
-        self.done("Auth.AuthEnable", json!({})).await;
+        self.call_as_root("Auth.AuthEnable", json!({})).await;
         self.root = self.sign_in("root", "r").await;
         self.ann = self.sign_in("ann", "a").await;
     }
 
     async fn sign_in(&self, name: &str, password: &str) -> String {
         let body = json!({ "name": name, "password": password });
-        let answer = self.done("Auth.Authenticate", body).await;
-        let answer: Value = serde_json::from_str(&answer).expect("an object");
-        answer["token"].as_str().expect("a token").to_owned()
+        let response = self.call_as_root("Auth.Authenticate", body).await;
+        let response: Value = serde_json::from_str(&response).expect("an object");
+        response["token"].as_str().expect("a token").to_owned()
     }
 
     /// Creates any missing fixtures: leases 1 to 3, keys that ann may and may not write, and
@@ -88,40 +89,45 @@ impl Server {
             [("both/9", "1"), ("other", "2"), ("both/led/1", "0"), ("others/1", "0")]
         {
             let body = json!({ "key": bytes(key), "value": bytes("1"), "lease": lease });
-            self.done("KV.Put", body).await;
+            self.call_as_root("KV.Put", body).await;
         }
     }
 
     /// Revokes lease 3, so that its locks do not block later cases.
-    pub(crate) async fn tidy(&self) {
+    pub(crate) async fn clean_up(&self) {
         let body = json!({ "ID": "3" }).to_string();
         // The lease may be gone, or the case may have invalidated the root token.
         let _ = grpc(self.channel.clone(), "Lease.LeaseRevoke", &self.root, &body).await;
     }
 
     /// Makes a call as root and panics if it fails.
-    async fn done(&self, call: &str, body: Value) -> String {
-        let answer = grpc(self.channel.clone(), call, &self.root, &body.to_string()).await;
-        answer.unwrap_or_else(|status| panic!("{call}: {status}"))
+    async fn call_as_root(&self, call: &str, body: Value) -> String {
+        let response = grpc(self.channel.clone(), call, &self.root, &body.to_string()).await;
+        response.unwrap_or_else(|status| panic!("{call}: {status}"))
     }
 
     /// Sends the request of a case with the given identity.
-    pub(crate) async fn ask(&self, case: &Case, way: Way, who: Who) -> Result<String, Status> {
-        let token = match who {
-            Who::Nobody => "",
-            Who::Ann => &self.ann,
-            Who::Root => &self.root,
+    pub(crate) async fn send(
+        &self,
+        case: &Case,
+        transport: Transport,
+        caller: Caller,
+    ) -> Result<String, Status> {
+        let token = match caller {
+            Caller::Anonymous => "",
+            Caller::Ann => &self.ann,
+            Caller::Root => &self.root,
         };
         let body = case.body.to_string();
-        match way {
-            Way::Json => {
+        match transport {
+            Transport::Json => {
                 let path = case.path.expect("it is only asked where there is one");
                 post(&self.address, path, token, &body).await
             }
-            Way::Grpc if case.path == Some("/v3/kv/txn") => {
+            Transport::Grpc if case.path == Some("/v3/kv/txn") => {
                 grpc(self.channel.clone(), "KV.Txn", token, &body).await
             }
-            Way::Grpc => grpc(self.channel.clone(), case.call, token, &body).await,
+            Transport::Grpc => grpc(self.channel.clone(), case.call, token, &body).await,
         }
     }
 }

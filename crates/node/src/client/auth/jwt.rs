@@ -29,16 +29,16 @@ use crate::pem::{self, PemError};
 #[derive(Debug)]
 pub(crate) struct Jwt {
     key: JwtKey,
-    time: Duration,
+    ttl: Duration,
 }
 
 /// The claims of a verified token.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct Claim {
+pub(crate) struct Claims {
     pub(crate) username: String,
     pub(crate) revision: u64,
     /// Time until the token expires.
-    pub(crate) left: Duration,
+    pub(crate) remaining: Duration,
 }
 
 /// The key that signs and verifies tokens.
@@ -165,14 +165,14 @@ impl JwtKey {
         }
     }
 
-    fn is_signed(&self, text: &[u8], signature: &[u8]) -> bool {
-        let check = |kind: &'static dyn VerificationAlgorithm, key: &[u8]| {
+    fn verify_signature(&self, text: &[u8], signature: &[u8]) -> bool {
+        let verify = |kind: &'static dyn VerificationAlgorithm, key: &[u8]| {
             UnparsedPublicKey::new(kind, key).verify(text, signature).is_ok()
         };
         match &*self.0 {
-            Key::EdDsa(pair) => check(&ED25519, pair.public_key().as_ref()),
-            Key::Es256(pair) => check(&ECDSA_P256_SHA256_FIXED, pair.public_key().as_ref()),
-            Key::Rs256(pair) => check(&RSA_PKCS1_2048_8192_SHA256, pair.public_key().as_ref()),
+            Key::EdDsa(pair) => verify(&ED25519, pair.public_key().as_ref()),
+            Key::Es256(pair) => verify(&ECDSA_P256_SHA256_FIXED, pair.public_key().as_ref()),
+            Key::Rs256(pair) => verify(&RSA_PKCS1_2048_8192_SHA256, pair.public_key().as_ref()),
             Key::Hs256(key) => hmac::verify(key, text, signature).is_ok(),
         }
     }
@@ -185,14 +185,14 @@ impl fmt::Debug for JwtKey {
 }
 
 impl Jwt {
-    pub(crate) const fn new(key: JwtKey, time: Duration) -> Self {
-        Self { key, time }
+    pub(crate) const fn new(key: JwtKey, ttl: Duration) -> Self {
+        Self { key, ttl }
     }
 
     /// Issues a token for a user. `now` is in Unix seconds.
     pub(crate) fn issue(&self, username: &str, revision: u64, now: u64) -> String {
         let head = json!({ "alg": self.key.method(), "typ": "JWT" });
-        let end = now.saturating_add(self.time.as_secs().max(1));
+        let end = now.saturating_add(self.ttl.as_secs().max(1));
         let claim = json!({ "username": username, "revision": revision, "exp": end });
         let part = |value: &Value| URL_SAFE_NO_PAD.encode(value.to_string());
         let text = format!("{}.{}", part(&head), part(&claim));
@@ -201,14 +201,14 @@ impl Jwt {
     }
 
     /// Returns the claims of a token if its signature is valid and it has not expired.
-    pub(crate) fn check(&self, token: &str, now: u64) -> Option<Claim> {
+    pub(crate) fn verify(&self, token: &str, now: u64) -> Option<Claims> {
         if token.len() > TOKEN_SIZE_MAX {
             return None;
         }
         let (text, signature) = token.rsplit_once('.')?;
         let (head, claim) = text.split_once('.')?;
         let signature = URL_SAFE_NO_PAD.decode(signature).ok()?;
-        if !self.key.is_signed(text.as_bytes(), &signature) {
+        if !self.key.verify_signature(text.as_bytes(), &signature) {
             return None;
         }
         let read = |part: &str| -> Option<Value> {
@@ -218,12 +218,13 @@ impl Jwt {
             return None;
         }
         let claim = read(claim)?;
-        let left = claim.get("exp")?.as_u64()?.checked_sub(now).filter(|left| *left > 0)?;
-        Some(Claim {
+        let remaining =
+            claim.get("exp")?.as_u64()?.checked_sub(now).filter(|remaining| *remaining > 0)?;
+        Some(Claims {
             username: claim.get("username")?.as_str()?.to_owned(),
             revision: claim.get("revision")?.as_u64()?,
             // Cap the remaining time at the configured token lifetime.
-            left: Duration::from_secs(left).min(self.time),
+            remaining: Duration::from_secs(remaining).min(self.ttl),
         })
     }
 }
@@ -282,15 +283,15 @@ mod tests {
         let all = all();
         for (at, jwt) in all.iter().enumerate() {
             let token = jwt.issue("ann", 7, 1000);
-            let claim = |left| {
-                let left = Duration::from_secs(left);
-                Some(Claim { username: "ann".to_owned(), revision: 7, left })
+            let claim = |remaining| {
+                let remaining = Duration::from_secs(remaining);
+                Some(Claims { username: "ann".to_owned(), revision: 7, remaining })
             };
-            assert_eq!(jwt.check(&token, 1000), claim(3600), "{jwt:?}");
-            assert_eq!(jwt.check(&token, 4599), claim(1), "{jwt:?}");
-            assert_eq!(jwt.check(&token, 4600), None, "{jwt:?}");
+            assert_eq!(jwt.verify(&token, 1000), claim(3600), "{jwt:?}");
+            assert_eq!(jwt.verify(&token, 4599), claim(1), "{jwt:?}");
+            assert_eq!(jwt.verify(&token, 4600), None, "{jwt:?}");
             for (other_at, other) in all.iter().enumerate() {
-                assert_eq!(other.check(&token, 1000).is_some(), at == other_at, "{other:?}");
+                assert_eq!(other.verify(&token, 1000).is_some(), at == other_at, "{other:?}");
             }
         }
     }
@@ -303,10 +304,10 @@ mod tests {
                 let mut changed = token.clone().into_bytes();
                 changed[at] = if changed[at] == b'A' { b'B' } else { b'A' };
                 let changed = String::from_utf8(changed).expect("ASCII");
-                assert_eq!(jwt.check(&changed, 1000), None, "{jwt:?} at {at}");
+                assert_eq!(jwt.verify(&changed, 1000), None, "{jwt:?} at {at}");
             }
             for wrong in ["", ".", "..", "a.b.c", &token[..token.len() - 1], &"a".repeat(9000)] {
-                assert_eq!(jwt.check(wrong, 1000), None, "{wrong}");
+                assert_eq!(jwt.verify(wrong, 1000), None, "{wrong}");
             }
         }
     }
@@ -319,10 +320,10 @@ mod tests {
                 let head = part(json!({ "alg": algorithm }));
                 let claim = part(json!({ "username": "root", "revision": 1, "exp": 9999 }));
                 let text = format!("{head}.{claim}");
-                assert_eq!(jwt.check(&format!("{text}."), 1000), None, "{jwt:?}, {algorithm}");
+                assert_eq!(jwt.verify(&format!("{text}."), 1000), None, "{jwt:?}, {algorithm}");
                 let signature = URL_SAFE_NO_PAD.encode(jwt.key.sign(text.as_bytes()));
                 let is_ours = jwt.key.method() == algorithm;
-                let checked = jwt.check(&format!("{text}.{signature}"), 1000);
+                let checked = jwt.verify(&format!("{text}.{signature}"), 1000);
                 assert_eq!(checked.is_some(), is_ours, "{jwt:?}, {algorithm}");
             }
         }
@@ -349,7 +350,7 @@ mod tests {
         for (method, text) in [("HS256", "x".repeat(32).as_str()), ("RS256", RSA)] {
             let clean = read(method, text).expect("a valid key");
             let marked = read(method, &format!("\u{feff}{text}\r\n")).expect("a valid key");
-            assert!(clean.is_signed(b"claim", &marked.sign(b"claim")), "{method}");
+            assert!(clean.verify_signature(b"claim", &marked.sign(b"claim")), "{method}");
         }
         let error = read("HS256", &"x\0".repeat(32)).expect_err("the secret is UTF-16");
         assert!(error.to_string().contains("UTF-16"), "{error}");
@@ -369,6 +370,6 @@ mod tests {
         let sec1 =
             read("ES256", &format!("-----BEGIN {label}-----\n{body}\n-----END {label}-----"));
         let pkcs8 = read("ES256", &pair.serialize_pem()).expect("a valid key");
-        assert!(pkcs8.is_signed(b"claim", &sec1.expect("a valid key").sign(b"claim")));
+        assert!(pkcs8.verify_signature(b"claim", &sec1.expect("a valid key").sign(b"claim")));
     }
 }

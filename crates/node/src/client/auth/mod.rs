@@ -15,7 +15,7 @@ use althing_keyspace::PasswordHash;
 use tonic::Status;
 use zeroize::Zeroizing;
 
-use self::passwords::Passwords;
+use self::passwords::PasswordService;
 
 pub(super) use self::jwt::Jwt;
 pub use self::jwt::{JwtError, JwtKey};
@@ -58,22 +58,22 @@ impl Default for TokenSettings {
 /// # Errors
 /// Fails if the hashing task panics or the runtime shuts down.
 pub(crate) async fn hash_password(password: Zeroizing<String>) -> Result<PasswordHash, Status> {
-    Passwords::default().hash(password).await
+    PasswordService::default().hash(password).await
 }
 
 /// The password verifier and the JWT signer of the Authenticate call.
-pub(super) struct Guard {
-    passwords: Passwords,
+pub(super) struct Authenticator {
+    passwords: PasswordService,
     jwt: Option<Arc<Jwt>>,
 }
 
-impl Guard {
+impl Authenticator {
     pub(super) fn new(tokens: &TokenSettings) -> Self {
         let jwt = match tokens {
             TokenSettings::Simple { .. } => None,
             TokenSettings::Jwt { key, time } => Some(Arc::new(Jwt::new(key.clone(), *time))),
         };
-        Self { passwords: Passwords::default(), jwt }
+        Self { passwords: PasswordService::default(), jwt }
     }
 
     /// Returns the JWT signer, or `None` if simple tokens are configured.

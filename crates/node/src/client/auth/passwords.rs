@@ -19,35 +19,35 @@ use zeroize::Zeroizing;
 /// Hashing is expensive by design. It runs on a few blocking threads with a bounded queue, so a
 /// flood of logins cannot exhaust memory or CPU.
 #[derive(Clone)]
-pub(super) struct Passwords {
-    turns: Arc<Semaphore>,
-    places: Arc<Semaphore>,
-    crowds: Crowds,
+pub(super) struct PasswordService {
+    workers: Arc<Semaphore>,
+    queue_slots: Arc<Semaphore>,
+    by_address: PendingByAddress,
 }
 
 /// The pending password checks of each client address.
-type Crowds = Arc<Mutex<HashMap<IpAddr, Crowd>>>;
+type PendingByAddress = Arc<Mutex<HashMap<IpAddr, AddressQueue>>>;
 
-struct Crowd {
+struct AddressQueue {
     count: usize,
     /// Limits how many checks of this address can enter the shared queue.
-    next: Arc<Semaphore>,
+    admission: Arc<Semaphore>,
 }
 
 /// Counts one pending check against its address until dropped.
-struct OfCrowd {
-    crowds: Crowds,
+struct AddressPermit {
+    by_address: PendingByAddress,
     address: IpAddr,
-    next: Arc<Semaphore>,
+    admission: Arc<Semaphore>,
 }
 
-impl Drop for OfCrowd {
+impl Drop for AddressPermit {
     fn drop(&mut self) {
-        let mut crowds = self.crowds.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Entry::Occupied(mut crowd) = crowds.entry(self.address) {
-            crowd.get_mut().count -= 1;
-            if crowd.get().count == 0 {
-                crowd.remove();
+        let mut by_address = self.by_address.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Entry::Occupied(mut queue) = by_address.entry(self.address) {
+            queue.get_mut().count -= 1;
+            if queue.get().count == 0 {
+                queue.remove();
             }
         }
     }
@@ -55,17 +55,17 @@ impl Drop for OfCrowd {
 
 /// Maximum number of queued password checks. The limit is high because all clients log in together
 /// after a restart, and etcd clients do not retry a rejected login.
-const WAITING_MAX: usize = 1024;
+const QUEUED_MAX: usize = 1024;
 
 /// Maximum number of pending checks per address, so that one address cannot block all logins.
-const WAITING_EACH_MAX: usize = WAITING_MAX / 4;
+const PENDING_PER_ADDRESS_MAX: usize = QUEUED_MAX / 4;
 
 /// Maximum number of checks per address in the shared queue. A flood from one address delays other
 /// clients by at most this many checks.
-const NEXT_EACH_MAX: usize = 2;
+const QUEUED_PER_ADDRESS_MAX: usize = 2;
 
 /// Maps an IPv6 address to its /64 prefix, because one host can use the whole prefix.
-fn owner(address: IpAddr) -> IpAddr {
+fn address_group(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(address) => Ipv6Addr::from_bits(address.to_bits() >> 64 << 64).into(),
         address => address,
@@ -74,29 +74,29 @@ fn owner(address: IpAddr) -> IpAddr {
 
 /// A dummy hash that matches no password. Unknown users are checked against it, so that timing does
 /// not reveal which users exist.
-const OF_NOBODY: &str = "$argon2id$v=19$m=19456,t=2,p=1$bm9ib2R5IGhhcyB0aGlz\
+const DUMMY_HASH: &str = "$argon2id$v=19$m=19456,t=2,p=1$bm9ib2R5IGhhcyB0aGlz\
     $bm9ib2R5IGhhcyB0aGlzIHBhc3N3b3JkIGF0IGFsbCE";
 
-impl Default for Passwords {
+impl Default for PasswordService {
     fn default() -> Self {
         // Leave half of the CPUs for other work.
         let processors = available_parallelism().map_or(1, usize::from);
-        let turns = (processors / 2).clamp(1, 4);
+        let workers = (processors / 2).clamp(1, 4);
         Self {
-            turns: Arc::new(Semaphore::new(turns)),
-            places: Arc::new(Semaphore::new(turns + WAITING_MAX)),
-            crowds: Arc::default(),
+            workers: Arc::new(Semaphore::new(workers)),
+            queue_slots: Arc::new(Semaphore::new(workers + QUEUED_MAX)),
+            by_address: Arc::default(),
         }
     }
 }
 
-impl Passwords {
+impl PasswordService {
     /// Hashes a new password with a random salt.
     ///
     /// # Errors
     /// Fails if the queue is full.
     pub(super) async fn hash(&self, password: Zeroizing<String>) -> Result<PasswordHash, Status> {
-        self.in_turn(move || {
+        self.run_limited(move || {
             let hash = Argon2::default().hash_password(password.as_bytes());
             // Hashing fails only without randomness or with invalid parameters.
             hash.map(|hash| PasswordHash::new(hash.to_string())).expect("randomness")
@@ -108,56 +108,59 @@ impl Passwords {
     ///
     /// # Errors
     /// Fails if the shared queue or the queue of `address` is full.
-    pub(super) async fn fits(
+    pub(super) async fn verify(
         &self,
         password: Zeroizing<String>,
         hash: Option<PasswordHash>,
         address: Option<IpAddr>,
     ) -> Result<bool, Status> {
-        let one = address.map(|address| self.one_more(address)).transpose()?;
-        let next = match &one {
-            Some(one) => Some(Arc::clone(&one.next).acquire_owned().await),
+        let one = address.map(|address| self.reserve_for(address)).transpose()?;
+        let admission = match &one {
+            Some(one) => Some(Arc::clone(&one.admission).acquire_owned().await),
             None => None,
         };
-        self.in_turn(move || {
-            let _held = (one, next);
-            let text = hash.as_ref().map_or(OF_NOBODY, PasswordHash::expose);
-            let fits = argon2::PasswordHash::new(text).is_ok_and(|parsed| {
+        self.run_limited(move || {
+            let _held = (one, admission);
+            let text = hash.as_ref().map_or(DUMMY_HASH, PasswordHash::expose);
+            let verify = argon2::PasswordHash::new(text).is_ok_and(|parsed| {
                 Argon2::default().verify_password(password.as_bytes(), &parsed).is_ok()
             });
-            fits && hash.is_some()
+            verify && hash.is_some()
         })
         .await
     }
 
-    fn one_more(&self, address: IpAddr) -> Result<OfCrowd, Status> {
-        let mut crowds = self.crowds.lock().unwrap_or_else(PoisonError::into_inner);
+    fn reserve_for(&self, address: IpAddr) -> Result<AddressPermit, Status> {
+        let mut by_address = self.by_address.lock().unwrap_or_else(PoisonError::into_inner);
         let (address, all) =
-            (owner(address), crowds.values().map(|crowd| crowd.count).sum::<usize>());
-        let new = || Crowd { count: 0, next: Arc::new(Semaphore::new(NEXT_EACH_MAX)) };
-        let crowd = crowds.entry(address).or_insert_with(new);
-        if all >= WAITING_MAX || crowd.count >= WAITING_EACH_MAX {
-            if crowd.count == 0 {
-                crowds.remove(&address);
+            (address_group(address), by_address.values().map(|queue| queue.count).sum::<usize>());
+        let new = || AddressQueue {
+            count: 0,
+            admission: Arc::new(Semaphore::new(QUEUED_PER_ADDRESS_MAX)),
+        };
+        let queue = by_address.entry(address).or_insert_with(new);
+        if all >= QUEUED_MAX || queue.count >= PENDING_PER_ADDRESS_MAX {
+            if queue.count == 0 {
+                by_address.remove(&address);
             }
-            return Err(too_many());
+            return Err(too_many_requests());
         }
-        crowd.count += 1;
-        let next = Arc::clone(&crowd.next);
-        Ok(OfCrowd { crowds: Arc::clone(&self.crowds), address, next })
+        queue.count += 1;
+        let admission = Arc::clone(&queue.admission);
+        Ok(AddressPermit { by_address: Arc::clone(&self.by_address), address, admission })
     }
 
     /// Waits for a permit and runs `work` on a blocking thread. The permit is held until the work
     /// finishes, even if the client disconnects.
-    async fn in_turn<T: Send + 'static>(
+    async fn run_limited<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Status> {
-        let Ok(place) = Arc::clone(&self.places).try_acquire_owned() else {
-            return Err(too_many());
+        let Ok(queue_slot) = Arc::clone(&self.queue_slots).try_acquire_owned() else {
+            return Err(too_many_requests());
         };
-        let turn = Arc::clone(&self.turns).acquire_owned().await;
-        let held: (OwnedSemaphorePermit, _) = (place, turn.expect("it is never closed"));
+        let worker = Arc::clone(&self.workers).acquire_owned().await;
+        let held: (OwnedSemaphorePermit, _) = (queue_slot, worker.expect("it is never closed"));
         let done = spawn_blocking(move || {
             let outcome = work();
             drop(held);
@@ -167,7 +170,7 @@ impl Passwords {
     }
 }
 
-fn too_many() -> Status {
+fn too_many_requests() -> Status {
     Status::resource_exhausted("etcdserver: too many requests")
 }
 
@@ -181,22 +184,22 @@ mod tests {
 
     #[tokio::test]
     async fn a_password_fits_what_was_made_of_it_and_nothing_else() {
-        let passwords = Passwords::default();
+        let passwords = PasswordService::default();
         let hash = passwords.hash(secret("open sesame")).await.expect("nobody waits");
         let again = passwords.hash(secret("open sesame")).await.expect("nobody waits");
         assert_ne!(hash, again, "each has a salt of its own");
         assert!(!hash.expose().contains("sesame"));
-        let fits =
-            async |text, hash| passwords.fits(secret(text), hash, None).await.expect("few wait");
-        assert!(fits("open sesame", Some(hash.clone())).await);
-        assert!(!fits("open barley", Some(hash)).await);
-        assert!(!fits("", Some(PasswordHash::new("nonsense"))).await);
-        assert!(!fits("", None).await);
+        let verify =
+            async |text, hash| passwords.verify(secret(text), hash, None).await.expect("few wait");
+        assert!(verify("open sesame", Some(hash.clone())).await);
+        assert!(!verify("open barley", Some(hash)).await);
+        assert!(!verify("", Some(PasswordHash::new("nonsense"))).await);
+        assert!(!verify("", None).await);
     }
 
     #[test]
     fn who_is_not_there_is_checked_with_the_same_effort() {
-        let parsed = argon2::PasswordHash::new(OF_NOBODY).expect("it is one");
+        let parsed = argon2::PasswordHash::new(DUMMY_HASH).expect("it is one");
         let made = Argon2::default().hash_password(b"x").expect("randomness");
         assert_eq!(parsed.params.to_string(), made.params.to_string());
         assert_eq!(parsed.algorithm, made.algorithm);
@@ -206,39 +209,40 @@ mod tests {
     #[test]
     fn one_address_leaves_most_of_the_places_to_others() {
         let [one, same, other] = ["2001:db8::1", "2001:db8::ffff:2", "2001:db8:0:1::1"]
-            .map(|address| owner(address.parse().expect("an address")));
+            .map(|address| address_group(address.parse().expect("an address")));
         assert!(one == same && one != other);
-        let passwords = Passwords::default();
+        let passwords = PasswordService::default();
         let [here, there] = [[10, 0, 0, 1], [10, 0, 0, 2]].map(IpAddr::from);
-        let mut crowd: Vec<_> =
-            (0..WAITING_EACH_MAX).map(|_| passwords.one_more(here).expect("few wait")).collect();
-        assert!(passwords.one_more(here).is_err());
-        let other = passwords.one_more(there).expect("it is the first");
-        crowd.pop();
-        crowd.push(passwords.one_more(here).expect("one has gone"));
-        drop((crowd, other));
-        assert!(passwords.crowds.lock().expect("no panic").is_empty());
+        let mut queue: Vec<_> = (0..PENDING_PER_ADDRESS_MAX)
+            .map(|_| passwords.reserve_for(here).expect("few wait"))
+            .collect();
+        assert!(passwords.reserve_for(here).is_err());
+        let other = passwords.reserve_for(there).expect("it is the first");
+        queue.pop();
+        queue.push(passwords.reserve_for(here).expect("one has gone"));
+        drop((queue, other));
+        assert!(passwords.by_address.lock().expect("no panic").is_empty());
     }
 
     #[tokio::test]
     async fn only_so_many_wait() {
-        let passwords = Passwords::default();
-        let all = passwords.places.available_permits();
+        let passwords = PasswordService::default();
+        let all = passwords.queue_slots.available_permits();
         let (go, gone) = std::sync::mpsc::channel::<()>();
         let gone = Arc::new(Mutex::new(gone));
         let mut waiting = tokio::task::JoinSet::new();
         for _ in 0..all {
             let (passwords, gone) = (passwords.clone(), Arc::clone(&gone));
             let wait = move || gone.lock().is_ok_and(|gone| gone.recv().is_err());
-            waiting.spawn(async move { passwords.in_turn(wait).await.unwrap_or(false) });
+            waiting.spawn(async move { passwords.run_limited(wait).await.unwrap_or(false) });
         }
-        while passwords.places.available_permits() > 0 {
+        while passwords.queue_slots.available_permits() > 0 {
             tokio::task::yield_now().await;
         }
-        let refused = passwords.in_turn(|| ()).await.expect_err("no place is left");
+        let refused = passwords.run_limited(|| ()).await.expect_err("no place is left");
         assert_eq!(refused.code(), tonic::Code::ResourceExhausted);
         drop(go);
         assert!(waiting.join_all().await.into_iter().all(|done| done));
-        passwords.in_turn(|| ()).await.expect("all have gone");
+        passwords.run_limited(|| ()).await.expect("all have gone");
     }
 }

@@ -15,7 +15,7 @@ use zeroize::Zeroizing;
 use super::super::credentials::Credentials;
 use super::super::{Api, convert, status};
 use crate::metrics::Method;
-use crate::tokens::{new_token, wall_clock_seconds};
+use crate::tokens::{new_token, unix_seconds};
 
 impl Api {
     /// Verifies a password and issues a token. An unknown user or a user without a password gets
@@ -25,46 +25,50 @@ impl Api {
         credentials: Credentials,
         mut message: pb::AuthenticateRequest,
     ) -> Result<pb::AuthenticateResponse, Status> {
-        let who = message.name.clone();
-        let answer = self
-            .counted(Method::Authenticate, async {
+        let user = message.name.clone();
+        let response = self
+            .record_outcome(Method::Authenticate, async {
                 let password = Zeroizing::new(std::mem::take(&mut message.password));
-                self.door.linearizable().await?;
-                if !self.door.users_now().0 {
+                self.handle.linearizable().await?;
+                if !self.handle.users_now().0 {
                     return Err(status::rejected(Rejection::AuthNotEnabled));
                 }
-                let known = self.door.password_of(&message.name);
+                let known = self.handle.password_hash(&message.name);
                 let hash = known.as_ref().map(|(hash, _)| hash.clone());
-                let fits = self.guard.passwords.fits(password, hash, credentials.address).await?;
-                let (true, Some((_, since))) = (fits, known) else {
+                let is_valid = self
+                    .authenticator
+                    .passwords
+                    .verify(password, hash, credentials.address)
+                    .await?;
+                let (true, Some((_, since))) = (is_valid, known) else {
                     return Err(status::rejected(Rejection::AuthFailed));
                 };
                 let name: Arc<str> = message.name.into();
-                let token = match self.guard.jwt() {
-                    Some(jwt) => jwt.issue(&name, since, wall_clock_seconds()),
-                    None => self.give_token(name, since).await?,
+                let token = match self.authenticator.jwt() {
+                    Some(jwt) => jwt.issue(&name, since, unix_seconds()),
+                    None => self.issue_simple_token(name, since).await?,
                 };
-                Ok(pb::AuthenticateResponse { header: self.present(), token })
+                Ok(pb::AuthenticateResponse { header: self.current_header(), token })
             })
             .await;
-        self.audit.ended(Method::Authenticate, Some(&who), answer.as_ref().err());
-        answer
+        self.audit.record(Method::Authenticate, Some(&user), response.as_ref().err());
+        response
     }
 
-    async fn give_token(&self, name: Arc<str>, since: u64) -> Result<String, Status> {
+    async fn issue_simple_token(&self, name: Arc<str>, since: u64) -> Result<String, Status> {
         let (token, token_digest) = new_token();
-        let issued_seconds = wall_clock_seconds();
-        self.door.sign_in(SignIn { name, since, token_digest, issued_seconds }).await?;
+        let issued_seconds = unix_seconds();
+        self.handle.sign_in(SignIn { name, since, token_digest, issued_seconds }).await?;
         Ok(token)
     }
 
     /// Proposes a change to users or roles on behalf of the caller.
-    async fn change(
+    async fn propose_auth_change(
         &self,
         caller: &Principal,
         change: AuthChange,
     ) -> Result<Option<pb::ResponseHeader>, Status> {
-        let applied = self.door.propose(caller, Command::Auth(change)).await?;
+        let applied = self.handle.propose(caller, Command::Auth(change)).await?;
         let Reply::Auth { revision } = applied.reply else {
             unreachable!("an auth command returns an auth reply");
         };
@@ -72,14 +76,18 @@ impl Api {
     }
 
     /// Hashes a new password. Checks the caller's permission first, because hashing is expensive.
-    async fn hashed(&self, caller: &Principal, password: String) -> Result<PasswordHash, Status> {
+    async fn hash_new_password(
+        &self,
+        caller: &Principal,
+        password: String,
+    ) -> Result<PasswordHash, Status> {
         let password = Zeroizing::new(password);
-        self.door.may(caller, AccessRequest::Administer).await?;
-        self.guard.passwords.hash(password).await
+        self.handle.require_permission(caller, AccessRequest::Administer).await?;
+        self.authenticator.passwords.hash(password).await
     }
 
-    fn present(&self) -> Option<pb::ResponseHeader> {
-        Some(self.header(self.door.revision(), self.door.term()))
+    fn current_header(&self) -> Option<pb::ResponseHeader> {
+        Some(self.header(self.handle.revision(), self.handle.term()))
     }
 
     pub(crate) async fn auth_enable(
@@ -87,8 +95,8 @@ impl Api {
         credentials: Credentials,
         _: pb::AuthEnableRequest,
     ) -> Result<pb::AuthEnableResponse, Status> {
-        self.admitted(Method::AuthEnable, &credentials, |caller| async move {
-            let header = self.change(&caller, AuthChange::Enable).await?;
+        self.authenticated(Method::AuthEnable, &credentials, |caller| async move {
+            let header = self.propose_auth_change(&caller, AuthChange::Enable).await?;
             Ok(pb::AuthEnableResponse { header })
         })
         .await
@@ -99,8 +107,8 @@ impl Api {
         credentials: Credentials,
         _: pb::AuthDisableRequest,
     ) -> Result<pb::AuthDisableResponse, Status> {
-        self.admitted(Method::AuthDisable, &credentials, |caller| async move {
-            let header = self.change(&caller, AuthChange::Disable).await?;
+        self.authenticated(Method::AuthDisable, &credentials, |caller| async move {
+            let header = self.propose_auth_change(&caller, AuthChange::Disable).await?;
             Ok(pb::AuthDisableResponse { header })
         })
         .await
@@ -111,11 +119,12 @@ impl Api {
         credentials: Credentials,
         _: pb::AuthStatusRequest,
     ) -> Result<pb::AuthStatusResponse, Status> {
-        self.admitted(Method::AuthStatus, &credentials, |caller| async move {
-            self.door.linearizable().await?;
-            let (enabled, auth_revision) =
-                self.door.users(&caller, |auth| (auth.is_enabled(), auth.revision()))?;
-            Ok(pb::AuthStatusResponse { header: self.present(), enabled, auth_revision })
+        self.authenticated(Method::AuthStatus, &credentials, |caller| async move {
+            self.handle.linearizable().await?;
+            let (enabled, auth_revision) = self
+                .handle
+                .with_auth_state(&caller, |auth| (auth.is_enabled(), auth.revision()))?;
+            Ok(pb::AuthStatusResponse { header: self.current_header(), enabled, auth_revision })
         })
         .await
     }
@@ -125,15 +134,15 @@ impl Api {
         credentials: Credentials,
         mut message: pb::AuthUserAddRequest,
     ) -> Result<pb::AuthUserAddResponse, Status> {
-        self.admitted(Method::UserAdd, &credentials, |caller| async move {
+        self.authenticated(Method::UserAdd, &credentials, |caller| async move {
             let password = std::mem::take(&mut message.password);
             let has_none = message.options.as_ref().is_some_and(|options| options.no_password);
             let password = match has_none {
                 true => None,
-                false => Some(self.hashed(&caller, password).await?),
+                false => Some(self.hash_new_password(&caller, password).await?),
             };
             let change = AuthChange::UserAdd { name: message.name.as_str().into(), password };
-            let header = self.change(&caller, change).await?;
+            let header = self.propose_auth_change(&caller, change).await?;
             Ok(pb::AuthUserAddResponse { header })
         })
         .await
@@ -144,12 +153,12 @@ impl Api {
         credentials: Credentials,
         message: pb::AuthUserGetRequest,
     ) -> Result<pb::AuthUserGetResponse, Status> {
-        self.admitted(Method::UserGet, &credentials, |caller| async move {
-            self.door.linearizable().await?;
-            let roles = self.door.look(&caller, |view| {
+        self.authenticated(Method::UserGet, &credentials, |caller| async move {
+            self.handle.linearizable().await?;
+            let roles = self.handle.with_view(&caller, |view| {
                 Ok(view.user(&message.name)?.roles().map(str::to_owned).collect())
             })?;
-            Ok(pb::AuthUserGetResponse { header: self.present(), roles })
+            Ok(pb::AuthUserGetResponse { header: self.current_header(), roles })
         })
         .await
     }
@@ -159,12 +168,12 @@ impl Api {
         credentials: Credentials,
         _: pb::AuthUserListRequest,
     ) -> Result<pb::AuthUserListResponse, Status> {
-        self.admitted(Method::UserList, &credentials, |caller| async move {
-            self.door.linearizable().await?;
+        self.authenticated(Method::UserList, &credentials, |caller| async move {
+            self.handle.linearizable().await?;
             let users =
                 |auth: &althing_keyspace::AuthState| auth.users().map(str::to_owned).collect();
-            let users = self.door.users(&caller, users)?;
-            Ok(pb::AuthUserListResponse { header: self.present(), users })
+            let users = self.handle.with_auth_state(&caller, users)?;
+            Ok(pb::AuthUserListResponse { header: self.current_header(), users })
         })
         .await
     }
@@ -174,9 +183,9 @@ impl Api {
         credentials: Credentials,
         message: pb::AuthUserDeleteRequest,
     ) -> Result<pb::AuthUserDeleteResponse, Status> {
-        self.admitted(Method::UserDelete, &credentials, |caller| async move {
+        self.authenticated(Method::UserDelete, &credentials, |caller| async move {
             let change = AuthChange::UserDelete { name: message.name.as_str().into() };
-            let header = self.change(&caller, change).await?;
+            let header = self.propose_auth_change(&caller, change).await?;
             Ok(pb::AuthUserDeleteResponse { header })
         })
         .await
@@ -187,10 +196,11 @@ impl Api {
         credentials: Credentials,
         mut message: pb::AuthUserChangePasswordRequest,
     ) -> Result<pb::AuthUserChangePasswordResponse, Status> {
-        self.admitted(Method::UserChangePassword, &credentials, |caller| async move {
-            let password = self.hashed(&caller, std::mem::take(&mut message.password)).await?;
+        self.authenticated(Method::UserChangePassword, &credentials, |caller| async move {
+            let password =
+                self.hash_new_password(&caller, std::mem::take(&mut message.password)).await?;
             let change = AuthChange::UserPassword { name: message.name.as_str().into(), password };
-            let header = self.change(&caller, change).await?;
+            let header = self.propose_auth_change(&caller, change).await?;
             Ok(pb::AuthUserChangePasswordResponse { header })
         })
         .await
@@ -201,10 +211,10 @@ impl Api {
         credentials: Credentials,
         message: pb::AuthUserGrantRoleRequest,
     ) -> Result<pb::AuthUserGrantRoleResponse, Status> {
-        self.admitted(Method::UserGrantRole, &credentials, |caller| async move {
+        self.authenticated(Method::UserGrantRole, &credentials, |caller| async move {
             let pb::AuthUserGrantRoleRequest { user, role } = message;
             let change = AuthChange::UserGrantRole { name: user.into(), role: role.into() };
-            let header = self.change(&caller, change).await?;
+            let header = self.propose_auth_change(&caller, change).await?;
             Ok(pb::AuthUserGrantRoleResponse { header })
         })
         .await
@@ -215,10 +225,10 @@ impl Api {
         credentials: Credentials,
         message: pb::AuthUserRevokeRoleRequest,
     ) -> Result<pb::AuthUserRevokeRoleResponse, Status> {
-        self.admitted(Method::UserRevokeRole, &credentials, |caller| async move {
+        self.authenticated(Method::UserRevokeRole, &credentials, |caller| async move {
             let pb::AuthUserRevokeRoleRequest { name, role } = message;
             let change = AuthChange::UserRevokeRole { name: name.into(), role: role.into() };
-            let header = self.change(&caller, change).await?;
+            let header = self.propose_auth_change(&caller, change).await?;
             Ok(pb::AuthUserRevokeRoleResponse { header })
         })
         .await
@@ -229,9 +239,9 @@ impl Api {
         credentials: Credentials,
         message: pb::AuthRoleAddRequest,
     ) -> Result<pb::AuthRoleAddResponse, Status> {
-        self.admitted(Method::RoleAdd, &credentials, |caller| async move {
+        self.authenticated(Method::RoleAdd, &credentials, |caller| async move {
             let change = AuthChange::RoleAdd { name: message.name.into() };
-            let header = self.change(&caller, change).await?;
+            let header = self.propose_auth_change(&caller, change).await?;
             Ok(pb::AuthRoleAddResponse { header })
         })
         .await
@@ -242,12 +252,12 @@ impl Api {
         credentials: Credentials,
         message: pb::AuthRoleGetRequest,
     ) -> Result<pb::AuthRoleGetResponse, Status> {
-        self.admitted(Method::RoleGet, &credentials, |caller| async move {
-            self.door.linearizable().await?;
-            let perm = self.door.look(&caller, |view| {
-                Ok(view.role(&message.role)?.grants().map(permission).collect())
+        self.authenticated(Method::RoleGet, &credentials, |caller| async move {
+            self.handle.linearizable().await?;
+            let perm = self.handle.with_view(&caller, |view| {
+                Ok(view.role(&message.role)?.grants().map(permission_to_proto).collect())
             })?;
-            Ok(pb::AuthRoleGetResponse { header: self.present(), perm })
+            Ok(pb::AuthRoleGetResponse { header: self.current_header(), perm })
         })
         .await
     }
@@ -257,12 +267,12 @@ impl Api {
         credentials: Credentials,
         _: pb::AuthRoleListRequest,
     ) -> Result<pb::AuthRoleListResponse, Status> {
-        self.admitted(Method::RoleList, &credentials, |caller| async move {
-            self.door.linearizable().await?;
+        self.authenticated(Method::RoleList, &credentials, |caller| async move {
+            self.handle.linearizable().await?;
             let roles =
                 |auth: &althing_keyspace::AuthState| auth.roles().map(str::to_owned).collect();
-            let roles = self.door.users(&caller, roles)?;
-            Ok(pb::AuthRoleListResponse { header: self.present(), roles })
+            let roles = self.handle.with_auth_state(&caller, roles)?;
+            Ok(pb::AuthRoleListResponse { header: self.current_header(), roles })
         })
         .await
     }
@@ -272,9 +282,9 @@ impl Api {
         credentials: Credentials,
         message: pb::AuthRoleDeleteRequest,
     ) -> Result<pb::AuthRoleDeleteResponse, Status> {
-        self.admitted(Method::RoleDelete, &credentials, |caller| async move {
+        self.authenticated(Method::RoleDelete, &credentials, |caller| async move {
             let change = AuthChange::RoleDelete { name: message.role.into() };
-            let header = self.change(&caller, change).await?;
+            let header = self.propose_auth_change(&caller, change).await?;
             Ok(pb::AuthRoleDeleteResponse { header })
         })
         .await
@@ -285,11 +295,12 @@ impl Api {
         credentials: Credentials,
         message: pb::AuthRoleGrantPermissionRequest,
     ) -> Result<pb::AuthRoleGrantPermissionResponse, Status> {
-        self.admitted(Method::RoleGrantPermission, &credentials, |caller| async move {
-            let grant = message.perm.ok_or(Rejection::PermissionNotGiven).and_then(grant);
+        self.authenticated(Method::RoleGrantPermission, &credentials, |caller| async move {
+            let grant =
+                message.perm.ok_or(Rejection::PermissionNotGiven).and_then(grant_from_proto);
             let grant = grant.map_err(status::rejected)?;
             let change = AuthChange::RoleGrant { name: message.name.into(), grant };
-            let header = self.change(&caller, change).await?;
+            let header = self.propose_auth_change(&caller, change).await?;
             Ok(pb::AuthRoleGrantPermissionResponse { header })
         })
         .await
@@ -300,20 +311,20 @@ impl Api {
         credentials: Credentials,
         message: pb::AuthRoleRevokePermissionRequest,
     ) -> Result<pb::AuthRoleRevokePermissionResponse, Status> {
-        self.admitted(Method::RoleRevokePermission, &credentials, |caller| async move {
+        self.authenticated(Method::RoleRevokePermission, &credentials, |caller| async move {
             let change = AuthChange::RoleRevoke {
                 name: message.role.into(),
                 key: message.key.as_ref().into(),
                 range_end: message.range_end.as_ref().into(),
             };
-            let header = self.change(&caller, change).await?;
+            let header = self.propose_auth_change(&caller, change).await?;
             Ok(pb::AuthRoleRevokePermissionResponse { header })
         })
         .await
     }
 }
 
-fn permission(grant: Grant) -> authpb::Permission {
+fn permission_to_proto(grant: Grant) -> authpb::Permission {
     let kind = match grant.access {
         Access::Read => Type::Read,
         Access::Write => Type::Write,
@@ -326,7 +337,7 @@ fn permission(grant: Grant) -> authpb::Permission {
     }
 }
 
-fn grant(permission: authpb::Permission) -> Result<Grant, Rejection> {
+fn grant_from_proto(permission: authpb::Permission) -> Result<Grant, Rejection> {
     let access = match Type::try_from(permission.perm_type) {
         Ok(Type::Read) => Access::Read,
         Ok(Type::Write) => Access::Write,
@@ -346,7 +357,7 @@ macro_rules! calls {
                 &self,
                 request: Request<pb::$request>,
             ) -> Result<Response<pb::$response>, Status> {
-                let credentials = Credentials::of(&request);
+                let credentials = Credentials::from_grpc(&request);
                 self.$name(credentials, request.into_inner()).await.map(Response::new)
             })*
         }

@@ -19,8 +19,8 @@ use http_body_util::StreamBody;
 use tonic::body::Body;
 use tonic::{Response, Status};
 
-use super::Answers;
-use crate::client::beside::beside;
+use super::Responses;
+use crate::client::blocking::run_blocking;
 
 /// Encoding this many events takes about a millisecond.
 const INLINE_EVENTS_MAX: usize = 8192;
@@ -36,13 +36,13 @@ pub(in crate::client) struct EncodingHint(Arc<AtomicBool>);
 impl EncodingHint {
     /// Builds a response whose messages set the hint.
     pub(super) fn attach(
-        mut answers: Answers,
+        mut responses: Responses,
     ) -> Response<BoxStream<'static, Result<WatchResponse, Status>>> {
         let hint = Self::default();
         let (is_large, mut held) = (Arc::clone(&hint.0), None);
         let messages = stream::poll_fn(move |context| {
             if held.is_none() {
-                held = ready!(answers.poll_next_unpin(context));
+                held = ready!(responses.poll_next_unpin(context));
                 if matches!(&held, Some(Ok(response)) if has_many_events(response)) {
                     is_large.store(true, Ordering::Relaxed);
                     context.waker().wake_by_ref();
@@ -74,7 +74,7 @@ impl EncodingHint {
                     let mut context = Context::from_waker(Waker::noop());
                     (Pin::new(&mut body).poll_frame(&mut context), body)
                 };
-                (polled, body) = beside(|| encode).await?;
+                (polled, body) = run_blocking(|| encode).await?;
             }
             if let Poll::Ready(frame) = polled {
                 return Ok(frame.transpose()?.map(|frame| (frame, body)));

@@ -25,21 +25,21 @@ use tonic::{Code, Request, Response, Status, Streaming};
 
 pub(super) use self::encoding::EncodingHint;
 use self::encoding::has_many_events;
-use self::watcher::{Piece, Wants, Watcher};
-use super::beside::beside;
+use self::watcher::{EventBatch, WatchOptions, Watcher};
+use super::blocking::run_blocking;
 use super::credentials::Credentials;
 use super::{Api, REQUEST_BYTES_MAX, status};
 use crate::metrics::Method;
 use crate::watches::Mailbox;
 
 /// The response stream of a Watch call.
-pub(super) type Answers = ReceiverStream<Result<pb::WatchResponse, Status>>;
+pub(super) type Responses = ReceiverStream<Result<pb::WatchResponse, Status>>;
 
 /// The watch ID of a response that applies to the whole stream.
-const ALL: i64 = -1;
+const ALL_WATCHES: i64 = -1;
 
 /// Maximum number of queued responses. At the limit, the stream reads no further requests.
-const READY_MAX: usize = 64;
+const QUEUED_RESPONSES_MAX: usize = 64;
 
 #[tonic::async_trait]
 impl pb::watch_server::Watch for Api {
@@ -49,7 +49,7 @@ impl pb::watch_server::Watch for Api {
         &self,
         request: Request<Streaming<pb::WatchRequest>>,
     ) -> Result<Response<Self::WatchStream>, Status> {
-        let credentials = Credentials::of(&request);
+        let credentials = Credentials::from_grpc(&request);
         Ok(EncodingHint::attach(self.watch(credentials, request.into_inner())))
     }
 }
@@ -61,30 +61,32 @@ impl Api {
         &self,
         credentials: Credentials,
         requests: impl Stream<Item = Result<pb::WatchRequest, Status>> + Send + 'static,
-    ) -> Answers {
-        let (answers, stream) = mpsc::channel(1);
+    ) -> Responses {
+        let (responses, stream) = mpsc::channel(1);
         let api = self.clone();
         tokio::spawn(async move {
             let ended = async {
-                let caller = match api.door.identify(&credentials).await {
+                let caller = match api.handle.authenticate_caller(&credentials).await {
                     // This error is temporary, so fail the stream. Clients do not retry a cancelled
                     // watch.
                     Err(status) if status.code() == Code::Unavailable => return Err(status),
                     caller => caller,
                 };
-                let watches = Watching::new(api.clone(), caller);
+                let watches = WatchStreamState::new(api.clone(), caller);
                 // Catch up first, so that log replay after a restart is not reported as new events.
-                api.door.caught_up().await.map_err(|status| match credentials.requires_leader {
-                    true => status,
-                    // A client that did not require a leader would abandon its watches after "no
-                    // leader". A timeout makes it reconnect.
-                    false => Status::unavailable("etcdserver: request timed out"),
+                api.handle.wait_until_caught_up().await.map_err(|status| {
+                    match credentials.requires_leader {
+                        true => status,
+                        // A client that did not require a leader would abandon its watches after
+                        // "no leader". A timeout makes it reconnect.
+                        false => Status::unavailable("etcdserver: request timed out"),
+                    }
                 })?;
-                api.until_leader_lost(&credentials, pin!(watches.serve(requests, &answers))).await
+                api.until_leader_lost(&credentials, pin!(watches.serve(requests, &responses))).await
             };
-            if let Err(status) = api.counted(Method::Watch, ended).await {
+            if let Err(status) = api.record_outcome(Method::Watch, ended).await {
                 // The client may have disconnected.
-                let _ = answers.send(Err(status)).await;
+                let _ = responses.send(Err(status)).await;
             }
         });
         ReceiverStream::new(stream)
@@ -92,7 +94,7 @@ impl Api {
 }
 
 /// The state of one watch stream.
-struct Watching {
+struct WatchStreamState {
     api: Api,
     /// The caller, or the authentication error. As in etcd, each create request receives that
     /// error.
@@ -102,66 +104,67 @@ struct Watching {
     /// IDs of the watches that may have unsent events.
     behind: BTreeSet<i64>,
     /// ID of the watch that was read last. Watches are served round-robin in ID order.
-    turn: i64,
+    last_served: i64,
     /// Responses to send, in order.
-    ready: VecDeque<pb::WatchResponse>,
+    queued: VecDeque<pb::WatchResponse>,
     next_id: i64,
     /// Whether a progress request is pending. It is answered once all watches have caught up.
-    owes_progress: bool,
+    is_progress_requested: bool,
 }
 
-impl Watching {
+impl WatchStreamState {
     fn new(api: Api, caller: Result<Principal, Status>) -> Self {
-        api.door.metrics().watch_streams.increment();
+        api.handle.metrics().watch_streams.increment();
         Self {
             api,
             caller,
             mailbox: Arc::default(),
             watchers: BTreeMap::new(),
             behind: BTreeSet::new(),
-            turn: 0,
-            ready: VecDeque::new(),
+            last_served: 0,
+            queued: VecDeque::new(),
             next_id: 0,
-            owes_progress: false,
+            is_progress_requested: false,
         }
     }
 
     async fn serve(
         mut self,
         requests: impl Stream<Item = Result<pb::WatchRequest, Status>>,
-        answers: &mpsc::Sender<Result<pb::WatchResponse, Status>>,
+        responses: &mpsc::Sender<Result<pb::WatchResponse, Status>>,
     ) -> Result<(), Status> {
-        let door = self.api.door.clone();
+        let handle = self.api.handle.clone();
         let mailbox = Arc::clone(&self.mailbox);
-        let (mut requests, mut stopping) = (pin!(requests), pin!(door.stopping()));
-        let mut is_asking = true;
+        let (mut requests, mut stopping) = (pin!(requests), pin!(handle.stopping()));
+        let mut has_more_requests = true;
         let period = self.api.limits.watch_progress_interval;
         let mut progress = interval_at(Instant::now() + period, period);
         let period = self.api.limits.leader_check_interval;
         let mut witness_check = interval_at(Instant::now() + period, period);
         loop {
-            if self.ready.is_empty() {
-                self.read_on().await?;
+            if self.queued.is_empty() {
+                self.read_next_batch().await?;
             }
             // With nothing to send but more history to scan, yield to other tasks and continue.
-            let reads_on = self.ready.is_empty() && !self.behind.is_empty();
+            let has_more_history = self.queued.is_empty() && !self.behind.is_empty();
+            let can_read = has_more_requests && self.queued.len() < QUEUED_RESPONSES_MAX;
             tokio::select! {
-                () = tokio::task::yield_now(), if reads_on => {}
-                () = answers.closed() => return Ok(()),
+                () = tokio::task::yield_now(), if has_more_history => {}
+                () = responses.closed() => return Ok(()),
                 () = &mut stopping => return Err(Status::unavailable("etcdserver: server stopped")),
-                permit = answers.reserve(), if !self.ready.is_empty() => {
+                permit = responses.reserve(), if !self.queued.is_empty() => {
                     let Ok(permit) = permit else { return Ok(()) };
-                    permit.send(Ok(self.ready.pop_front().expect("one is ready")));
+                    permit.send(Ok(self.queued.pop_front().expect("one is ready")));
                 }
-                request = requests.next(), if is_asking && self.ready.len() < READY_MAX => {
+                request = requests.next(), if can_read => {
                     match request {
                         Some(request) => self.request(request?),
-                        None => is_asking = false,
+                        None => has_more_requests = false,
                     }
                 }
-                () = mailbox.filled() => self.collect(),
-                _ = progress.tick() => self.tell_progress(),
-                _ = witness_check.tick() => door.keeps_keys()?,
+                () = mailbox.filled() => self.drain_mailbox(),
+                _ = progress.tick() => self.notify_progress(),
+                _ = witness_check.tick() => handle.reject_if_witness()?,
             }
         }
     }
@@ -170,7 +173,7 @@ impl Watching {
         match request.request_union {
             Some(RequestUnion::CreateRequest(request)) => self.create(&request),
             Some(RequestUnion::CancelRequest(request)) => self.cancel(request.watch_id),
-            Some(RequestUnion::ProgressRequest(_)) => self.owes_progress = true,
+            Some(RequestUnion::ProgressRequest(_)) => self.is_progress_requested = true,
             None => {}
         }
     }
@@ -178,78 +181,81 @@ impl Watching {
     fn create(&mut self, request: &pb::WatchCreateRequest) {
         let id = request.watch_id;
         let limit = self.api.limits.watches_per_stream;
-        let wants = match Wants::of(request) {
+        let options = match WatchOptions::from_request(request) {
             None => Err("mvcc: watcher range is empty"),
             _ if id != 0 && self.watchers.contains_key(&id) => {
                 Err("mvcc: duplicate watch ID provided on the WatchStream")
             }
             _ if self.watchers.len() >= limit => Err("etcdserver: too many watches on one stream"),
-            _ if self.api.door.metrics().watchers.get() >= self.api.limits.watches => {
+            _ if self.api.handle.metrics().watchers.get() >= self.api.limits.watches => {
                 Err("etcdserver: too many watches on this server")
             }
-            Some(wants) => Ok(wants),
+            Some(options) => Ok(options),
         };
-        let wants = wants.map_err(str::to_owned).and_then(|wants| match self.may(&wants) {
-            Ok(()) => Ok(wants),
-            Err(status) => {
-                self.api.tell_of_refusal(Method::Watch, self.caller.as_ref().ok(), &status);
-                Err(in_the_words_of_go(&status))
+        let options = options.map_err(str::to_owned).and_then(|options| {
+            match self.check_permission(&options) {
+                Ok(()) => Ok(options),
+                Err(status) => {
+                    self.api.audit_denial(Method::Watch, self.caller.as_ref().ok(), &status);
+                    Err(go_error_text(&status))
+                }
             }
         });
-        match wants {
-            Ok(wants) => {
-                let id = if id == 0 { self.free_id() } else { id };
-                self.begin(id, request.start_revision, wants);
+        match options {
+            Ok(options) => {
+                let id = if id == 0 { self.allocate_id() } else { id };
+                self.start_watch(id, request.start_revision, options);
             }
             Err(why) => {
-                let refusal = pb::WatchResponse {
+                let rejection = pb::WatchResponse {
                     created: true,
                     canceled: true,
                     cancel_reason: why,
-                    ..self.answer(ALL, self.revision())
+                    ..self.response(ALL_WATCHES, self.revision())
                 };
-                self.ready.push_back(refusal);
+                self.queued.push_back(rejection);
             }
         }
     }
 
     /// Checks the caller's permission to watch the range, against the local state.
-    fn may(&self, wants: &Wants) -> Result<(), Status> {
+    fn check_permission(&self, options: &WatchOptions) -> Result<(), Status> {
         let caller = self.caller.as_ref().map_err(Status::clone)?;
-        self.api.door.look(caller, |view| view.may(AccessRequest::Watch(&wants.range)))
+        self.api.handle.with_view(caller, |view| view.may(AccessRequest::Watch(&options.range)))
     }
 
-    fn begin(&mut self, id: i64, start: i64, wants: Wants) {
+    fn start_watch(&mut self, id: i64, start: i64, options: WatchOptions) {
         // Subscribe before reading the revision, so that a write in between is not missed.
-        let interest = self.api.door.watches().begin(&wants.range, id, &self.mailbox);
+        let subscription = self.api.handle.watches().subscribe(&options.range, id, &self.mailbox);
         let revision = self.revision();
         let next = if start == 0 { revision + 1 } else { start.max(0) };
-        self.watchers.insert(id, Watcher::new(wants, next, interest));
-        self.api.door.metrics().watchers.increment();
-        let created = pb::WatchResponse { created: true, ..self.answer(id, revision) };
-        self.ready.push_back(created);
+        self.watchers.insert(id, Watcher::new(options, next, subscription));
+        self.api.handle.metrics().watchers.increment();
+        let created = pb::WatchResponse { created: true, ..self.response(id, revision) };
+        self.queued.push_back(created);
         if next <= revision {
             self.behind.insert(id);
         }
     }
 
     fn cancel(&mut self, id: i64) {
-        if self.end(id) {
-            let canceled = pb::WatchResponse { canceled: true, ..self.answer(id, self.revision()) };
-            self.ready.push_back(canceled);
+        if self.remove_watch(id) {
+            let canceled =
+                pb::WatchResponse { canceled: true, ..self.response(id, self.revision()) };
+            self.queued.push_back(canceled);
         }
     }
 
-    fn end(&mut self, id: i64) -> bool {
+    fn remove_watch(&mut self, id: i64) -> bool {
         let was_there = self.watchers.remove(&id).is_some();
         if was_there {
-            self.api.door.metrics().watchers.decrement();
+            self.api.handle.metrics().watchers.decrement();
             self.behind.remove(&id);
         }
         was_there
     }
 
-    fn free_id(&mut self) -> i64 {
+    fn allocate_id(&mut self) -> i64 {
         while self.watchers.contains_key(&self.next_id) {
             self.next_id += 1;
         }
@@ -258,7 +264,7 @@ impl Watching {
     }
 
     /// Marks the watches that have notifications in the mailbox as behind.
-    fn collect(&mut self) {
+    fn drain_mailbox(&mut self) {
         for (id, revision) in self.mailbox.take() {
             let Some(watcher) = self.watchers.get_mut(&id) else { continue };
             // A watch that is already behind must not skip its unread history.
@@ -270,129 +276,129 @@ impl Watching {
 
     /// Responds to a pending progress request if possible, then reads a batch for the next watch
     /// that is behind.
-    async fn read_on(&mut self) -> Result<(), Status> {
-        if self.owes_progress && self.behind.is_empty() {
-            let noticed = self.api.door.watches().noticed();
-            self.collect();
-            let has_begun = |watcher: &Watcher| watcher.has_begun(noticed);
-            if self.behind.is_empty() && self.watchers.values().all(has_begun) {
-                self.owes_progress = false;
-                self.ready.push_back(self.answer(ALL, noticed));
+    async fn read_next_batch(&mut self) -> Result<(), Status> {
+        if self.is_progress_requested && self.behind.is_empty() {
+            let notified_revision = self.api.handle.watches().notified_revision();
+            self.drain_mailbox();
+            let has_started = |watcher: &Watcher| watcher.has_started(notified_revision);
+            if self.behind.is_empty() && self.watchers.values().all(has_started) {
+                self.is_progress_requested = false;
+                self.queued.push_back(self.response(ALL_WATCHES, notified_revision));
             }
         }
-        let Some(id) = self.next_turn() else { return Ok(()) };
+        let Some(id) = self.next_behind() else { return Ok(()) };
         let Some(watcher) = self.watchers.get_mut(&id) else { return Ok(()) };
         let caller = self.caller.as_ref().expect("nobody's watches are never begun");
-        let read = watcher.read(&self.api.door, caller).await?;
-        let fragments = watcher.wants().fragments;
+        let read = watcher.read(&self.api.handle, caller).await?;
+        let fragments = watcher.options().fragments;
         match read {
-            Ok(Piece { events, through, has_more }) => {
+            Ok(EventBatch { events, through, has_more }) => {
                 if has_more {
                     self.behind.insert(id);
                 }
                 if !events.is_empty() {
-                    self.api.door.metrics().watch_events.add(events.len() as u64);
-                    let answer = pb::WatchResponse { events, ..self.answer(id, through) };
-                    self.ready.extend(match fragments {
-                        true if has_many_events(&answer) => {
-                            beside(|| move || split(answer)).await?
+                    self.api.handle.metrics().watch_events.add(events.len() as u64);
+                    let response = pb::WatchResponse { events, ..self.response(id, through) };
+                    self.queued.extend(match fragments {
+                        true if has_many_events(&response) => {
+                            run_blocking(|| move || split_into_fragments(response)).await?
                         }
-                        true => split(answer),
-                        false => vec![answer],
+                        true => split_into_fragments(response),
+                        false => vec![response],
                     });
                 }
             }
-            Err(Rejection::Compacted) => self.fell_behind(id),
-            Err(rejection) => self.lost_its_right(id, rejection),
+            Err(Rejection::Compacted) => self.cancel_compacted(id),
+            Err(rejection) => self.cancel_denied(id, rejection),
         }
         Ok(())
     }
 
-    fn next_turn(&mut self) -> Option<i64> {
-        let after = self.behind.range((Excluded(self.turn), Unbounded)).next();
+    fn next_behind(&mut self) -> Option<i64> {
+        let after = self.behind.range((Excluded(self.last_served), Unbounded)).next();
         let id = *after.or_else(|| self.behind.first())?;
         self.behind.remove(&id);
-        self.turn = id;
+        self.last_served = id;
         Some(id)
     }
 
-    fn lost_its_right(&mut self, id: i64, rejection: Rejection) {
-        self.end(id);
+    fn cancel_denied(&mut self, id: i64, rejection: Rejection) {
+        self.remove_watch(id);
         let canceled = pb::WatchResponse {
             canceled: true,
-            cancel_reason: in_the_words_of_go(&status::rejected(rejection)),
-            ..self.answer(id, self.revision())
+            cancel_reason: go_error_text(&status::rejected(rejection)),
+            ..self.response(id, self.revision())
         };
-        self.ready.push_back(canceled);
+        self.queued.push_back(canceled);
     }
 
-    fn fell_behind(&mut self, id: i64) {
-        self.end(id);
-        let compact_revision = self.api.door.compacted_revision();
+    fn cancel_compacted(&mut self, id: i64) {
+        self.remove_watch(id);
+        let compact_revision = self.api.handle.compacted_revision();
         let canceled = pb::WatchResponse {
             canceled: true,
             compact_revision,
             cancel_reason: Rejection::Compacted.to_string(),
-            ..self.answer(id, self.revision())
+            ..self.response(id, self.revision())
         };
-        self.ready.push_back(canceled);
+        self.queued.push_back(canceled);
     }
 
     /// Queues progress notifications for the caught-up watches that requested them.
-    fn tell_progress(&mut self) {
-        let noticed = self.api.door.watches().noticed();
-        self.collect();
-        let wants = |(id, watcher): (&i64, &Watcher)| {
-            let is_told = watcher.wants().progress && watcher.has_begun(noticed);
-            (is_told && !self.behind.contains(id)).then_some(*id)
+    fn notify_progress(&mut self) {
+        let notified_revision = self.api.handle.watches().notified_revision();
+        self.drain_mailbox();
+        let options = |(id, watcher): (&i64, &Watcher)| {
+            let is_due = watcher.options().progress && watcher.has_started(notified_revision);
+            (is_due && !self.behind.contains(id)).then_some(*id)
         };
-        let ids: Vec<i64> = self.watchers.iter().filter_map(wants).collect();
+        let ids: Vec<i64> = self.watchers.iter().filter_map(options).collect();
         // Skip this round if the client has not read the earlier responses.
-        if self.ready.is_empty() {
-            self.ready = ids.into_iter().map(|id| self.answer(id, noticed)).collect();
+        if self.queued.is_empty() {
+            self.queued = ids.into_iter().map(|id| self.response(id, notified_revision)).collect();
         }
     }
 
     fn revision(&self) -> i64 {
-        self.api.door.revision()
+        self.api.handle.revision()
     }
 
-    fn answer(&self, watch_id: i64, revision: i64) -> pb::WatchResponse {
-        let header = self.api.header(revision, self.api.door.term());
+    fn response(&self, watch_id: i64, revision: i64) -> pb::WatchResponse {
+        let header = self.api.header(revision, self.api.handle.term());
         pb::WatchResponse { header: Some(header), watch_id, ..pb::WatchResponse::default() }
     }
 }
 
-impl Drop for Watching {
+impl Drop for WatchStreamState {
     fn drop(&mut self) {
-        let metrics = self.api.door.metrics();
+        let metrics = self.api.handle.metrics();
         metrics.watch_streams.decrement();
         self.watchers.keys().for_each(|_| metrics.watchers.decrement());
     }
 }
 
 /// Formats a status like a Go gRPC error, which etcd's client expects as the cancel reason.
-fn in_the_words_of_go(status: &Status) -> String {
+fn go_error_text(status: &Status) -> String {
     format!("rpc error: code = {:?} desc = {}", status.code(), status.message())
 }
 
 /// Splits a response that exceeds the request size limit into fragments. A single event is never
 /// split.
-fn split(answer: pb::WatchResponse) -> Vec<pb::WatchResponse> {
-    let mut answers = Vec::new();
-    let empty = pb::WatchResponse { events: Vec::new(), ..answer.clone() };
+fn split_into_fragments(response: pb::WatchResponse) -> Vec<pb::WatchResponse> {
+    let mut responses = Vec::new();
+    let empty = pb::WatchResponse { events: Vec::new(), ..response.clone() };
     let mut part = empty.clone();
     let mut bytes = 0;
-    for event in answer.events {
+    for event in response.events {
         let size = event.encoded_len();
         if bytes + size > REQUEST_BYTES_MAX && !part.events.is_empty() {
             part.fragment = true;
-            answers.push(std::mem::replace(&mut part, empty.clone()));
+            responses.push(std::mem::replace(&mut part, empty.clone()));
             bytes = 0;
         }
         bytes += size;
         part.events.push(event);
     }
-    answers.push(part);
-    answers
+    responses.push(part);
+    responses
 }

@@ -6,29 +6,29 @@ use althing_keyspace::{Event, EventRef, KeyRange, Principal, Rejection};
 use pb::watch_create_request::FilterType;
 use tonic::Status;
 
+use super::super::authorized::AuthorizedHandle;
 use super::super::convert;
-use super::super::door::Door;
-use crate::watches::Interest;
+use crate::watches::Subscription;
 
 /// The options and the history position of one watch.
 ///
 /// A watch buffers no events. They are read from the history when the client is ready for them.
 #[derive(Debug)]
 pub(super) struct Watcher {
-    wants: Wants,
+    options: WatchOptions,
     /// The first revision that has not been read for this watch.
-    next: i64,
+    next_revision: i64,
     /// Unsubscribes when the watch is dropped.
-    _interest: Interest,
+    _subscription: Subscription,
 }
 
 /// The key range, filters and options of a watch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Wants {
+pub(super) struct WatchOptions {
     pub(super) range: KeyRange,
     pub(super) puts: bool,
     pub(super) deletes: bool,
-    pub(super) previous: bool,
+    pub(super) prev_kv: bool,
     /// Whether oversized responses may be split into fragments.
     pub(super) fragments: bool,
     /// Whether to send periodic progress notifications.
@@ -37,7 +37,7 @@ pub(super) struct Wants {
 
 /// The events of consecutive revisions.
 #[derive(Debug, PartialEq)]
-pub(super) struct Piece {
+pub(super) struct EventBatch {
     /// The events that match the watch.
     pub(super) events: Vec<mvccpb::Event>,
     /// The last revision of the batch. A batch never splits a revision.
@@ -47,16 +47,16 @@ pub(super) struct Piece {
 }
 
 /// A batch ends after the revision in which its events reach this many bytes.
-const EVENT_BYTES: usize = 256 << 10;
+const BATCH_BYTES_MAX: usize = 256 << 10;
 /// A batch also ends after the revision in which this many writes have been scanned, matching or
 /// not.
-const WRITES: usize = 4096;
+const BATCH_WRITES_MAX: usize = 4096;
 /// A batch with more writes is read on a blocking thread. One revision can have millions.
-const INLINE_WRITES_MAX: usize = 2 * WRITES;
+const INLINE_WRITES_MAX: usize = 2 * BATCH_WRITES_MAX;
 
-impl Wants {
+impl WatchOptions {
     /// Parses a create request. Returns `None` if its key range is empty.
-    pub(super) fn of(request: &pb::WatchCreateRequest) -> Option<Self> {
+    pub(super) fn from_request(request: &pb::WatchCreateRequest) -> Option<Self> {
         // As in etcd, an empty key means the smallest key.
         let key = if request.key.is_empty() { &[0][..] } else { request.key.as_ref() };
         let range = KeyRange::new(key.into(), request.range_end.as_ref().into())?;
@@ -65,35 +65,39 @@ impl Wants {
             range,
             puts: !has(FilterType::Noput),
             deletes: !has(FilterType::Nodelete),
-            previous: request.prev_kv,
+            prev_kv: request.prev_kv,
             fragments: request.fragment,
             progress: request.progress_notify,
         })
     }
 
-    fn wants(&self, event: &Event) -> bool {
+    fn accepts(&self, event: &Event) -> bool {
         if event.is_delete { self.deletes } else { self.puts }
     }
 }
 
 impl Watcher {
-    pub(super) const fn new(wants: Wants, next: i64, interest: Interest) -> Self {
-        Self { wants, next, _interest: interest }
+    pub(super) const fn new(
+        options: WatchOptions,
+        next_revision: i64,
+        subscription: Subscription,
+    ) -> Self {
+        Self { options, next_revision, _subscription: subscription }
     }
 
-    pub(super) const fn wants(&self) -> &Wants {
-        &self.wants
+    pub(super) const fn options(&self) -> &WatchOptions {
+        &self.options
     }
 
     /// Whether the watch has started by `revision`. An earlier progress notification would make the
     /// client resume before its start revision and receive unwanted events.
-    pub(super) const fn has_begun(&self, revision: i64) -> bool {
-        self.next <= revision + 1
+    pub(super) const fn has_started(&self, revision: i64) -> bool {
+        self.next_revision <= revision + 1
     }
 
     /// Skips the revisions before `revision`, which contain no matching keys.
     pub(super) fn skip_to(&mut self, revision: i64) {
-        self.next = self.next.max(revision);
+        self.next_revision = self.next_revision.max(revision);
     }
 
     /// Reads the next batch and advances the position.
@@ -104,63 +108,64 @@ impl Watcher {
     /// shutting down.
     pub(super) async fn read(
         &mut self,
-        door: &Door,
+        handle: &AuthorizedHandle,
         caller: &Principal,
-    ) -> Result<Result<Piece, Rejection>, Status> {
-        let (range, next) = (&self.wants.range, self.next);
-        let short = door.read_history(caller, range, next, |present, history| {
+    ) -> Result<Result<EventBatch, Rejection>, Status> {
+        let (range, next_revision) = (&self.options.range, self.next_revision);
+        let short = handle.read_history(caller, range, next_revision, |current, history| {
             let mut limited = history.take(INLINE_WRITES_MAX);
-            let piece = self.wants.piece(next, present, &mut limited);
-            (piece.has_more || history.next().is_none()).then_some(piece)
+            let batch = self.options.batch(next_revision, current, &mut limited);
+            (batch.has_more || history.next().is_none()).then_some(batch)
         });
-        let piece = match short.transpose() {
-            Some(piece) => piece,
+        let batch = match short.transpose() {
+            Some(batch) => batch,
             None => {
-                let wants = self.wants.clone();
-                door.read_long_history(caller, range, next, move |present, history| {
-                    wants.piece(next, present, history)
-                })
-                .await?
+                let options = self.options.clone();
+                handle
+                    .read_long_history(caller, range, next_revision, move |current, history| {
+                        options.batch(next_revision, current, history)
+                    })
+                    .await?
             }
         };
-        Ok(piece.inspect(|piece| self.next = next.max(piece.through + 1)))
+        Ok(batch.inspect(|batch| self.next_revision = next_revision.max(batch.through + 1)))
     }
 }
 
-impl Wants {
-    fn piece(
+impl WatchOptions {
+    fn batch(
         &self,
-        next: i64,
-        present: i64,
+        next_revision: i64,
+        current: i64,
         history: &mut dyn Iterator<Item = EventRef<'_>>,
-    ) -> Piece {
-        let mut piece = Piece { events: Vec::new(), through: present, has_more: false };
+    ) -> EventBatch {
+        let mut batch = EventBatch { events: Vec::new(), through: current, has_more: false };
         let (mut bytes, mut writes) = (0, 0);
-        let mut revision = next;
-        for happened in history {
-            if happened.revision() > revision {
-                if bytes >= EVENT_BYTES || writes >= WRITES {
-                    piece.through = revision;
-                    piece.has_more = true;
+        let mut revision = next_revision;
+        for write in history {
+            if write.revision() > revision {
+                if bytes >= BATCH_BYTES_MAX || writes >= BATCH_WRITES_MAX {
+                    batch.through = revision;
+                    batch.has_more = true;
                     break;
                 }
-                revision = happened.revision();
+                revision = write.revision();
             }
             writes += 1;
-            if !self.range.contains(happened.key()) {
+            if !self.range.contains(write.key()) {
                 continue;
             }
-            let event = happened.event(self.previous);
-            let Some(event) = event.filter(|event| self.wants(event)) else { continue };
-            bytes += size(&event);
-            piece.events.push(convert::event(event));
+            let event = write.event(self.prev_kv);
+            let Some(event) = event.filter(|event| self.accepts(event)) else { continue };
+            bytes += event_size(&event);
+            batch.events.push(convert::event(event));
         }
-        piece
+        batch
     }
 }
 
 /// Estimates the encoded size of an event in bytes.
-fn size(event: &Event) -> usize {
+fn event_size(event: &Event) -> usize {
     let previous = event.previous.iter();
     let kvs = std::iter::once(&event.kv).chain(previous);
     kvs.map(|kv| kv.key.len() + kv.value.len() + 32).sum()

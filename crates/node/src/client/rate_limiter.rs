@@ -6,19 +6,19 @@ use std::time::Instant;
 
 use althing_keyspace::{Principal, Rejection};
 
-use super::bucket::{Bucket, Rate};
+use super::token_bucket::{Rate, TokenBucket};
 
 /// Limits the request rate of each user, so that one user cannot starve the others. Anonymous
 /// callers are indistinguishable and are not limited.
-pub(super) struct Throttle {
+pub(super) struct RateLimiter {
     rate: Rate,
-    buckets: Mutex<HashMap<Arc<str>, Bucket>>,
+    buckets: Mutex<HashMap<Arc<str>, TokenBucket>>,
 }
 
 /// At this number of buckets, the full ones are discarded.
-const BUCKETS_KEPT: usize = 10_000;
+const PRUNE_THRESHOLD: usize = 10_000;
 
-impl Throttle {
+impl RateLimiter {
     /// Allows `per_second` requests per user, with bursts of twice as many. Zero disables the
     /// limit.
     pub(super) fn new(per_second: u32) -> Self {
@@ -42,10 +42,10 @@ impl Throttle {
             None => {
                 // Certificates can contain any name, so the number of users does not bound this
                 // map.
-                if buckets.len() >= BUCKETS_KEPT {
+                if buckets.len() >= PRUNE_THRESHOLD {
                     buckets.retain(|_, bucket| !bucket.is_full(self.rate, now));
                 }
-                let full = Bucket::full(self.rate, now);
+                let full = TokenBucket::full(self.rate, now);
                 buckets.entry(Arc::clone(name)).or_insert(full)
             }
         };
@@ -57,28 +57,28 @@ impl Throttle {
 mod tests {
     use super::*;
 
-    fn admitted(throttle: &Throttle, principal: &Principal, count: usize) -> usize {
-        (0..count).filter(|_| throttle.admit(principal).is_ok()).count()
+    fn admitted(rate_limiter: &RateLimiter, principal: &Principal, count: usize) -> usize {
+        (0..count).filter(|_| rate_limiter.admit(principal).is_ok()).count()
     }
 
     #[test]
     fn who_runs_wild_is_told_so_and_the_others_go_on() {
-        let throttle = Throttle::new(1);
-        let (wild, calm) = (Principal::user("wild", 1), Principal::user("calm", 1));
+        let rate_limiter = RateLimiter::new(1);
+        let (busy, calm) = (Principal::user("wild", 1), Principal::user("calm", 1));
         // The bucket refills during the test, so a few more requests may pass.
-        assert!((2..100).contains(&admitted(&throttle, &wild, 1000)));
-        assert_eq!(admitted(&throttle, &calm, 2), 2);
-        assert_eq!(admitted(&throttle, &Principal::Anonymous, 1000), 1000);
-        assert_eq!(admitted(&Throttle::new(0), &wild, 1000), 1000);
+        assert!((2..100).contains(&admitted(&rate_limiter, &busy, 1000)));
+        assert_eq!(admitted(&rate_limiter, &calm, 2), 2);
+        assert_eq!(admitted(&rate_limiter, &Principal::Anonymous, 1000), 1000);
+        assert_eq!(admitted(&RateLimiter::new(0), &busy, 1000), 1000);
     }
 
     #[test]
     fn names_that_are_quiet_again_are_forgotten() {
-        let throttle = Throttle::new(u32::MAX);
-        for number in 0..3 * BUCKETS_KEPT {
-            throttle.admit(&Principal::user(number.to_string(), 0)).expect("its first");
+        let rate_limiter = RateLimiter::new(u32::MAX);
+        for number in 0..3 * PRUNE_THRESHOLD {
+            rate_limiter.admit(&Principal::user(number.to_string(), 0)).expect("its first");
         }
-        let kept = throttle.buckets.lock().expect("nobody panicked").len();
-        assert!(kept <= BUCKETS_KEPT + 1, "{kept}");
+        let kept = rate_limiter.buckets.lock().expect("nobody panicked").len();
+        assert!(kept <= PRUNE_THRESHOLD + 1, "{kept}");
     }
 }

@@ -20,35 +20,35 @@ pub enum Retention {
 ///
 /// Followers take samples too, so that a new leader can compact immediately.
 #[derive(Debug)]
-pub(crate) struct Timeline {
+pub(crate) struct RevisionTimeline {
     retention: Retention,
     /// Pairs of time and revision, in ascending order.
     samples: VecDeque<(Time, i64)>,
 }
 
 /// Number of samples per retention period.
-const SAMPLES: u32 = 10;
+const SAMPLES_PER_PERIOD: u32 = 10;
 /// Compaction interval for revision-based retention.
 const REVISIONS_INTERVAL: Duration = Duration::from_secs(60);
 /// Minimum interval between samples.
 const INTERVAL_MIN: Duration = Duration::from_millis(100);
 
-impl Timeline {
+impl RevisionTimeline {
     pub(crate) const fn new(retention: Retention) -> Self {
         Self { retention, samples: VecDeque::new() }
     }
 
-    /// Returns how often to call [`Self::pass`], or `None` if automatic compaction is disabled.
+    /// Returns how often to call [`Self::observe`], or `None` if automatic compaction is disabled.
     pub(crate) fn interval(&self) -> Option<Duration> {
         match self.retention {
             Retention::All => None,
-            Retention::Time(time) => Some((time / SAMPLES).max(INTERVAL_MIN)),
+            Retention::Time(time) => Some((time / SAMPLES_PER_PERIOD).max(INTERVAL_MIN)),
             Retention::Revisions(_) => Some(REVISIONS_INTERVAL),
         }
     }
 
     /// Records the current revision. Returns the revision to compact up to, if any.
-    pub(crate) fn pass(&mut self, now: Time, revision: i64) -> Option<i64> {
+    pub(crate) fn observe(&mut self, now: Time, revision: i64) -> Option<i64> {
         let age = match self.retention {
             Retention::All => return None,
             Retention::Revisions(count) => return Some(revision - count).filter(|it| *it > 0),
@@ -73,9 +73,9 @@ mod tests {
 
     #[test]
     fn what_is_older_than_the_time_goes() {
-        let mut timeline = Timeline::new(Retention::Time(Duration::from_secs(100)));
+        let mut timeline = RevisionTimeline::new(Retention::Time(Duration::from_secs(100)));
         assert_eq!(timeline.interval(), Some(Duration::from_secs(10)));
-        let mut too_old = |seconds: u64| timeline.pass(at(seconds), 2 + seconds as i64);
+        let mut too_old = |seconds: u64| timeline.observe(at(seconds), 2 + seconds as i64);
         for seconds in (0..100).step_by(10) {
             assert_eq!(too_old(seconds), None, "nothing is that old");
         }
@@ -88,14 +88,14 @@ mod tests {
 
     #[test]
     fn so_many_revisions_are_kept() {
-        let mut timeline = Timeline::new(Retention::Revisions(10));
-        assert_eq!(timeline.pass(at(0), 10), None);
-        assert_eq!(timeline.pass(at(1), 25), Some(15));
+        let mut timeline = RevisionTimeline::new(Retention::Revisions(10));
+        assert_eq!(timeline.observe(at(0), 10), None);
+        assert_eq!(timeline.observe(at(1), 25), Some(15));
     }
 
     #[test]
     fn all_is_all() {
-        let mut timeline = Timeline::new(Retention::All);
-        assert_eq!((timeline.interval(), timeline.pass(at(0), 1_000)), (None, None));
+        let mut timeline = RevisionTimeline::new(Retention::All);
+        assert_eq!((timeline.interval(), timeline.observe(at(0), 1_000)), (None, None));
     }
 }

@@ -7,16 +7,16 @@ use election::election_client::ElectionClient;
 use lock::lock_client::LockClient;
 use tonic::Code;
 
-use crate::{Server, soon, until};
+use crate::{Server, wait_until, within_timeout};
 
-async fn take(server: &Server, name: &str, lease: i64) -> Result<String, tonic::Status> {
+async fn lock(server: &Server, name: &str, lease: i64) -> Result<String, tonic::Status> {
     let mut client = LockClient::new(server.channel().await);
     let request = lock::LockRequest { name: name.to_owned().into(), lease };
     let key = client.lock(request).await?.into_inner().key;
     Ok(String::from_utf8(key.to_vec()).expect("names are text here"))
 }
 
-async fn give_back(server: &Server, key: &str) {
+async fn unlock(server: &Server, key: &str) {
     let mut client = LockClient::new(server.channel().await);
     let request = lock::UnlockRequest { key: key.to_owned().into() };
     client.unlock(request).await.expect("it is done");
@@ -31,7 +31,7 @@ async fn token(server: &Server, key: &str) -> i64 {
 
 impl Server {
     /// Returns the version of a key, or zero if it does not exist.
-    async fn written(&self, key: &str) -> i64 {
+    async fn version(&self, key: &str) -> i64 {
         let request =
             etcdserverpb::RangeRequest { key: key.to_owned().into(), ..Default::default() };
         let found = self.kv().await.range(request).await.expect("it is read").into_inner();
@@ -39,13 +39,13 @@ impl Server {
     }
 }
 
-async fn waiting(server: &Server, name: &str, count: i64) {
+async fn wait_for_queue_length(server: &Server, name: &str, count: i64) {
     let key: etcdserverpb::RangeRequest = etcdserverpb::RangeRequest {
         key: format!("{name}/").into(),
         range_end: format!("{name}0").into(),
         ..Default::default()
     };
-    until("everybody to stand in line", async || {
+    wait_until("everybody to stand in line", async || {
         let found = server.kv().await.range(key.clone()).await.expect("it is read");
         found.into_inner().count == count
     })
@@ -56,25 +56,26 @@ async fn waiting(server: &Server, name: &str, count: i64) {
 async fn first_come_first_served_with_growing_tokens() {
     let server = std::sync::Arc::new(Server::start().await);
     let mut taken = Vec::new();
-    let (tell, mut told) = tokio::sync::mpsc::unbounded_channel();
+    let (tell, mut received) = tokio::sync::mpsc::unbounded_channel();
     for number in 0..5 {
         let lease = server.grant(300).await;
         let (server_, tell) = (std::sync::Arc::clone(&server), tell.clone());
         taken.push(tokio::spawn(async move {
-            let key = take(&server_, "l", lease).await.expect("it is its turn at some time");
+            let key = lock(&server_, "l", lease).await.expect("it is its turn at some time");
             tell.send((number, token(&server_, &key).await)).expect("the test listens");
-            give_back(&server_, &key).await;
+            unlock(&server_, &key).await;
         }));
         // Start the next client only after this one has entered the queue or finished.
         let stands = format!("l/{lease:x}");
-        until("its place", async || {
+        wait_until("its place", async || {
             server.exists(&stands).await || taken.last().is_some_and(|task| task.is_finished())
         })
         .await;
     }
     let mut last = 0;
     for number in 0..5 {
-        let (who, token) = soon("the next one", told.recv()).await.expect("five of them");
+        let (who, token) =
+            within_timeout("the next one", received.recv()).await.expect("five of them");
         assert_eq!(who, number);
         assert!(token > last, "{token} after {last}");
         last = token;
@@ -85,14 +86,14 @@ async fn first_come_first_served_with_growing_tokens() {
 async fn a_holder_whose_lease_ends_loses_the_lock_to_the_next() {
     let server = Server::start().await;
     let (dead, alive) = (server.grant(300).await, server.grant(300).await);
-    let first = take(&server, "l", dead).await.expect("it is free");
-    let second = async { take(&server, "l", alive).await.expect("its turn comes") };
+    let first = lock(&server, "l", dead).await.expect("it is free");
+    let second = async { lock(&server, "l", alive).await.expect("its turn comes") };
     let ((), second) = tokio::join!(
         async {
-            waiting(&server, "l", 2).await;
+            wait_for_queue_length(&server, "l", 2).await;
             server.revoke(dead).await;
         },
-        soon("the lock", second)
+        within_timeout("the lock", second)
     );
     assert!(!server.exists(&first).await);
     assert_eq!(second, format!("l/{alive:x}"));
@@ -102,14 +103,14 @@ async fn a_holder_whose_lease_ends_loses_the_lock_to_the_next() {
 async fn a_waiter_whose_lease_ends_gets_an_error_and_not_the_lock() {
     let server = Server::start().await;
     let (holder, waiter) = (server.grant(300).await, server.grant(300).await);
-    let key = take(&server, "l", holder).await.expect("it is free");
-    let waits = async { take(&server, "l", waiter).await };
+    let key = lock(&server, "l", holder).await.expect("it is free");
+    let waits = async { lock(&server, "l", waiter).await };
     let ((), outcome) = tokio::join!(
         async {
-            waiting(&server, "l", 2).await;
+            wait_for_queue_length(&server, "l", 2).await;
             server.revoke(waiter).await;
         },
-        soon("an answer", waits)
+        within_timeout("an answer", waits)
     );
     assert_eq!(outcome.expect_err("its lease has ended").code(), Code::FailedPrecondition);
     assert!(server.exists(&key).await, "the holder has lost nothing");
@@ -119,15 +120,15 @@ async fn a_waiter_whose_lease_ends_gets_an_error_and_not_the_lock() {
 async fn who_gives_up_waiting_leaves_the_line() {
     let server = Server::start().await;
     let (holder, waiter) = (server.grant(300).await, server.grant(300).await);
-    let key = take(&server, "l", holder).await.expect("it is free");
+    let key = lock(&server, "l", holder).await.expect("it is free");
     {
-        let waits = take(&server, "l", waiter);
+        let waits = lock(&server, "l", waiter);
         tokio::select! {
             _ = waits => panic!("it is taken"),
-            () = waiting(&server, "l", 2) => {}
+            () = wait_for_queue_length(&server, "l", 2) => {}
         }
     }
-    waiting(&server, "l", 1).await;
+    wait_for_queue_length(&server, "l", 1).await;
     assert!(server.exists(&key).await);
 }
 
@@ -137,26 +138,26 @@ async fn who_is_sent_away_by_a_node_that_stops_has_left_the_line() {
         Server::start_with(|settings| settings.limits.shutdown_grace = Duration::from_secs(60))
             .await;
     let (holder, waiter) = (server.grant(300).await, server.grant(300).await);
-    take(&server, "l", holder).await.expect("it is free");
+    lock(&server, "l", holder).await.expect("it is free");
     let mut client = LockClient::new(server.channel().await);
     let request = lock::LockRequest { name: "l".into(), lease: waiter };
     let waits = tokio::spawn(async move { client.lock(request).await });
-    waiting(&server, "l", 2).await;
+    wait_for_queue_length(&server, "l", 2).await;
     let server = server.restart().await;
     let refused = waits.await.expect("no panic").expect_err("somebody else holds it");
     assert_eq!(refused.code(), Code::Unavailable, "{refused}");
-    assert_eq!(server.written(&format!("l/{waiter:x}")).await, 0, "it still stands there");
+    assert_eq!(server.version(&format!("l/{waiter:x}")).await, 0, "it still stands there");
 }
 
 #[tokio::test]
 async fn a_lock_is_taken_again_by_who_holds_it_and_keeps_its_token() {
     let server = Server::start().await;
     let lease = server.grant(300).await;
-    let key = take(&server, "l", lease).await.expect("it is free");
+    let key = lock(&server, "l", lease).await.expect("it is free");
     let before = token(&server, &key).await;
-    assert_eq!(take(&server, "l", lease).await.expect("it is its own"), key);
+    assert_eq!(lock(&server, "l", lease).await.expect("it is its own"), key);
     assert_eq!(token(&server, &key).await, before);
-    let absent = take(&server, "l", 12345).await.expect_err("there is no such lease");
+    let absent = lock(&server, "l", 12345).await.expect_err("there is no such lease");
     assert_eq!(absent.code(), Code::NotFound);
 }
 
@@ -164,15 +165,15 @@ async fn a_lock_is_taken_again_by_who_holds_it_and_keeps_its_token() {
 async fn who_gives_up_at_any_moment_leaves_nobody_standing_in_line() {
     let server = Server::start().await;
     let holder = server.grant(300).await;
-    let key = take(&server, "l", holder).await.expect("it is free");
+    let key = lock(&server, "l", holder).await.expect("it is free");
     for round in 0..40 {
         let lease = server.grant(300).await;
-        let patience = Duration::from_micros(300 + 100 * round);
-        let waited = tokio::time::timeout(patience, take(&server, "l", lease)).await;
+        let timeout = Duration::from_micros(300 + 100 * round);
+        let waited = tokio::time::timeout(timeout, lock(&server, "l", lease)).await;
         assert!(waited.is_err(), "it is held by another");
     }
     // Cancelled requests can stay in the queue briefly.
-    waiting(&server, "l", 1).await;
+    wait_for_queue_length(&server, "l", 1).await;
     assert!(server.exists(&key).await);
 }
 
@@ -180,11 +181,11 @@ async fn who_gives_up_at_any_moment_leaves_nobody_standing_in_line() {
 async fn who_gives_up_on_asking_again_keeps_what_is_held() {
     let server = Server::start().await;
     let lease = server.grant(300).await;
-    let key = take(&server, "l", lease).await.expect("it is free");
+    let key = lock(&server, "l", lease).await.expect("it is free");
     let created = token(&server, &key).await;
     for round in 0..40 {
-        let patience = Duration::from_micros(300 + 100 * round);
-        let _ = tokio::time::timeout(patience, take(&server, "l", lease)).await;
+        let timeout = Duration::from_micros(300 + 100 * round);
+        let _ = tokio::time::timeout(timeout, lock(&server, "l", lease)).await;
         server.put("in between", "").await;
         assert_eq!(token(&server, &key).await, created, "round {round}");
     }
@@ -194,13 +195,13 @@ async fn who_gives_up_on_asking_again_keeps_what_is_held() {
 async fn who_asks_again_in_line_and_gives_up_both_times_leaves_it() {
     let server = Server::start().await;
     let (holder, waiter) = (server.grant(300).await, server.grant(300).await);
-    let key = take(&server, "l", holder).await.expect("it is free");
+    let key = lock(&server, "l", holder).await.expect("it is free");
     {
-        let (first, second) = (take(&server, "l", waiter), take(&server, "l", waiter));
+        let (first, second) = (lock(&server, "l", waiter), lock(&server, "l", waiter));
         let asked = async {
-            waiting(&server, "l", 2).await;
+            wait_for_queue_length(&server, "l", 2).await;
             let stands = format!("l/{waiter:x}");
-            until("the second time", async || server.written(&stands).await == 2).await;
+            wait_until("the second time", async || server.version(&stands).await == 2).await;
         };
         tokio::select! {
             _ = first => panic!("it is taken"),
@@ -208,14 +209,14 @@ async fn who_asks_again_in_line_and_gives_up_both_times_leaves_it() {
             () = asked => {}
         }
     }
-    waiting(&server, "l", 1).await;
+    wait_for_queue_length(&server, "l", 1).await;
     assert!(server.exists(&key).await);
 }
 
 #[tokio::test]
 async fn a_lock_without_a_lease_is_held_for_a_minute() {
     let server = Server::start().await;
-    let key = take(&server, "l", 0).await.expect("it is free");
+    let key = lock(&server, "l", 0).await.expect("it is free");
     let lease = i64::from_str_radix(key.strip_prefix("l/").expect("its name"), 16);
     let request = etcdserverpb::LeaseTimeToLiveRequest { id: lease.expect("in hex"), keys: false };
     let time = server.lease().await.lease_time_to_live(request).await.expect("it is known");
@@ -227,15 +228,15 @@ async fn a_leader_is_elected_speaks_and_resigns() {
     let server = Server::start().await;
     let mut client = ElectionClient::new(server.channel().await);
     let asked = election::LeaderRequest { name: "e".into() };
-    let nobody = client.leader(asked.clone()).await.expect_err("nobody has campaigned");
-    assert_eq!(nobody.message(), "election: no leader");
+    let no_leader = client.leader(asked.clone()).await.expect_err("nobody has campaigned");
+    assert_eq!(no_leader.message(), "election: no leader");
 
     let mut observer = ElectionClient::new(server.channel().await);
     let observed = observer.observe(asked.clone()).await.expect("it is served");
     let mut observed = observed.into_inner();
     let mut said = async || {
-        let answer = soon("a leader", observed.message()).await.expect("no error");
-        let kv = answer.expect("the stream goes on").kv.expect("a leader");
+        let response = within_timeout("a leader", observed.message()).await.expect("no error");
+        let kv = response.expect("the stream goes on").kv.expect("a leader");
         String::from_utf8(kv.value.to_vec()).expect("it is text")
     };
 

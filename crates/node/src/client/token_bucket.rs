@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 /// A token bucket, which allows bursts but limits the average rate.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Bucket {
+pub(super) struct TokenBucket {
     tokens: f64,
-    at: Instant,
+    refilled_at: Instant,
 }
 
 /// The refill rate and capacity of a token bucket.
@@ -18,30 +18,30 @@ pub(super) struct Rate {
     pub(super) burst: f64,
 }
 
-impl Bucket {
+impl TokenBucket {
     /// Creates a full bucket.
     pub(super) const fn full(rate: Rate, now: Instant) -> Self {
-        Self { tokens: rate.burst, at: now }
+        Self { tokens: rate.burst, refilled_at: now }
     }
 
     /// Takes one token. Returns `false` if the bucket is empty.
     pub(super) fn take(&mut self, rate: Rate, now: Instant) -> bool {
-        self.fill(rate, now);
-        let is_there = self.tokens >= 1.0;
-        self.tokens -= f64::from(u8::from(is_there));
-        is_there
+        self.refill(rate, now);
+        let is_available = self.tokens >= 1.0;
+        self.tokens -= f64::from(u8::from(is_available));
+        is_available
     }
 
     /// Whether the bucket has refilled completely.
     pub(super) fn is_full(&mut self, rate: Rate, now: Instant) -> bool {
-        self.fill(rate, now);
+        self.refill(rate, now);
         self.tokens >= rate.burst
     }
 
-    fn fill(&mut self, rate: Rate, now: Instant) {
-        let since: Duration = now.saturating_duration_since(self.at);
+    fn refill(&mut self, rate: Rate, now: Instant) {
+        let since: Duration = now.saturating_duration_since(self.refilled_at);
         self.tokens = (self.tokens + since.as_secs_f64() * rate.per_second).min(rate.burst);
-        self.at = now;
+        self.refilled_at = now;
     }
 }
 
@@ -53,7 +53,7 @@ mod tests {
     fn a_burst_goes_through_and_then_as_many_as_come_in() {
         let rate = Rate { per_second: 10.0, burst: 3.0 };
         let start = Instant::now();
-        let mut bucket = Bucket::full(rate, start);
+        let mut bucket = TokenBucket::full(rate, start);
         let mut take =
             |milliseconds| bucket.take(rate, start + Duration::from_millis(milliseconds));
         assert_eq!([take(0), take(0), take(0), take(0)], [true, true, true, false]);
@@ -66,7 +66,7 @@ mod tests {
     fn an_untouched_one_is_full() {
         let rate = Rate { per_second: 10.0, burst: 3.0 };
         let start = Instant::now();
-        let mut bucket = Bucket::full(rate, start);
+        let mut bucket = TokenBucket::full(rate, start);
         assert!(bucket.is_full(rate, start));
         assert!(bucket.take(rate, start));
         assert!(!bucket.is_full(rate, start));

@@ -7,42 +7,42 @@ use althing_keyspace::{Command, Member, Principal};
 use tokio::task::JoinSet;
 
 use crate::clock::Clock;
-use crate::founding::enable_users;
 use crate::handle::Handle;
-use crate::history::{Retention, Timeline};
-use crate::memory::OutgrownLoyalty;
-use crate::recollection::Recollection;
+use crate::initial_auth::enable_auth;
+use crate::peer_positions::PeerPositionTracker;
+use crate::recovery::StaleLeasePromise;
+use crate::retention::{Retention, RevisionTimeline};
 use crate::settings::Settings;
 
 /// How often the witness checks for a new term.
-const TERM_INTERVAL: Duration = Duration::from_secs(1);
+const TERM_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Spawns the background tasks of a node. Dropping the set aborts them.
-pub(crate) fn chores(
+pub(crate) fn spawn_tasks(
     settings: Settings,
     clock: Clock,
     handle: &Handle,
-    outgrown: Option<OutgrownLoyalty>,
-    recollection: Arc<Recollection>,
+    stale_promise: Option<StaleLeasePromise>,
+    peer_positions: Arc<PeerPositionTracker>,
 ) -> JoinSet<()> {
-    let mut chores = JoinSet::new();
-    chores.spawn(recollection.keep(handle.clone()));
-    chores.spawn(async {
-        if let Some(lease_promise) = outgrown {
-            lease_promise.forget().await;
+    let mut tasks = JoinSet::new();
+    tasks.spawn(peer_positions.save_periodically(handle.clone()));
+    tasks.spawn(async {
+        if let Some(lease_promise) = stale_promise {
+            lease_promise.expire().await;
         }
     });
-    chores.spawn(forget(settings.retention, clock, handle.clone()));
+    tasks.spawn(auto_compact(settings.retention, clock, handle.clone()));
     if let Some(password) = settings.root_password.clone() {
-        chores.spawn(enable_users(password, handle.clone()));
+        tasks.spawn(enable_auth(password, handle.clone()));
     }
-    chores.spawn(publish(settings, handle.clone()));
-    chores
+    tasks.spawn(publish_member(settings, handle.clone()));
+    tasks
 }
 
 /// Publishes this member's name and client URLs in the keyspace, unless they are up to date. Peer
 /// URLs belong to the configuration and are not published here.
-async fn publish(settings: Settings, handle: Handle) {
+async fn publish_member(settings: Settings, handle: Handle) {
     let id = handle.node();
     let member = Member {
         id,
@@ -57,7 +57,7 @@ async fn publish(settings: Settings, handle: Handle) {
                 return;
             }
             if handle.is_witness() {
-                tell_blindly(&member, &handle).await;
+                publish_as_witness(&member, &handle).await;
                 continue;
             }
             if handle
@@ -74,25 +74,26 @@ async fn publish(settings: Settings, handle: Handle) {
 
 /// Proposes the member record once and waits for the next term. The witness cannot see whether its
 /// proposal was applied, so it repeats it in every term.
-async fn tell_blindly(member: &Member, handle: &Handle) {
+async fn publish_as_witness(member: &Member, handle: &Handle) {
     let term = handle.term();
     let _ = handle.propose(&Principal::Server, Command::PublishMember(member.clone())).await;
     while handle.term() == term {
-        tokio::time::sleep(TERM_INTERVAL).await;
+        tokio::time::sleep(TERM_POLL_INTERVAL).await;
     }
 }
 
 /// Compacts history beyond the retention while this node is the leader.
-async fn forget(retention: Retention, clock: Clock, handle: Handle) {
-    let mut timeline = Timeline::new(retention);
+async fn auto_compact(retention: Retention, clock: Clock, handle: Handle) {
+    let mut timeline = RevisionTimeline::new(retention);
     let Some(interval) = timeline.interval() else { return };
     loop {
         tokio::time::sleep(interval).await;
-        let (present, compacted) = {
+        let (current, compacted) = {
             let keyspace = handle.keyspace();
             (keyspace.revision(), keyspace.compacted_revision())
         };
-        let too_old = timeline.pass(clock.now(), present).filter(|revision| *revision > compacted);
+        let too_old =
+            timeline.observe(clock.now(), current).filter(|revision| *revision > compacted);
         let Some(revision) = too_old else { continue };
         if handle.status().leader == Some(handle.node()) {
             match handle.propose(&Principal::Server, Command::Compact { revision }).await {

@@ -16,30 +16,30 @@ use althing_keyspace::{
 use tonic::Status;
 
 use super::auth::Jwt;
-use super::beside::beside;
+use super::blocking::run_blocking;
 use super::credentials::{CertificateName, Credentials};
 use super::status;
 use super::traces::in_span;
 use crate::handle::{Applied, Handle, RequestError};
 use crate::metrics::Metrics;
-use crate::tokens::{recognise, wall_clock_seconds};
+use crate::tokens::{token_digest_of, unix_seconds};
 use crate::watches::Watches;
 
 /// A read of at least this many keys runs on a blocking thread. A smaller read takes less time than
 /// the thread switch.
-const KEYS_READ_IN_PLACE: usize = 1000;
+const INLINE_KEYS_MAX: usize = 1000;
 
 /// A node handle that checks the caller's permissions. Clones refer to the same node.
 #[derive(Clone)]
-pub(super) struct Door {
-    handle: Handle,
+pub(super) struct AuthorizedHandle {
+    inner: Handle,
     jwt: Option<Arc<Jwt>>,
 }
 
 /// Authentication and permission checks.
-impl Door {
-    pub(super) fn new(handle: Handle, jwt: Option<Arc<Jwt>>) -> Self {
-        Self { handle, jwt }
+impl AuthorizedHandle {
+    pub(super) fn new(inner: Handle, jwt: Option<Arc<Jwt>>) -> Self {
+        Self { inner, jwt }
     }
 
     /// Resolves credentials to a principal. Invalid tokens are ignored while authentication is
@@ -47,17 +47,20 @@ impl Door {
     ///
     /// # Errors
     /// Fails if the token is invalid or expired, or if this node is the witness.
-    pub(super) async fn identify(&self, credentials: &Credentials) -> Result<Principal, Status> {
-        self.keeps_keys()?;
+    pub(super) async fn authenticate_caller(
+        &self,
+        credentials: &Credentials,
+    ) -> Result<Principal, Status> {
+        self.reject_if_witness()?;
         if let Some(token) = &credentials.token {
-            if let Some(principal) = self.known_by(token) {
+            if let Some(principal) = self.principal_of_token(token) {
                 return Ok(principal);
             }
             // The token may be newer than the local state, so catch up and look again.
             self.linearizable().await?;
-            return match self.known_by(token) {
+            return match self.principal_of_token(token) {
                 Some(principal) => Ok(principal),
-                None if !self.handle.has_users() => Ok(Principal::Anonymous),
+                None if !self.inner.is_auth_enabled() => Ok(Principal::Anonymous),
                 None => Err(status::rejected(Rejection::InvalidAuthToken)),
             };
         }
@@ -71,19 +74,19 @@ impl Door {
     ///
     /// # Errors
     /// Fails on the witness. The error lists the members that store keys.
-    pub(super) fn keeps_keys(&self) -> Result<(), Status> {
-        if self.handle.is_witness() { Err(status::witness(&self.handle.status())) } else { Ok(()) }
+    pub(super) fn reject_if_witness(&self) -> Result<(), Status> {
+        if self.inner.is_witness() { Err(status::witness(&self.inner.status())) } else { Ok(()) }
     }
 
-    fn known_by(&self, token: &str) -> Option<Principal> {
-        let digest = recognise(token);
-        let known = self.handle.tokens().find(&digest);
+    fn principal_of_token(&self, token: &str) -> Option<Principal> {
+        let digest = token_digest_of(token);
+        let known = self.inner.tokens().find(&digest);
         let (None, Some(jwt)) = (&known, &self.jwt) else { return known };
-        let claim = jwt.check(token, wall_clock_seconds())?;
+        let claim = jwt.verify(token, unix_seconds())?;
         // Cache the result, because verifying a signature is slower than a lookup.
         let name = Arc::from(claim.username);
-        let end = Instant::now() + claim.left;
-        self.handle.tokens().checked(digest, Arc::clone(&name), claim.revision, end);
+        let end = Instant::now() + claim.remaining;
+        self.inner.tokens().cache_jwt(digest, Arc::clone(&name), claim.revision, end);
         Some(Principal::User { name, since: claim.revision })
     }
 
@@ -91,23 +94,23 @@ impl Door {
     ///
     /// # Errors
     /// Fails if the permission is denied or the node cannot catch up.
-    pub(super) async fn may(
+    pub(super) async fn require_permission(
         &self,
         principal: &Principal,
-        ask: AccessRequest<'_>,
+        access: AccessRequest<'_>,
     ) -> Result<(), Status> {
-        if self.handle.keyspace().view(principal).may(ask).is_ok() {
+        if self.inner.keyspace().view(principal).may(access).is_ok() {
             return Ok(());
         }
         // The permission may have just been granted through another node.
         self.linearizable().await?;
-        self.handle.keyspace().view(principal).may(ask).map_err(status::rejected)
+        self.inner.keyspace().view(principal).may(access).map_err(status::rejected)
     }
 
     /// Returns a user's password hash and the auth revision at which it was set. The hash must
     /// never reach a client.
-    pub(super) fn password_of(&self, name: &str) -> Option<(PasswordHash, u64)> {
-        let keyspace = self.handle.keyspace();
+    pub(super) fn password_hash(&self, name: &str) -> Option<(PasswordHash, u64)> {
+        let keyspace = self.inner.keyspace();
         let user = keyspace.auth().user(name)?;
         Some((user.password()?.clone(), user.since()))
     }
@@ -117,13 +120,13 @@ impl Door {
     /// # Errors
     /// Fails if the password has changed in the meantime, or if the proposal fails.
     pub(super) async fn sign_in(&self, sign_in: SignIn) -> Result<Applied, Status> {
-        let signed_in = self.handle.propose(&Principal::Server, Command::SignIn(sign_in)).await;
+        let signed_in = self.inner.propose(&Principal::Server, Command::SignIn(sign_in)).await;
         signed_in.map_err(status::failed)
     }
 
     /// Whether authentication is enabled in the local state.
     pub(super) fn users_now(&self) -> (bool, u64) {
-        let keyspace = self.handle.keyspace();
+        let keyspace = self.inner.keyspace();
         (keyspace.auth().is_enabled(), keyspace.auth().revision())
     }
 
@@ -131,19 +134,19 @@ impl Door {
     ///
     /// # Errors
     /// Fails if the principal is not an administrator.
-    pub(super) fn users<T>(
+    pub(super) fn with_auth_state<T>(
         &self,
         principal: &Principal,
-        look: impl FnOnce(&AuthState) -> T,
+        read: impl FnOnce(&AuthState) -> T,
     ) -> Result<T, Status> {
-        let keyspace = self.handle.keyspace();
+        let keyspace = self.inner.keyspace();
         keyspace.view(principal).may(AccessRequest::Administer).map_err(status::rejected)?;
-        Ok(look(keyspace.auth()))
+        Ok(read(keyspace.auth()))
     }
 }
 
 /// Reads and writes.
-impl Door {
+impl AuthorizedHandle {
     pub(super) async fn propose(
         &self,
         principal: &Principal,
@@ -159,22 +162,22 @@ impl Door {
         command: Command,
     ) -> Result<Applied, RequestError> {
         validate(&command)?;
-        in_span("commit and apply", self.handle.propose(principal, command)).await
+        in_span("commit and apply", self.inner.propose(principal, command)).await
     }
 
-    /// Reads a range and passes the reply to `answer`. Large ranges are read on a blocking thread.
+    /// Reads a range and passes the reply to `convert`. Large ranges are read on a blocking thread.
     pub(super) async fn read<T: Send + 'static>(
         &self,
         principal: &Principal,
         range: Range,
-        answer: impl FnOnce(RangeReply) -> T + Send + 'static,
+        convert: impl FnOnce(RangeReply) -> T + Send + 'static,
     ) -> Result<T, Status> {
         validate_range(&range).map_err(status::rejected)?;
-        self.caught_up().await?;
-        if range.range_end.is_empty() || self.is_short([(&range.key, &range.range_end)]) {
-            return self.look(principal, |view| view.range(&range)).map(answer);
+        self.wait_until_caught_up().await?;
+        if range.range_end.is_empty() || self.is_small_read([(&range.key, &range.range_end)]) {
+            return self.with_view(principal, |view| view.range(&range)).map(convert);
         }
-        self.beside(principal, move |view| view.range(&range).map(answer)).await
+        self.with_view_blocking(principal, move |view| view.range(&range).map(convert)).await
     }
 
     pub(super) async fn read_txn(
@@ -188,7 +191,7 @@ impl Door {
         let reads_nothing = txn.success.is_empty() && txn.failure.is_empty();
         match reads_nothing || !txn.is_serializable() {
             true => self.linearizable().await?,
-            false => self.caught_up().await?,
+            false => self.wait_until_caught_up().await?,
         }
         let compares = txn.compare.iter().map(|compare| (&compare.key, &compare.range_end));
         let reads =
@@ -196,30 +199,30 @@ impl Door {
                 Operation::Range(range) => Some((&range.key, &range.range_end)),
                 Operation::Put(_) | Operation::DeleteRange(_) | Operation::Txn(_) => None,
             });
-        if self.is_short(compares.chain(reads)) {
-            return self.look(principal, |view| view.read_txn(&txn));
+        if self.is_small_read(compares.chain(reads)) {
+            return self.with_view(principal, |view| view.read_txn(&txn));
         }
-        self.beside(principal, move |view| view.read_txn(&txn)).await
+        self.with_view_blocking(principal, move |view| view.read_txn(&txn)).await
     }
 
-    /// Runs `look` on the principal's view of the local keyspace.
-    pub(super) fn look<T>(
+    /// Runs `read` on the principal's view of the local keyspace.
+    pub(super) fn with_view<T>(
         &self,
         principal: &Principal,
-        look: impl FnOnce(View<'_>) -> Result<T, Rejection>,
+        read: impl FnOnce(View<'_>) -> Result<T, Rejection>,
     ) -> Result<T, Status> {
-        look(self.handle.keyspace().view(principal)).map_err(status::rejected)
+        read(self.inner.keyspace().view(principal)).map_err(status::rejected)
     }
 
-    /// Runs `look` on the principal's view of a snapshot, on a blocking thread. Writes continue
+    /// Runs `read` on the principal's view of a snapshot, on a blocking thread. Writes continue
     /// meanwhile.
-    async fn beside<T: Send + 'static>(
+    async fn with_view_blocking<T: Send + 'static>(
         &self,
         principal: &Principal,
-        look: impl FnOnce(View<'_>) -> Result<T, Rejection> + Send + 'static,
+        read: impl FnOnce(View<'_>) -> Result<T, Rejection> + Send + 'static,
     ) -> Result<T, Status> {
         let principal = principal.clone();
-        self.digest(move |snapshot| look(snapshot.view(&principal))).await
+        self.with_snapshot_blocking(move |snapshot| read(snapshot.view(&principal))).await
     }
 
     /// Computes a hash of a keyspace snapshot on a blocking thread.
@@ -232,7 +235,7 @@ impl Door {
         hash: impl FnOnce(&Snapshot) -> Result<T, Rejection> + Send + 'static,
     ) -> Result<T, Status> {
         let principal = principal.clone();
-        self.digest(move |snapshot| {
+        self.with_snapshot_blocking(move |snapshot| {
             snapshot.view(&principal).may(AccessRequest::Administer)?;
             hash(snapshot)
         })
@@ -243,17 +246,20 @@ impl Door {
     ///
     /// # Errors
     /// Fails if the principal is not an administrator.
-    pub(super) async fn whole(&self, principal: &Principal) -> Result<Snapshot, Status> {
-        self.may(principal, AccessRequest::Administer).await?;
-        Ok(self.handle.keyspace().snapshot())
+    pub(super) async fn snapshot_for_backup(
+        &self,
+        principal: &Principal,
+    ) -> Result<Snapshot, Status> {
+        self.require_permission(principal, AccessRequest::Administer).await?;
+        Ok(self.inner.keyspace().snapshot())
     }
 
-    async fn digest<T: Send + 'static>(
+    async fn with_snapshot_blocking<T: Send + 'static>(
         &self,
         make: impl FnOnce(&Snapshot) -> Result<T, Rejection> + Send + 'static,
     ) -> Result<T, Status> {
-        let made = beside(|| {
-            let snapshot = self.handle.keyspace().snapshot();
+        let made = run_blocking(|| {
+            let snapshot = self.inner.keyspace().snapshot();
             move || make(&snapshot)
         });
         made.await?.map_err(status::rejected)
@@ -261,8 +267,8 @@ impl Door {
 
     /// Whether the ranges contain few enough keys to be read inline, without queueing behind large
     /// reads.
-    fn is_short<'a>(&self, ranges: impl IntoIterator<Item = (&'a Key, &'a Key)>) -> bool {
-        let (keyspace, mut left) = (self.handle.keyspace(), KEYS_READ_IN_PLACE);
+    fn is_small_read<'a>(&self, ranges: impl IntoIterator<Item = (&'a Key, &'a Key)>) -> bool {
+        let (keyspace, mut left) = (self.inner.keyspace(), INLINE_KEYS_MAX);
         ranges.into_iter().all(|(key, range_end)| {
             left = left.saturating_sub(keyspace.count_keys(key, range_end, left));
             left > 0
@@ -281,9 +287,9 @@ impl Door {
         revision: i64,
         read: impl FnOnce(i64, &mut dyn Iterator<Item = EventRef<'_>>) -> T,
     ) -> Result<T, Rejection> {
-        let keyspace = self.handle.keyspace();
-        let mut happened = keyspace.watch_events_since(principal, range, revision)?;
-        Ok(read(keyspace.revision(), &mut happened))
+        let keyspace = self.inner.keyspace();
+        let mut events = keyspace.watch_events_since(principal, range, revision)?;
+        Ok(read(keyspace.revision(), &mut events))
     }
 
     /// Works like [`Self::read_history`], on another thread and without blocking writes.
@@ -298,11 +304,11 @@ impl Door {
         read: impl FnOnce(i64, &mut dyn Iterator<Item = EventRef<'_>>) -> T + Send + 'static,
     ) -> Result<Result<T, Rejection>, Status> {
         let (principal, range) = (principal.clone(), range.clone());
-        beside(|| {
-            let keyspace = self.handle.keyspace().clone();
+        run_blocking(|| {
+            let keyspace = self.inner.keyspace().clone();
             move || {
-                let mut happened = keyspace.watch_events_since(&principal, &range, revision)?;
-                Ok(read(keyspace.revision(), &mut happened))
+                let mut events = keyspace.watch_events_since(&principal, &range, revision)?;
+                Ok(read(keyspace.revision(), &mut events))
             }
         })
         .await
@@ -314,30 +320,31 @@ impl Door {
         principal: &Principal,
         lease: i64,
     ) -> Result<Option<i64>, Status> {
-        self.caught_up().await?;
-        self.may(principal, AccessRequest::LeaseRenew { id: lease }).await?;
-        self.handle.keep_alive(lease).await.map_err(status::failed)
+        self.wait_until_caught_up().await?;
+        self.require_permission(principal, AccessRequest::LeaseRenew { id: lease }).await?;
+        self.inner.keep_alive(lease).await.map_err(status::failed)
     }
 
     /// Returns the remaining time of a lease, or `None` if the lease does not exist.
-    pub(super) async fn lease_time(
+    pub(super) async fn lease_ttl(
         &self,
         principal: &Principal,
         lease: i64,
     ) -> Result<Option<LeaseTtl>, Status> {
-        self.caught_up().await?;
-        self.may(principal, AccessRequest::LeaseTime { id: lease, keys: false }).await?;
-        self.handle.lease_time(lease).await.map_err(status::failed)
+        self.wait_until_caught_up().await?;
+        self.require_permission(principal, AccessRequest::LeaseTime { id: lease, keys: false })
+            .await?;
+        self.inner.lease_ttl(lease).await.map_err(status::failed)
     }
 }
 
 /// Membership changes and leadership transfer.
-impl Door {
+impl AuthorizedHandle {
     /// Requires an administrator, checked against up-to-date state. These operations are not
     /// authorized again when applied, and a node that has just started may not know any users yet.
-    async fn may_administer(&self, principal: &Principal) -> Result<(), Status> {
+    async fn require_admin(&self, principal: &Principal) -> Result<(), Status> {
         self.linearizable().await?;
-        self.may(principal, AccessRequest::Administer).await
+        self.require_permission(principal, AccessRequest::Administer).await
     }
 
     pub(super) async fn add_member(
@@ -346,9 +353,9 @@ impl Door {
         peer_urls: Vec<String>,
         (is_learner, is_witness): (bool, bool),
     ) -> Result<NodeId, Status> {
-        self.may_administer(principal).await?;
-        let added = self.handle.add_member(peer_urls, is_learner, is_witness).await;
-        added.map_err(status::not_changed)
+        self.require_admin(principal).await?;
+        let added = self.inner.add_member(peer_urls, is_learner, is_witness).await;
+        added.map_err(status::change_failed)
     }
 
     pub(super) async fn remove_member(
@@ -356,8 +363,8 @@ impl Door {
         principal: &Principal,
         node: NodeId,
     ) -> Result<(), Status> {
-        self.may_administer(principal).await?;
-        self.handle.remove_member(node).await.map_err(status::not_changed)
+        self.require_admin(principal).await?;
+        self.inner.remove_member(node).await.map_err(status::change_failed)
     }
 
     pub(super) async fn promote_member(
@@ -365,18 +372,18 @@ impl Door {
         principal: &Principal,
         node: NodeId,
     ) -> Result<(), Status> {
-        self.may_administer(principal).await?;
-        self.handle.promote_member(node).await.map_err(status::not_changed)
+        self.require_admin(principal).await?;
+        self.inner.promote_member(node).await.map_err(status::change_failed)
     }
 
-    pub(super) async fn move_member(
+    pub(super) async fn update_member(
         &self,
         principal: &Principal,
         node: NodeId,
         peer_urls: Vec<String>,
     ) -> Result<(), Status> {
-        self.may_administer(principal).await?;
-        self.handle.move_member(node, peer_urls).await.map_err(status::not_changed)
+        self.require_admin(principal).await?;
+        self.inner.update_member(node, peer_urls).await.map_err(status::change_failed)
     }
 
     pub(super) async fn transfer_leadership(
@@ -384,81 +391,81 @@ impl Door {
         principal: &Principal,
         to: NodeId,
     ) -> Result<(), Status> {
-        self.may_administer(principal).await?;
-        self.handle.transfer_leadership(to).await.map_err(status::not_changed)
+        self.require_admin(principal).await?;
+        self.inner.transfer_leadership(to).await.map_err(status::change_failed)
     }
 }
 
 /// Node state that needs no permission, because it contains no keys or user names.
-impl Door {
+impl AuthorizedHandle {
     pub(super) async fn linearizable(&self) -> Result<(), Status> {
-        in_span("confirm the read", self.handle.linearizable()).await.map_err(status::failed)?;
+        in_span("confirm the read", self.inner.linearizable()).await.map_err(status::failed)?;
         // A joining node may only now have learned that it is the witness.
-        self.keeps_keys()
+        self.reject_if_witness()
     }
 
     /// Waits until the local keyspace contains every write acknowledged before this node started.
-    pub(super) async fn caught_up(&self) -> Result<(), Status> {
-        self.handle.caught_up().await.map_err(status::failed)
+    pub(super) async fn wait_until_caught_up(&self) -> Result<(), Status> {
+        self.inner.wait_until_caught_up().await.map_err(status::failed)
     }
 
     pub(super) fn revision(&self) -> i64 {
-        self.handle.keyspace().revision()
+        self.inner.keyspace().revision()
     }
 
     pub(super) fn has_alarm(&self, kind: AlarmKind) -> bool {
-        self.handle.keyspace().has_alarm(kind)
+        self.inner.keyspace().has_alarm(kind)
     }
 
     pub(super) fn has_space_alarm(&self) -> bool {
-        self.handle.has_space_alarm()
+        self.inner.has_space_alarm()
     }
 
     pub(super) fn alarms(&self) -> BTreeSet<Alarm> {
-        self.handle.keyspace().alarms().clone()
+        self.inner.keyspace().alarms().clone()
     }
 
     pub(super) fn compacted_revision(&self) -> i64 {
-        self.handle.keyspace().compacted_revision()
+        self.inner.keyspace().compacted_revision()
     }
 
     pub(super) fn has_leader(&self) -> bool {
-        self.handle.has_leader()
+        self.inner.has_leader()
     }
 
     pub(super) fn term(&self) -> u64 {
-        self.handle.term()
+        self.inner.term()
     }
 
     pub(super) fn cluster(&self) -> ClusterId {
-        self.handle.cluster()
+        self.inner.cluster()
     }
 
     pub(super) fn node(&self) -> NodeId {
-        self.handle.node()
+        self.inner.node()
     }
 
     pub(super) fn status(&self) -> crate::handle::Status {
-        self.handle.status()
+        self.inner.status()
     }
 
     pub(super) fn metrics(&self) -> &Metrics {
-        self.handle.metrics()
+        self.inner.metrics()
     }
 
     pub(super) fn watches(&self) -> &Arc<Watches> {
-        self.handle.watches()
+        self.inner.watches()
     }
 
     pub(super) fn lease_seconds_min(&self) -> i64 {
-        self.handle.lease_seconds_min()
+        self.inner.lease_seconds_min()
     }
 
-    pub(super) fn fresh_number(&self) -> u64 {
-        self.handle.fresh_number()
+    pub(super) fn random_id(&self) -> u64 {
+        self.inner.random_id()
     }
 
     pub(super) async fn stopping(&self) {
-        self.handle.stopping().await;
+        self.inner.stopping().await;
     }
 }

@@ -10,38 +10,38 @@ use tokio::time::sleep;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::TlsFiles;
-use super::material::{Material, TlsError};
-use crate::tokens::wall_clock_seconds;
+use super::pem_files::{PemFiles, TlsError};
+use crate::tokens::unix_seconds;
 
 /// How often the TLS files are checked for changes.
-const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 /// How long before a certificate expires the warnings start, in seconds.
-const NOTICE: i64 = 14 * DAY;
-const DAY: i64 = 86_400;
+const EXPIRY_WARNING_SECONDS: i64 = 14 * DAY_SECONDS;
+const DAY_SECONDS: i64 = 86_400;
 
 /// A TLS configuration built from the last valid version of its files.
-pub(crate) struct Current<T> {
+pub(crate) struct ReloadingTls<T> {
     files: TlsFiles,
-    last: Mutex<Material>,
-    made: RwLock<Arc<T>>,
+    last: Mutex<PemFiles>,
+    config: RwLock<Arc<T>>,
     /// Expiry of the active certificate in Unix seconds, or 0 if unknown.
-    end: AtomicI64,
+    expiry: AtomicI64,
 }
 
 /// A TLS configuration for one kind of connection that can be built from PEM files.
-pub(crate) trait Made: Sized + Send + Sync + 'static {
+pub(crate) trait FromPemFiles: Sized + Send + Sync + 'static {
     /// Builds the configuration from the file contents.
-    fn make(material: &Material) -> Result<Self, TlsError>;
+    fn build(contents: &PemFiles) -> Result<Self, TlsError>;
 }
 
 /// The TLS acceptor for client connections.
 #[derive(Clone)]
 pub(crate) struct ClientTls(pub(crate) TlsAcceptor);
 
-impl Made for ClientTls {
-    fn make(material: &Material) -> Result<Self, TlsError> {
-        let config: ServerConfig = material.server(&[b"h2", b"http/1.1"])?;
+impl FromPemFiles for ClientTls {
+    fn build(contents: &PemFiles) -> Result<Self, TlsError> {
+        let config: ServerConfig = contents.server(&[b"h2", b"http/1.1"])?;
         Ok(Self(Arc::new(config).into()))
     }
 }
@@ -53,26 +53,26 @@ pub(crate) struct PeerTls {
     pub(crate) connector: TlsConnector,
 }
 
-impl Made for PeerTls {
-    fn make(material: &Material) -> Result<Self, TlsError> {
-        let client: ClientConfig = material.client()?;
-        let server: ServerConfig = material.server(&[])?;
+impl FromPemFiles for PeerTls {
+    fn build(contents: &PemFiles) -> Result<Self, TlsError> {
+        let client: ClientConfig = contents.client()?;
+        let server: ServerConfig = contents.server(&[])?;
         Ok(Self { acceptor: Arc::new(server).into(), connector: Arc::new(client).into() })
     }
 }
 
-impl<T: Made> Current<T> {
+impl<T: FromPemFiles> ReloadingTls<T> {
     /// Loads the initial configuration.
     pub(crate) fn open(files: TlsFiles) -> Result<Arc<Self>, TlsError> {
-        let material = Material::read(&files)?;
-        let made = RwLock::new(Arc::new(T::make(&material)?));
-        let end = AtomicI64::new(material.not_after().unwrap_or(0));
-        Ok(Arc::new(Self { files, last: Mutex::new(material), made, end }))
+        let contents = PemFiles::read(&files)?;
+        let config = RwLock::new(Arc::new(T::build(&contents)?));
+        let expiry = AtomicI64::new(contents.not_after().unwrap_or(0));
+        Ok(Arc::new(Self { files, last: Mutex::new(contents), config, expiry }))
     }
 
     /// Returns the configuration for new connections.
     pub(crate) fn get(&self) -> Arc<T> {
-        Arc::clone(&self.made.read().unwrap_or_else(PoisonError::into_inner))
+        Arc::clone(&self.config.read().unwrap_or_else(PoisonError::into_inner))
     }
 
     /// Reloads the configuration if the files have changed and are valid. Returns `false` if they
@@ -80,58 +80,59 @@ impl<T: Made> Current<T> {
     ///
     /// A reload invalidates resumable sessions, so a client that is no longer trusted must present
     /// its certificate again.
-    pub(super) fn look(&self) -> Result<bool, TlsError> {
-        let material = Material::read(&self.files)?;
+    pub(super) fn reload(&self) -> Result<bool, TlsError> {
+        let contents = PemFiles::read(&self.files)?;
         let mut last = self.last.lock().unwrap_or_else(PoisonError::into_inner);
-        if *last == material {
+        if *last == contents {
             return Ok(false);
         }
-        let (made, end) = (T::make(&material), material.not_after().unwrap_or(0));
-        *last = material;
-        *self.made.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(made?);
-        self.end.store(end, Ordering::Relaxed);
+        let (config, expiry) = (T::build(&contents), contents.not_after().unwrap_or(0));
+        *last = contents;
+        *self.config.write().unwrap_or_else(PoisonError::into_inner) = Arc::new(config?);
+        self.expiry.store(expiry, Ordering::Relaxed);
         Ok(true)
     }
 
     /// Returns the expiry of the active certificate in Unix seconds, or 0 if unknown. The files may
     /// already contain a different, unusable certificate.
     pub(super) fn not_after(&self) -> i64 {
-        self.end.load(Ordering::Relaxed)
+        self.expiry.load(Ordering::Relaxed)
     }
 
-    /// Checks the files periodically, and passes the certificate's expiry to `tell_end` each time.
-    pub(crate) async fn follow(self: Arc<Self>, tell_end: impl Fn(i64) + Send) {
-        let mut told = String::new();
+    /// Checks the files periodically, and passes the certificate's expiry to `report_expiry` each
+    /// time.
+    pub(crate) async fn reload_periodically(self: Arc<Self>, report_expiry: impl Fn(i64) + Send) {
+        let mut last_error = String::new();
         let mut warned = String::new();
         loop {
-            let end = self.not_after();
-            tell_end(end);
+            let expiry = self.not_after();
+            report_expiry(expiry);
             // The text changes once a day, so there is one warning per day.
-            let warning = ending(end, wall_clock_seconds().cast_signed()).unwrap_or_default();
+            let warning = expiry_warning(expiry, unix_seconds().cast_signed()).unwrap_or_default();
             if warning != warned {
                 warned = warning;
                 if !warned.is_empty() {
                     tracing::warn!("certificate {} {warned}", self.files.certificate.display());
                 }
             }
-            sleep(LOOK_INTERVAL).await;
+            sleep(POLL_INTERVAL).await;
             let current = Arc::clone(&self);
             // Keep slow disk reads off the consensus thread.
-            let Ok(looked) = tokio::task::spawn_blocking(move || current.look()).await else {
+            let Ok(reloaded) = tokio::task::spawn_blocking(move || current.reload()).await else {
                 return;
             };
-            match looked {
+            match reloaded {
                 Ok(false) => {}
                 Ok(true) => {
-                    told.clear();
+                    last_error.clear();
                     tracing::info!("reloaded certificate {}", self.files.certificate.display());
                 }
                 // Log each error once. The files may be in the middle of a replacement.
-                Err(error) if error.to_string() == told => {}
+                Err(error) if error.to_string() == last_error => {}
                 Err(error) => {
-                    told = error.to_string();
+                    last_error = error.to_string();
                     tracing::warn!(
-                        "cannot reload the TLS files, keeping the old certificates: {told}"
+                        "cannot reload the TLS files, keeping the old certificates: {last_error}"
                     );
                 }
             }
@@ -141,18 +142,18 @@ impl<T: Made> Current<T> {
 
 /// Returns a warning if the certificate has expired or expires soon. Both arguments are Unix
 /// seconds.
-pub(super) fn ending(end: i64, now: i64) -> Option<String> {
-    let left = end - now;
+pub(super) fn expiry_warning(expiry: i64, now: i64) -> Option<String> {
+    let left = expiry - now;
     let renew = "replace the file, which is reloaded without a restart";
-    match left.div_euclid(DAY) {
-        _ if end == 0 || left > NOTICE => None,
+    match left.div_euclid(DAY_SECONDS) {
+        _ if expiry == 0 || left > EXPIRY_WARNING_SECONDS => None,
         ..0 => Some(format!("has expired, and TLS handshakes that verify it fail; {renew}")),
         0 => Some(format!("expires within a day; {renew}")),
         days => Some(format!("expires in {days} days; {renew}")),
     }
 }
 
-impl<T> fmt::Debug for Current<T> {
+impl<T> fmt::Debug for ReloadingTls<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Current").field("files", &self.files).finish_non_exhaustive()
     }

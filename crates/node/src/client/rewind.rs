@@ -8,22 +8,22 @@ use std::task::{Context, Poll, ready};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::authority::AuthorityFilter;
-use crate::places::Place;
+use crate::connection_limit::Slot;
 
 /// A connection that first replays bytes that were already read. Each later read marks its
 /// connection slot as active.
-pub(super) struct Conversation<S> {
+pub(super) struct Rewind<S> {
     /// Bytes to deliver before the stream is read again.
     pending: Vec<u8>,
-    taken: usize,
+    consumed: usize,
     filter: Option<AuthorityFilter>,
     stream: S,
-    place: Arc<Place>,
+    slot: Arc<Slot>,
 }
 
-impl<S> Conversation<S> {
-    pub(super) const fn new(first: Vec<u8>, stream: S, place: Arc<Place>) -> Self {
-        Self { pending: first, taken: 0, filter: None, stream, place }
+impl<S> Rewind<S> {
+    pub(super) const fn new(first: Vec<u8>, stream: S, slot: Arc<Slot>) -> Self {
+        Self { pending: first, consumed: 0, filter: None, stream, slot }
     }
 
     /// Enables the repair of `:authority`. The first bytes must be exactly the HTTP/2 preface.
@@ -32,18 +32,18 @@ impl<S> Conversation<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Conversation<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for Rewind<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
         let this = &mut *self;
-        while this.taken == this.pending.len() {
-            (this.pending, this.taken) = (Vec::new(), 0);
+        while this.consumed == this.pending.len() {
+            (this.pending, this.consumed) = (Vec::new(), 0);
             let start = buffer.filled().len();
             ready!(Pin::new(&mut this.stream).poll_read(context, buffer))?;
-            this.place.heard();
+            this.slot.mark_active();
             let read = &buffer.filled()[start..];
             let Some(filter) = this.filter.as_mut().filter(|_| !read.is_empty()) else {
                 return Poll::Ready(Ok(()));
@@ -53,15 +53,15 @@ impl<S: AsyncRead + Unpin> AsyncRead for Conversation<S> {
             }
             buffer.set_filled(start);
         }
-        let rest = &self.pending[self.taken..];
+        let rest = &self.pending[self.consumed..];
         let count = rest.len().min(buffer.remaining());
         buffer.put_slice(&rest[..count]);
-        self.taken += count;
+        self.consumed += count;
         Poll::Ready(Ok(()))
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Conversation<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for Rewind<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
@@ -96,13 +96,13 @@ mod tests {
     use tokio::io::AsyncReadExt;
 
     use super::*;
-    use crate::places::Places;
+    use crate::connection_limit::ConnectionLimiter;
 
     #[tokio::test]
     async fn the_first_bytes_come_before_the_rest_in_pieces_of_any_size() {
         for piece in 1..8 {
-            let place = Places::new(1).take().expect("a free place");
-            let mut stream = Conversation::new(b"abcd".to_vec(), &b"efg"[..], Arc::new(place));
+            let slot = ConnectionLimiter::new(1).acquire().expect("a free place");
+            let mut stream = Rewind::new(b"abcd".to_vec(), &b"efg"[..], Arc::new(slot));
             let mut whole = Vec::new();
             let mut buffer = vec![0; piece];
             loop {

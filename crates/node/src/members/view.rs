@@ -5,65 +5,70 @@ use std::sync::Arc;
 
 use althing_core::{Configuration, Index, NodeId, Quorum as _};
 
-use super::card::Card;
+use super::info::MemberInfo;
 
 /// The active and the committed configuration, as known to this node.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Roster {
+pub(crate) struct MembershipView {
     /// The active configuration. It may be uncommitted, and can then be rolled back.
     pub(crate) current: Arc<Configuration>,
     /// The last configuration known to be committed.
-    pub(crate) settled: Arc<Configuration>,
+    pub(crate) committed: Arc<Configuration>,
     /// The log index of the committed configuration, or zero for the initial one.
-    pub(crate) settled_at: Index,
+    pub(crate) committed_index: Index,
     /// The metadata of the initial members, from the settings.
-    pub(crate) founding: Arc<BTreeMap<NodeId, Card>>,
+    pub(crate) initial_members: Arc<BTreeMap<NodeId, MemberInfo>>,
 }
 
-impl Roster {
+impl MembershipView {
     /// Returns the metadata of every member of `configuration`.
-    pub(crate) fn cards(&self, configuration: &Configuration) -> BTreeMap<NodeId, Card> {
-        let card = |(node, bytes): (NodeId, &Arc<[u8]>)| (node, self.card(node, bytes));
-        configuration.members().map(card).collect()
+    pub(crate) fn member_infos(
+        &self,
+        configuration: &Configuration,
+    ) -> BTreeMap<NodeId, MemberInfo> {
+        let info = |(node, bytes): (NodeId, &Arc<[u8]>)| (node, self.info(node, bytes));
+        configuration.members().map(info).collect()
     }
 
     /// Returns the addresses to dial for each member: first those from the configuration, then
     /// those from the settings. The fallback lets members reconnect after all of them have moved.
     pub(crate) fn addresses(&self) -> BTreeMap<NodeId, Vec<String>> {
-        let addresses = |(node, card): (NodeId, Card)| {
-            let mut addresses = card.addresses();
-            let founding = self.founding.get(&node).map(Card::addresses).unwrap_or_default();
-            addresses.extend(founding.into_iter().filter(|it| !card.addresses().contains(it)));
+        let addresses = |(node, info): (NodeId, MemberInfo)| {
+            let mut addresses = info.addresses();
+            let initial_members =
+                self.initial_members.get(&node).map(MemberInfo::addresses).unwrap_or_default();
+            addresses
+                .extend(initial_members.into_iter().filter(|it| !info.addresses().contains(it)));
             (node, addresses)
         };
-        self.cards(&self.current).into_iter().map(addresses).collect()
+        self.member_infos(&self.current).into_iter().map(addresses).collect()
     }
 
-    fn card(&self, node: NodeId, bytes: &[u8]) -> Card {
-        match Card::decode(bytes) {
-            Ok(Some(card)) => card,
-            Ok(None) => self.founding.get(&node).cloned().unwrap_or_default(),
+    fn info(&self, node: NodeId, bytes: &[u8]) -> MemberInfo {
+        match MemberInfo::decode(bytes) {
+            Ok(Some(info)) => info,
+            Ok(None) => self.initial_members.get(&node).cloned().unwrap_or_default(),
             Err(error) => {
                 // A newer version wrote this entry. The member reports its address in the
                 // handshake.
                 tracing::warn!("cannot decode the addresses of member {node}: {error}");
-                Card::default()
+                MemberInfo::default()
             }
         }
     }
 
     /// Whether `node` is a member of the active or the committed configuration.
-    pub(crate) fn knows(&self, node: NodeId) -> bool {
-        self.current.contains(node) || self.settled.contains(node)
+    pub(crate) fn contains(&self, node: NodeId) -> bool {
+        self.current.contains(node) || self.committed.contains(node)
     }
 
     /// Whether `node` is the only voter, so that no membership change can commit without it.
-    pub(crate) fn votes_alone(&self, node: NodeId) -> bool {
+    pub(crate) fn is_only_voter(&self, node: NodeId) -> bool {
         !self.current.is_joint() && self.current.voters().nodes() == [node]
     }
 
     /// Whether the removal of `node` is committed.
-    pub(crate) fn has_removed(&self, node: NodeId) -> bool {
-        self.settled.was_removed(node)
+    pub(crate) fn was_removed(&self, node: NodeId) -> bool {
+        self.committed.was_removed(node)
     }
 }

@@ -14,21 +14,21 @@ use althing_core::codec::{DecodeError, Reader, Writer};
 /// A member's published name and client URLs are stored in the keyspace instead. It can update them
 /// at every start, which must not require a membership change.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Card {
+pub(crate) struct MemberInfo {
     /// The name in the initial cluster. It is empty for members that were added later.
     pub(crate) name: String,
     /// The URLs at which peers reach the member.
     pub(crate) peer_urls: Vec<String>,
     /// Whether the leader promotes this learner automatically once it has caught up.
-    pub(crate) will_vote: bool,
+    pub(crate) auto_promote: bool,
 }
 
-impl Card {
+impl MemberInfo {
     const VERSION: u8 = 1;
     /// Maximum number of peer URLs per member.
     pub(crate) const URLS_MAX: usize = 8;
     /// Maximum size of a URL or name in bytes.
-    pub(crate) const TEXT_SIZE_MAX: usize = 300;
+    pub(crate) const STRING_SIZE_MAX: usize = 300;
 
     /// Encodes the metadata for the configuration.
     ///
@@ -38,8 +38,8 @@ impl Card {
         let mut bytes = vec![Self::VERSION];
         let mut writer = Writer(&mut bytes);
         writer.bytes(self.name.as_bytes());
-        writer.bool(self.will_vote);
-        encode_texts(&self.peer_urls, &mut writer);
+        writer.bool(self.auto_promote);
+        encode_strings(&self.peer_urls, &mut writer);
         assert!(bytes.len() <= Configuration::METADATA_SIZE_MAX, "a card of {} bytes", bytes.len());
         bytes.into()
     }
@@ -57,11 +57,11 @@ impl Card {
         if version != Self::VERSION {
             return Err(DecodeError::UnknownTag { what: "member info version", tag: version });
         }
-        let name = reader.string(Self::TEXT_SIZE_MAX)?;
-        let will_vote = reader.bool()?;
-        let peer_urls = decode_texts(&mut reader)?;
+        let name = reader.string(Self::STRING_SIZE_MAX)?;
+        let auto_promote = reader.bool()?;
+        let peer_urls = decode_strings(&mut reader)?;
         reader.finish()?;
-        Ok(Some(Self { name, peer_urls, will_vote }))
+        Ok(Some(Self { name, peer_urls, auto_promote }))
     }
 
     /// Returns the peer URLs as `host:port` addresses.
@@ -85,11 +85,14 @@ pub(crate) fn is_peer_url(url: &str) -> bool {
         && (is_bracketed || !host.contains(':'))
         && !host.contains(|c: char| c.is_whitespace() || matches!(c, '/' | '@' | ',' | '='));
     let is_port = port.parse::<u16>().is_ok_and(|port| port > 0);
-    matches!(scheme, "http" | "https") && is_host && is_port && url.len() <= Card::TEXT_SIZE_MAX
+    matches!(scheme, "http" | "https")
+        && is_host
+        && is_port
+        && url.len() <= MemberInfo::STRING_SIZE_MAX
 }
 
 /// Encodes a short list of strings.
-pub(crate) fn encode_texts(texts: &[String], writer: &mut Writer<'_>) {
+pub(crate) fn encode_strings(texts: &[String], writer: &mut Writer<'_>) {
     writer.u8(u8::try_from(texts.len()).expect("bounded"));
     for text in texts {
         writer.bytes(text.as_bytes());
@@ -100,12 +103,12 @@ pub(crate) fn encode_texts(texts: &[String], writer: &mut Writer<'_>) {
 ///
 /// # Errors
 /// Fails if the list or one of its strings exceeds the limits for peer URLs.
-pub(crate) fn decode_texts(reader: &mut Reader<'_>) -> Result<Vec<String>, DecodeError> {
+pub(crate) fn decode_strings(reader: &mut Reader<'_>) -> Result<Vec<String>, DecodeError> {
     let length = usize::from(reader.u8()?);
-    if length > Card::URLS_MAX {
-        return Err(DecodeError::TooLong { length, max: Card::URLS_MAX });
+    if length > MemberInfo::URLS_MAX {
+        return Err(DecodeError::TooLong { length, max: MemberInfo::URLS_MAX });
     }
-    (0..length).map(|_| reader.string(Card::TEXT_SIZE_MAX)).collect()
+    (0..length).map(|_| reader.string(MemberInfo::STRING_SIZE_MAX)).collect()
 }
 
 #[cfg(test)]
@@ -114,25 +117,29 @@ mod tests {
 
     #[test]
     fn a_card_comes_back_as_it_went_and_the_largest_fits() {
-        let long = "x".repeat(Card::TEXT_SIZE_MAX);
-        let cards = [
-            Card::default(),
-            Card {
+        let long = "x".repeat(MemberInfo::STRING_SIZE_MAX);
+        let member_infos = [
+            MemberInfo::default(),
+            MemberInfo {
                 name: "n1".to_owned(),
                 peer_urls: vec!["http://a:1".to_owned(), "https://b:2/".to_owned()],
-                will_vote: true,
+                auto_promote: true,
             },
-            Card { name: long.clone(), peer_urls: vec![long; Card::URLS_MAX], will_vote: false },
+            MemberInfo {
+                name: long.clone(),
+                peer_urls: vec![long; MemberInfo::URLS_MAX],
+                auto_promote: false,
+            },
         ];
-        for card in cards {
-            let bytes = card.encode();
-            assert_eq!(Card::decode(&bytes), Ok(Some(card)));
+        for info in member_infos {
+            let bytes = info.encode();
+            assert_eq!(MemberInfo::decode(&bytes), Ok(Some(info)));
             for cut in 1..bytes.len() {
-                assert!(Card::decode(&bytes[..cut]).is_err(), "cut at {cut}");
+                assert!(MemberInfo::decode(&bytes[..cut]).is_err(), "cut at {cut}");
             }
         }
-        assert_eq!(Card::decode(&[]), Ok(None), "of the founding");
-        assert!(Card::decode(&[2]).is_err(), "of a later program");
+        assert_eq!(MemberInfo::decode(&[]), Ok(None), "of the founding");
+        assert!(MemberInfo::decode(&[2]).is_err(), "of a later program");
     }
 
     #[test]
@@ -152,7 +159,7 @@ mod tests {
         ] {
             assert!(!is_peer_url(url), "{url}");
         }
-        assert!(!is_peer_url(&format!("http://{}:1", "x".repeat(Card::TEXT_SIZE_MAX))));
+        assert!(!is_peer_url(&format!("http://{}:1", "x".repeat(MemberInfo::STRING_SIZE_MAX))));
     }
 
     #[test]

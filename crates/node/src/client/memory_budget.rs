@@ -12,24 +12,24 @@ use tonic::Status;
 
 /// A server-wide allowance, such as the bytes of incomplete requests or of unread responses.
 /// Without it, every stream of every connection could buffer a nearly complete message.
-pub(super) struct Budget {
-    whole: usize,
-    left: AtomicI64,
+pub(super) struct MemoryBudget {
+    capacity: usize,
+    available: AtomicI64,
 }
 
-impl Budget {
+impl MemoryBudget {
     /// Creates a budget of `bytes`.
     pub(super) fn new(bytes: usize) -> Arc<Self> {
-        Arc::new(Self { whole: bytes, left: AtomicI64::new(bytes as i64) })
+        Arc::new(Self { capacity: bytes, available: AtomicI64::new(bytes as i64) })
     }
 
     #[cfg(test)]
-    pub(super) fn is_whole(&self) -> bool {
-        self.left.load(Ordering::Relaxed) == self.whole as i64
+    pub(super) fn is_unused(&self) -> bool {
+        self.available.load(Ordering::Relaxed) == self.capacity as i64
     }
 
     pub(super) const fn half(&self) -> usize {
-        self.whole.div_ceil(2)
+        self.capacity.div_ceil(2)
     }
 
     /// Takes `bytes` if that much is left.
@@ -38,23 +38,23 @@ impl Budget {
     }
 
     /// Takes `bytes` if anything is left. This admits an item that is larger than the whole budget.
-    pub(super) fn overdraw(&self, bytes: usize) -> bool {
+    pub(super) fn take_overdrawing(&self, bytes: usize) -> bool {
         self.take_from(1, bytes)
     }
 
     /// Takes `bytes`, using the reserve for small responses if necessary. The reserve is an extra
     /// three quarters of the budget. One large response can overdraw half of the budget.
     pub(super) fn take_reserved(&self, bytes: usize) -> bool {
-        self.take_from(bytes as i64 - self.whole as i64 / 4 * 3, bytes)
+        self.take_from(bytes as i64 - self.capacity as i64 / 4 * 3, bytes)
     }
 
-    fn take_from(&self, left_min: i64, bytes: usize) -> bool {
-        let take = |left: i64| (left >= left_min).then(|| left - bytes as i64);
-        self.left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
+    fn take_from(&self, available_min: i64, bytes: usize) -> bool {
+        let take = |available: i64| (available >= available_min).then(|| available - bytes as i64);
+        self.available.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take).is_ok()
     }
 
-    pub(super) fn give_back(&self, bytes: usize) {
-        self.left.fetch_add(bytes as i64, Ordering::Relaxed);
+    pub(super) fn release(&self, bytes: usize) {
+        self.available.fetch_add(bytes as i64, Ordering::Relaxed);
     }
 }
 
@@ -62,27 +62,27 @@ impl Budget {
 ///
 /// A unary body is dropped once its message has arrived. A streaming body stays open after its
 /// messages are consumed, so its charge is capped.
-pub(super) struct Metered<B = super::RequestBody> {
+pub(super) struct MeteredBody<B = super::RequestBody> {
     body: B,
-    budget: Arc<Budget>,
+    budget: Arc<MemoryBudget>,
     charged: usize,
     charged_max: usize,
 }
 
-impl<B> Metered<B> {
+impl<B> MeteredBody<B> {
     /// Wraps `body` and charges at most `charged_max` bytes for it.
-    pub(super) const fn new(body: B, budget: Arc<Budget>, charged_max: usize) -> Self {
+    pub(super) const fn new(body: B, budget: Arc<MemoryBudget>, charged_max: usize) -> Self {
         Self { body, budget, charged: 0, charged_max }
     }
 }
 
-impl<B> Drop for Metered<B> {
+impl<B> Drop for MeteredBody<B> {
     fn drop(&mut self) {
-        self.budget.give_back(self.charged);
+        self.budget.release(self.charged);
     }
 }
 
-impl<B> Body for Metered<B>
+impl<B> Body for MeteredBody<B>
 where
     B: Body<Data = Bytes> + Unpin,
     B::Error: Into<Box<dyn Error + Send + Sync>>,
@@ -124,18 +124,22 @@ mod tests {
 
     use super::*;
 
-    async fn read(body: &mut Metered<Full<Bytes>>) -> Result<usize, String> {
+    async fn read(body: &mut MeteredBody<Full<Bytes>>) -> Result<usize, String> {
         let frame = body.frame().await.expect("there is one");
         frame.map(|frame| frame.data_ref().map_or(0, Bytes::len)).map_err(|it| it.to_string())
     }
 
-    fn body(bytes: usize, budget: &Arc<Budget>, charged_max: usize) -> Metered<Full<Bytes>> {
-        Metered::new(Full::new(vec![0; bytes].into()), Arc::clone(budget), charged_max)
+    fn body(
+        bytes: usize,
+        budget: &Arc<MemoryBudget>,
+        charged_max: usize,
+    ) -> MeteredBody<Full<Bytes>> {
+        MeteredBody::new(Full::new(vec![0; bytes].into()), Arc::clone(budget), charged_max)
     }
 
     #[tokio::test]
     async fn bodies_are_charged_while_they_live_and_refused_beyond_the_budget() {
-        let budget = Budget::new(100);
+        let budget = MemoryBudget::new(100);
         let mut first = body(60, &budget, usize::MAX);
         assert_eq!(read(&mut first).await, Ok(60));
         let refused = read(&mut body(41, &budget, usize::MAX)).await.expect_err("only 40 are left");
@@ -143,14 +147,14 @@ mod tests {
         assert_eq!(read(&mut body(40, &budget, usize::MAX)).await, Ok(40));
         drop(first);
         assert_eq!(read(&mut body(100, &budget, usize::MAX)).await, Ok(100));
-        assert!(budget.is_whole(), "all was given back");
+        assert!(budget.is_unused(), "all was given back");
     }
 
     #[tokio::test]
     async fn a_stream_is_charged_no_more_than_one_message() {
-        let budget = Budget::new(100);
+        let budget = MemoryBudget::new(100);
         let mut stream = body(1000, &budget, 60);
         assert_eq!(read(&mut stream).await, Ok(1000));
-        assert_eq!(budget.left.load(Ordering::Relaxed), 40);
+        assert_eq!(budget.available.load(Ordering::Relaxed), 40);
     }
 }

@@ -3,7 +3,7 @@
 use althing_consensus::Message;
 use althing_core::codec::{DecodeError, Reader, Writer};
 
-use crate::comparison::ComparisonMessage;
+use crate::corruption_check::HashMessage;
 use crate::leases::LeaseMessage;
 use crate::members::MemberMessage;
 use crate::probes::Probe;
@@ -12,7 +12,7 @@ use crate::probes::Probe;
 ///
 /// Layout: a tag (1 byte), then the message.
 #[derive(Debug)]
-pub(crate) enum Parcel<M> {
+pub(crate) enum PeerMessage<M> {
     /// A Raft or Multi-Paxos message.
     Consensus(M),
     /// A forwarded lease request or its response.
@@ -22,16 +22,16 @@ pub(crate) enum Parcel<M> {
     /// A round-trip time probe or its response.
     Probe(Probe),
     /// A state hash request or response of the corruption check.
-    Comparison(ComparisonMessage),
+    StateHash(HashMessage),
 }
 
 const CONSENSUS: u8 = 1;
 const LEASE: u8 = 2;
 const MEMBERS: u8 = 3;
 const PROBE: u8 = 4;
-const COMPARISON: u8 = 5;
+const STATE_HASH: u8 = 5;
 
-impl<M: Message> Parcel<M> {
+impl<M: Message> PeerMessage<M> {
     pub(super) fn encode_consensus(message: &M, writer: &mut Writer<'_>) {
         writer.u8(CONSENSUS);
         message.encode(writer);
@@ -39,16 +39,16 @@ impl<M: Message> Parcel<M> {
 
     pub(super) fn decode(payload: &[u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(payload);
-        let parcel = match reader.u8()? {
+        let message = match reader.u8()? {
             CONSENSUS => Self::Consensus(M::decode(&mut reader)?),
             LEASE => Self::Lease(LeaseMessage::decode(&mut reader)?),
             MEMBERS => Self::Members(MemberMessage::decode(&mut reader)?),
             PROBE => Self::Probe(Probe::decode(&mut reader)?),
-            COMPARISON => Self::Comparison(ComparisonMessage::decode(&mut reader)?),
+            STATE_HASH => Self::StateHash(HashMessage::decode(&mut reader)?),
             tag => return Err(DecodeError::UnknownTag { what: "parcel", tag }),
         };
         reader.finish()?;
-        Ok(parcel)
+        Ok(message)
     }
 }
 
@@ -67,7 +67,7 @@ pub(super) fn encode_probe(probe: Probe, writer: &mut Writer<'_>) {
     probe.encode(writer);
 }
 
-pub(super) fn encode_comparison(message: ComparisonMessage, writer: &mut Writer<'_>) {
-    writer.u8(COMPARISON);
+pub(super) fn encode_hash_message(message: HashMessage, writer: &mut Writer<'_>) {
+    writer.u8(STATE_HASH);
     message.encode(writer);
 }

@@ -12,37 +12,37 @@ use crate::handle::Handle;
 /// The highest durable and committed log index known for each peer. Probes and replication update
 /// it, the peer handshake checks it, and it is persisted across restarts.
 #[derive(Debug)]
-pub(crate) struct Recollection {
+pub(crate) struct PeerPositionTracker {
     disk: RealDisk,
-    known: Mutex<Known>,
+    state: Mutex<State>,
 }
 
 #[derive(Debug)]
-struct Known {
+struct State {
     peer_positions: PeerPositions,
     /// Whether there are changes that are not on disk yet.
-    is_news: bool,
+    is_dirty: bool,
 }
 
-impl Recollection {
+impl PeerPositionTracker {
     /// Interval between saves, each of which costs two syncs. An update lost in a crash matters
     /// only if that peer is rolled back before it reports again.
-    const KEEP_INTERVAL: Duration = Duration::from_secs(10);
+    const SAVE_INTERVAL: Duration = Duration::from_secs(10);
 
     /// Loads the stored positions. A damaged file is ignored, because missing positions never
     /// reject a healthy peer.
-    pub(crate) fn of(disk: RealDisk) -> Self {
+    pub(crate) fn load(disk: RealDisk) -> Self {
         let peer_positions = Store::peer_positions(&disk).unwrap_or_else(|error| {
             tracing::warn!("ignoring the stored log positions of the peers: {error}");
             PeerPositions::default()
         });
-        Self { disk, known: Mutex::new(Known { peer_positions, is_news: false }) }
+        Self { disk, state: Mutex::new(State { peer_positions, is_dirty: false }) }
     }
 
     /// Records that `member` holds the log up to `held`.
     pub(crate) fn record(&self, member: NodeId, held: Index) {
-        let mut known = self.lock();
-        known.is_news |= known.peer_positions.record(member, held);
+        let mut state = self.lock();
+        state.is_dirty |= state.peer_positions.record(member, held);
     }
 
     /// Returns the recorded position of `member` if its log now ends earlier, at `last`.
@@ -51,30 +51,30 @@ impl Recollection {
     }
 
     /// Saves changed positions periodically, until dropped.
-    pub(crate) async fn keep(self: Arc<Self>, handle: Handle) {
+    pub(crate) async fn save_periodically(self: Arc<Self>, handle: Handle) {
         loop {
-            sleep(Self::KEEP_INTERVAL).await;
-            let Some(peer_positions) = self.news(&handle) else { continue };
+            sleep(Self::SAVE_INTERVAL).await;
+            let Some(peer_positions) = self.take_unsaved(&handle) else { continue };
             let disk = self.disk.clone();
-            let keep = move || Store::save_peer_positions(&disk, &peer_positions);
-            if let Ok(Err(error)) = tokio::task::spawn_blocking(keep).await {
-                self.lock().is_news = true;
+            let save = move || Store::save_peer_positions(&disk, &peer_positions);
+            if let Ok(Err(error)) = tokio::task::spawn_blocking(save).await {
+                self.lock().is_dirty = true;
                 tracing::debug!("cannot save the log positions of the peers: {error}");
             }
         }
     }
 
-    fn news(&self, handle: &Handle) -> Option<PeerPositions> {
-        let mut known = self.lock();
-        if !std::mem::take(&mut known.is_news) {
+    fn take_unsaved(&self, handle: &Handle) -> Option<PeerPositions> {
+        let mut state = self.lock();
+        if !std::mem::take(&mut state.is_dirty) {
             return None;
         }
-        let roster = handle.roster();
-        known.peer_positions.retain(|member| roster.knows(member));
-        Some(known.peer_positions.clone())
+        let membership = handle.membership();
+        state.peer_positions.retain(|member| membership.contains(member));
+        Some(state.peer_positions.clone())
     }
 
-    fn lock(&self) -> MutexGuard<'_, Known> {
-        self.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

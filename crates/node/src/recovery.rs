@@ -8,53 +8,57 @@ use althing_keyspace::Keyspace;
 use althing_storage::{Identity, OpenError, Opened, Options, RealDisk, SnapshotError, Store};
 
 use crate::node::{NodeError, random};
-use crate::peers::Membership;
-use crate::recollection::Recollection;
+use crate::peer_positions::PeerPositionTracker;
+use crate::peers::NodeIdentity;
 use crate::settings::Settings;
 use crate::snapshots;
 
 /// The state recovered from the data folder.
-pub(crate) struct Memory {
+pub(crate) struct Recovery {
     pub(crate) opened: Opened<RealDisk>,
-    pub(crate) restart: RecoveredState,
+    pub(crate) replica_state: RecoveredState,
     pub(crate) keyspace: Keyspace,
     /// Set if the stored lease promise is longer than the current settings require.
-    pub(crate) outgrown: Option<OutgrownLoyalty>,
+    pub(crate) stale_promise: Option<StaleLeasePromise>,
     /// The stored log positions of the peers.
-    pub(crate) recollection: Recollection,
+    pub(crate) peer_positions: PeerPositionTracker,
 }
 
 /// A lease promise from an earlier run that is longer than the current one. It must stay on disk
 /// until it has expired.
-pub(crate) struct OutgrownLoyalty {
+pub(crate) struct StaleLeasePromise {
     disk: RealDisk,
     earlier: Duration,
-    present: Duration,
+    current: Duration,
 }
 
-impl OutgrownLoyalty {
+impl StaleLeasePromise {
     /// Waits until the earlier promise has expired, then stores the current, shorter one.
-    pub(crate) async fn forget(self) {
+    pub(crate) async fn expire(self) {
         tokio::time::sleep(self.earlier).await;
-        let Self { disk, present, .. } = self;
-        let forget = move || Store::save_lease_promise(&disk, present);
-        if let Ok(Err(error)) = tokio::task::spawn_blocking(forget).await {
+        let Self { disk, current, .. } = self;
+        let save = move || Store::save_lease_promise(&disk, current);
+        if let Ok(Err(error)) = tokio::task::spawn_blocking(save).await {
             // This is safe: the next start only waits for the longer promise again.
             tracing::debug!("cannot shorten the stored lease promise: {error}");
         }
     }
 }
 
-impl Memory {
+impl Recovery {
     pub(crate) fn recover(
         settings: &Settings,
         disk: RealDisk,
-        whose: Membership,
+        node_identity: NodeIdentity,
     ) -> Result<Self, NodeError> {
-        let mut opened =
-            Store::open(disk.clone(), identity(settings, whose), Options::default(), random())
-                .map_err(NodeError::Open)?;
-        let (no_vote_for, outgrown) = lease_promise(settings, &disk)?;
+        let mut opened = Store::open(
+            disk.clone(),
+            store_identity(settings, node_identity),
+            Options::default(),
+            random(),
+        )
+        .map_err(NodeError::Open)?;
+        let (no_vote_for, stale_promise) = lease_promise(settings, &disk)?;
         if let Some(torn) = &opened.recovered.torn {
             tracing::warn!(
                 "truncated a torn, unacknowledged write at {}:{}",
@@ -67,21 +71,21 @@ impl Memory {
                 let keyspace =
                     snapshots::restore(&opened.snapshots, id).map_err(NodeError::Snapshot)?;
                 let configuration = opened.snapshots.configuration(id);
-                let told = |error: SnapshotError| NodeError::Snapshot(error.to_string());
-                (id, configuration.map_err(told)?, keyspace)
+                let failed = |error: SnapshotError| NodeError::Snapshot(error.to_string());
+                (id, configuration.map_err(failed)?, keyspace)
             }
             None => (LogId::ZERO, None, Keyspace::new()),
         };
         let mut entries = std::mem::take(&mut opened.recovered.entries);
         entries.retain(|entry| entry.id.index > begin.index);
-        let configuration = configuration.unwrap_or_else(|| founding(settings));
+        let configuration = configuration.unwrap_or_else(|| initial_configuration(settings));
         let promise = opened.recovered.promise;
         let mut acceptances = std::mem::take(&mut opened.recovered.acceptances);
         acceptances.begin_after(begin.index);
-        let restart =
+        let replica_state =
             RecoveredState { promise, configuration, begin, entries, acceptances, no_vote_for };
-        let recollection = Recollection::of(disk);
-        Ok(Self { opened, restart, keyspace, outgrown, recollection })
+        let peer_positions = PeerPositionTracker::load(disk);
+        Ok(Self { opened, replica_state, keyspace, stale_promise, peer_positions })
     }
 }
 
@@ -91,46 +95,47 @@ impl Memory {
 fn lease_promise(
     settings: &Settings,
     disk: &RealDisk,
-) -> Result<(Duration, Option<OutgrownLoyalty>), NodeError> {
+) -> Result<(Duration, Option<StaleLeasePromise>), NodeError> {
     let earlier = Store::lease_promise(disk).map_err(NodeError::Open)?;
-    let present = settings.lease_drift.map_or(Duration::ZERO, |_| settings.election_timeout);
-    if present > earlier {
-        let kept = Store::save_lease_promise(disk, present);
+    let current = settings.lease_drift.map_or(Duration::ZERO, |_| settings.election_timeout);
+    if current > earlier {
+        let kept = Store::save_lease_promise(disk, current);
         kept.map_err(|error| NodeError::Open(OpenError::Disk(error)))?;
     }
-    let outgrown = present < earlier;
-    let outgrown = outgrown.then(|| OutgrownLoyalty { disk: disk.clone(), earlier, present });
-    Ok((earlier, outgrown))
+    let stale_promise = current < earlier;
+    let stale_promise =
+        stale_promise.then(|| StaleLeasePromise { disk: disk.clone(), earlier, current });
+    Ok((earlier, stale_promise))
 }
 
 /// Returns the identity that the data folder of this node must have.
-pub(crate) fn identity(settings: &Settings, whose: Membership) -> Identity {
-    let Membership { cluster, node } = whose;
+pub(crate) fn store_identity(settings: &Settings, node_identity: NodeIdentity) -> Identity {
+    let NodeIdentity { cluster, node } = node_identity;
     Identity { cluster, node, protocol: settings.consensus.name().to_owned() }
 }
 
 /// Returns the cluster and member ID of this node, or `None` if the data folder is new.
-pub(crate) fn known_membership(
+pub(crate) fn recover_identity(
     settings: &Settings,
     disk: &RealDisk,
-) -> Result<Option<Membership>, NodeError> {
+) -> Result<Option<NodeIdentity>, NodeError> {
     let found = Store::identity(disk).map_err(NodeError::Open)?;
     let Some(Identity { cluster, node, .. }) = found else { return Ok(None) };
     if settings.join.is_empty() {
         // Opening the store later verifies that the folder has this identity.
         let backup = Store::restored_from(disk).map_err(NodeError::Open)?;
-        return Ok(Some(settings.membership(backup)));
+        return Ok(Some(settings.identity(backup)));
     }
     // An initial member must not start with `join`: its initial configuration may exist only in its
     // settings.
     match node == settings.node_id(&settings.name) {
         true => Err(NodeError::Founder(node)),
-        false => Ok(Some(Membership { cluster, node })),
+        false => Ok(Some(NodeIdentity { cluster, node })),
     }
 }
 
 /// Returns the initial configuration from the settings. It is empty for a node that joins.
-pub(crate) fn founding(settings: &Settings) -> Configuration {
+pub(crate) fn initial_configuration(settings: &Settings) -> Configuration {
     let members = settings.members.iter().map(|member| settings.node_id(&member.name));
     Configuration::of(members).with_write_quorum(settings.write_quorum)
 }

@@ -15,10 +15,10 @@ use crate::snapshots;
 
 /// An error from creating an offline backup.
 #[derive(Debug, thiserror::Error)]
-pub enum SalvageError {
+pub enum OfflineBackupError {
     /// The path is not the data folder of a node.
     #[error("not the data folder of a node")]
-    NoMemory,
+    NotADataFolder,
     /// The data folder is in use or damaged.
     #[error("{0}")]
     Open(OpenError),
@@ -40,30 +40,34 @@ pub enum SalvageError {
 /// the cluster has overwritten.
 ///
 /// # Errors
-/// See [`SalvageError`].
-pub fn salvage(folder: &Path, target: &mut impl Write) -> Result<BackupSummary, SalvageError> {
+/// See [`OfflineBackupError`].
+pub fn salvage(
+    folder: &Path,
+    target: &mut impl Write,
+) -> Result<BackupSummary, OfflineBackupError> {
     if !folder.is_dir() {
-        return Err(SalvageError::NoMemory);
+        return Err(OfflineBackupError::NotADataFolder);
     }
-    let disk = RealDisk::open(folder).map_err(SalvageError::Open)?;
-    let identity = Store::identity(&disk).map_err(SalvageError::Open)?;
-    let identity = identity.ok_or(SalvageError::NoMemory)?;
+    let disk = RealDisk::open(folder).map_err(OfflineBackupError::Open)?;
+    let identity = Store::identity(&disk).map_err(OfflineBackupError::Open)?;
+    let identity = identity.ok_or(OfflineBackupError::NotADataFolder)?;
     let opened = Store::open(disk, identity, Options::default(), random());
-    let keyspace = replay(opened.map_err(SalvageError::Open)?)?;
+    let keyspace = replay(opened.map_err(OfflineBackupError::Open)?)?;
     let bytes = backup::write_to(keyspace.snapshot(), target)?;
     Ok(BackupSummary::of(&keyspace, bytes))
 }
 
 /// Returns the state after the last log entry.
-fn replay(opened: Opened<RealDisk>) -> Result<Keyspace, SalvageError> {
+fn replay(opened: Opened<RealDisk>) -> Result<Keyspace, OfflineBackupError> {
     let mut keyspace = Keyspace::new();
     if let Some(id) = opened.snapshot {
-        let told = |error: SnapshotError| SalvageError::Snapshot(error.to_string());
-        let configuration = opened.snapshots.configuration(id).map_err(told)?;
+        let failed = |error: SnapshotError| OfflineBackupError::Snapshot(error.to_string());
+        let configuration = opened.snapshots.configuration(id).map_err(failed)?;
         if configuration.is_some_and(|members| members.is_witness(opened.identity.node)) {
-            return Err(SalvageError::Witness);
+            return Err(OfflineBackupError::Witness);
         }
-        keyspace = snapshots::restore(&opened.snapshots, id).map_err(SalvageError::Snapshot)?;
+        keyspace =
+            snapshots::restore(&opened.snapshots, id).map_err(OfflineBackupError::Snapshot)?;
     }
     for entry in opened.recovered.entries {
         let index = entry.id.index;
@@ -71,9 +75,9 @@ fn replay(opened: Opened<RealDisk>) -> Result<Keyspace, SalvageError> {
             continue;
         }
         match &entry.payload {
-            Payload::Withheld => return Err(SalvageError::Witness),
+            Payload::Withheld => return Err(OfflineBackupError::Witness),
             Payload::Noop | Payload::Configuration(_) => keyspace.skip_entry(index),
-            Payload::Command(bytes) => match Envelope::open(bytes) {
+            Payload::Command(bytes) => match Envelope::decode(bytes) {
                 // Rejected commands are rejected again, as on the running node.
                 Ok(envelope) => drop(keyspace.apply_without_reads(index, envelope.command)),
                 Err(_) => keyspace.skip_entry(index),

@@ -6,20 +6,20 @@ use std::sync::Arc;
 use tokio::sync::watch;
 
 use crate::client::{self, Services};
-use crate::founding;
 use crate::handle::Handle;
+use crate::initial_auth;
 use crate::settings::Settings;
-use crate::tls::{ClientTls, Current};
+use crate::tls::{ClientTls, ReloadingTls};
 
 /// The running client server task.
-pub(crate) enum Serving {
+pub(crate) enum ClientServer {
     /// The server runs on the consensus thread.
-    Here(tokio::task::JoinHandle<()>),
+    OnConsensusThread(tokio::task::JoinHandle<()>),
     /// The server runs on a separate multi-threaded runtime.
-    Elsewhere(Option<tokio::runtime::Runtime>, tokio::task::JoinHandle<()>),
+    OnSeparateRuntime(Option<tokio::runtime::Runtime>, tokio::task::JoinHandle<()>),
 }
 
-impl Serving {
+impl ClientServer {
     /// Starts to serve clients until `stopped` becomes `true`.
     ///
     /// # Errors
@@ -27,13 +27,13 @@ impl Serving {
     pub(crate) fn start(
         settings: &Settings,
         listener: TcpListener,
-        tls: Option<Arc<Current<ClientTls>>>,
+        tls: Option<Arc<ReloadingTls<ClientTls>>>,
         handle: Handle,
         mut stopped: watch::Receiver<bool>,
     ) -> std::io::Result<Self> {
         let (limits, tokens) = (settings.limits.clone(), settings.tokens.clone());
         let origins = settings.allowed_origins.clone();
-        let needs_users = settings.root_password.is_some();
+        let needs_auth = settings.root_password.is_some();
         let threads = settings.client_threads.max(usize::from(tls.is_some()));
         let serve = async move {
             let listener = match tokio::net::TcpListener::from_std(listener) {
@@ -43,10 +43,10 @@ impl Serving {
                     return;
                 }
             };
-            if needs_users {
+            if needs_auth {
                 // Accept no clients before authentication is enabled.
                 tokio::select! {
-                    () = founding::users_count(&handle) => {}
+                    () = initial_auth::wait_for_auth(&handle) => {}
                     _ = stopped.wait_for(|stop| *stop) => return,
                 }
             }
@@ -58,7 +58,7 @@ impl Serving {
             client::serve(listener, tls, services, limits, shutdown).await;
         };
         if threads == 0 {
-            return Ok(Self::Here(tokio::spawn(serve)));
+            return Ok(Self::OnConsensusThread(tokio::spawn(serve)));
         }
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(threads)
@@ -66,25 +66,27 @@ impl Serving {
             .enable_all()
             .build()?;
         let task = runtime.spawn(serve);
-        Ok(Self::Elsewhere(Some(runtime), task))
+        Ok(Self::OnSeparateRuntime(Some(runtime), task))
     }
 
     /// Waits until the server task has finished.
-    pub(crate) async fn ended(&mut self) {
+    pub(crate) async fn finished(&mut self) {
         match self {
             // A finished task must not be awaited again.
-            Self::Here(task) | Self::Elsewhere(_, task) if !task.is_finished() => {
+            Self::OnConsensusThread(task) | Self::OnSeparateRuntime(_, task)
+                if !task.is_finished() =>
+            {
                 // A panic has already been printed to stderr.
                 let _ = task.await;
             }
-            Self::Here(_) | Self::Elsewhere(..) => {}
+            Self::OnConsensusThread(_) | Self::OnSeparateRuntime(..) => {}
         }
     }
 }
 
-impl Drop for Serving {
+impl Drop for ClientServer {
     fn drop(&mut self) {
-        if let Self::Elsewhere(runtime, _) = self
+        if let Self::OnSeparateRuntime(runtime, _) = self
             && let Some(runtime) = runtime.take()
         {
             runtime.shutdown_background();

@@ -14,16 +14,16 @@ use tonic_reflection::pb::v1::server_reflection_client::ServerReflectionClient;
 use tonic_reflection::pb::v1::server_reflection_request::MessageRequest;
 use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 
-use crate::{Server, soon};
+use crate::{Server, within_timeout};
 
 #[tokio::test]
 async fn the_server_says_that_it_is_well_until_it_stops() {
     let server = Server::start().await;
     let mut client = HealthClient::new(server.channel().await);
     let all = HealthCheckRequest { service: String::new() };
-    let is = |answer: HealthCheckResponse| answer.status();
+    let is = |response: HealthCheckResponse| response.status();
     let mut seen = client.watch(all.clone()).await.expect("it is served").into_inner();
-    while is(soon("its word", seen.next()).await.expect("a word").expect("a word"))
+    while is(within_timeout("its word", seen.next()).await.expect("a word").expect("a word"))
         != ServingStatus::Serving
     {}
     let checked = client.check(all).await.expect("it is served").into_inner();
@@ -32,9 +32,9 @@ async fn the_server_says_that_it_is_well_until_it_stops() {
     assert_eq!(client.check(stranger).await.expect_err("not here").code(), Code::NotFound);
 
     let stopping = tokio::task::spawn_blocking(move || drop(server));
-    let word = soon("its last word", seen.next()).await;
-    let is_well = |answer: HealthCheckResponse| answer.status() == ServingStatus::Serving;
-    assert!(!word.is_some_and(|word| word.is_ok_and(is_well)), "it stops");
+    let update = within_timeout("its last word", seen.next()).await;
+    let is_serving = |response: HealthCheckResponse| response.status() == ServingStatus::Serving;
+    assert!(!update.is_some_and(|update| update.is_ok_and(is_serving)), "it stops");
     stopping.await.expect("it stops");
 }
 
@@ -49,8 +49,12 @@ async fn monitoring_is_told_so_at_a_port_of_its_own() {
     let channel = Channel::from_shared(address).expect("an address").connect().await;
     let mut client = HealthClient::new(channel.expect("it listens"));
     let all = HealthCheckRequest { service: String::new() };
-    let mut words = client.watch(all).await.expect("it is served").into_inner();
-    while soon("its word", words.next()).await.expect("a word").expect("a word").status()
+    let mut updates = client.watch(all).await.expect("it is served").into_inner();
+    while within_timeout("its word", updates.next())
+        .await
+        .expect("a word")
+        .expect("a word")
+        .status()
         != ServingStatus::Serving
     {}
     serving.abort();
@@ -64,11 +68,12 @@ async fn the_server_says_what_it_serves() {
         host: String::new(),
         message_request: Some(MessageRequest::ListServices(String::new())),
     };
-    let answers = client.server_reflection_info(tokio_stream::iter([request])).await;
-    let answer = soon("its services", answers.expect("it is served").into_inner().next()).await;
-    let answer = answer.expect("an answer").expect("an answer").message_response;
-    let Some(MessageResponse::ListServicesResponse(list)) = answer else {
-        panic!("it was asked for its services: {answer:?}");
+    let responses = client.server_reflection_info(tokio_stream::iter([request])).await;
+    let response =
+        within_timeout("its services", responses.expect("it is served").into_inner().next()).await;
+    let response = response.expect("an answer").expect("an answer").message_response;
+    let Some(MessageResponse::ListServicesResponse(list)) = response else {
+        panic!("it was asked for its services: {response:?}");
     };
     let names: Vec<String> = list.service.into_iter().map(|service| service.name).collect();
     for name in ["etcdserverpb.KV", "etcdserverpb.Watch", "v3lockpb.Lock", "v3electionpb.Election"]

@@ -72,7 +72,7 @@ pub enum TlsError {
 
 /// The contents of the TLS files at one point in time.
 #[derive(PartialEq, Eq)]
-pub(crate) struct Material {
+pub(crate) struct PemFiles {
     files: TlsFiles,
     certificate: Vec<u8>,
     key: Vec<u8>,
@@ -80,7 +80,7 @@ pub(crate) struct Material {
     revoked: Option<Vec<u8>>,
 }
 
-impl Material {
+impl PemFiles {
     pub(super) fn read(files: &TlsFiles) -> Result<Self, TlsError> {
         Ok(Self {
             certificate: read(&files.certificate)?,

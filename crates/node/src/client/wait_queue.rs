@@ -21,19 +21,19 @@ use tonic::Status;
 
 use super::Api;
 use crate::handle::RequestError;
-use crate::watches::{Interest, Mailbox};
+use crate::watches::{Mailbox, Subscription};
 
 /// TTL of the lease that is granted if a request has none, in seconds. The value is etcd's.
-const LEASE_SECONDS: i64 = 60;
+const DEFAULT_LEASE_SECONDS: i64 = 60;
 
 /// The key of one holder or waiter in a wait queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct QueueEntry {
     pub(super) key: Key,
     /// The create revision of the key.
-    pub(super) created: i64,
+    pub(super) create_revision: i64,
     /// The revision at which this request wrote the key.
-    written: i64,
+    write_revision: i64,
     /// The lease that the key is attached to.
     pub(super) lease: i64,
 }
@@ -43,31 +43,31 @@ pub(super) fn prefix(name: &[u8]) -> Vec<u8> {
     [name, b"/"].concat()
 }
 
-fn in_line(prefix: &[u8]) -> Range {
+fn queue_range(prefix: &[u8]) -> Range {
     Range { limit: 1, sort_target: SortTarget::CreateRevision, ..Range::prefix(prefix) }
 }
 
 impl Api {
     /// Returns the first entry of the queue in the local keyspace.
-    pub(super) async fn first(
+    pub(super) async fn first_entry(
         &self,
         caller: &Principal,
         prefix: &[u8],
     ) -> Result<Option<KeyValue>, Status> {
-        let range = Range { sort_order: SortOrder::Ascend, ..in_line(prefix) };
-        self.door.read(caller, range, |reply| reply.kvs.into_iter().next()).await
+        let range = Range { sort_order: SortOrder::Ascend, ..queue_range(prefix) };
+        self.handle.read(caller, range, |reply| reply.kvs.into_iter().next()).await
     }
 
-    /// Returns the entry immediately before the one with create revision `created`.
-    async fn before(
+    /// Returns the entry immediately before the one with create revision `create_revision`.
+    async fn predecessor(
         &self,
         caller: &Principal,
         prefix: &[u8],
-        created: i64,
+        create_revision: i64,
     ) -> Result<Option<KeyValue>, Status> {
-        let (sort_order, max_create_revision) = (SortOrder::Descend, created - 1);
-        let range = Range { sort_order, max_create_revision, ..in_line(prefix) };
-        self.door.read(caller, range, |reply| reply.kvs.into_iter().next()).await
+        let (sort_order, max_create_revision) = (SortOrder::Descend, create_revision - 1);
+        let range = Range { sort_order, max_create_revision, ..queue_range(prefix) };
+        self.handle.read(caller, range, |reply| reply.kvs.into_iter().next()).await
     }
 
     /// Adds an entry to the queue, or reuses the entry of this lease. If `lease` is zero, grants a
@@ -75,33 +75,37 @@ impl Api {
     ///
     /// This is cancel safe: the write continues in a task, which removes the entry again if the
     /// caller is gone.
-    pub(super) async fn take_place(
+    pub(super) async fn enqueue(
         &self,
         caller: &Principal,
         name: &[u8],
         lease: i64,
         value: Value,
-    ) -> Result<Standing, Status> {
+    ) -> Result<Waiter, Status> {
         let (api, caller, name) = (self.clone(), caller.clone(), name.to_vec());
         let (respond, taken) = oneshot::channel();
         tokio::spawn(async move {
-            let placed = api.put_place(&caller, &name, lease, value).await;
-            let stand = |place| Standing { api, caller, name, place: Some(place) };
+            let written_entry = api.write_entry(&caller, &name, lease, value).await;
+            let waiter = |entry| Waiter { api, caller, name, entry: Some(entry) };
             // If the caller is gone, the waiter is dropped here and leaves the queue.
-            let _ = respond.send(placed.map(stand));
+            let _ = respond.send(written_entry.map(waiter));
         });
         taken.await.unwrap_or_else(|_| Err(Status::unavailable("etcdserver: server stopped")))
     }
 
-    async fn put_place(
+    async fn write_entry(
         &self,
         caller: &Principal,
         name: &[u8],
         lease: i64,
         value: Value,
-    ) -> Result<Place, Status> {
-        let lease = if lease == 0 { self.grant_any(caller, LEASE_SECONDS).await? } else { lease };
-        let key = Key::from([name, format!("/{}", hex(lease)).as_bytes()].concat());
+    ) -> Result<QueueEntry, Status> {
+        let lease = if lease == 0 {
+            self.grant_with_new_id(caller, DEFAULT_LEASE_SECONDS).await?
+        } else {
+            lease
+        };
+        let key = Key::from([name, format!("/{}", lease_hex(lease)).as_bytes()].concat());
         let is_new = compare(&key, CreateRevision(0));
         // Rewrite an existing key too, so that the cleanup of an earlier cancelled request does not
         // delete it.
@@ -113,63 +117,75 @@ impl Api {
             failure: vec![find, Operation::Put(put)],
         };
         let reply = self.transact(caller, txn).await?;
-        let created = match reply.replies.first() {
+        let create_revision = match reply.replies.first() {
             Some(OperationReply::Range(found)) => {
                 found.kvs.first().map_or(reply.revision, |kv| kv.create_revision)
             }
             _ => reply.revision,
         };
-        Ok(Place { key, created, written: reply.revision, lease })
+        Ok(QueueEntry { key, create_revision, write_revision: reply.revision, lease })
     }
 
-    async fn turn(&self, caller: &Principal, prefix: &[u8], place: &Place) -> Result<i64, Status> {
+    async fn wait_until_first(
+        &self,
+        caller: &Principal,
+        prefix: &[u8],
+        entry: &QueueEntry,
+    ) -> Result<i64, Status> {
         let mailbox = Arc::new(Mailbox::default());
-        let _own = self.watch_key(&place.key, &mailbox);
+        let _own = self.watch_key(&entry.key, &mailbox);
         loop {
-            let Some(ahead) = self.before(caller, prefix, place.created).await? else {
+            let Some(ahead) = self.predecessor(caller, prefix, entry.create_revision).await? else {
                 // The entry is first, and no later entry can overtake it. A linearizable read
                 // confirms that it still exists.
-                self.door.linearizable().await?;
-                let (created, revision) = self.created(caller, &place.key)?;
-                return if created == Some(place.created) { Ok(revision) } else { Err(gone()) };
+                self.handle.linearizable().await?;
+                let (create_revision, revision) = self.create_revision(caller, &entry.key)?;
+                return if create_revision == Some(entry.create_revision) {
+                    Ok(revision)
+                } else {
+                    Err(entry_gone())
+                };
             };
             let _ahead = self.watch_key(&ahead.key, &mailbox);
             // Either key may have been deleted before its watch started.
-            let is_taken = self.created(caller, &place.key)?.0 == Some(place.created);
-            let is_behind = self.created(caller, &ahead.key)?.0 == Some(ahead.create_revision);
-            if is_behind && is_taken {
+            let is_queued =
+                self.create_revision(caller, &entry.key)?.0 == Some(entry.create_revision);
+            let is_behind =
+                self.create_revision(caller, &ahead.key)?.0 == Some(ahead.create_revision);
+            if is_behind && is_queued {
                 tokio::select! {
                     () = mailbox.filled() => drop(mailbox.take()),
-                    () = self.door.stopping() => {
+                    () = self.handle.stopping() => {
                         return Err(Status::unavailable("etcdserver: server stopped"));
                     }
                 }
-            } else if !is_taken {
-                return Err(gone());
+            } else if !is_queued {
+                return Err(entry_gone());
             }
         }
     }
 
     /// Returns the create revision of the key, if it exists, and the current revision.
-    fn created(&self, caller: &Principal, key: &Key) -> Result<(Option<i64>, i64), Status> {
-        let found = self.door.look(caller, |view| view.range(&Range::key(key.clone())))?;
+    fn create_revision(&self, caller: &Principal, key: &Key) -> Result<(Option<i64>, i64), Status> {
+        let found = self.handle.with_view(caller, |view| view.range(&Range::key(key.clone())))?;
         Ok((found.kvs.first().map(|kv| kv.create_revision), found.revision))
     }
 
-    fn watch_key(&self, key: &Key, mailbox: &Arc<Mailbox>) -> Interest {
+    fn watch_key(&self, key: &Key, mailbox: &Arc<Mailbox>) -> Subscription {
         let range = KeyRange::new(key.clone(), Key::default()).expect("a key is in its own range");
-        self.door.watches().begin(&range, 0, mailbox)
+        self.handle.watches().subscribe(&range, 0, mailbox)
     }
 
-    /// Runs `operations` if the key still has create revision `created`. Otherwise returns `None`.
-    pub(super) async fn while_placed(
+    /// Runs `operations` if the key still has create revision `create_revision`. Otherwise returns
+    /// `None`.
+    pub(super) async fn txn_if_queued(
         &self,
         caller: &Principal,
         key: &[u8],
-        created: i64,
+        create_revision: i64,
         operations: Vec<Operation>,
     ) -> Result<Option<TxnReply>, Status> {
-        let is_ours = compare(&key.into(), CreateRevision(created));
+        let is_ours = compare(&key.into(), CreateRevision(create_revision));
         let txn = Txn { compare: vec![is_ours], success: operations, failure: Vec::new() };
         let reply = self.transact(caller, txn).await?;
         Ok(reply.succeeded.then_some(reply))
@@ -178,29 +194,29 @@ impl Api {
     /// Removes the entry of a cancelled request. Keeps it if a later request with the same lease
     /// has rewritten it, or if an earlier request created it and may hold the lock. Only the first
     /// entry can hold the lock.
-    async fn give_up(&self, caller: &Principal, prefix: &[u8], place: &Place) {
+    async fn dequeue(&self, caller: &Principal, prefix: &[u8], entry: &QueueEntry) {
         /// Maximum time to retry without a leader. After that, the entry expires with its lease.
-        const PATIENCE: Duration = Duration::from_secs(5);
-        const PAUSE: Duration = Duration::from_millis(100);
+        const RETRY_TIMEOUT: Duration = Duration::from_secs(5);
+        const RETRY_DELAY: Duration = Duration::from_millis(100);
         let begin = Instant::now();
         loop {
-            let mut compares = vec![compare(&place.key, ModRevision(place.written))];
-            if place.written != place.created {
-                match self.first(caller, prefix).await {
-                    Ok(Some(first)) if first.key != place.key => {
+            let mut compares = vec![compare(&entry.key, ModRevision(entry.write_revision))];
+            if entry.write_revision != entry.create_revision {
+                match self.first_entry(caller, prefix).await {
+                    Ok(Some(first)) if first.key != entry.key => {
                         compares.push(compare(&first.key, CreateRevision(first.create_revision)));
                     }
                     Ok(_) | Err(_) => return,
                 }
             }
-            let delete = Operation::DeleteRange(DeleteRange::key(place.key.clone()));
-            let find = Operation::Range(Range::key(place.key.clone()));
+            let delete = Operation::DeleteRange(DeleteRange::key(entry.key.clone()));
+            let find = Operation::Range(Range::key(entry.key.clone()));
             let txn = Txn { compare: compares, success: vec![delete], failure: vec![find] };
-            match self.door.try_propose(caller, Command::Txn(txn)).await.map(|it| it.reply) {
+            match self.handle.try_propose(caller, Command::Txn(txn)).await.map(|it| it.reply) {
                 // The first entry was deleted in the meantime, so check again.
-                Ok(Reply::Txn(reply)) if !reply.succeeded && is_as_written(&reply, place) => {}
-                Err(NoLeader | TimedOut | Overloaded) if begin.elapsed() < PATIENCE => {
-                    sleep(PAUSE).await;
+                Ok(Reply::Txn(reply)) if !reply.succeeded && is_unchanged(&reply, entry) => {}
+                Err(NoLeader | TimedOut | Overloaded) if begin.elapsed() < RETRY_TIMEOUT => {
+                    sleep(RETRY_DELAY).await;
                 }
                 Ok(_) | Err(_) => return,
             }
@@ -208,7 +224,7 @@ impl Api {
     }
 
     async fn transact(&self, caller: &Principal, txn: Txn) -> Result<TxnReply, Status> {
-        let applied = self.door.propose(caller, Command::Txn(txn)).await?;
+        let applied = self.handle.propose(caller, Command::Txn(txn)).await?;
         let Reply::Txn(reply) = applied.reply else {
             unreachable!("a txn command returns a txn reply");
         };
@@ -217,18 +233,18 @@ impl Api {
 }
 
 /// Whether the transaction found the entry unchanged since this request wrote it.
-fn is_as_written(reply: &TxnReply, place: &Place) -> bool {
+fn is_unchanged(reply: &TxnReply, entry: &QueueEntry) -> bool {
     let Some(OperationReply::Range(found)) = reply.replies.first() else { return false };
-    found.kvs.first().is_some_and(|found| found.mod_revision == place.written)
+    found.kvs.first().is_some_and(|found| found.mod_revision == entry.write_revision)
 }
 
 /// Formats a lease ID like etcd's Go client.
-fn hex(lease: i64) -> String {
+fn lease_hex(lease: i64) -> String {
     let sign = if lease < 0 { "-" } else { "" };
     format!("{sign}{:x}", lease.unsigned_abs())
 }
 
-fn gone() -> Status {
+fn entry_gone() -> Status {
     Status::failed_precondition(
         "etcdserver: the lease ended or the key was deleted while it waited for its turn",
     )
@@ -239,36 +255,36 @@ fn compare(key: &Key, target: CompareTarget) -> Compare {
 }
 
 /// A request that waits in a queue. Dropping it before it is first removes its entry.
-pub(super) struct Standing {
+pub(super) struct Waiter {
     api: Api,
     caller: Principal,
     name: Vec<u8>,
-    place: Option<Place>,
+    entry: Option<QueueEntry>,
 }
 
-impl Standing {
+impl Waiter {
     /// Waits until the entry is first in its queue. Returns the entry and the revision at which it
     /// was first. Cancellation or an error removes the entry.
     ///
     /// # Errors
     /// Fails if the lease expires, the key is deleted, there is no leader, or the node stops.
-    pub(super) async fn turn(mut self) -> Result<(Place, i64), Status> {
-        let place = self.place.clone().expect("it is there until here");
+    pub(super) async fn wait_until_first(mut self) -> Result<(QueueEntry, i64), Status> {
+        let entry = self.entry.clone().expect("it is there until here");
         let prefix = prefix(&self.name);
-        let turned = self.api.turn(&self.caller, &prefix, &place).await;
-        if turned.is_err() {
+        let result = self.api.wait_until_first(&self.caller, &prefix, &entry).await;
+        if result.is_err() {
             // Clean up before responding, because shutdown only waits for requests in flight.
-            self.api.give_up(&self.caller, &prefix, &place).await;
+            self.api.dequeue(&self.caller, &prefix, &entry).await;
         }
-        self.place = None;
-        turned.map(|revision| (place, revision))
+        self.entry = None;
+        result.map(|revision| (entry, revision))
     }
 }
 
-impl Drop for Standing {
+impl Drop for Waiter {
     fn drop(&mut self) {
-        let Some(place) = self.place.take() else { return };
+        let Some(entry) = self.entry.take() else { return };
         let (api, caller, prefix) = (self.api.clone(), self.caller.clone(), prefix(&self.name));
-        tokio::spawn(async move { api.give_up(&caller, &prefix, &place).await });
+        tokio::spawn(async move { api.dequeue(&caller, &prefix, &entry).await });
     }
 }

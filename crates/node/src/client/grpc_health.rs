@@ -11,15 +11,15 @@ use tonic_health::server::{HealthReporter, health_reporter};
 use crate::handle::Handle;
 
 /// The service name that denotes the whole server.
-const ALL: &str = "";
+const WHOLE_SERVER: &str = "";
 
 /// How often the health status is updated.
-const INTERVAL: Duration = Duration::from_millis(500);
+const UPDATE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Adds the health and reflection services to `routes`.
 pub(super) fn add_to(routes: Router, handle: &Handle) -> Router {
     let (reporter, health) = health_reporter();
-    tokio::spawn(report(reporter, handle.clone()));
+    tokio::spawn(report_health(reporter, handle.clone()));
     let describe = || {
         tonic_reflection::server::Builder::configure()
             .register_encoded_file_descriptor_set(DESCRIPTORS)
@@ -36,19 +36,22 @@ pub(super) fn add_to(routes: Router, handle: &Handle) -> Router {
 
 /// Reports `SERVING` while the node knows a leader and its storage works, until it stops. The
 /// witness always reports `NOT_SERVING`.
-async fn report(reporter: HealthReporter, handle: Handle) {
+async fn report_health(reporter: HealthReporter, handle: Handle) {
     let watching = async {
         loop {
             let status = handle.status();
-            let is_led = status.leader.is_some();
-            let is_well = is_led && status.storage_failed.is_none() && !status.is_witness;
-            let status = if is_well { ServingStatus::Serving } else { ServingStatus::NotServing };
-            reporter.set_service_status(ALL, status).await;
-            tokio::time::sleep(INTERVAL).await;
+            let has_leader = status.leader.is_some();
+            let is_healthy = has_leader && status.storage_failed.is_none() && !status.is_witness;
+            let status =
+                if is_healthy { ServingStatus::Serving } else { ServingStatus::NotServing };
+            reporter.set_service_status(WHOLE_SERVER, status).await;
+            tokio::time::sleep(UPDATE_INTERVAL).await;
         }
     };
     tokio::select! {
         () = watching => {}
-        () = handle.stopping() => reporter.set_service_status(ALL, ServingStatus::NotServing).await,
+        () = handle.stopping() => {
+            reporter.set_service_status(WHOLE_SERVER, ServingStatus::NotServing).await;
+        }
     }
 }

@@ -10,17 +10,17 @@ use crate::client::hash_password;
 use crate::handle::{Handle, RequestError};
 
 /// Polling interval while waiting for authentication to be enabled.
-const LOOK_INTERVAL: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// Adds the user `root` and enables authentication, unless it is already enabled. Every member runs
 /// this, and the password of the first one wins.
-pub(crate) async fn enable_users(password: Zeroizing<String>, handle: Handle) {
+pub(crate) async fn enable_auth(password: Zeroizing<String>, handle: Handle) {
     // A linearizable read brings the local auth state up to date.
     while handle.linearizable().await.is_err() {
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     }
     // The witness stores no users and serves no clients.
-    if handle.has_users() || handle.is_witness() {
+    if handle.is_auth_enabled() || handle.is_witness() {
         return;
     }
     // Hash only once, because hashing is expensive.
@@ -31,17 +31,17 @@ pub(crate) async fn enable_users(password: Zeroizing<String>, handle: Handle) {
                 tracing::debug!("cannot enable authentication yet: {}", status.message())
             }
         }
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     };
-    while !handle.has_users() {
-        if let Err(error) = enable(hash.clone(), &handle).await {
+    while !handle.is_auth_enabled() {
+        if let Err(error) = add_root_and_enable(hash.clone(), &handle).await {
             tracing::debug!("cannot enable authentication yet: {error}");
         }
-        sleep(LOOK_INTERVAL).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
-async fn enable(password: PasswordHash, handle: &Handle) -> Result<(), RequestError> {
+async fn add_root_and_enable(password: PasswordHash, handle: &Handle) -> Result<(), RequestError> {
     let root = || ROOT.into();
     let steps = [
         AuthChange::UserAdd { name: root(), password: Some(password) },
@@ -60,8 +60,8 @@ async fn enable(password: PasswordHash, handle: &Handle) -> Result<(), RequestEr
 }
 
 /// Waits until authentication is enabled. Returns immediately on the witness.
-pub(crate) async fn users_count(handle: &Handle) {
-    while !handle.has_users() && !handle.is_witness() {
-        sleep(LOOK_INTERVAL).await;
+pub(crate) async fn wait_for_auth(handle: &Handle) {
+    while !handle.is_auth_enabled() && !handle.is_witness() {
+        sleep(POLL_INTERVAL).await;
     }
 }

@@ -1,0 +1,277 @@
+//! The bootstrap check. An initial member with an empty data folder verifies that the cluster is
+//! new, and that it has not lost its data.
+//!
+//! The member polls all other initial members until it can decide. It refuses to start if any peer
+//! reports that it has started before or was removed. It starts if a peer confirms with the leader
+//! that it has never started. It also starts if no responding peer has cluster data and a majority
+//! of the initial members, including itself, is empty. Waiting members respond to each other, so
+//! all of them can start together.
+//!
+//! # Undetected data loss
+//! - The loss of most data folders together, or of a single-node cluster: no peer remembers the
+//!   member.
+//! - The loss of one data folder while another initial member has never started and the rest are
+//!   unreachable: these two look like a new cluster.
+//! - The loss of a data folder just after the first start, before the member published its client
+//!   URLs, if the peers that it contacted have restarted since.
+
+use std::collections::BTreeMap;
+use std::net;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::io::split;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Semaphore;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::Tls;
+use super::frame::{FrameError, FrameReader};
+use super::handshake::{
+    BootstrapRequest, BootstrapResponse, Handshake, HelloResponse, OtherProtocol,
+};
+use super::inbound::{accept_tls, reply};
+use super::outbound::{configure_socket, request_bootstrap};
+
+/// The bootstrap check of one initial member.
+pub(crate) struct Bootstrap {
+    pub(crate) request: BootstrapRequest,
+    /// The peer addresses of the other initial members, as `host:port`.
+    pub(crate) others: Vec<String>,
+    pub(crate) tls: Tls,
+}
+
+/// The reason why a member must not bootstrap the cluster.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum BootstrapError {
+    /// The member has started before, and its data is missing.
+    StartedBefore,
+    /// The member was removed from the cluster.
+    Removed,
+    /// Too many peers use a different consensus protocol or protocol version.
+    OtherProtocol(OtherProtocol),
+}
+
+const BACKOFF_MIN: Duration = Duration::from_millis(20);
+const BACKOFF_MAX: Duration = Duration::from_secs(1);
+/// Maximum time to serve the bootstrap request of another member.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum number of bootstrap requests served concurrently.
+const REQUESTS_MAX: usize = 64;
+
+impl Bootstrap {
+    /// Polls the peers until the check is decided, and serves their requests meanwhile.
+    pub(crate) async fn run(self, listener: net::TcpListener) -> std::io::Result<BootstrapResult> {
+        if self.others.is_empty() {
+            return Ok(Ok(()));
+        }
+        let listener = TcpListener::from_std(listener)?;
+        let this = Arc::new(self);
+        Ok(tokio::select! {
+            result = this.poll_peers() => result,
+            never = Arc::clone(&this).serve_peers(listener) => match never {},
+        })
+    }
+
+    async fn poll_peers(&self) -> BootstrapResult {
+        let mut logged: BTreeMap<String, String> = BTreeMap::new();
+        let mut backoff = BACKOFF_MIN;
+        loop {
+            let mut requests = JoinSet::new();
+            for address in &self.others {
+                let (tls, address) = (self.tls.clone(), address.clone());
+                let request = self.request.clone();
+                requests.spawn(async move {
+                    let response = request_bootstrap(&tls, &address, request).await;
+                    (address, response)
+                });
+            }
+            let mut responses = Vec::new();
+            for (address, result) in requests.join_all().await {
+                let why = self.waiting_reason(&result);
+                responses.extend(result);
+                // Log each reason only once per peer.
+                if let Some(why) = why.filter(|why| logged.get(&address) != Some(why)) {
+                    tracing::info!("waiting to bootstrap the cluster: {address}: {why}");
+                    logged.insert(address, why);
+                }
+            }
+            if let Some(result) = self.decide(&responses) {
+                return result;
+            }
+            sleep(backoff).await;
+            backoff = (backoff * 2).min(BACKOFF_MAX);
+        }
+    }
+
+    /// Returns the reason to log if a response does not help to decide.
+    fn waiting_reason(&self, result: &Result<BootstrapResponse, String>) -> Option<String> {
+        match result {
+            Ok(BootstrapResponse::Unknown) => Some(
+                "the peer has cluster data, and cannot confirm yet that this member is new"
+                    .to_owned(),
+            ),
+            Ok(BootstrapResponse::OtherCluster(cluster)) => Some(format!(
+                "cluster ID mismatch: the peer belongs to cluster {cluster}; check the initial \
+                 cluster, the cluster token and the write quorum on both nodes"
+            )),
+            Ok(BootstrapResponse::OtherProtocol(theirs)) => Some(self.mismatch(theirs).to_string()),
+            Ok(
+                BootstrapResponse::Empty
+                | BootstrapResponse::NeverStarted
+                | BootstrapResponse::StartedBefore
+                | BootstrapResponse::Removed,
+            ) => None,
+            Err(why) => Some(why.clone()),
+        }
+    }
+
+    fn mismatch(&self, theirs: &str) -> OtherProtocol {
+        OtherProtocol { ours: self.request.protocol.clone(), theirs: theirs.to_owned() }
+    }
+
+    /// Decides the check from one round of responses. Returns `None` if they are inconclusive.
+    fn decide(&self, responses: &[BootstrapResponse]) -> Option<BootstrapResult> {
+        let initial_members = self.others.len() + 1;
+        let majority = initial_members / 2 + 1;
+        let count = |wanted: &BootstrapResponse| {
+            responses.iter().filter(|reported| *reported == wanted).count()
+        };
+        if count(&BootstrapResponse::Removed) > 0 {
+            return Some(Err(BootstrapError::Removed));
+        }
+        if count(&BootstrapResponse::StartedBefore) > 0 {
+            return Some(Err(BootstrapError::StartedBefore));
+        }
+        let others: Vec<&String> = responses
+            .iter()
+            .filter_map(|reported| match reported {
+                BootstrapResponse::OtherProtocol(theirs) => Some(theirs),
+                _ => None,
+            })
+            .collect();
+        if let Some(theirs) = others.first().filter(|_| initial_members - others.len() < majority) {
+            return Some(Err(BootstrapError::OtherProtocol(self.mismatch(theirs))));
+        }
+        if count(&BootstrapResponse::NeverStarted) > 0 {
+            return Some(Ok(()));
+        }
+        let is_blank = count(&BootstrapResponse::Unknown) == 0;
+        (is_blank && count(&BootstrapResponse::Empty) + 1 >= majority).then_some(Ok(()))
+    }
+
+    async fn serve_peers(self: Arc<Self>, listener: TcpListener) -> std::convert::Infallible {
+        let permits = Arc::new(Semaphore::new(REQUESTS_MAX));
+        let mut requests = JoinSet::new();
+        loop {
+            while requests.try_join_next().is_some() {}
+            let Ok((stream, address)) = listener.accept().await else {
+                sleep(BACKOFF_MIN).await;
+                continue;
+            };
+            // At the limit, drop the connection. The peer retries.
+            let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else { continue };
+            let this = Arc::clone(&self);
+            requests.spawn(async move {
+                let answered = timeout(REQUEST_TIMEOUT, this.serve_request(stream)).await;
+                if let Ok(Err(error)) = answered {
+                    tracing::debug!("connection from {address}: {error}");
+                }
+                drop(permit);
+            });
+        }
+    }
+
+    /// Responds to a bootstrap request. Other requests are dropped, and their senders retry.
+    async fn serve_request(&self, stream: TcpStream) -> Result<(), FrameError> {
+        configure_socket(&stream)?;
+        let (reader, mut writer) = split(accept_tls(&self.tls, stream).await?);
+        let mut reader = FrameReader::new(reader);
+        let BootstrapRequest { cluster, protocol, .. } = &self.request;
+        let other = match Handshake::decode(reader.next().await?)? {
+            Handshake::Bootstrap(other) => other,
+            Handshake::OtherVersion => {
+                let refusal = HelloResponse::version_mismatch(protocol);
+                return reply(&mut writer, |payload| refusal.encode(payload)).await;
+            }
+            Handshake::Hello(_) | Handshake::Join(_) => return Ok(()),
+        };
+        let response = if other.cluster != *cluster {
+            BootstrapResponse::OtherCluster(*cluster)
+        } else if other.protocol != *protocol {
+            BootstrapResponse::OtherProtocol(protocol.clone())
+        } else {
+            BootstrapResponse::Empty
+        };
+        reply(&mut writer, |payload| response.encode(payload)).await
+    }
+}
+
+/// The result of the bootstrap check.
+pub(crate) type BootstrapResult = Result<(), BootstrapError>;
+
+#[cfg(test)]
+mod tests {
+    use althing_core::{ClusterId, NodeId};
+
+    use super::*;
+
+    fn bootstrap(others: usize) -> Bootstrap {
+        let request = BootstrapRequest {
+            cluster: ClusterId(7),
+            node: NodeId::new(1).expect("not zero"),
+            protocol: "raft/1".to_owned(),
+        };
+        Bootstrap { request, others: vec![String::new(); others], tls: None }
+    }
+
+    #[test]
+    fn a_majority_that_holds_nothing_founds_the_cluster() {
+        let decide = |others, responses: &[BootstrapResponse]| bootstrap(others).decide(responses);
+        let nothing = || BootstrapResponse::Empty;
+        assert_eq!(decide(2, &[]), None, "one of three");
+        assert_eq!(decide(2, &[nothing()]), Some(Ok(())), "the third may be down");
+        assert_eq!(decide(4, &[nothing()]), None, "two of five");
+        assert_eq!(decide(3, &[nothing()]), None, "two of four");
+        assert_eq!(decide(3, &[nothing(), nothing()]), Some(Ok(())));
+        let elsewhere = BootstrapResponse::OtherCluster(ClusterId(8));
+        assert_eq!(decide(2, &[elsewhere.clone(), elsewhere]), None, "they are not of us");
+    }
+
+    #[test]
+    fn where_somebody_holds_something_only_a_confirmed_word_counts() {
+        let decide = |responses: &[BootstrapResponse]| bootstrap(4).decide(responses);
+        let (nothing, unknown) = (|| BootstrapResponse::Empty, || BootstrapResponse::Unknown);
+        assert_eq!(decide(&[nothing(), nothing(), unknown()]), None);
+        assert_eq!(decide(&[unknown(), BootstrapResponse::NeverStarted]), Some(Ok(())));
+    }
+
+    #[test]
+    fn who_has_been_there_before_does_not_found_whatever_others_say() {
+        let decide = |responses: &[BootstrapResponse]| bootstrap(4).decide(responses);
+        let with = |reported: BootstrapResponse| {
+            decide(&[
+                BootstrapResponse::Empty,
+                BootstrapResponse::NeverStarted,
+                reported,
+                BootstrapResponse::Empty,
+            ])
+        };
+        assert_eq!(
+            with(BootstrapResponse::StartedBefore),
+            Some(Err(BootstrapError::StartedBefore))
+        );
+        assert_eq!(with(BootstrapResponse::Removed), Some(Err(BootstrapError::Removed)));
+    }
+
+    #[test]
+    fn who_is_alone_with_its_protocol_is_told_so() {
+        let paxos = || BootstrapResponse::OtherProtocol("paxos/1".to_owned());
+        assert_eq!(bootstrap(2).decide(&[paxos()]), None, "the other may be the mistaken one");
+        let refused = bootstrap(2).decide(&[paxos(), paxos()]);
+        let (ours, theirs) = ("raft/1".to_owned(), "paxos/1".to_owned());
+        let expected = BootstrapError::OtherProtocol(OtherProtocol { ours, theirs });
+        assert_eq!(refused, Some(Err(expected)));
+    }
+}
