@@ -59,7 +59,7 @@ impl Keyspace {
         } else {
             alarms.remove(&alarm)
         };
-        self.record(|digest| {
+        self.update_hash(|digest| {
             alarm.digest(digest);
             digest.word(u64::from(is_raised));
         });
@@ -67,7 +67,7 @@ impl Keyspace {
     }
 
     /// Rejects the command if an active alarm blocks it.
-    pub(crate) fn heed_alarms(&self, command: &Command) -> Result<(), Rejection> {
+    pub(crate) fn check_alarms(&self, command: &Command) -> Result<(), Rejection> {
         if self.state.alarms.is_empty() {
             return Ok(());
         }

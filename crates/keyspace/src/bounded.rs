@@ -2,12 +2,13 @@
 
 use althing_core::Index;
 
-use crate::txn::Room;
+use crate::txn::ReadBudget;
 use crate::{Authorized, Command, Key, Keyspace, Operation, Rejection, Reply, Txn};
 
 impl Keyspace {
-    /// Works like [`Self::apply`] if `is_heard`, and like [`Self::apply_without_reads`] otherwise.
-    /// Returns `None` and changes nothing if the command can visit more than `keys_max` keys.
+    /// Works like [`Self::apply`] if `is_awaited`, and like [`Self::apply_without_reads`]
+    /// otherwise. Returns `None` and changes nothing if the command can visit more than `keys_max`
+    /// keys.
     ///
     /// # Panics
     /// `index` is not greater than the last applied index.
@@ -15,17 +16,17 @@ impl Keyspace {
         &mut self,
         index: Index,
         command: &[u8],
-        is_heard: bool,
+        is_awaited: bool,
         keys_max: usize,
     ) -> Option<Result<Reply, Rejection>> {
-        let command = Authorized::open(&self.state, command);
+        let command = Authorized::decode(&self.state, command);
         if let Ok(command) = &command {
-            KeyBudget { keyspace: self, left: keys_max, counts_reads: is_heard }
+            KeyBudget { keyspace: self, left: keys_max, counts_reads: is_awaited }
                 .command(command)?;
         }
         self.skip_entry(index);
-        let room = if is_heard { Room::default() } else { Room::none() };
-        Some(command.and_then(|command| self.execute(command, room)))
+        let budget = if is_awaited { ReadBudget::default() } else { ReadBudget::none() };
+        Some(command.and_then(|command| self.execute(command, budget)))
     }
 }
 

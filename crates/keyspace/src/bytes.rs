@@ -50,7 +50,7 @@ impl Key {
     }
 
     /// Returns the number of bytes on the heap.
-    pub(crate) fn shared_size(&self) -> usize {
+    pub(crate) fn heap_size(&self) -> usize {
         match &self.0 {
             Bytes::Inline { .. } => 0,
             Bytes::Shared(bytes) => bytes.len(),
@@ -99,8 +99,8 @@ impl Ord for Key {
                 // Comparing two integers is faster than a variable-length comparison. The zero
                 // padding of a shorter key can equal real zeros of a longer key, and the length
                 // breaks that tie.
-                let (head, tail) = numbers(bytes);
-                let (other_head, other_tail) = numbers(other);
+                let (head, tail) = as_integers(bytes);
+                let (other_head, other_tail) = as_integers(other);
                 (head, tail, length).cmp(&(other_head, other_tail, other_length))
             }
             _ => self.as_bytes().cmp(other.as_bytes()),
@@ -108,7 +108,7 @@ impl Ord for Key {
     }
 }
 
-fn numbers(bytes: &[u8; Key::INLINE_SIZE_MAX]) -> (u128, u128) {
+fn as_integers(bytes: &[u8; Key::INLINE_SIZE_MAX]) -> (u128, u128) {
     let mut tail = [0; 16];
     tail[..Key::INLINE_SIZE_MAX - 16].copy_from_slice(&bytes[16..]);
     let head = bytes.first_chunk().expect("the inline buffer is longer than 16 bytes");
@@ -165,7 +165,7 @@ pub fn prefix_end(prefix: &[u8]) -> Key {
     }
 }
 
-macro_rules! conveniences {
+macro_rules! impl_conversions {
     ($name:ident) => {
         impl From<Vec<u8>> for $name {
             fn from(bytes: Vec<u8>) -> Self {
@@ -193,5 +193,5 @@ macro_rules! conveniences {
     };
 }
 
-conveniences!(Key);
-conveniences!(Value);
+impl_conversions!(Key);
+impl_conversions!(Value);

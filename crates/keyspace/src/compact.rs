@@ -8,11 +8,11 @@ use crate::{Rejection, Reply};
 
 /// Number of changes that a compaction sweeps immediately. A small compaction finishes before its
 /// reply, and a large one does not block other commands.
-const SWEPT_AT_ONCE: usize = 1024;
+const SWEEP_ON_COMPACTION: usize = 1024;
 
 /// Number of changes that each later command sweeps. Most commands add fewer, so the backlog
 /// shrinks under writes even without calls to [`Keyspace::sweep`].
-const SWEPT_WITH_COMMAND: usize = 4;
+const SWEEP_PER_COMMAND: usize = 4;
 
 impl Keyspace {
     /// Makes all revisions before `revision` unreadable immediately.
@@ -28,8 +28,8 @@ impl Keyspace {
             return Err(Rejection::FutureRevision);
         }
         self.state.compacted = revision;
-        self.record(|digest| digest.number(revision));
-        self.sweep(SWEPT_AT_ONCE);
+        self.update_hash(|digest| digest.number(revision));
+        self.sweep(SWEEP_ON_COMPACTION);
         Ok(Reply::Compact { revision: self.revision() })
     }
 
@@ -56,7 +56,7 @@ impl Keyspace {
 
     pub(crate) fn sweep_with_command(&mut self) {
         if self.changes.has_garbage(self.state.compacted) {
-            self.sweep(SWEPT_WITH_COMMAND);
+            self.sweep(SWEEP_PER_COMMAND);
         }
     }
 
@@ -65,9 +65,9 @@ impl Keyspace {
         let at = (change.revision, change.sub);
         self.sweep_versions(change, Superseded::ByOrDelete(at));
         let Some(history) = self.state.keys.get(&change.key) else { return };
-        let is_dead = history.is_dead(at);
-        let is_dead = is_dead || planted(Bug::SweepsTheLiving);
-        if is_dead {
+        let is_only_tombstone = history.is_only_tombstone(at);
+        let is_only_tombstone = is_only_tombstone || planted(Bug::SweepsTheLiving);
+        if is_only_tombstone {
             self.size -= key_size(&change.key) + version_size(history.latest());
             self.state.keys.remove(&change.key);
         }

@@ -38,8 +38,8 @@ impl KeyRange {
     /// empty.
     pub fn new(key: Key, range_end: Key) -> Option<Self> {
         let is_single = range_end.is_empty();
-        let has_room = is_single || bounds(key.as_bytes(), range_end.as_bytes()).is_some();
-        has_room.then_some(Self { key, range_end })
+        let is_non_empty = is_single || bounds(key.as_bytes(), range_end.as_bytes()).is_some();
+        is_non_empty.then_some(Self { key, range_end })
     }
 
     /// Returns the key if this is a single-key range.

@@ -137,7 +137,7 @@ impl History {
     }
 
     /// Drops the oldest version if it is superseded. The latest version stays; see
-    /// [`Self::is_dead`].
+    /// [`Self::is_only_tombstone`].
     pub(crate) fn pop_superseded(&mut self, by: Superseded) -> Option<Version> {
         if !self.has_superseded(by) {
             return None;
@@ -151,7 +151,7 @@ impl History {
     }
 
     /// Returns whether only a tombstone written at or before `at` remains.
-    pub(crate) fn is_dead(&self, at: (i64, u32)) -> bool {
+    pub(crate) fn is_only_tombstone(&self, at: (i64, u32)) -> bool {
         self.older.is_none() && self.latest.is_tombstone() && self.latest.at() <= at
     }
 

@@ -13,7 +13,7 @@ use crate::digest::Digest;
 use crate::history::{History, Version};
 use crate::lease::Leases;
 use crate::snapshot::Snapshot;
-use crate::txn::{Room, Transaction};
+use crate::txn::{ReadBudget, Transaction};
 use crate::{
     AuthState, Authorized, Command, Key, Member, Operation, Rejection, Reply, Value, validate,
 };
@@ -37,7 +37,7 @@ pub struct Keyspace {
     /// The writes in revision order. The histories in `state` are ordered by key.
     pub(crate) changes: Changes,
     /// Number of keys that currently exist.
-    pub(crate) live: usize,
+    pub(crate) key_count: usize,
     /// See [`Self::size_bytes`].
     pub(crate) size: u64,
 }
@@ -47,7 +47,7 @@ const KEY_SIZE: u64 = (size_of::<(Key, History)>() as u64) * 3 / 2;
 /// Memory used by one entry of the revision index, in bytes.
 pub(crate) const CHANGE_SIZE: u64 = size_of::<Change>() as u64;
 /// Overhead of an `Arc` allocation in bytes: two counters and allocator metadata.
-const SHARED_SIZE: u64 = 24;
+const ARC_OVERHEAD: u64 = 24;
 
 /// The bytes that etcd adds to each write in its quota check.
 const QUOTA_OVERHEAD: u64 = 256;
@@ -74,7 +74,7 @@ impl Keyspace {
                 alarms: BTreeSet::new(),
             },
             changes: Changes::default(),
-            live: 0,
+            key_count: 0,
             size: 0,
         }
     }
@@ -88,7 +88,7 @@ impl Keyspace {
     /// # Panics
     /// `index` is not greater than the last applied index.
     pub fn apply(&mut self, index: Index, command: &[u8]) -> Result<Reply, Rejection> {
-        self.apply_with(index, command, Room::default())
+        self.apply_with(index, command, ReadBudget::default())
     }
 
     /// Like [`Self::apply`], but skips the reads of a transaction. Use it if no client waits for
@@ -104,13 +104,18 @@ impl Keyspace {
         index: Index,
         command: &[u8],
     ) -> Result<Reply, Rejection> {
-        self.apply_with(index, command, Room::none())
+        self.apply_with(index, command, ReadBudget::none())
     }
 
-    fn apply_with(&mut self, index: Index, command: &[u8], room: Room) -> Result<Reply, Rejection> {
+    fn apply_with(
+        &mut self,
+        index: Index,
+        command: &[u8],
+        budget: ReadBudget,
+    ) -> Result<Reply, Rejection> {
         self.skip_entry(index);
-        let command = Authorized::open(&self.state, command)?;
-        self.execute(command, room)
+        let command = Authorized::decode(&self.state, command)?;
+        self.execute(command, budget)
     }
 
     /// Like [`Self::apply`], but takes a decoded command and does not check permissions.
@@ -122,7 +127,7 @@ impl Keyspace {
     /// See [`Self::apply`].
     pub fn apply_command(&mut self, index: Index, command: Command) -> Result<Reply, Rejection> {
         self.skip_entry(index);
-        self.execute(command, Room::default())
+        self.execute(command, ReadBudget::default())
     }
 
     /// Advances the applied index past a committed entry that holds no command.
@@ -138,26 +143,30 @@ impl Keyspace {
         self.state.applied = index;
     }
 
-    pub(crate) fn execute(&mut self, command: Command, room: Room) -> Result<Reply, Rejection> {
+    pub(crate) fn execute(
+        &mut self,
+        command: Command,
+        budget: ReadBudget,
+    ) -> Result<Reply, Rejection> {
         validate(&command)?;
         self.sweep_with_command();
-        self.heed_alarms(&command)?;
+        self.check_alarms(&command)?;
         match command {
-            Command::Put(put) => Transaction::put_alone(self, put).map(Reply::Put),
+            Command::Put(put) => Transaction::standalone_put(self, put).map(Reply::Put),
             Command::DeleteRange(delete) => {
-                Ok(Reply::DeleteRange(Transaction::delete_alone(self, &delete)))
+                Ok(Reply::DeleteRange(Transaction::standalone_delete(self, &delete)))
             }
-            Command::Txn(txn) => Transaction::run(self, txn, room).map(Reply::Txn),
+            Command::Txn(txn) => Transaction::run(self, txn, budget).map(Reply::Txn),
             Command::Compact { revision } => self.compact(revision),
             Command::PublishMember(member) => {
-                self.record(|digest| member_digest(digest, &member));
+                self.update_hash(|digest| member_digest(digest, &member));
                 self.state.members.insert(member.id, member);
                 Ok(Reply::PublishMember)
             }
             Command::LeaseGrant { id, ttl } => self.grant(id, ttl),
             Command::LeaseRevoke { id } => self.revoke(id),
             Command::LeaseExpire { ids } => Ok(self.expire(ids)),
-            Command::LeaseCheckpoint { remaining } => Ok(self.note(remaining)),
+            Command::LeaseCheckpoint { remaining } => Ok(self.checkpoint(remaining)),
             Command::Auth(change) => self.change_auth(change),
             Command::SignIn(sign_in) => self.sign_in(sign_in),
             Command::Alarm { alarm, is_raised } => self.set_alarm(alarm, is_raised),
@@ -182,7 +191,7 @@ impl Keyspace {
 
     /// Returns the number of keys at the current revision.
     pub const fn key_count(&self) -> usize {
-        self.live
+        self.key_count
     }
 
     /// Returns the members that have published their name and URLs.
@@ -226,7 +235,7 @@ impl Keyspace {
     }
 
     /// Mixes a change into the running hash.
-    pub(crate) fn record(&mut self, change: impl FnOnce(&mut Digest)) {
+    pub(crate) fn update_hash(&mut self, change: impl FnOnce(&mut Digest)) {
         let mut digest = Digest::resume(self.state.applied_hash);
         change(&mut digest);
         self.state.applied_hash = digest.value();
@@ -240,20 +249,20 @@ impl Keyspace {
         self.size += version_size(&version) + CHANGE_SIZE;
         let (revision, sub) = version.at();
         let is_put = !version.is_tombstone();
-        let tie = version.lease;
-        let mut tied = 0;
+        let new_lease = version.lease;
+        let mut old_lease = 0;
         let key = match self.state.keys.get_key_value_mut(&key) {
             Some((stored, history)) => {
                 let latest = history.latest();
-                tied = latest.lease;
+                old_lease = latest.lease;
                 match (is_put, latest.is_tombstone()) {
-                    (true, true) => self.live += 1,
+                    (true, true) => self.key_count += 1,
                     (true, false) => {
                         version.create_revision = latest.create_revision;
                         version.version = latest.version + 1;
                     }
                     (false, true) => unreachable!("only existing keys are deleted"),
-                    (false, false) => self.live -= 1,
+                    (false, false) => self.key_count -= 1,
                 }
                 version_digest(&mut digest, &version);
                 history.push(version);
@@ -261,7 +270,7 @@ impl Keyspace {
             }
             None => {
                 assert!(is_put, "only existing keys are deleted");
-                self.live += 1;
+                self.key_count += 1;
                 self.size += key_size(&key);
                 version_digest(&mut digest, &version);
                 self.state.keys.insert(key.clone(), History::new(version));
@@ -269,23 +278,23 @@ impl Keyspace {
             }
         };
         self.state.applied_hash = digest.value();
-        self.tie(&key, tied, tie);
+        self.reattach(&key, old_lease, new_lease);
         self.changes.push(Change { revision, sub, key });
     }
 
     /// Rolls back the last write.
-    pub(crate) fn unwrite(&mut self) {
+    pub(crate) fn undo_write(&mut self) {
         let change = self.changes.pop_latest().expect("every write left a change");
         let key = &change.key;
         let history = self.state.keys.get_mut(key).expect("the key was just written");
         self.size -= CHANGE_SIZE;
         let was_live = !history.latest().is_tombstone();
-        let tied = history.latest().lease;
-        let mut tie = 0;
+        let old_lease = history.latest().lease;
+        let mut new_lease = 0;
         let is_live = match history.pop_latest() {
             Some(version) => {
                 self.size -= version_size(&version);
-                tie = history.latest().lease;
+                new_lease = history.latest().lease;
                 !history.latest().is_tombstone()
             }
             None => {
@@ -294,8 +303,8 @@ impl Keyspace {
                 false
             }
         };
-        self.live = self.live + usize::from(is_live) - usize::from(was_live);
-        self.tie(&change.key, tied, tie);
+        self.key_count = self.key_count + usize::from(is_live) - usize::from(was_live);
+        self.reattach(&change.key, old_lease, new_lease);
     }
 }
 
@@ -320,15 +329,15 @@ impl Command {
 }
 
 pub(crate) fn key_size(key: &Key) -> u64 {
-    let shared = match key.shared_size() {
+    let shared = match key.heap_size() {
         0 => 0,
-        size => SHARED_SIZE + size as u64,
+        size => ARC_OVERHEAD + size as u64,
     };
     KEY_SIZE + shared
 }
 
 pub(crate) fn version_size(version: &Version) -> u64 {
-    let value = version.value.as_ref().map_or(0, |value| SHARED_SIZE + value.len() as u64);
+    let value = version.value.as_ref().map_or(0, |value| ARC_OVERHEAD + value.len() as u64);
     size_of::<Version>() as u64 + value
 }
 

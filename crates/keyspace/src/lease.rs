@@ -28,7 +28,7 @@ pub(crate) type Leases = OrdMap<i64, Lease>;
 /// Memory used by a lease without its keys, in bytes.
 pub(crate) const LEASE_SIZE: u64 = (size_of::<(i64, Lease)>() as u64) * 3 / 2;
 /// Memory used per attached key in bytes, excluding the key bytes shared with the store.
-pub(crate) const TIED_SIZE: u64 = (size_of::<Key>() as u64) * 3 / 2;
+pub(crate) const ATTACHED_KEY_SIZE: u64 = (size_of::<Key>() as u64) * 3 / 2;
 
 impl Lease {
     /// Creates a lease. `ttl` and `remaining` are in seconds.
@@ -52,19 +52,19 @@ impl Lease {
     }
 
     /// Returns the smallest and the largest attached key.
-    pub(crate) fn ends(&self) -> Option<(&Key, &Key)> {
+    pub(crate) fn key_bounds(&self) -> Option<(&Key, &Key)> {
         Some((self.keys.get_min()?, self.keys.get_max()?))
     }
 
-    pub(crate) const fn note(&mut self, remaining: i64) {
+    pub(crate) const fn checkpoint(&mut self, remaining: i64) {
         self.remaining = remaining;
     }
 
-    pub(crate) fn tie(&mut self, key: Key) {
+    pub(crate) fn attach(&mut self, key: Key) {
         self.keys.insert(key);
     }
 
-    pub(crate) fn untie(&mut self, key: &Key) {
+    pub(crate) fn detach(&mut self, key: &Key) {
         self.keys.remove(key);
     }
 

@@ -44,8 +44,8 @@ mod event;
 mod history;
 mod keyspace;
 mod lease;
-mod leases;
-mod lessor;
+mod lease_commands;
+mod lease_timers;
 mod new_cluster;
 pub mod planted;
 mod range;
@@ -69,7 +69,7 @@ pub use command::{
 pub use event::{Event, EventRef, KeyRange};
 pub use keyspace::{Keyspace, Members};
 pub use lease::{LEASE_SECONDS_MAX, LEASES_MAX, Lease};
-pub use lessor::{LeaseTimers, LeaseTtl};
+pub use lease_timers::{LeaseTimers, LeaseTtl};
 pub use range::{Range, SortOrder, SortTarget};
 pub use rejection::{Rejection, RejectionKind};
 pub use reply::{

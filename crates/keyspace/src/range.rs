@@ -107,15 +107,15 @@ impl Range {
 
     /// Returns how many matches the scan must collect: the limit plus one, to detect more results,
     /// or all if they must be sorted first.
-    fn keep(&self) -> usize {
-        let in_walking_order = match (self.sort_target, self.sort_order) {
+    fn collect_max(&self) -> usize {
+        let is_scan_order = match (self.sort_target, self.sort_order) {
             (SortTarget::Key, _) => true,
             // etcd fetches the first keys up to the limit, and then sorts those.
             (_, SortOrder::None) => !self.has_filter(),
             (_, SortOrder::Ascend | SortOrder::Descend) => false,
         };
         match usize::try_from(self.limit) {
-            Ok(limit) if limit > 0 && in_walking_order => limit.saturating_add(1),
+            Ok(limit) if limit > 0 && is_scan_order => limit.saturating_add(1),
             _ => usize::MAX,
         }
     }
@@ -180,7 +180,7 @@ impl Snapshot {
     /// Reads with `current` as the current revision. In a transaction that has written, this is the
     /// revision being written.
     pub(crate) fn range_at(&self, request: &Range, current: i64) -> Result<RangeReply, Rejection> {
-        let revision = self.readable(request.revision, current)?;
+        let revision = self.resolve_revision(request.revision, current)?;
         if request.range_end.is_empty() {
             return Ok(self.range_key(request, revision, current));
         }
@@ -222,18 +222,18 @@ impl Snapshot {
         keys: impl Iterator<Item = (&'a Key, &'a History)>,
         reply: &mut RangeReply,
     ) {
-        let keep = if request.count_only { 0 } else { request.keep() };
+        let collect_max = if request.count_only { 0 } else { request.collect_max() };
         for (key, history) in keys {
             let Some(version) = history.at(revision) else { continue };
             reply.count += 1;
-            if reply.kvs.len() < keep && request.passes(version) {
+            if reply.kvs.len() < collect_max && request.passes(version) {
                 reply.kvs.push(key_value(key, version, false));
             }
         }
     }
 
     /// Resolves a requested revision, and rejects it if it is compacted or in the future.
-    pub(crate) fn readable(&self, revision: i64, current: i64) -> Result<i64, Rejection> {
+    pub(crate) fn resolve_revision(&self, revision: i64, current: i64) -> Result<i64, Rejection> {
         if revision > current {
             return Err(Rejection::FutureRevision);
         }

@@ -39,7 +39,7 @@ pub struct Restore {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
-    Head,
+    Header,
     Members,
     Auth,
     Leases,
@@ -52,25 +52,25 @@ enum Stage {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RestoreError {
     /// The stream is not a snapshot, or its format version is not supported.
-    Foreign,
+    UnknownFormat,
     /// The stream ends before the end record.
     Truncated,
     /// A record cannot be decoded.
-    Unreadable(DecodeError),
+    Decode(DecodeError),
     /// The records contradict one another.
     Inconsistent(&'static str),
     /// The checksum in the end record does not match the data.
-    Damaged,
+    ChecksumMismatch,
 }
 
 impl fmt::Display for RestoreError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Foreign => f.write_str("not a snapshot, or an unsupported snapshot format"),
+            Self::UnknownFormat => f.write_str("not a snapshot, or an unsupported snapshot format"),
             Self::Truncated => f.write_str("the snapshot is truncated"),
-            Self::Unreadable(error) => write!(f, "cannot decode the snapshot: {error}"),
+            Self::Decode(error) => write!(f, "cannot decode the snapshot: {error}"),
             Self::Inconsistent(what) => write!(f, "the snapshot is inconsistent: {what}"),
-            Self::Damaged => f.write_str("the snapshot is corrupt: checksum mismatch"),
+            Self::ChecksumMismatch => f.write_str("the snapshot is corrupt: checksum mismatch"),
         }
     }
 }
@@ -79,7 +79,7 @@ impl std::error::Error for RestoreError {}
 
 impl From<DecodeError> for RestoreError {
     fn from(error: DecodeError) -> Self {
-        Self::Unreadable(error)
+        Self::Decode(error)
     }
 }
 
@@ -93,7 +93,7 @@ impl Restore {
     /// Creates a restore that expects the start of a stream.
     pub fn new() -> Self {
         Self {
-            stage: Stage::Head,
+            stage: Stage::Header,
             pending: Vec::new(),
             digest: Digest::new(),
             keyspace: Keyspace::new(),
@@ -104,7 +104,7 @@ impl Restore {
 
     /// Returns whether no bytes were fed. A witness receives such an empty snapshot.
     pub fn is_blank(&self) -> bool {
-        self.stage == Stage::Head && self.pending.is_empty()
+        self.stage == Stage::Header && self.pending.is_empty()
     }
 
     /// Consumes the next bytes of the stream, which may be split at any position.
@@ -138,7 +138,7 @@ impl Restore {
         match self.stage {
             Stage::Done => {}
             Stage::Failed(error) => return Err(error),
-            Stage::Head | Stage::Members | Stage::Auth | Stage::Leases | Stage::Keys => {
+            Stage::Header | Stage::Members | Stage::Auth | Stage::Leases | Stage::Keys => {
                 return Err(RestoreError::Truncated);
             }
         }
@@ -167,7 +167,7 @@ impl Restore {
             let length = u32::from_le_bytes(*length) as usize;
             if length > RECORD_SIZE_MAX {
                 return Err(match self.stage {
-                    Stage::Head => RestoreError::Foreign,
+                    Stage::Header => RestoreError::UnknownFormat,
                     _ => DecodeError::TooLong { length, max: RECORD_SIZE_MAX }.into(),
                 });
             }
@@ -187,8 +187,8 @@ impl Restore {
         let mut reader = Reader::new(record);
         let tag = reader.u8()?;
         match (self.stage, tag) {
-            (Stage::Head, tag) if tag == Tag::Head as u8 => self.head(&mut reader)?,
-            (Stage::Head, _) => return Err(RestoreError::Foreign),
+            (Stage::Header, tag) if tag == Tag::Header as u8 => self.header(&mut reader)?,
+            (Stage::Header, _) => return Err(RestoreError::UnknownFormat),
             (Stage::Members, tag) if tag == Tag::Member as u8 => self.member(&mut reader)?,
             (Stage::Members, tag) if tag == Tag::Auth as u8 => self.auth(&mut reader)?,
             (Stage::Auth, tag) if tag == Tag::User as u8 => self.user(&mut reader)?,
@@ -207,10 +207,10 @@ impl Restore {
         Ok(reader.finish()?)
     }
 
-    fn head(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
+    fn header(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
         let is_ours = reader.take(MAGIC.len()) == Ok(&MAGIC);
         if !is_ours || !reader.u8().is_ok_and(|format| (FORMAT_MIN..=FORMAT).contains(&format)) {
-            return Err(RestoreError::Foreign);
+            return Err(RestoreError::UnknownFormat);
         }
         self.keyspace.state.revision = reader.i64()?;
         self.keyspace.state.compacted = reader.i64()?;
@@ -274,7 +274,7 @@ impl Restore {
         if id == 0 || !(1..=LEASE_SECONDS_MAX).contains(&ttl) || !(1..=ttl).contains(&remaining) {
             return Err(RestoreError::Inconsistent("invalid lease ID or TTL"));
         }
-        self.keyspace.begin_lease(id, ttl, remaining);
+        self.keyspace.insert_lease(id, ttl, remaining);
         self.stage = Stage::Leases;
         Ok(())
     }
@@ -329,7 +329,7 @@ impl Restore {
             return Err(RestoreError::Inconsistent("key count does not match the end record"));
         }
         if reader.u64()? != hash {
-            return Err(RestoreError::Damaged);
+            return Err(RestoreError::ChecksumMismatch);
         }
         self.stage = Stage::Done;
         Ok(())
@@ -339,13 +339,13 @@ impl Restore {
     fn store(&mut self) -> Result<(), RestoreError> {
         let Some((key, history)) = self.key.take() else { return Ok(()) };
         let history = history.ok_or(RestoreError::Inconsistent("a key without versions"))?;
-        self.keyspace.live += usize::from(!history.latest().is_tombstone());
+        self.keyspace.key_count += usize::from(!history.latest().is_tombstone());
         self.keyspace.size += key_size(&key);
-        let tie = history.latest().lease;
-        if tie != 0 && !self.keyspace.state.leases.contains_key(&tie) {
+        let new_lease = history.latest().lease;
+        if new_lease != 0 && !self.keyspace.state.leases.contains_key(&new_lease) {
             return Err(RestoreError::Inconsistent("a key is attached to an unknown lease"));
         }
-        self.keyspace.tie(&key, 0, tie);
+        self.keyspace.reattach(&key, 0, new_lease);
         self.keyspace.state.keys.insert(key, history);
         Ok(())
     }

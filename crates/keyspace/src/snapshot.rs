@@ -31,7 +31,7 @@ pub(crate) const MAGIC: [u8; 8] = *b"althkeys";
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Tag {
     /// Magic, format, revision, compacted, applied, applied hash.
-    Head = 1,
+    Header = 1,
     /// One record per member.
     Member = 2,
     /// The authentication switch and the auth revision. At most one record, after the members and
@@ -124,7 +124,7 @@ impl Snapshot {
     /// # Errors
     /// The revision is compacted or in the future.
     pub fn hash_of_keys(&self, revision: i64) -> Result<HashOfKeys, Rejection> {
-        let revision = self.readable(revision, self.revision)?;
+        let revision = self.resolve_revision(revision, self.revision)?;
         let compacted = self.compacted.max(0);
         let mut digest = Digest::new();
         digest.number(compacted);
@@ -148,7 +148,7 @@ impl Snapshot {
     /// Stops at the sink's first error and returns it.
     pub fn write<E>(self, sink: &mut dyn FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
         let mut stream = Stream { sink, buffer: Vec::new(), digest: Digest::new() };
-        stream.record(Tag::Head, |writer| {
+        stream.record(Tag::Header, |writer| {
             writer.0.extend_from_slice(&MAGIC);
             writer.u8(FORMAT);
             writer.i64(self.revision);

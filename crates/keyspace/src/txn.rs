@@ -24,9 +24,9 @@ pub(crate) struct Transaction<'a> {
 ///
 /// Without it, a transaction that reads the whole store many times could exhaust the memory of
 /// every member that applies the entry, and again on each log replay.
-pub(crate) struct Room(usize);
+pub(crate) struct ReadBudget(usize);
 
-impl Default for Room {
+impl Default for ReadBudget {
     fn default() -> Self {
         /// Larger than any legitimate reply.
         const BYTES: usize = 512 << 20;
@@ -34,7 +34,7 @@ impl Default for Room {
     }
 }
 
-impl Room {
+impl ReadBudget {
     pub(crate) const fn none() -> Self {
         Self(0)
     }
@@ -48,7 +48,7 @@ impl Room {
         current: i64,
     ) -> Result<OperationReply, Rejection> {
         if self.0 == 0 {
-            state.readable(range.revision, current)?;
+            state.resolve_revision(range.revision, current)?;
             return Ok(OperationReply::Skipped);
         }
         /// Bytes charged per counted key, because counting costs time even if it returns nothing.
@@ -66,7 +66,7 @@ impl Room {
 
 /// The branch that each transaction takes, in depth-first order from the outermost. Computed before
 /// the first write.
-type Path = std::vec::IntoIter<bool>;
+type Branches = std::vec::IntoIter<bool>;
 
 impl Keyspace {
     /// Runs a read-only transaction.
@@ -100,9 +100,10 @@ impl Snapshot {
         for range in ranges.clone() {
             self.check_range(range)?;
         }
-        let mut room = Room::default();
-        let replies =
-            ranges.map(|range| room.read(self, range, self.revision)).collect::<Result<_, _>>()?;
+        let mut budget = ReadBudget::default();
+        let replies = ranges
+            .map(|range| budget.read(self, range, self.revision))
+            .collect::<Result<_, _>>()?;
         Ok(TxnReply { revision: self.revision, succeeded, replies })
     }
 
@@ -194,7 +195,10 @@ impl<'a> Transaction<'a> {
     }
 
     /// Executes a standalone put.
-    pub(crate) fn put_alone(keyspace: &'a mut Keyspace, put: Put) -> Result<PutReply, Rejection> {
+    pub(crate) fn standalone_put(
+        keyspace: &'a mut Keyspace,
+        put: Put,
+    ) -> Result<PutReply, Rejection> {
         keyspace.state.check_lease(&put)?;
         let mut transaction = Self::begin(keyspace);
         let reply = transaction.put(put)?;
@@ -203,7 +207,7 @@ impl<'a> Transaction<'a> {
     }
 
     /// Executes a standalone delete.
-    pub(crate) fn delete_alone(
+    pub(crate) fn standalone_delete(
         keyspace: &'a mut Keyspace,
         delete: &DeleteRange,
     ) -> DeleteRangeReply {
@@ -226,10 +230,10 @@ impl<'a> Transaction<'a> {
     pub(crate) fn run(
         keyspace: &'a mut Keyspace,
         txn: Txn,
-        mut room: Room,
+        mut budget: ReadBudget,
     ) -> Result<TxnReply, Rejection> {
         let mut path = Vec::new();
-        choose(&keyspace.state, &txn, &mut path);
+        choose_branches(&keyspace.state, &txn, &mut path);
         let check = |check: &dyn Fn(&Operation) -> Result<(), Rejection>| {
             check_chosen(&txn, &mut path.iter().copied(), check)
         };
@@ -245,7 +249,7 @@ impl<'a> Transaction<'a> {
         })?;
 
         let mut transaction = Self::begin(keyspace);
-        match transaction.perform(txn, &mut path.into_iter(), &mut room) {
+        match transaction.perform(txn, &mut path.into_iter(), &mut budget) {
             Ok(mut reply) => {
                 reply.revision = transaction.current();
                 transaction.commit();
@@ -261,8 +265,8 @@ impl<'a> Transaction<'a> {
     fn perform(
         &mut self,
         txn: Txn,
-        path: &mut Path,
-        room: &mut Room,
+        path: &mut Branches,
+        budget: &mut ReadBudget,
     ) -> Result<TxnReply, Rejection> {
         let succeeded = path.next().expect("a branch was chosen for every transaction");
         let operations = if succeeded { txn.success } else { txn.failure };
@@ -270,11 +274,11 @@ impl<'a> Transaction<'a> {
         for operation in operations {
             replies.push(match operation {
                 Operation::Range(range) => {
-                    room.read(&self.keyspace.state, &range, self.current())?
+                    budget.read(&self.keyspace.state, &range, self.current())?
                 }
                 Operation::Put(put) => OperationReply::Put(self.put(put)?),
                 Operation::DeleteRange(delete) => OperationReply::DeleteRange(self.delete(&delete)),
-                Operation::Txn(txn) => OperationReply::Txn(self.perform(txn, path, room)?),
+                Operation::Txn(txn) => OperationReply::Txn(self.perform(txn, path, budget)?),
             });
         }
         Ok(TxnReply { revision: 0, succeeded, replies })
@@ -367,18 +371,18 @@ impl<'a> Transaction<'a> {
 
     fn undo(self) {
         for _ in 0..self.writes {
-            self.keyspace.unwrite();
+            self.keyspace.undo_write();
         }
         self.keyspace.state.applied_hash = self.hash_before;
     }
 }
 
-fn choose(state: &Snapshot, txn: &Txn, path: &mut Vec<bool>) {
+fn choose_branches(state: &Snapshot, txn: &Txn, path: &mut Vec<bool>) {
     let (succeeded, operations) = state.branch(txn);
     path.push(succeeded);
     for operation in operations {
         if let Operation::Txn(txn) = operation {
-            choose(state, txn, path);
+            choose_branches(state, txn, path);
         }
     }
 }
@@ -405,13 +409,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_would_make_the_answer_too_large_is_done_and_not_told() {
+    fn reads_beyond_the_budget_are_skipped_but_writes_are_applied() {
         let mut keyspace = Keyspace::new();
         let put = || Operation::Put(Put::new("a", "1"));
         let read = || Operation::Range(Range::key("a"));
         let txn = Txn { success: vec![put(), read(), read(), put()], ..Txn::default() };
         let reply =
-            Transaction::run(&mut keyspace, txn, Room(1)).expect("the transaction is valid");
+            Transaction::run(&mut keyspace, txn, ReadBudget(1)).expect("the transaction is valid");
         let read: Vec<_> = reply.replies.iter().map(|it| *it != OperationReply::Skipped).collect();
         assert_eq!((read, reply.revision), (vec![true, true, false, true], 2));
         assert_eq!(keyspace.state.latest(&"a".into()).expect("the key exists").1.version, 2);

@@ -44,7 +44,7 @@ pub fn validate_range(range: &Range) -> Result<(), Rejection> {
 /// Returns the first violation, in etcd's order of checks.
 pub fn validate_txn(txn: &Txn) -> Result<(), Rejection> {
     validate_operations(txn, OPERATIONS_MAX)?;
-    if walks(txn) > WALKS_MAX {
+    if count_scans(txn) > SCANS_MAX {
         return Err(Rejection::TooManyOperations);
     }
     Writes::of(&txn.success)?;
@@ -57,20 +57,20 @@ pub fn validate_txn(txn: &Txn) -> Result<(), Rejection> {
 ///
 /// The per-list limit multiplies with nesting. Thousands of full scans would stall every member,
 /// and again after each restart.
-const WALKS_MAX: usize = 3 * OPERATIONS_MAX;
+const SCANS_MAX: usize = 3 * OPERATIONS_MAX;
 
-fn walks(txn: &Txn) -> usize {
+fn count_scans(txn: &Txn) -> usize {
     // A range that ends at the key's immediate successor contains only that key.
-    let walk = |key: &Key, end: &Key| {
+    let scans = |key: &Key, end: &Key| {
         let is_single = end.is_empty() || end.as_bytes().strip_suffix(&[0]) == Some(key.as_bytes());
         usize::from(!is_single)
     };
-    let compares = txn.compare.iter().map(|compare| walk(&compare.key, &compare.range_end));
+    let compares = txn.compare.iter().map(|compare| scans(&compare.key, &compare.range_end));
     let operations = txn.success.iter().chain(&txn.failure).map(|operation| match operation {
         Operation::Range(Range { key, range_end, .. })
-        | Operation::DeleteRange(DeleteRange { key, range_end, .. }) => walk(key, range_end),
+        | Operation::DeleteRange(DeleteRange { key, range_end, .. }) => scans(key, range_end),
         Operation::Put(_) => 0,
-        Operation::Txn(txn) => walks(txn),
+        Operation::Txn(txn) => count_scans(txn),
     });
     compares.chain(operations).sum()
 }
@@ -139,7 +139,7 @@ impl<'a> Writes<'a> {
         }
         for operation in operations {
             if let Operation::Txn(txn) = operation {
-                writes.absorb(Self::of(&txn.success)?, Self::of(&txn.failure)?)?;
+                writes.merge(Self::of(&txn.success)?, Self::of(&txn.failure)?)?;
             }
         }
         for operation in operations {
@@ -152,15 +152,15 @@ impl<'a> Writes<'a> {
 
     /// Merges the two branches of a nested transaction. Only one of them runs, so both may write
     /// the same key.
-    fn absorb(&mut self, success: Self, failure: Self) -> Result<(), Rejection> {
+    fn merge(&mut self, success: Self, failure: Self) -> Result<(), Rejection> {
         for key in &success.puts {
             self.put(key)?;
         }
         for key in failure.puts.difference(&success.puts) {
             self.put(key)?;
         }
-        self.deletes.absorb(success.deletes);
-        self.deletes.absorb(failure.deletes);
+        self.deletes.merge(success.deletes);
+        self.deletes.merge(failure.deletes);
         Ok(())
     }
 
@@ -176,7 +176,7 @@ impl<'a> Writes<'a> {
 #[derive(Default)]
 struct Spans<'a> {
     points: BTreeSet<&'a [u8]>,
-    stretches: BTreeMap<&'a [u8], &'a [u8]>,
+    intervals: BTreeMap<&'a [u8], &'a [u8]>,
 }
 
 impl<'a> Spans<'a> {
@@ -184,36 +184,36 @@ impl<'a> Spans<'a> {
         if end.is_empty() {
             self.points.insert(start);
         } else {
-            self.insert_stretch(start, end);
+            self.insert_interval(start, end);
         }
     }
 
     /// Merges the interval with those it touches, so that a lookup checks only one interval.
-    fn insert_stretch(&mut self, mut start: &'a [u8], mut end: &'a [u8]) {
+    fn insert_interval(&mut self, mut start: &'a [u8], mut end: &'a [u8]) {
         if start >= end {
             return;
         }
-        while let Some((&other_start, &other_end)) = self.stretches.range(..=end).next_back() {
+        while let Some((&other_start, &other_end)) = self.intervals.range(..=end).next_back() {
             if other_end < start {
                 break;
             }
-            self.stretches.remove(other_start);
+            self.intervals.remove(other_start);
             start = start.min(other_start);
             end = end.max(other_end);
         }
-        self.stretches.insert(start, end);
+        self.intervals.insert(start, end);
     }
 
-    fn absorb(&mut self, other: Self) {
+    fn merge(&mut self, other: Self) {
         self.points.extend(other.points);
-        for (start, end) in other.stretches {
-            self.insert_stretch(start, end);
+        for (start, end) in other.intervals {
+            self.insert_interval(start, end);
         }
     }
 
     fn contains(&self, key: &[u8]) -> bool {
         let up_to_key = (Bound::Unbounded, Bound::Included(key));
-        let nearest = self.stretches.range::<[u8], _>(up_to_key).next_back();
+        let nearest = self.intervals.range::<[u8], _>(up_to_key).next_back();
         self.points.contains(key) || nearest.is_some_and(|(_, end)| key < *end)
     }
 }

@@ -19,7 +19,7 @@ fn sample() -> Vec<u8> {
 }
 
 #[test]
-fn every_cut_of_a_command_is_noticed() {
+fn every_truncation_of_a_command_is_detected() {
     let bytes = sample();
     assert!(Command::decode(&bytes).is_ok());
     for length in 0..bytes.len() {
@@ -30,7 +30,7 @@ fn every_cut_of_a_command_is_noticed() {
 }
 
 #[test]
-fn what_is_not_known_or_over_a_limit_is_refused() {
+fn unknown_tags_and_oversized_fields_are_rejected() {
     let put = |key_length: u32| [&[1, 1][..], &key_length.to_le_bytes()].concat();
     let cases = [
         (vec![3, 1], DecodeError::UnknownTag { what: "command version", tag: 3 }),
@@ -50,7 +50,7 @@ fn what_is_not_known_or_over_a_limit_is_refused() {
 }
 
 #[test]
-fn text_of_any_bytes_can_be_a_key() {
+fn a_key_can_contain_any_bytes() {
     let bytes: Vec<u8> = (0..=255).collect();
     let put = Command::Put(Put::new(Key::from(bytes.as_slice()), ""));
     let mut encoded = Vec::new();

@@ -23,7 +23,7 @@ fn sample() -> Keyspace {
         Command::Put(Put::new("b", "gone")),
         Command::Compact { revision: 3 },
         Command::DeleteRange(DeleteRange::key("b")),
-        Command::Put(Put::new("b", "born again")),
+        Command::Put(Put::new("b", "recreated")),
         Command::LeaseGrant { id: 5, ttl: 60 },
         Command::LeaseCheckpoint { remaining: vec![(5, 30)] },
         Command::Put(Put { lease: 5, ..Put::new("tied", "4") }),
@@ -75,7 +75,7 @@ fn a_snapshot_is_the_same_bytes_on_every_node() {
 }
 
 #[test]
-fn every_cut_and_every_flipped_bit_is_noticed() {
+fn every_truncation_and_every_flipped_bit_is_detected() {
     let whole = stream(sample().snapshot());
     for length in 0..whole.len() {
         let error = restore(&whole[..length]).expect_err("a part is not a snapshot");
@@ -94,7 +94,7 @@ fn every_cut_and_every_flipped_bit_is_noticed() {
 
 /// A format 2 snapshot from before authentication existed: one member and two keys, one of them
 /// attached to a lease.
-const FORMER: &str = "\
+const FORMAT_2_SNAPSHOT: &str = "\
     2a00000001616c74686b657973020300000000000000ffffffffffffffff0400000000000000b8e7f8af6d49\
     2f291a00000002070000000000000005000000736576656e0000000000000000190000000605000000000000\
     003c000000000000003c00000000000000060000000301000000612b00000004020000000000000000000000\
@@ -104,7 +104,8 @@ const FORMER: &str = "\
 
 #[test]
 fn a_snapshot_of_the_former_format_is_read() {
-    let digits = FORMER.as_bytes().chunks(2).map(|pair| str::from_utf8(pair).expect("ASCII"));
+    let digits =
+        FORMAT_2_SNAPSHOT.as_bytes().chunks(2).map(|pair| str::from_utf8(pair).expect("ASCII"));
     let bytes = digits.map(|pair| u8::from_str_radix(pair, 16).expect("a hex number"));
     let restored = restore(&bytes.collect::<Vec<u8>>()).expect("it is undamaged");
     assert_eq!(restored.hash(), 11_117_738_252_904_557_476, "the hash that the old build computed");
@@ -116,13 +117,13 @@ fn a_snapshot_of_the_former_format_is_read() {
 fn a_failed_restore_stays_failed() {
     let whole = stream(sample().snapshot());
     let mut restore = Restore::new();
-    assert_eq!(restore.feed(b"not a snapshot at all"), Err(RestoreError::Foreign));
-    assert_eq!(restore.feed(&whole), Err(RestoreError::Foreign));
-    assert_eq!(restore.finish().map(drop), Err(RestoreError::Foreign));
+    assert_eq!(restore.feed(b"not a snapshot at all"), Err(RestoreError::UnknownFormat));
+    assert_eq!(restore.feed(&whole), Err(RestoreError::UnknownFormat));
+    assert_eq!(restore.finish().map(drop), Err(RestoreError::UnknownFormat));
 }
 
 #[test]
-fn a_value_longer_than_a_block_is_cut_and_put_together() {
+fn a_value_longer_than_a_block_round_trips() {
     let mut keyspace = Keyspace::new();
     let value: Vec<u8> = (0..300_000_u32).map(|number| number as u8).collect();
     let put = Command::Put(Put::new("large", value.clone()));
@@ -133,12 +134,12 @@ fn a_value_longer_than_a_block_is_cut_and_put_together() {
 }
 
 #[test]
-fn a_snapshot_is_read_at_its_own_moment() {
-    fn goes_to_other_threads<T: Send + Sync>(_: &T) {}
+fn a_snapshot_does_not_see_later_writes() {
+    fn assert_send_sync<T: Send + Sync>(_: &T) {}
     let mut keyspace = sample();
     let snapshot = keyspace.snapshot();
-    goes_to_other_threads(&keyspace);
-    goes_to_other_threads(&snapshot);
+    assert_send_sync(&keyspace);
+    assert_send_sync(&snapshot);
     let (range, before) = (Range::all(), keyspace.range(&Range::all()));
     let delete = DeleteRange { range_end: [0_u8].as_slice().into(), ..DeleteRange::key("a") };
     keyspace

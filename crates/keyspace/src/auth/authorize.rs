@@ -56,16 +56,16 @@ impl Authorized<'_> {
     /// Appends the principal and the command to `buffer`. [`Keyspace::apply`] checks the permission
     /// again.
     pub fn encode(&self, buffer: &mut Vec<u8>) {
-        self.command.encode_for(self.principal, buffer);
+        self.command.encode_with_principal(self.principal, buffer);
     }
 
     /// Decodes the output of [`Self::encode`] and checks the permission.
     ///
     /// # Errors
     /// The bytes are malformed, or the permission is denied.
-    pub(crate) fn open(state: &Snapshot, bytes: &[u8]) -> Result<Command, Rejection> {
+    pub(crate) fn decode(state: &Snapshot, bytes: &[u8]) -> Result<Command, Rejection> {
         let malformed = |error: DecodeError| Rejection::Malformed(error);
-        let (principal, command) = Command::decode_for(bytes).map_err(malformed)?;
+        let (principal, command) = Command::decode_with_principal(bytes).map_err(malformed)?;
         authorize(state, &principal, AccessRequest::Command(&command))?;
         Ok(command)
     }
@@ -91,32 +91,33 @@ impl Keyspace {
 pub(crate) fn authorize(
     state: &Snapshot,
     principal: &Principal,
-    ask: AccessRequest<'_>,
+    request: AccessRequest<'_>,
 ) -> Result<(), Rejection> {
-    let servers = matches!(ask, AccessRequest::Command(command) if is_servers(command));
-    let rights = match principal {
+    let is_internal =
+        matches!(request, AccessRequest::Command(command) if is_server_command(command));
+    let permissions = match principal {
         Principal::Server => {
-            let may = servers
+            let may = is_internal
                 || matches!(
-                    ask,
+                    request,
                     AccessRequest::Command(Command::Compact { .. } | Command::Alarm { .. })
                 );
             return if may { Ok(()) } else { Err(Rejection::PermissionDenied) };
         }
-        Principal::Anonymous | Principal::User { .. } if servers => {
+        Principal::Anonymous | Principal::User { .. } if is_internal => {
             return Err(Rejection::PermissionDenied);
         }
         Principal::Anonymous | Principal::User { .. } if !state.auth.is_enabled => return Ok(()),
         Principal::Anonymous => return Err(Rejection::UserEmpty),
-        Principal::User { name, since } => Rights::of(&state.auth, name, *since)?,
+        Principal::User { name, since } => Permissions::of(&state.auth, name, *since)?,
     };
-    let may = rights.is_root || rights.may(state, ask);
+    let may = permissions.is_root || permissions.may(state, request);
     if may { Ok(()) } else { Err(Rejection::PermissionDenied) }
 }
 
 /// Returns whether only servers issue this command. Logs from before authentication existed store
 /// it without a principal, and it is then attributed to the server.
-pub(crate) const fn is_servers(command: &Command) -> bool {
+pub(crate) const fn is_server_command(command: &Command) -> bool {
     match command {
         Command::PublishMember(_)
         | Command::LeaseExpire { .. }
@@ -134,7 +135,7 @@ pub(crate) const fn is_servers(command: &Command) -> bool {
 }
 
 /// The effective permissions of one user.
-struct Rights<'a> {
+struct Permissions<'a> {
     user: &'a User,
     name: &'a str,
     is_root: bool,
@@ -142,7 +143,7 @@ struct Rights<'a> {
     writes: Vec<&'a Spans>,
 }
 
-impl<'a> Rights<'a> {
+impl<'a> Permissions<'a> {
     fn of(auth: &'a AuthState, name: &'a Arc<str>, since: u64) -> Result<Self, Rejection> {
         let user = match auth.user(name) {
             Some(user) if since == 0 || user.since() == since => user,
@@ -159,17 +160,17 @@ impl<'a> Rights<'a> {
         })
     }
 
-    fn may(&self, state: &Snapshot, ask: AccessRequest<'_>) -> bool {
-        match ask {
+    fn may(&self, state: &Snapshot, request: AccessRequest<'_>) -> bool {
+        match request {
             AccessRequest::Command(command) => self.may_command(state, command),
             AccessRequest::Range(Range { key, range_end, .. }) => self.may_read(key, range_end),
             AccessRequest::ReadTxn(txn) => self.may_transact(state, txn),
             AccessRequest::Watch(range) => Spans::cover(&self.reads, range),
             AccessRequest::LeaseTime { keys: false, .. } | AccessRequest::ClusterInfo => true,
             AccessRequest::LeaseTime { id, keys: true } => {
-                self.may_with_keys(state, id, &self.reads)
+                self.covers_lease_keys(state, id, &self.reads)
             }
-            AccessRequest::LeaseRenew { id } => self.may_with_keys(state, id, &self.writes),
+            AccessRequest::LeaseRenew { id } => self.covers_lease_keys(state, id, &self.writes),
             AccessRequest::User(name) => name == self.name,
             AccessRequest::Role(name) => self.user.has_role(name),
             AccessRequest::Administer => false,
@@ -183,7 +184,7 @@ impl<'a> Rights<'a> {
             Command::Txn(txn) => self.may_transact(state, txn),
             Command::LeaseGrant { .. } => true,
             // Revoking a lease deletes its keys.
-            Command::LeaseRevoke { id } => self.may_with_keys(state, *id, &self.writes),
+            Command::LeaseRevoke { id } => self.covers_lease_keys(state, *id, &self.writes),
             Command::Auth(_)
             | Command::Compact { .. }
             | Command::PublishMember(_)
@@ -213,7 +214,7 @@ impl<'a> Rights<'a> {
             && (!prev_kv || self.may_read(key, &one))
             // A client that attaches a key to a lease can end the lease, and with it the keys that
             // are already attached.
-            && (*lease == 0 || self.may_with_keys(state, *lease, &self.writes))
+            && (*lease == 0 || self.covers_lease_keys(state, *lease, &self.writes))
     }
 
     fn may_delete(&self, delete: &DeleteRange) -> bool {
@@ -230,13 +231,13 @@ impl<'a> Rights<'a> {
     }
 
     /// Returns whether `spans` cover every key that is attached to the lease.
-    fn may_with_keys(&self, state: &Snapshot, lease: i64, spans: &[&Spans]) -> bool {
+    fn covers_lease_keys(&self, state: &Snapshot, lease: i64, spans: &[&Spans]) -> bool {
         let Some(lease) = state.leases.get(&lease) else { return true };
-        let Some((first, last)) = lease.ends() else { return true };
+        let Some((first, last)) = lease.key_bounds() else { return true };
         let one = Key::default();
         // Fast path for leases with many keys: one grant usually covers all from first to last.
-        let is_covered_at_once = covers(spans, first, last) && covers(spans, last, &one);
-        is_covered_at_once || lease.keys().all(|key| covers(spans, key, &one))
+        let is_covered_whole = covers(spans, first, last) && covers(spans, last, &one);
+        is_covered_whole || lease.keys().all(|key| covers(spans, key, &one))
     }
 }
 

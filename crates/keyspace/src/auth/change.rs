@@ -103,7 +103,7 @@ impl Keyspace {
         let mut auth = AuthState::clone(&self.state.auth);
         if auth.change(change)? {
             auth.revision += 1;
-            self.record(|digest| digest.bytes(&buffer));
+            self.update_hash(|digest| digest.bytes(&buffer));
             self.state.auth = Arc::new(auth);
         }
         Ok(Reply::Auth { revision: self.revision() })
@@ -131,8 +131,8 @@ impl AuthState {
             AuthChange::Disable => std::mem::replace(&mut self.is_enabled, false),
             AuthChange::UserAdd { name, password } => self.add_user(name, password)?,
             AuthChange::UserDelete { name } => {
-                self.spare_root(name.as_ref() == ROOT)?;
-                self.take_user(&name).ok_or(Rejection::UserNotFound)?;
+                self.protect_root(name.as_ref() == ROOT)?;
+                self.remove_user(&name).ok_or(Rejection::UserNotFound)?;
                 true
             }
             AuthChange::UserPassword { name, password } => {
@@ -144,7 +144,7 @@ impl AuthState {
             }
             AuthChange::UserGrantRole { name, role } => self.grant_role(&name, role)?,
             AuthChange::UserRevokeRole { name, role } => {
-                self.spare_root(name.as_ref() == ROOT && role.as_ref() == ROOT)?;
+                self.protect_root(name.as_ref() == ROOT && role.as_ref() == ROOT)?;
                 self.with_user(&name, |user| match user.roles.remove(&role) {
                     true => Ok(true),
                     false => Err(Rejection::RoleNotGranted),
@@ -184,7 +184,7 @@ impl AuthState {
 
     /// Rejects the removal of root while authentication is enabled, because only root can disable
     /// it.
-    const fn spare_root(&self, is_root: bool) -> Result<(), Rejection> {
+    const fn protect_root(&self, is_root: bool) -> Result<(), Rejection> {
         if self.is_enabled && is_root { Err(Rejection::InvalidAuthManagement) } else { Ok(()) }
     }
 
@@ -225,8 +225,8 @@ impl AuthState {
     }
 
     fn delete_role(&mut self, name: &str) -> Result<bool, Rejection> {
-        self.spare_root(name == ROOT)?;
-        self.take_role(name).ok_or(Rejection::RoleNotFound)?;
+        self.protect_root(name == ROOT)?;
+        self.remove_role(name).ok_or(Rejection::RoleNotFound)?;
         let holders = self.all_users().filter(|(_, user)| user.has_role(name));
         let holders: Vec<Arc<str>> = holders.map(|(name, _)| Arc::clone(name)).collect();
         for holder in holders {
@@ -240,7 +240,7 @@ impl AuthState {
         name: &str,
         change: impl FnOnce(&mut User) -> Result<bool, Rejection>,
     ) -> Result<bool, Rejection> {
-        let (name, mut user) = self.take_user(name).ok_or(Rejection::UserNotFound)?;
+        let (name, mut user) = self.remove_user(name).ok_or(Rejection::UserNotFound)?;
         let is_changed = change(&mut user)?;
         self.set_user(name, user);
         Ok(is_changed)
@@ -251,7 +251,7 @@ impl AuthState {
         name: &str,
         change: impl FnOnce(&mut Role) -> Result<(), Rejection>,
     ) -> Result<(), Rejection> {
-        let (name, mut role) = self.take_role(name).ok_or(Rejection::RoleNotFound)?;
+        let (name, mut role) = self.remove_role(name).ok_or(Rejection::RoleNotFound)?;
         change(&mut role)?;
         self.set_role(name, role);
         Ok(())

@@ -28,4 +28,4 @@ pub use principal::Principal;
 pub use state::{AuthState, PasswordHash, ROOT, Role, User};
 pub use view::View;
 
-pub(crate) use authorize::is_servers;
+pub(crate) use authorize::is_server_command;

@@ -43,7 +43,7 @@ impl Spans {
     }
 
     /// Returns the end of the interval that contains `key`, if there is such an interval.
-    fn reach(&self, key: &Key) -> Option<&Option<Key>> {
+    fn end_of(&self, key: &Key) -> Option<&Option<Key>> {
         let after = self.0.partition_point(|(start, _)| start <= key);
         let (_, end) = self.0.get(after.checked_sub(1)?)?;
         end.as_ref().is_none_or(|end| key < end).then_some(end)
@@ -55,14 +55,14 @@ impl Spans {
         // Terminates because each iteration moves `start` past the end of an interval.
         loop {
             let mut furthest: Option<&Key> = None;
-            for reach in all.iter().filter_map(|spans| spans.reach(&start)) {
-                let Some(reach) = reach else { return true };
-                furthest = furthest.max(Some(reach));
+            for span_end in all.iter().filter_map(|spans| spans.end_of(&start)) {
+                let Some(span_end) = span_end else { return true };
+                furthest = furthest.max(Some(span_end));
             }
             match (furthest, &end) {
                 (None, _) => return false,
-                (Some(reach), Some(end)) if reach >= end => return true,
-                (Some(reach), _) => start = reach.clone(),
+                (Some(span_end), Some(end)) if span_end >= end => return true,
+                (Some(span_end), _) => start = span_end.clone(),
             }
         }
     }
@@ -95,7 +95,7 @@ mod tests {
     }
 
     #[test]
-    fn what_two_hold_together_is_covered() {
+    fn a_range_can_be_covered_by_several_roles_together() {
         let (one, other) = (spans(&[("a", "c"), ("e", "g")]), spans(&[("b", "e"), ("g", "\0")]));
         assert!(Spans::cover(&[&one, &other], &range("a", "\0")));
         assert!(!Spans::cover(&[&one], &range("a", "g")));
@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn the_grant_of_one_key_holds_no_later_one() {
+    fn a_grant_on_one_key_covers_no_later_key() {
         let one = spans(&[("a", "")]);
         for (key, end) in [("a", "\0"), ("a", "b"), ("a", "a\0\0"), ("a\0", "")] {
             assert!(!Spans::cover(&[&one], &range(key, end)), "{key:?} to {end:?}");

@@ -113,7 +113,7 @@ impl AuthState {
 
     /// Adds or replaces a user. Returns whether the user is new.
     pub(crate) fn set_user(&mut self, name: Arc<str>, user: User) -> bool {
-        let is_new = self.take_user(&name).is_none();
+        let is_new = self.remove_user(&name).is_none();
         let size = user_size(&name, &user);
         self.size += size;
         self.has_oversize |= size > ENTRY_SIZE_MAX;
@@ -122,7 +122,7 @@ impl AuthState {
     }
 
     /// Removes and returns a user.
-    pub(super) fn take_user(&mut self, name: &str) -> Option<(Arc<str>, User)> {
+    pub(super) fn remove_user(&mut self, name: &str) -> Option<(Arc<str>, User)> {
         let (name, user) = self.users.remove_with_key(name)?;
         self.size -= user_size(&name, &user);
         Some((name, user))
@@ -130,7 +130,7 @@ impl AuthState {
 
     /// Adds or replaces a role. Returns whether the role is new.
     pub(crate) fn set_role(&mut self, name: Arc<str>, role: Role) -> bool {
-        let is_new = self.take_role(&name).is_none();
+        let is_new = self.remove_role(&name).is_none();
         let size = role_size(&name, &role);
         self.size += size;
         self.has_oversize |= size > ENTRY_SIZE_MAX;
@@ -139,7 +139,7 @@ impl AuthState {
     }
 
     /// Removes and returns a role.
-    pub(super) fn take_role(&mut self, name: &str) -> Option<(Arc<str>, Role)> {
+    pub(super) fn remove_role(&mut self, name: &str) -> Option<(Arc<str>, Role)> {
         let (name, role) = self.roles.remove_with_key(name)?;
         self.size -= role_size(&name, &role);
         Some((name, role))
@@ -182,18 +182,18 @@ const SIZE_MAX: usize = 16 << 20;
 /// Maximum size of one user or role in bytes, so that it fits into a snapshot record.
 const ENTRY_SIZE_MAX: usize = 1 << 20;
 /// Fixed overhead of a user, role or permission in bytes.
-const ENTRY_SIZE: usize = 128;
+const ENTRY_OVERHEAD: usize = 128;
 
 fn user_size(name: &str, user: &User) -> usize {
     let password = user.password.as_ref().map_or(0, |hash| hash.expose().len());
-    let roles = user.roles.iter().map(|role| ENTRY_SIZE + role.len());
-    ENTRY_SIZE + name.len() + password + roles.sum::<usize>()
+    let roles = user.roles.iter().map(|role| ENTRY_OVERHEAD + role.len());
+    ENTRY_OVERHEAD + name.len() + password + roles.sum::<usize>()
 }
 
 /// Counts the keys of a permission three times: in `grants`, `reads` and `writes`.
 fn role_size(name: &str, role: &Role) -> usize {
-    let keys = role.grants.keys().map(|(key, end)| 3 * (key.len() + end.len()) + ENTRY_SIZE);
-    ENTRY_SIZE + name.len() + keys.sum::<usize>()
+    let keys = role.grants.keys().map(|(key, end)| 3 * (key.len() + end.len()) + ENTRY_OVERHEAD);
+    ENTRY_OVERHEAD + name.len() + keys.sum::<usize>()
 }
 
 impl User {
@@ -244,24 +244,24 @@ impl Role {
         for Grant { key, range_end, access } in grants {
             role.grants.insert((key, range_end), access);
         }
-        role.sum_up();
+        role.rebuild_spans();
         role
     }
 
     /// Adds a permission, or replaces the one on the same range.
     pub(super) fn grant(&mut self, grant: Grant) {
         self.grants.insert((grant.key, grant.range_end), grant.access);
-        self.sum_up();
+        self.rebuild_spans();
     }
 
     /// Removes a permission. Returns whether it existed.
     pub(super) fn revoke(&mut self, key: &Key, range_end: &Key) -> bool {
         let was_there = self.grants.remove(&(key.clone(), range_end.clone())).is_some();
-        self.sum_up();
+        self.rebuild_spans();
         was_there
     }
 
-    fn sum_up(&mut self) {
+    fn rebuild_spans(&mut self) {
         let ranges_of = |allows: fn(Access) -> bool| {
             let allowing = self.grants.iter().filter(|(_, access)| allows(**access));
             // An empty range grants nothing.

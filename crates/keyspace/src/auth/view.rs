@@ -49,8 +49,8 @@ impl<'a> View<'a> {
     ///
     /// # Errors
     /// The permission is denied.
-    pub fn may(&self, ask: AccessRequest<'_>) -> Result<(), Rejection> {
-        authorize(self.state, self.principal, ask)
+    pub fn may(&self, request: AccessRequest<'_>) -> Result<(), Rejection> {
+        authorize(self.state, self.principal, request)
     }
 
     /// Reads a range like [`Keyspace::range`].

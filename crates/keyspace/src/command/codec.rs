@@ -9,7 +9,7 @@ use super::{
 };
 use crate::auth::{
     decode_change, decode_principal, decode_sign_in, encode_change, encode_principal,
-    encode_sign_in, is_servers,
+    encode_sign_in, is_server_command,
 };
 use crate::{Alarm, AlarmKind, Key, LEASES_MAX, Principal, Range, SortOrder, SortTarget, Value};
 
@@ -34,16 +34,16 @@ impl Command {
     /// authentication is enabled. Servers propose an [`Authorized`](crate::Authorized) command
     /// instead.
     pub fn encode(&self, buffer: &mut Vec<u8>) {
-        self.encode_for(&Principal::Anonymous, buffer);
+        self.encode_with_principal(&Principal::Anonymous, buffer);
     }
 
     /// Appends the command to `buffer` with its principal.
-    pub(crate) fn encode_for(&self, principal: &Principal, buffer: &mut Vec<u8>) {
+    pub(crate) fn encode_with_principal(&self, principal: &Principal, buffer: &mut Vec<u8>) {
         let mut writer = Writer(buffer);
         match principal {
             Principal::Anonymous => writer.u8(VERSION),
             // The principal is implied, because only servers issue this command.
-            Principal::Server if is_servers(self) => writer.u8(VERSION),
+            Principal::Server if is_server_command(self) => writer.u8(VERSION),
             Principal::User { .. } | Principal::Server => {
                 writer.u8(VERSION_WITH_PRINCIPAL);
                 encode_principal(principal, &mut writer);
@@ -116,7 +116,7 @@ impl Command {
     /// Decodes only the header and the tag.
     pub fn is_compaction(bytes: &[u8]) -> bool {
         let mut reader = Reader::new(bytes);
-        decode_head(&mut reader).is_ok() && reader.u8() == Ok(COMPACT)
+        decode_header(&mut reader).is_ok() && reader.u8() == Ok(COMPACT)
     }
 
     /// Decodes a command that fills all of `bytes`, and discards its principal.
@@ -125,17 +125,17 @@ impl Command {
     /// The bytes are truncated or have trailing data, a length, count or nesting depth exceeds its
     /// limit, or a version or tag is unknown.
     pub fn decode(bytes: &[u8]) -> Result<Self, DecodeError> {
-        Self::decode_for(bytes).map(|(_, command)| command)
+        Self::decode_with_principal(bytes).map(|(_, command)| command)
     }
 
     /// Decodes a command and its principal.
-    pub(crate) fn decode_for(bytes: &[u8]) -> Result<(Principal, Self), DecodeError> {
+    pub(crate) fn decode_with_principal(bytes: &[u8]) -> Result<(Principal, Self), DecodeError> {
         let mut reader = Reader::new(bytes);
-        let principal = decode_head(&mut reader)?;
+        let principal = decode_header(&mut reader)?;
         let command = Self::decode_fields(&mut reader)?;
         reader.finish()?;
         let principal = match principal {
-            Principal::Anonymous if is_servers(&command) => Principal::Server,
+            Principal::Anonymous if is_server_command(&command) => Principal::Server,
             principal => principal,
         };
         Ok((principal, command))
@@ -176,7 +176,7 @@ pub(crate) fn decode_alarm(reader: &mut Reader<'_>) -> Result<Alarm, DecodeError
 }
 
 /// Decodes the version and the principal. A version without a principal yields the anonymous one.
-fn decode_head(reader: &mut Reader<'_>) -> Result<Principal, DecodeError> {
+fn decode_header(reader: &mut Reader<'_>) -> Result<Principal, DecodeError> {
     match reader.u8()? {
         VERSION => Ok(Principal::Anonymous),
         VERSION_WITH_PRINCIPAL => decode_principal(reader),

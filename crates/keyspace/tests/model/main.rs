@@ -10,7 +10,7 @@ use althing_core::Index;
 use althing_keyspace::{
     Command, Key, KeyValue, Keyspace, Put, Rejection, Restore, Snapshot, validate_txn,
 };
-use naive::{Change, Naive};
+use naive::{Change, Model};
 use proptest::prelude::*;
 
 fn restored(snapshot: Snapshot, piece: usize) -> Keyspace {
@@ -37,14 +37,14 @@ fn leases(keyspace: &Keyspace) -> Vec<(i64, i64, i64, Vec<Key>)> {
 /// before and after.
 fn events_since(
     keyspace: &Keyspace,
-    model: &Naive,
+    model: &Model,
     revision: i64,
 ) -> Result<Vec<Change>, Rejection> {
     let mut changes: BTreeMap<_, (Option<KeyValue>, Option<KeyValue>)> = BTreeMap::new();
-    for happened in keyspace.events_since(revision)? {
-        let Some(event) = happened.event(true) else { continue };
-        assert_eq!(event.kv.mod_revision, happened.revision());
-        let at = (happened.revision(), happened.key().as_bytes().to_vec());
+    for write_ref in keyspace.events_since(revision)? {
+        let Some(event) = write_ref.event(true) else { continue };
+        assert_eq!(event.kv.mod_revision, write_ref.revision());
+        let at = (write_ref.revision(), write_ref.key().as_bytes().to_vec());
         let after = (!event.is_delete).then_some(event.kv);
         changes.insert(at, (event.previous, after));
     }
@@ -63,7 +63,7 @@ fn sweep_all(keyspace: &mut Keyspace) {
 
 proptest! {
     #[test]
-    fn replies_and_reads_are_the_models(
+    fn replies_and_reads_match_the_model(
         commands in prop::collection::vec(generate::command(), 1..60),
         ranges in prop::collection::vec(generate::range(), 20),
         compares in prop::collection::vec(generate::read_txn(), 5),
@@ -71,7 +71,7 @@ proptest! {
         piece in 1..200_usize,
     ) {
         let mut keyspace = Keyspace::new();
-        let mut model = Naive::default();
+        let mut model = Model::default();
         let mut early = None;
         for (at, command) in commands.iter().enumerate() {
             let mut bytes = Vec::new();
@@ -96,8 +96,8 @@ proptest! {
         let since = [-1, 0, 1, 2, 5, model.compacted - 1, model.compacted, model.compacted + 1];
         for revision in since {
             let expected = model.events_since(revision);
-            let told = events_since(&keyspace, &model, revision);
-            prop_assert_eq!(told, expected, "since {}", revision);
+            let actual = events_since(&keyspace, &model, revision);
+            prop_assert_eq!(actual, expected, "since {}", revision);
         }
 
         // Unswept garbage is invisible, and snapshots exclude it.
@@ -142,7 +142,7 @@ proptest! {
     }
 
     #[test]
-    fn transactions_are_judged_as_etcd_judges_them(txn in generate::txn()) {
+    fn transaction_validation_matches_etcd(txn in generate::txn()) {
         prop_assert_eq!(validate_txn(&txn), naive::validate_txn(&txn));
     }
 }

@@ -14,27 +14,27 @@ type Keys = BTreeMap<Vec<u8>, KeyValue>;
 pub(crate) type Change = (i64, Vec<u8>, Option<KeyValue>, Option<KeyValue>);
 
 /// The reference model, which keeps a full copy of the keys for every revision.
-pub(crate) struct Naive {
+pub(crate) struct Model {
     revisions: Vec<Keys>,
     pub(crate) compacted: i64,
     /// The TTL and the checkpointed remaining time of each lease.
     leases: BTreeMap<i64, (i64, i64)>,
 }
 
-impl Default for Naive {
+impl Default for Model {
     fn default() -> Self {
         Self { revisions: vec![Keys::new()], compacted: -1, leases: BTreeMap::new() }
     }
 }
 
 /// A revision being written.
-struct Writing {
+struct PendingRevision {
     keys: Keys,
     revision: i64,
     wrote: bool,
 }
 
-impl Writing {
+impl PendingRevision {
     fn current(&self) -> i64 {
         self.revision - i64::from(!self.wrote)
     }
@@ -78,7 +78,7 @@ impl Writing {
     }
 }
 
-impl Naive {
+impl Model {
     pub(crate) fn revision(&self) -> i64 {
         self.revisions.len() as i64
     }
@@ -163,8 +163,8 @@ impl Naive {
     /// Returns each lease's ID, TTL, checkpointed remaining time and keys.
     pub(crate) fn leases(&self) -> Vec<(i64, i64, i64, Vec<Key>)> {
         let keys = |id: i64| {
-            let tied = self.present().values().filter(move |kv| kv.lease == id);
-            tied.map(|kv| kv.key.clone()).collect()
+            let attached = self.present().values().filter(move |kv| kv.lease == id);
+            attached.map(|kv| kv.key.clone()).collect()
         };
         self.leases.iter().map(|(id, (ttl, noted))| (*id, *ttl, *noted, keys(*id))).collect()
     }
@@ -216,17 +216,21 @@ impl Naive {
         self.txn_in(txn, &mut self.begin())
     }
 
-    fn begin(&self) -> Writing {
-        Writing { keys: self.present().clone(), revision: self.revision() + 1, wrote: false }
+    fn begin(&self) -> PendingRevision {
+        PendingRevision {
+            keys: self.present().clone(),
+            revision: self.revision() + 1,
+            wrote: false,
+        }
     }
 
-    fn commit(&mut self, writing: Writing) {
+    fn commit(&mut self, writing: PendingRevision) {
         if writing.wrote {
             self.revisions.push(writing.keys);
         }
     }
 
-    fn txn_in(&self, txn: &Txn, writing: &mut Writing) -> Result<TxnReply, Rejection> {
+    fn txn_in(&self, txn: &Txn, writing: &mut PendingRevision) -> Result<TxnReply, Rejection> {
         validate_txn(txn)?;
         self.check(txn, &|operation| match operation {
             Operation::Put(put) => {
@@ -271,7 +275,7 @@ impl Naive {
         Ok(())
     }
 
-    fn perform(&self, txn: &Txn, writing: &mut Writing) -> Result<TxnReply, Rejection> {
+    fn perform(&self, txn: &Txn, writing: &mut PendingRevision) -> Result<TxnReply, Rejection> {
         let (succeeded, operations) = self.chosen(txn);
         let mut replies = Vec::new();
         for operation in operations {
@@ -289,7 +293,7 @@ impl Naive {
 
     /// etcd's steps: fetch up to one over the limit, unless there is an order or a filter; filter;
     /// sort; cut.
-    fn read(&self, range: &Range, writing: &Writing) -> Result<RangeReply, Rejection> {
+    fn read(&self, range: &Range, writing: &PendingRevision) -> Result<RangeReply, Rejection> {
         let current = writing.current();
         if range.revision > current {
             return Err(Rejection::FutureRevision);

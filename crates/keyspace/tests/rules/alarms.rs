@@ -50,7 +50,7 @@ fn refused(keyspace: &mut Keyspace) -> Vec<Option<Rejection>> {
 }
 
 #[test]
-fn without_space_nothing_is_put_and_with_corruption_nothing_is_written() {
+fn no_space_blocks_puts_and_corruption_blocks_all_writes() {
     let mut keyspace = Keyspace::new();
     assert_eq!(refused(&mut keyspace), [None; 6]);
     assert!(set(&mut keyspace, AlarmKind::NoSpace, true));
@@ -83,7 +83,7 @@ fn alarms_are_in_the_snapshot_and_in_the_hash() {
 }
 
 #[test]
-fn there_is_a_bound_to_alarms() {
+fn the_number_of_alarms_is_limited() {
     let mut keyspace = Keyspace::new();
     let raise = |member| Command::Alarm {
         alarm: Alarm { kind: AlarmKind::NoSpace, member },

@@ -27,7 +27,7 @@ fn states_that_differ_in_anything_have_different_hashes() {
     };
     let grant = |ttl| Command::LeaseGrant { id: 1, ttl };
     let note = |seconds| Command::LeaseCheckpoint { remaining: vec![(1, seconds)] };
-    let tied = Command::Put(Put { lease: 1, ..put("a", "1") });
+    let attached = Command::Put(Put { lease: 1, ..put("a", "1") });
     let user = |password: &str| {
         let password = Some(PasswordHash::new(password));
         Command::Auth(AuthChange::UserAdd { name: "a".into(), password })
@@ -38,7 +38,7 @@ fn states_that_differ_in_anything_have_different_hashes() {
         Command::Auth(AuthChange::RoleGrant { name: "r".into(), grant })
     };
     let given = Command::Auth(AuthChange::UserGrantRole { name: "a".into(), role: "r".into() });
-    let lives = [
+    let histories = [
         vec![user("1")],
         vec![user("2")],
         vec![role("r")],
@@ -64,8 +64,8 @@ fn states_that_differ_in_anything_have_different_hashes() {
         vec![grant(6)],
         vec![grant(5), note(4)],
         vec![grant(5), write("a", "1")],
-        vec![grant(5), tied.clone()],
-        vec![grant(5), tied, Command::LeaseRevoke { id: 1 }],
+        vec![grant(5), attached.clone()],
+        vec![grant(5), attached, Command::LeaseRevoke { id: 1 }],
         vec![write("a", "1"), member("x")],
         vec![write("a", "1"), member("y")],
         vec![write("a", "1"), write("b", "1")],
@@ -75,24 +75,24 @@ fn states_that_differ_in_anything_have_different_hashes() {
     ];
     let mut hashes = BTreeMap::new();
     let mut applied_hashes = BTreeMap::new();
-    for life in &lives {
+    for history in &histories {
         let mut keyspace = Keyspace::new();
-        for command in life {
+        for command in history {
             apply(&mut keyspace, command.clone()).expect("none of these is rejected");
         }
         // Equalize the applied index, which is part of the hash.
         while keyspace.applied().0 < 10 {
             keyspace.skip_entry(keyspace.applied().next());
         }
-        let same = hashes.insert(keyspace.hash(), life);
-        assert_eq!(same, None, "{life:?} has the same hash");
-        let same = applied_hashes.insert(keyspace.applied_hash(), life);
-        assert_eq!(same, None, "{life:?} has the same running hash");
+        let same = hashes.insert(keyspace.hash(), history);
+        assert_eq!(same, None, "{history:?} has the same hash");
+        let same = applied_hashes.insert(keyspace.applied_hash(), history);
+        assert_eq!(same, None, "{history:?} has the same running hash");
     }
 }
 
 #[test]
-fn the_hash_of_keys_is_of_a_revision_whatever_came_after() {
+fn the_hash_of_a_revision_ignores_later_writes() {
     let mut keyspace = Keyspace::new();
     for value in ["1", "2", "3", "4"] {
         apply(&mut keyspace, Command::Put(put("a", value))).expect("a plain put");

@@ -14,7 +14,7 @@ fn revoke(keyspace: &mut Keyspace, id: i64) -> Result<Reply, Rejection> {
     apply(keyspace, Command::LeaseRevoke { id })
 }
 
-fn tied(key: &str, lease: i64) -> Put {
+fn attached(key: &str, lease: i64) -> Put {
     Put { lease, ..put(key, "tied") }
 }
 
@@ -30,13 +30,13 @@ fn two_leases() -> Keyspace {
         grant(&mut keyspace, id, 10).expect("it is new");
     }
     for (key, lease) in [("a", 1), ("b", 1), ("c", 2), ("d", 0)] {
-        apply(&mut keyspace, Command::Put(tied(key, lease))).expect("the lease is there");
+        apply(&mut keyspace, Command::Put(attached(key, lease))).expect("the lease is there");
     }
     keyspace
 }
 
 #[test]
-fn granting_and_noting_write_no_revision() {
+fn grants_and_checkpoints_create_no_revision() {
     let mut keyspace = Keyspace::new();
     let granted = grant(&mut keyspace, 7, 60);
     assert_eq!(granted, Ok(Reply::LeaseGrant { id: 7, ttl: 60, revision: 1 }));
@@ -47,7 +47,7 @@ fn granting_and_noting_write_no_revision() {
 }
 
 #[test]
-fn a_lease_has_a_number_of_its_own_and_a_bounded_time() {
+fn a_lease_needs_a_unique_id_and_a_bounded_ttl() {
     let mut keyspace = Keyspace::new();
     assert_eq!(grant(&mut keyspace, 0, 5), Err(Rejection::LeaseNotFound));
     assert_eq!(grant(&mut keyspace, 1, LEASE_SECONDS_MAX + 1), Err(Rejection::LeaseTooLong));
@@ -57,18 +57,18 @@ fn a_lease_has_a_number_of_its_own_and_a_bounded_time() {
 }
 
 #[test]
-fn all_keys_of_a_lease_go_at_one_revision() {
+fn all_keys_of_a_lease_are_deleted_at_one_revision() {
     let mut keyspace = two_leases();
     assert_eq!(keyspace.revision(), 5);
     assert_eq!(revoke(&mut keyspace, 1), Ok(Reply::LeaseRevoke { id: 1, revision: 6 }));
     assert_eq!(found(&keyspace, &Range::all()), ["c=tied 4/4/1", "d=tied 5/5/1"]);
     assert_eq!(revoke(&mut keyspace, 1), Err(Rejection::LeaseNotFound));
-    let put = Command::Put(tied("e", 1));
+    let put = Command::Put(attached("e", 1));
     assert_eq!(apply(&mut keyspace, put), Err(Rejection::LeaseNotFound));
 }
 
 #[test]
-fn leases_whose_time_is_over_end_each_at_a_revision_of_its_own() {
+fn each_expired_lease_gets_a_separate_revision() {
     let mut keyspace = two_leases();
     let expire = |ids: &[i64]| Command::LeaseExpire { ids: ids.to_vec() };
     apply(&mut keyspace, expire(&[2, 9, 1])).expect("unknown leases are skipped");
@@ -85,9 +85,9 @@ fn a_lease_without_keys_leaves_no_revision_behind() {
 }
 
 #[test]
-fn a_key_is_tied_to_what_last_wrote_it() {
+fn a_key_is_attached_to_the_lease_of_its_last_put() {
     let mut keyspace = two_leases();
-    apply(&mut keyspace, Command::Put(tied("a", 2))).expect("the lease is there");
+    apply(&mut keyspace, Command::Put(attached("a", 2))).expect("the lease is there");
     assert_eq!(
         (keys_of(&keyspace, 1), keys_of(&keyspace, 2)),
         (vec!["b".into()], ["a", "c"].map(Into::into).to_vec())
@@ -102,13 +102,13 @@ fn a_key_is_tied_to_what_last_wrote_it() {
 }
 
 #[test]
-fn a_transaction_that_is_undone_ties_nothing() {
+fn a_rolled_back_transaction_attaches_no_keys() {
     let mut keyspace = two_leases();
     let (before, size) = (keyspace.hash(), keyspace.size_bytes());
     let fails_late = Put { ignore_value: true, ..put("d", "") };
     let operations = vec![
-        Operation::Put(tied("a", 2)),
-        Operation::Put(tied("new", 1)),
+        Operation::Put(attached("a", 2)),
+        Operation::Put(attached("new", 1)),
         Operation::DeleteRange(super::delete("c", "e")),
         Operation::Txn(txn(vec![Operation::Put(fails_late)])),
     ];
@@ -116,8 +116,8 @@ fn a_transaction_that_is_undone_ties_nothing() {
     assert_eq!(outcome, Err(Rejection::DuplicateKey), "validation rejects it");
     let deletes = Operation::DeleteRange(super::delete("d", "\0"));
     let operations = vec![
-        Operation::Put(tied("a", 2)),
-        Operation::Put(tied("new", 1)),
+        Operation::Put(attached("a", 2)),
+        Operation::Put(attached("new", 1)),
         Operation::Txn(txn(vec![deletes])),
         Operation::Txn(txn(vec![Operation::Put(Put { ignore_value: true, ..put("d", "") })])),
     ];
@@ -138,7 +138,7 @@ fn the_memory_of_leases_is_counted_and_given_back() {
     assert!(granted > empty);
     write(&mut keyspace, "a", "tied");
     let written = keyspace.size_bytes();
-    apply(&mut keyspace, Command::Put(tied("a", 1))).expect("the lease is there");
+    apply(&mut keyspace, Command::Put(attached("a", 1))).expect("the lease is there");
     erase(&mut keyspace, "a", "");
     write(&mut keyspace, "a", "");
     let revision = keyspace.revision();

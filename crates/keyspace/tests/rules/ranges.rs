@@ -5,7 +5,7 @@ use althing_keyspace::{Key, Range, Rejection, SortOrder, SortTarget, prefix_end,
 use super::{between, four_keys};
 
 #[test]
-fn a_range_ends_where_etcds_does() {
+fn range_bounds_and_filters_match_etcd() {
     let keyspace = four_keys();
     let cases = [
         (between("a", ""), "a", 1),
@@ -93,7 +93,7 @@ fn a_prefix_ends_at_the_next_key_that_does_not_have_it() {
 }
 
 #[test]
-fn keys_are_ordered_as_bytes_wherever_they_are_kept() {
+fn inline_and_heap_keys_are_ordered_as_bytes() {
     let mut keys: Vec<Vec<u8>> = Vec::new();
     for length in [0, 1, 2, 15, 16, 17, 29, 30, 31, 40] {
         for last in [0_u8, 1, 0x7f, 0xff] {

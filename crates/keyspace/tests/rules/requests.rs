@@ -9,7 +9,7 @@ use althing_keyspace::{
 use super::{apply, compact, compare, delete, four_keys, put, txn, write};
 
 #[test]
-fn the_first_broken_rule_is_told_in_etcds_words() {
+fn invalid_requests_get_the_same_error_as_in_etcd() {
     let ignore_value = |value: &str| Put { ignore_value: true, ..put("missing", value) };
     let ignore_lease = |lease| Put { ignore_lease: true, lease, ..put("a", "1") };
     let leased = |put| Put { lease: 5, ..put };
@@ -62,7 +62,7 @@ fn the_first_broken_rule_is_told_in_etcds_words() {
     for (at, (command, expected)) in cases.into_iter().enumerate() {
         let before = (keyspace.applied_hash(), keyspace.size_bytes(), keyspace.revision());
         let index = keyspace.applied();
-        let told = match keyspace.apply_command(index.next(), command) {
+        let actual = match keyspace.apply_command(index.next(), command) {
             Ok(_) => String::new(),
             Err(rejection) => {
                 let after = (keyspace.applied_hash(), keyspace.size_bytes(), keyspace.revision());
@@ -70,7 +70,7 @@ fn the_first_broken_rule_is_told_in_etcds_words() {
                 rejection.to_string()
             }
         };
-        assert_eq!(told, expected, "case {at}");
+        assert_eq!(actual, expected, "case {at}");
         assert_eq!(keyspace.applied(), index.next());
     }
 }
@@ -94,7 +94,7 @@ fn an_entry_is_applied_once() {
 }
 
 #[test]
-fn members_are_known_by_what_they_last_said() {
+fn publishing_a_member_replaces_its_previous_record() {
     let mut keyspace = Keyspace::new();
     let member = |id, name: &str| Member {
         id: NodeId::new(id).expect("not zero"),
@@ -103,8 +103,11 @@ fn members_are_known_by_what_they_last_said() {
         client_urls: vec!["http://127.0.0.1:2379".into()],
     };
     let empty = keyspace.hash();
-    for said in [member(2, "b"), member(1, "a"), member(2, "c")] {
-        assert_eq!(apply(&mut keyspace, Command::PublishMember(said)), Ok(Reply::PublishMember));
+    for member_info in [member(2, "b"), member(1, "a"), member(2, "c")] {
+        assert_eq!(
+            apply(&mut keyspace, Command::PublishMember(member_info)),
+            Ok(Reply::PublishMember)
+        );
     }
     let names: Vec<&str> = keyspace.members().values().map(|member| member.name.as_str()).collect();
     assert_eq!((names, keyspace.revision()), (vec!["a", "c"], 1));
@@ -112,7 +115,7 @@ fn members_are_known_by_what_they_last_said() {
 }
 
 #[test]
-fn a_quota_stops_what_adds_and_nothing_else() {
+fn the_quota_blocks_only_commands_that_add_data() {
     let mut keyspace = four_keys();
     let quota = keyspace.size_bytes() + 300;
     let small = || put("k", "value");

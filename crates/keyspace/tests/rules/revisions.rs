@@ -5,7 +5,7 @@ use althing_keyspace::{Keyspace, Operation, Range, Rejection, Reply};
 use super::{compact, delete, erase, found, four_keys, put, run, txn, write};
 
 #[test]
-fn only_what_writes_makes_a_revision() {
+fn only_writes_create_a_revision() {
     let mut keyspace = Keyspace::new();
     assert_eq!(keyspace.revision(), 1);
     assert_eq!(keyspace.range(&Range::all()).expect("an empty store is readable").revision, 1);
@@ -32,7 +32,7 @@ fn only_what_writes_makes_a_revision() {
 }
 
 #[test]
-fn a_key_that_is_born_again_counts_from_one() {
+fn a_recreated_key_restarts_at_version_one() {
     let mut keyspace = Keyspace::new();
     write(&mut keyspace, "a", "1");
     write(&mut keyspace, "a", "2");
@@ -66,7 +66,7 @@ fn a_key_deleted_and_written_in_one_transaction_is_new() {
 }
 
 #[test]
-fn compaction_keeps_what_the_compacted_revision_shows() {
+fn the_compacted_revision_stays_readable() {
     let mut keyspace = Keyspace::new();
     for value in ["0", "1", "2", "3"] {
         write(&mut keyspace, "a", value);
@@ -106,7 +106,7 @@ fn a_compaction_goes_forward_and_not_past_the_present() {
 }
 
 #[test]
-fn memory_comes_back_with_compaction() {
+fn compaction_frees_memory() {
     let mut keyspace = Keyspace::new();
     write(&mut keyspace, "kept", "value");
     compact(&mut keyspace, 2).expect("the current revision is compactable");

@@ -8,7 +8,7 @@ use althing_keyspace::{
 use super::{between, compare, delete, found, four_keys, put, run, txn};
 
 #[test]
-fn a_comparison_with_nothing_is_one_with_zeros_but_never_holds_for_a_value() {
+fn a_missing_key_compares_as_zeros_and_fails_value_comparisons() {
     use CompareResult::{Equal, Greater, Less, NotEqual};
     let mut keyspace = four_keys();
     let one = |result, target| compare("missing", result, target);
@@ -44,7 +44,7 @@ fn a_comparison_with_nothing_is_one_with_zeros_but_never_holds_for_a_value() {
 #[test]
 fn a_transaction_reads_what_it_wrote_but_compares_what_was_before() {
     let mut keyspace = four_keys();
-    let unborn = compare("x", CompareResult::Equal, CompareTarget::Version(0));
+    let is_missing = compare("x", CompareResult::Equal, CompareTarget::Version(0));
     let reply = run(
         &mut keyspace,
         txn(vec![
@@ -54,7 +54,7 @@ fn a_transaction_reads_what_it_wrote_but_compares_what_was_before() {
             Operation::Range(Range::key("x")),
             Operation::Range(Range { revision: 7, ..Range::key("x") }),
             Operation::Txn(Txn {
-                compare: vec![unborn],
+                compare: vec![is_missing],
                 success: vec![Operation::Put(put("y", "then"))],
                 failure: vec![Operation::Put(put("y", "else"))],
             }),
@@ -81,7 +81,7 @@ fn a_transaction_reads_what_it_wrote_but_compares_what_was_before() {
 }
 
 #[test]
-fn writes_of_one_key_in_one_transaction_are_what_etcd_lets_pass() {
+fn the_duplicate_key_check_matches_etcd() {
     let nested = |operation| Operation::Txn(txn(vec![operation]));
     let put_n = || Operation::Put(put("n", "1"));
     let delete_n = |range_end: &str| Operation::DeleteRange(delete("n", range_end));
@@ -115,7 +115,7 @@ fn writes_of_one_key_in_one_transaction_are_what_etcd_lets_pass() {
 }
 
 #[test]
-fn a_transaction_that_fails_half_way_leaves_nothing() {
+fn a_transaction_that_fails_half_way_is_rolled_back() {
     // etcd 3.4 crashes here: the delete removes the key whose value the put keeps.
     let mut keyspace = four_keys();
     let before = (keyspace.hash(), keyspace.size_bytes(), keyspace.applied_hash());
@@ -139,7 +139,7 @@ fn a_transaction_that_fails_half_way_leaves_nothing() {
 }
 
 #[test]
-fn the_deepest_transaction_that_is_valid_is_also_read_and_done() {
+fn the_deepest_valid_transaction_is_decoded_and_applied() {
     let nest = |levels: usize| {
         (1..levels).fold(Txn::default(), |inner, _| txn(vec![Operation::Txn(inner)]))
     };
@@ -153,7 +153,7 @@ fn the_deepest_transaction_that_is_valid_is_also_read_and_done() {
 
 /// Each range scan can stall every member for one pass over all keys.
 #[test]
-fn transactions_inside_others_go_through_no_more_ranges_than_one_alone() {
+fn nesting_does_not_raise_the_limit_on_range_scans() {
     let all = || Compare {
         range_end: "\0".into(),
         ..compare("a", CompareResult::Greater, CompareTarget::Version(0))
@@ -172,7 +172,7 @@ fn transactions_inside_others_go_through_no_more_ranges_than_one_alone() {
 }
 
 #[test]
-fn a_large_request_is_judged_in_time_that_fits_its_size() {
+fn validating_a_large_request_is_not_quadratic() {
     // As many deletes and puts as the limits allow in about a megabyte. A pairwise overlap check
     // would need billions of comparisons.
     let leaf = |from: usize| {
@@ -197,8 +197,8 @@ fn a_large_request_is_judged_in_time_that_fits_its_size() {
 }
 
 #[test]
-fn who_does_not_wait_for_the_answer_does_the_same_and_reads_nothing() {
-    let (mut heard, mut unheard) = (four_keys(), four_keys());
+fn applying_without_reads_gives_the_same_state() {
+    let (mut awaited, mut unawaited) = (four_keys(), four_keys());
     let command = Command::Txn(txn(vec![
         Operation::Range(between("a", "z")),
         Operation::Put(put("x", "1")),
@@ -206,10 +206,10 @@ fn who_does_not_wait_for_the_answer_does_the_same_and_reads_nothing() {
     ]));
     let mut bytes = Vec::new();
     command.encode(&mut bytes);
-    let index = heard.applied().next();
-    let Ok(Reply::Txn(told)) = heard.apply(index, &bytes) else { panic!("the txn failed") };
-    assert!(matches!(&told.replies[0], OperationReply::Range(found) if found.count == 4));
-    let Ok(Reply::Txn(reply)) = unheard.apply_without_reads(index, &bytes) else {
+    let index = awaited.applied().next();
+    let Ok(Reply::Txn(actual)) = awaited.apply(index, &bytes) else { panic!("the txn failed") };
+    assert!(matches!(&actual.replies[0], OperationReply::Range(found) if found.count == 4));
+    let Ok(Reply::Txn(reply)) = unawaited.apply_without_reads(index, &bytes) else {
         panic!("the txn failed")
     };
     let [OperationReply::Skipped, OperationReply::Put(_), OperationReply::Txn(inner)] =
@@ -218,13 +218,13 @@ fn who_does_not_wait_for_the_answer_does_the_same_and_reads_nothing() {
         panic!("{reply:?}")
     };
     assert_eq!(inner.replies, [OperationReply::Skipped]);
-    assert_eq!(unheard.applied_hash(), heard.applied_hash());
-    assert_eq!(unheard.revision(), heard.revision());
+    assert_eq!(unawaited.applied_hash(), awaited.applied_hash());
+    assert_eq!(unawaited.revision(), awaited.revision());
     // An invalid read is rejected even if reads are skipped.
     let future = Range { revision: 100, ..Range::key("a") };
     let mut bytes = Vec::new();
     Command::Txn(txn(vec![Operation::Put(put("y", "1")), Operation::Range(future)]))
         .encode(&mut bytes);
-    let refused = unheard.apply_without_reads(index.next(), &bytes);
+    let refused = unawaited.apply_without_reads(index.next(), &bytes);
     assert_eq!(refused, Err(Rejection::FutureRevision));
 }

@@ -37,7 +37,7 @@ fn revoke(name: &str, key: &str, range_end: &str) -> AuthChange {
 }
 
 /// Applies changes that must succeed.
-pub(crate) fn done(keyspace: &mut Keyspace, changes: impl IntoIterator<Item = AuthChange>) {
+pub(crate) fn change_all(keyspace: &mut Keyspace, changes: impl IntoIterator<Item = AuthChange>) {
     for one in changes {
         change(keyspace, one.clone()).unwrap_or_else(|why| panic!("{one:?}: {why}"));
     }
@@ -45,7 +45,7 @@ pub(crate) fn done(keyspace: &mut Keyspace, changes: impl IntoIterator<Item = Au
 
 /// Adds the user root and enables authentication. Anonymous commands fail afterwards.
 pub(crate) fn enable(keyspace: &mut Keyspace) {
-    done(keyspace, [add_user("root"), grant_role("root", "root"), AuthChange::Enable]);
+    change_all(keyspace, [add_user("root"), grant_role("root", "root"), AuthChange::Enable]);
 }
 
 /// Returns the principal for the user's current password.
@@ -103,7 +103,7 @@ fn users_and_roles_are_changed_as_in_etcd() {
 }
 
 #[test]
-fn what_is_so_already_is_no_change() {
+fn a_redundant_auth_change_leaves_the_state_unchanged() {
     let mut keyspace = Keyspace::new();
     enable(&mut keyspace);
     let (auth, hash) = (keyspace.auth().clone(), keyspace.applied_hash());
@@ -115,12 +115,12 @@ fn what_is_so_already_is_no_change() {
 }
 
 #[test]
-fn users_are_not_enabled_without_a_root_and_root_then_stays() {
+fn enabling_auth_requires_root_and_then_protects_it() {
     let mut keyspace = Keyspace::new();
     assert_eq!(change(&mut keyspace, AuthChange::Enable), Err(Rejection::RootUserMissing));
-    done(&mut keyspace, [add_user("root"), add_role("root")]);
+    change_all(&mut keyspace, [add_user("root"), add_role("root")]);
     assert_eq!(change(&mut keyspace, AuthChange::Enable), Err(Rejection::RootRoleMissing));
-    done(&mut keyspace, [grant_role("root", "root"), AuthChange::Enable]);
+    change_all(&mut keyspace, [grant_role("root", "root"), AuthChange::Enable]);
     let root = user(&keyspace, "root");
     for one in [
         AuthChange::UserDelete { name: "root".into() },
@@ -147,7 +147,7 @@ fn users_and_roles_have_a_limit() {
 }
 
 #[test]
-fn nobody_signs_in_with_a_password_that_was_changed_meanwhile() {
+fn a_password_change_invalidates_sign_ins_and_tokens() {
     let mut keyspace = Keyspace::new();
     enable(&mut keyspace);
     let since = |keyspace: &Keyspace| keyspace.auth().user("root").expect("it is there").since();
@@ -171,11 +171,11 @@ fn nobody_signs_in_with_a_password_that_was_changed_meanwhile() {
 }
 
 #[test]
-fn a_user_that_was_added_anew_is_another_one() {
+fn recreating_a_user_invalidates_its_tokens() {
     let mut keyspace = Keyspace::new();
-    done(&mut keyspace, [add_user("ann")]);
+    change_all(&mut keyspace, [add_user("ann")]);
     let before = user(&keyspace, "ann");
-    done(&mut keyspace, [AuthChange::UserDelete { name: "ann".into() }, add_user("ann")]);
+    change_all(&mut keyspace, [AuthChange::UserDelete { name: "ann".into() }, add_user("ann")]);
     enable(&mut keyspace);
     assert_eq!(
         keyspace.view(&before).may(AccessRequest::ClusterInfo),
@@ -185,9 +185,9 @@ fn a_user_that_was_added_anew_is_another_one() {
 }
 
 #[test]
-fn who_has_a_certificate_is_its_user_whatever_became_of_the_password() {
+fn a_certificate_stays_valid_after_a_password_change() {
     let mut keyspace = Keyspace::new();
-    done(&mut keyspace, [AuthChange::UserAdd { name: "ann".into(), password: None }]);
+    change_all(&mut keyspace, [AuthChange::UserAdd { name: "ann".into(), password: None }]);
     enable(&mut keyspace);
     let from_certificate = |keyspace: &Keyspace, name: &str| {
         keyspace.view(&Principal::from_certificate(name)).may(AccessRequest::ClusterInfo)
@@ -209,6 +209,6 @@ fn a_password_is_never_shown() {
         password: Some(PasswordHash::new("an open secret")),
     };
     assert!(!format!("{secret:?}").contains("an open secret"));
-    done(&mut keyspace, [secret]);
+    change_all(&mut keyspace, [secret]);
     assert!(!format!("{:?}", keyspace.auth()).contains("an open secret"));
 }

@@ -5,16 +5,16 @@ use althing_keyspace::{Command, Key, KeyRange, Keyspace, Operation, Put, Rejecti
 use super::{apply, compact, erase, put, run, txn, write};
 
 /// Formats each event as its revision, its key, and the old and new value.
-fn told(keyspace: &Keyspace, revision: i64) -> Vec<String> {
+fn events(keyspace: &Keyspace, revision: i64) -> Vec<String> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let happened = keyspace.events_since(revision).expect("the revision is not compacted");
-    happened
-        .filter_map(|happened| {
-            let event = happened.event(true)?;
+    let write_ref = keyspace.events_since(revision).expect("the revision is not compacted");
+    write_ref
+        .filter_map(|write_ref| {
+            let event = write_ref.event(true)?;
             let before = event.previous.map_or_else(|| "-".into(), |kv| text(kv.value.as_bytes()));
             let after = if event.is_delete { "-".into() } else { text(event.kv.value.as_bytes()) };
-            let key = text(happened.key().as_bytes());
-            Some(format!("{} {key} {before}>{after}", happened.revision()))
+            let key = text(write_ref.key().as_bytes());
+            Some(format!("{} {key} {before}>{after}", write_ref.revision()))
         })
         .collect()
 }
@@ -24,7 +24,7 @@ fn range(key: &str, range_end: &str) -> Option<KeyRange> {
 }
 
 #[test]
-fn everything_is_told_once_and_in_order() {
+fn every_event_is_returned_once_and_in_order() {
     let mut keyspace = Keyspace::new();
     write(&mut keyspace, "a", "1");
     write(&mut keyspace, "b", "1");
@@ -32,9 +32,9 @@ fn everything_is_told_once_and_in_order() {
         .expect("the transaction is valid");
     erase(&mut keyspace, "a", "c");
     let all = ["2 a ->1", "3 b ->1", "4 b 1>2", "4 a 1>2", "5 a 2>-", "5 b 2>-"];
-    assert_eq!(told(&keyspace, 0), all);
-    assert_eq!(told(&keyspace, 4), all[2..]);
-    assert_eq!(told(&keyspace, 6), [""; 0]);
+    assert_eq!(events(&keyspace, 0), all);
+    assert_eq!(events(&keyspace, 4), all[2..]);
+    assert_eq!(events(&keyspace, 6), [""; 0]);
 }
 
 #[test]
@@ -48,14 +48,14 @@ fn a_watch_may_begin_at_the_compacted_revision_but_not_before() {
     while keyspace.sweep(1) {}
     let refused = keyspace.events_since(3).map(|_| ());
     assert_eq!(refused, Err(Rejection::Compacted));
-    assert_eq!(told(&keyspace, 4), ["4 a ->-", "5 a ->3"]);
+    assert_eq!(events(&keyspace, 4), ["4 a ->-", "5 a ->3"]);
     compact(&mut keyspace, 5).expect("it is in the past");
     while keyspace.sweep(1) {}
-    assert_eq!(told(&keyspace, 5), ["5 a ->3"]);
+    assert_eq!(events(&keyspace, 5), ["5 a ->3"]);
 }
 
 #[test]
-fn keys_that_die_with_their_lease_are_told_of() {
+fn lease_expiry_produces_delete_events() {
     let mut keyspace = Keyspace::new();
     apply(&mut keyspace, Command::LeaseGrant { id: 1, ttl: 5 }).expect("it is new");
     for key in ["b", "a"] {
@@ -63,11 +63,11 @@ fn keys_that_die_with_their_lease_are_told_of() {
         apply(&mut keyspace, Command::Put(put)).expect("the lease is there");
     }
     apply(&mut keyspace, Command::LeaseExpire { ids: vec![1] }).expect("it is there");
-    assert_eq!(told(&keyspace, 4), ["4 a 1>-", "4 b 1>-"]);
+    assert_eq!(events(&keyspace, 4), ["4 a 1>-", "4 b 1>-"]);
 }
 
 #[test]
-fn a_range_holds_what_a_read_of_it_would() {
+fn a_key_range_contains_the_keys_that_a_read_returns() {
     let (one, some, rest) = (range("b", ""), range("b", "d"), range("b", "\0"));
     for (key, expected) in [
         ("a", [false, false, false]),

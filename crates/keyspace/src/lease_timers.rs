@@ -36,7 +36,7 @@ use crate::{Command, Lease, Reply};
 #[derive(Debug, Default)]
 pub struct LeaseTimers {
     is_leading: bool,
-    leases: BTreeMap<i64, Clock>,
+    leases: BTreeMap<i64, Timer>,
     /// The time of each lease's next checkpoint or expiry. At most one entry per lease.
     due: BTreeSet<(Time, i64)>,
     /// When the marker of this leadership is due, until it is proposed. See [`IdleTimes`].
@@ -45,18 +45,18 @@ pub struct LeaseTimers {
 }
 
 /// Minimum remaining time that is checkpointed, in seconds.
-const NOTED_SECONDS_MIN: i64 = 1;
+const CHECKPOINT_SECONDS_MIN: i64 = 1;
 
 #[derive(Clone, Copy, Debug)]
-struct Clock {
+struct Timer {
     ttl: i64,
     deadline: Time,
     /// The remaining seconds of the latest checkpoint, proposed or applied.
-    noted: i64,
+    checkpointed: i64,
     /// Number of this leader's checkpoints below the full TTL that are proposed but not applied.
-    noting: u32,
+    pending_checkpoints: u32,
     /// Whether the lease's expiry is proposed.
-    is_ending: bool,
+    is_expiring: bool,
     /// The seconds that the lease had when this leadership began, until a renewal is in the log.
     inherited: Option<i64>,
 }
@@ -98,12 +98,12 @@ impl LeaseTimers {
     /// Records the effect of an applied command on the leases.
     pub fn applied(&mut self, now: Time, reply: &Reply) {
         match reply {
-            Reply::LeaseGrant { id, ttl, .. } => self.granted(now, *id, *ttl),
-            Reply::LeaseRevoke { id, .. } => self.ended(*id),
-            Reply::LeaseExpire { ids } => ids.iter().for_each(|id| self.ended(*id)),
-            Reply::LeaseCheckpoint { remaining } if remaining.is_empty() => self.idle.marked(),
+            Reply::LeaseGrant { id, ttl, .. } => self.on_granted(now, *id, *ttl),
+            Reply::LeaseRevoke { id, .. } => self.on_removed(*id),
+            Reply::LeaseExpire { ids } => ids.iter().for_each(|id| self.on_removed(*id)),
+            Reply::LeaseCheckpoint { remaining } if remaining.is_empty() => self.idle.on_marker(),
             Reply::LeaseCheckpoint { remaining } => {
-                remaining.iter().for_each(|(id, seconds)| self.noted(*id, *seconds));
+                remaining.iter().for_each(|(id, seconds)| self.on_checkpoint(*id, *seconds));
             }
             Reply::Put(_)
             | Reply::DeleteRange(_)
@@ -122,52 +122,53 @@ impl LeaseTimers {
     }
 
     /// Starts the timer of a newly granted lease. Does nothing on a follower.
-    pub fn granted(&mut self, now: Time, id: i64, ttl: i64) {
+    pub fn on_granted(&mut self, now: Time, id: i64, ttl: i64) {
         if self.is_leading {
-            self.ended(id);
+            self.on_removed(id);
             self.start(now, id, ttl, None);
         }
     }
 
     /// Records an applied checkpoint.
-    pub fn noted(&mut self, id: i64, seconds: i64) {
+    pub fn on_checkpoint(&mut self, id: i64, seconds: i64) {
         self.idle.forget(id);
-        self.advance(id, |clock| {
+        self.update(id, |timer| {
             // Only a keep-alive checkpoints the full TTL. The timers' checkpoints are lower.
-            if seconds < clock.ttl {
-                clock.noting = clock.noting.saturating_sub(1);
+            if seconds < timer.ttl {
+                timer.pending_checkpoints = timer.pending_checkpoints.saturating_sub(1);
             } else {
-                clock.inherited = None;
+                timer.inherited = None;
             }
-            clock.noted = seconds;
+            timer.checkpointed = seconds;
         });
     }
 
     /// Removes the timer of an expired or revoked lease.
-    pub fn ended(&mut self, id: i64) {
+    pub fn on_removed(&mut self, id: i64) {
         self.idle.forget(id);
-        if let Some(clock) = self.leases.remove(&id) {
-            self.due.remove(&(clock.next(), id));
+        if let Some(timer) = self.leases.remove(&id) {
+            self.due.remove(&(timer.next(), id));
         }
     }
 
     /// Resets a lease to its full TTL. Returns `None` if the lease is unknown or its expiry is
     /// already proposed.
     pub fn renew(&mut self, now: Time, id: i64) -> Option<LeaseTtl> {
-        let clock = self.leases.get_mut(&id).filter(|clock| !clock.is_ending)?;
-        self.due.remove(&(clock.next(), id));
-        clock.deadline = now + seconds(clock.ttl);
-        let needs_checkpoint =
-            clock.noting > 0 || clock.noted < clock.ttl || clock.inherited.is_some();
+        let timer = self.leases.get_mut(&id).filter(|timer| !timer.is_expiring)?;
+        self.due.remove(&(timer.next(), id));
+        timer.deadline = now + seconds(timer.ttl);
+        let needs_checkpoint = timer.pending_checkpoints > 0
+            || timer.checkpointed < timer.ttl
+            || timer.inherited.is_some();
         let needs_checkpoint = needs_checkpoint && !planted(Bug::SkipsNotes);
-        self.due.insert((clock.next(), id));
-        Some(LeaseTtl { ttl: clock.ttl, remaining: clock.ttl, needs_checkpoint })
+        self.due.insert((timer.next(), id));
+        Some(LeaseTtl { ttl: timer.ttl, remaining: timer.ttl, needs_checkpoint })
     }
 
     /// Returns the TTL of a lease, or `None` in the same cases as [`Self::renew`].
     pub fn time(&self, now: Time, id: i64) -> Option<LeaseTtl> {
-        let clock = self.leases.get(&id).filter(|clock| !clock.is_ending)?;
-        Some(LeaseTtl { ttl: clock.ttl, remaining: clock.remaining(now), needs_checkpoint: false })
+        let timer = self.leases.get(&id).filter(|timer| !timer.is_expiring)?;
+        Some(LeaseTtl { ttl: timer.ttl, remaining: timer.remaining(now), needs_checkpoint: false })
     }
 
     /// Returns the expire or checkpoint command that is due, if any. After appending it to the
@@ -185,8 +186,8 @@ impl LeaseTimers {
         }
         // Rounded up, because the next leader may start immediately and must not expire the lease
         // early. At least a second has passed since the last checkpoint, so this one is smaller.
-        let note = |id: i64| (id, self.leases[&id].remaining_at_most(now));
-        let remaining: Vec<(i64, i64)> = due.map(note).collect();
+        let checkpoint = |id: i64| (id, self.leases[&id].remaining_at_most(now));
+        let remaining: Vec<(i64, i64)> = due.map(checkpoint).collect();
         (!remaining.is_empty()).then_some(Command::LeaseCheckpoint { remaining })
     }
 
@@ -196,15 +197,15 @@ impl LeaseTimers {
         match command {
             Command::LeaseExpire { ids } => {
                 for id in ids {
-                    self.advance(*id, |clock| clock.is_ending = true);
+                    self.update(*id, |timer| timer.is_expiring = true);
                 }
             }
             Command::LeaseCheckpoint { remaining } if remaining.is_empty() => self.marker_at = None,
             Command::LeaseCheckpoint { remaining } => {
                 for (id, seconds) in remaining {
-                    self.advance(*id, |clock| {
-                        clock.noting += 1;
-                        clock.noted = *seconds;
+                    self.update(*id, |timer| {
+                        timer.pending_checkpoints += 1;
+                        timer.checkpointed = *seconds;
                     });
                 }
             }
@@ -222,28 +223,31 @@ impl LeaseTimers {
         let duration = seconds(remaining);
         let duration = if planted(Bug::ExpiresEarly) { duration / 2 } else { duration };
         let deadline = now + duration;
-        let (noted, noting, is_ending) = (remaining, 0, false);
-        let clock = Clock { ttl, deadline, noted, noting, is_ending, inherited };
-        self.leases.insert(id, clock);
-        self.due.insert((clock.next(), id));
+        let (checkpointed, pending_checkpoints, is_expiring) = (remaining, 0, false);
+        let timer =
+            Timer { ttl, deadline, checkpointed, pending_checkpoints, is_expiring, inherited };
+        self.leases.insert(id, timer);
+        self.due.insert((timer.next(), id));
     }
 
-    fn advance(&mut self, id: i64, change: impl FnOnce(&mut Clock)) {
-        let Some(clock) = self.leases.get_mut(&id) else { return };
-        self.due.remove(&(clock.next(), id));
-        change(clock);
-        if !clock.is_ending {
-            self.due.insert((clock.next(), id));
+    fn update(&mut self, id: i64, change: impl FnOnce(&mut Timer)) {
+        let Some(timer) = self.leases.get_mut(&id) else { return };
+        self.due.remove(&(timer.next(), id));
+        change(timer);
+        if !timer.is_expiring {
+            self.due.insert((timer.next(), id));
         }
     }
 }
 
-impl Clock {
+impl Timer {
     /// Returns the time of the lease's next checkpoint or its expiry.
     fn next(&self) -> Time {
-        let doubling = self.inherited.map_or(0, |start| self.noted - (start - self.noted).max(1));
-        let left = doubling.max(self.noted / 2);
-        if left < NOTED_SECONDS_MIN { self.deadline } else { self.deadline - seconds(left) }
+        let doubling = self
+            .inherited
+            .map_or(0, |start| self.checkpointed - (start - self.checkpointed).max(1));
+        let left = doubling.max(self.checkpointed / 2);
+        if left < CHECKPOINT_SECONDS_MIN { self.deadline } else { self.deadline - seconds(left) }
     }
 
     fn remaining(&self, now: Time) -> i64 {

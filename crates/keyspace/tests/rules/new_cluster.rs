@@ -8,7 +8,7 @@ fn put(keyspace: &mut Keyspace, index: u64, key: &str, value: &str) {
     keyspace.apply_command(Index(index), Command::Put(put)).expect("it is put");
 }
 
-fn founded() -> Keyspace {
+fn old_cluster() -> Keyspace {
     let mut keyspace = Keyspace::new();
     put(&mut keyspace, 1, "a", "1");
     put(&mut keyspace, 2, "a", "2");
@@ -29,8 +29,8 @@ fn read(keyspace: &Keyspace, revision: i64) -> Result<Vec<u8>, Rejection> {
 }
 
 #[test]
-fn a_new_cluster_has_the_keys_and_goes_on_at_later_revisions() {
-    let mut keyspace = founded();
+fn a_new_cluster_keeps_the_keys_and_skips_revisions() {
+    let mut keyspace = old_cluster();
     keyspace.reset_for_new_cluster(1000).expect("no overflow");
     assert_eq!(keyspace.revision(), 1003);
     assert!(keyspace.members().is_empty());
@@ -43,8 +43,8 @@ fn a_new_cluster_has_the_keys_and_goes_on_at_later_revisions() {
 }
 
 #[test]
-fn a_new_cluster_that_stays_where_it_was_keeps_its_history() {
-    let mut keyspace = founded();
+fn a_new_cluster_without_a_revision_bump_keeps_its_history() {
+    let mut keyspace = old_cluster();
     keyspace.reset_for_new_cluster(0).expect("no overflow");
     assert_eq!(keyspace.revision(), 3);
     assert!(keyspace.members().is_empty());
@@ -52,8 +52,8 @@ fn a_new_cluster_that_stays_where_it_was_keeps_its_history() {
 }
 
 #[test]
-fn two_nodes_founded_alike_are_alike() {
-    let (mut one, mut other) = (founded(), founded());
+fn the_reset_is_deterministic() {
+    let (mut one, mut other) = (old_cluster(), old_cluster());
     one.reset_for_new_cluster(5).expect("no overflow");
     other.reset_for_new_cluster(5).expect("no overflow");
     assert_eq!(one.hash(), other.hash());

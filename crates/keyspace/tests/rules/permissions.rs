@@ -5,23 +5,23 @@ use althing_keyspace::{
     KeyRange, Keyspace, Operation, Principal, Put, Range, Rejection, Txn,
 };
 
-use super::users::{add_role, add_user, apply_as, done, enable, grant, grant_role, user};
+use super::users::{add_role, add_user, apply_as, change_all, enable, grant, grant_role, user};
 use super::{apply, between, compare, delete, put, txn};
 
 /// Returns a keyspace in which ann may read and write `both`, read `read`, and write `write`.
 /// `both` is attached to lease 1 and `read` to lease 2.
 fn with_ann() -> (Keyspace, Principal) {
     let mut keyspace = Keyspace::new();
-    done(&mut keyspace, [add_user("ann"), add_role("r"), grant_role("ann", "r")]);
+    change_all(&mut keyspace, [add_user("ann"), add_role("r"), grant_role("ann", "r")]);
     for (key, access) in
         [("both", Access::ReadWrite), ("read", Access::Read), ("write", Access::Write)]
     {
-        done(&mut keyspace, [grant("r", key, "", access)]);
+        change_all(&mut keyspace, [grant("r", key, "", access)]);
     }
     for (id, key) in [(1, "both"), (2, "read")] {
         apply(&mut keyspace, Command::LeaseGrant { id, ttl: 60 }).expect("the ID is unused");
-        let tied = Put { lease: id, ..put(key, "1") };
-        apply(&mut keyspace, Command::Put(tied)).expect("authentication is disabled");
+        let attached = Put { lease: id, ..put(key, "1") };
+        apply(&mut keyspace, Command::Put(attached)).expect("authentication is disabled");
     }
     enable(&mut keyspace);
     let ann = user(&keyspace, "ann");
@@ -67,7 +67,7 @@ fn within(operation: Operation, depth: usize, branch: usize) -> Txn {
 }
 
 #[test]
-fn an_operation_is_judged_alike_however_deep_and_in_whichever_branch_it_stands() {
+fn permissions_are_checked_at_any_depth_and_in_both_branches() {
     let (mut keyspace, ann) = with_ann();
     for (operation, may) in operations() {
         for depth in [0, 1, 2, 127] {
@@ -88,7 +88,7 @@ fn an_operation_is_judged_alike_however_deep_and_in_whichever_branch_it_stands()
 }
 
 #[test]
-fn what_is_compared_is_read() {
+fn a_comparison_needs_read_permission() {
     let (keyspace, ann) = with_ann();
     for (key, range_end, may) in [("read", "", true), ("write", "", false), ("read", "s", false)] {
         let mut compared = compare(key, CompareResult::Equal, CompareTarget::Version(0));
@@ -102,7 +102,7 @@ fn what_is_compared_is_read() {
 }
 
 #[test]
-fn the_right_to_one_key_is_no_right_to_watch_later_ones() {
+fn a_permission_on_one_key_does_not_allow_watching_a_range() {
     let (keyspace, ann) = with_ann();
     let may = |key: &str, range_end: &str| {
         let range = KeyRange::new(key.into(), range_end.into()).expect("the range is not empty");
@@ -115,7 +115,7 @@ fn the_right_to_one_key_is_no_right_to_watch_later_ones() {
 }
 
 #[test]
-fn a_lease_goes_with_the_keys_that_are_tied_to_it() {
+fn lease_operations_need_permission_on_the_attached_keys() {
     let (keyspace, ann) = with_ann();
     let view = keyspace.view(&ann);
     for (id, writes) in [(1, true), (2, false), (404, true)] {
@@ -127,14 +127,14 @@ fn a_lease_goes_with_the_keys_that_are_tied_to_it() {
     assert!(view.lease_keys(2).is_ok(), "ann may read its key");
     let mut keyspace = keyspace;
     let root = user(&keyspace, "root");
-    let tied = Command::Put(Put { lease: 1, ..put("write", "") });
-    apply_as(&mut keyspace, &root, tied).expect("root may");
+    let attached = Command::Put(Put { lease: 1, ..put("write", "") });
+    apply_as(&mut keyspace, &root, attached).expect("root may");
     let keys = keyspace.view(&ann).lease_keys(1);
     assert_eq!(keys, Err(Rejection::PermissionDenied), "listing keys needs read permission");
 }
 
 #[test]
-fn what_is_for_root_is_for_nobody_else() {
+fn administration_requires_the_root_role() {
     let (mut keyspace, ann) = with_ann();
     let root = user(&keyspace, "root");
     let commands = [
@@ -148,14 +148,14 @@ fn what_is_for_root_is_for_nobody_else() {
     for command in commands {
         let denied = apply_as(&mut keyspace, &ann, command.clone());
         assert_eq!(denied, Err(Rejection::PermissionDenied), "{command:?}");
-        let nobody = apply_as(&mut keyspace, &Principal::Anonymous, command.clone());
-        assert_eq!(nobody, Err(Rejection::UserEmpty), "{command:?}");
+        let anonymous = apply_as(&mut keyspace, &Principal::Anonymous, command.clone());
+        assert_eq!(anonymous, Err(Rejection::UserEmpty), "{command:?}");
         apply_as(&mut keyspace, &root, command).expect("root may");
     }
 }
 
 #[test]
-fn what_is_for_servers_is_for_nobody_else_and_the_reverse() {
+fn server_commands_and_client_commands_are_separated() {
     let (keyspace, ann) = with_ann();
     let root = user(&keyspace, "root");
     for principal in [ann, root, Principal::Anonymous] {
@@ -173,7 +173,7 @@ fn what_is_for_servers_is_for_nobody_else_and_the_reverse() {
 }
 
 #[test]
-fn the_rights_that_count_are_those_at_the_moment_of_applying() {
+fn permissions_are_checked_again_when_a_command_is_applied() {
     let (mut keyspace, ann) = with_ann();
     let root = user(&keyspace, "root");
     let command = Command::Put(put("both", "2"));
@@ -188,7 +188,7 @@ fn the_rights_that_count_are_those_at_the_moment_of_applying() {
 }
 
 #[test]
-fn a_command_from_before_there_were_users_may_do_nothing_once_there_are() {
+fn an_anonymous_command_is_rejected_once_auth_is_enabled() {
     let (mut keyspace, _) = with_ann();
     let old = apply(&mut keyspace, Command::Put(put("both", "2")));
     assert_eq!(old, Err(Rejection::UserEmpty));

@@ -3,7 +3,7 @@
 use imbl::OrdSet;
 
 use crate::keyspace::Keyspace;
-use crate::lease::{LEASE_SIZE, Lease, TIED_SIZE};
+use crate::lease::{ATTACHED_KEY_SIZE, LEASE_SIZE, Lease};
 use crate::planted::{Bug, planted};
 use crate::txn::Transaction;
 use crate::{Key, Rejection, Reply};
@@ -24,13 +24,13 @@ impl Keyspace {
             return Err(Rejection::LeaseExists);
         }
         let ttl = ttl.max(1);
-        self.begin_lease(id, ttl, ttl);
-        self.record(|digest| Lease::new(ttl, ttl, OrdSet::new()).digest(id, digest));
+        self.insert_lease(id, ttl, ttl);
+        self.update_hash(|digest| Lease::new(ttl, ttl, OrdSet::new()).digest(id, digest));
         Ok(Reply::LeaseGrant { id, ttl, revision: self.revision() })
     }
 
     pub(crate) fn revoke(&mut self, id: i64) -> Result<Reply, Rejection> {
-        if !self.end_lease(id) {
+        if !self.remove_lease(id) {
             return Err(Rejection::LeaseNotFound);
         }
         Ok(Reply::LeaseRevoke { id, revision: self.revision() })
@@ -38,40 +38,40 @@ impl Keyspace {
 
     pub(crate) fn expire(&mut self, ids: Vec<i64>) -> Reply {
         for id in &ids {
-            self.end_lease(*id);
+            self.remove_lease(*id);
         }
         Reply::LeaseExpire { ids }
     }
 
-    pub(crate) fn note(&mut self, remaining: Vec<(i64, i64)>) -> Reply {
+    pub(crate) fn checkpoint(&mut self, remaining: Vec<(i64, i64)>) -> Reply {
         for (id, seconds) in &remaining {
             let Some(lease) = self.state.leases.get_mut(id) else { continue };
-            lease.note((*seconds).clamp(1, lease.ttl()));
-            let noted = lease.remaining();
-            self.record(|digest| {
+            lease.checkpoint((*seconds).clamp(1, lease.ttl()));
+            let checkpointed = lease.remaining();
+            self.update_hash(|digest| {
                 digest.number(*id);
-                digest.number(noted);
+                digest.number(checkpointed);
             });
         }
         Reply::LeaseCheckpoint { remaining }
     }
 
     /// Inserts a new lease without attached keys. The ID must be unused.
-    pub(crate) fn begin_lease(&mut self, id: i64, ttl: i64, remaining: i64) {
+    pub(crate) fn insert_lease(&mut self, id: i64, ttl: i64, remaining: i64) {
         self.size += LEASE_SIZE;
         self.state.leases.insert(id, Lease::new(ttl, remaining, OrdSet::new()));
     }
 
     /// Removes the lease and deletes its keys. Returns whether it existed.
-    fn end_lease(&mut self, id: i64) -> bool {
+    fn remove_lease(&mut self, id: i64) -> bool {
         let Some(lease) = self.state.leases.remove(&id) else { return false };
         self.size -= LEASE_SIZE;
-        self.record(|digest| {
+        self.update_hash(|digest| {
             digest.number(id);
             digest.number(0);
         });
         let keys = lease.into_keys();
-        self.size -= TIED_SIZE * keys.len() as u64;
+        self.size -= ATTACHED_KEY_SIZE * keys.len() as u64;
         if planted(Bug::KeepsLeasedKeys) {
             return true;
         }
@@ -81,17 +81,17 @@ impl Keyspace {
 
     /// Moves `key` from lease `before` to lease `now`. Zero means no lease. Lease `before` may
     /// already be removed.
-    pub(crate) fn tie(&mut self, key: &Key, before: i64, now: i64) {
+    pub(crate) fn reattach(&mut self, key: &Key, before: i64, now: i64) {
         if before == now {
             return;
         }
         if let Some(lease) = self.state.leases.get_mut(&before) {
-            lease.untie(key);
-            self.size -= TIED_SIZE;
+            lease.detach(key);
+            self.size -= ATTACHED_KEY_SIZE;
         }
         if let Some(lease) = self.state.leases.get_mut(&now) {
-            lease.tie(key.clone());
-            self.size += TIED_SIZE;
+            lease.attach(key.clone());
+            self.size += ATTACHED_KEY_SIZE;
         }
     }
 }
