@@ -25,9 +25,9 @@ impl MemoryDisk {
     }
 
     /// Applies `change` to the file at this index in name order, wrapping around.
-    pub(crate) fn damage(&self, place: usize, change: impl FnOnce(&mut Vec<u8>)) {
+    pub(crate) fn damage(&self, position: usize, change: impl FnOnce(&mut Vec<u8>)) {
         let files = self.0.borrow();
-        if let Some(bytes) = files.values().nth(place % files.len().max(1)) {
+        if let Some(bytes) = files.values().nth(position % files.len().max(1)) {
             change(&mut bytes.borrow_mut());
         }
     }

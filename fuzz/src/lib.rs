@@ -40,7 +40,7 @@ pub const TARGETS: [Target; 10] = [
 /// # Panics
 /// A decoded message does not round-trip.
 pub fn raft_message(bytes: &[u8]) {
-    stays_the_same(bytes, raft::Message::decode, raft::Message::encode);
+    assert_round_trip(bytes, raft::Message::decode, raft::Message::encode);
 }
 
 /// Fuzzes the decoder of Multi-Paxos messages.
@@ -48,7 +48,7 @@ pub fn raft_message(bytes: &[u8]) {
 /// # Panics
 /// A decoded message does not round-trip.
 pub fn paxos_message(bytes: &[u8]) {
-    stays_the_same(bytes, paxos::Message::decode, paxos::Message::encode);
+    assert_round_trip(bytes, paxos::Message::decode, paxos::Message::encode);
 }
 
 /// Fuzzes the decoder of log records.
@@ -56,7 +56,7 @@ pub fn paxos_message(bytes: &[u8]) {
 /// # Panics
 /// A decoded record does not round-trip.
 pub fn record(bytes: &[u8]) {
-    stays_the_same(bytes, Record::decode, Record::encode);
+    assert_round_trip(bytes, Record::decode, Record::encode);
 }
 
 /// Fuzzes the decoder of membership configurations.
@@ -64,7 +64,7 @@ pub fn record(bytes: &[u8]) {
 /// # Panics
 /// A decoded configuration does not round-trip.
 pub fn configuration(bytes: &[u8]) {
-    stays_the_same(bytes, Configuration::decode, Configuration::encode);
+    assert_round_trip(bytes, Configuration::decode, Configuration::encode);
 }
 
 /// Fuzzes the decoder of keyspace commands.
@@ -93,7 +93,7 @@ pub fn state(bytes: &[u8]) {
         let _ = keyspace.apply(index, command);
         rest = after;
     }
-    restores(&bytes::of_snapshot(&keyspace)).expect("it was just written");
+    check_restore(&bytes::of_snapshot(&keyspace)).expect("it was just written");
 }
 
 /// Fuzzes snapshot restore. The first byte selects the size of the chunks that are fed.
@@ -109,11 +109,11 @@ pub fn snapshot(bytes: &[u8]) {
         }
     }
     let Ok(keyspace) = restore.finish() else { return };
-    restores(&bytes::of_snapshot(&keyspace)).expect("it was just written");
+    check_restore(&bytes::of_snapshot(&keyspace)).expect("it was just written");
 }
 
 /// Checks that restoring a snapshot and writing it again gives the same bytes.
-fn restores(snapshot: &[u8]) -> Result<(), RestoreError> {
+fn check_restore(snapshot: &[u8]) -> Result<(), RestoreError> {
     let mut restore = Restore::new();
     restore.feed(snapshot)?;
     let restored = restore.finish()?;
@@ -127,7 +127,7 @@ fn restores(snapshot: &[u8]) -> Result<(), RestoreError> {
 /// # Panics
 /// An invariant is violated.
 pub fn raft_life(bytes: &[u8]) {
-    live(bytes, Consensus::Raft);
+    simulate(bytes, Consensus::Raft);
 }
 
 /// Like [`raft_life`], but with Multi-Paxos.
@@ -135,17 +135,17 @@ pub fn raft_life(bytes: &[u8]) {
 /// # Panics
 /// An invariant is violated.
 pub fn paxos_life(bytes: &[u8]) {
-    live(bytes, Consensus::Paxos);
+    simulate(bytes, Consensus::Paxos);
 }
 
-fn live(bytes: &[u8], consensus: Consensus) {
+fn simulate(bytes: &[u8], consensus: Consensus) {
     let options = Options { consensus, trace_level: TraceLevel::Never, ..Options::default() };
     let outcome = run_bytes(bytes, &options);
     assert!(outcome.is_clean(), "{outcome}");
 }
 
 /// Checks that encoding a decoded value gives the bytes that were consumed.
-fn stays_the_same<T: PartialEq + std::fmt::Debug>(
+fn assert_round_trip<T: PartialEq + std::fmt::Debug>(
     bytes: &[u8],
     decode: impl Fn(&mut Reader<'_>) -> Result<T, DecodeError>,
     encode: impl Fn(&T, &mut Writer<'_>),

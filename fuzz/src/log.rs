@@ -42,11 +42,11 @@ pub fn log(bytes: &[u8]) {
     assert!(begin + read.len() <= written.len(), "more was read than was written");
     assert!(read[..] == written[begin..begin + read.len()], "a recovered entry is corrupt");
     let lost = written.len() - begin - read.len();
-    assert!(!is_one_byte || lost <= ENTRIES_A_COMMIT as usize, "{lost} entries were lost");
+    assert!(!is_one_byte || lost <= ENTRIES_PER_COMMIT as usize, "{lost} entries were lost");
 }
 
 /// Number of entries per commit.
-const ENTRIES_A_COMMIT: u64 = 2;
+const ENTRIES_PER_COMMIT: u64 = 2;
 
 /// Returns a disk with several log segments and a snapshot, and the entries in the log.
 fn written() -> (MemoryDisk, Vec<Entry>) {
@@ -63,14 +63,14 @@ fn write() -> (MemoryDisk, Vec<Entry>) {
     let mut entries = Vec::new();
     for commit in 0..COMMITS {
         let ballot = Ballot::new(1 + commit / 8, node);
-        let first = commit * ENTRIES_A_COMMIT + 1;
-        let news = (first..first + ENTRIES_A_COMMIT).map(|index| Entry {
+        let first = commit * ENTRIES_PER_COMMIT + 1;
+        let batch = (first..first + ENTRIES_PER_COMMIT).map(|index| Entry {
             id: LogId::new(ballot, Index(index)),
             payload: Payload::Command(vec![index as u8; 40 * (index as usize % 7)].into()),
         });
-        let news: Vec<Entry> = news.collect();
-        entries.extend(news.iter().cloned());
-        let records = [Record::Promise(ballot), Record::Append(news)];
+        let batch: Vec<Entry> = batch.collect();
+        entries.extend(batch.iter().cloned());
+        let records = [Record::Promise(ballot), Record::Append(batch)];
         opened.wal.commit(&records).expect("there is room");
         if commit == 3 {
             let configuration = Configuration::of([node]);

@@ -82,14 +82,14 @@ fn id(index: u64) -> LogId {
 }
 
 fn configurations() -> [Configuration; 3] {
-    let founding = Configuration::of([1, 2, 3].map(node));
+    let initial = Configuration::of([1, 2, 3].map(node));
     let exchange = [
         Change::Remove { node: node(1) },
         Change::AddVoter { node: node(4), metadata: Arc::from(&b"here"[..]) },
         Change::AddLearner { node: node(5), metadata: Arc::default() },
     ];
-    let joint = founding.changed(&exchange).expect("the change is valid");
-    [founding, joint.clone(), joint.leave_joint()]
+    let joint = initial.changed(&exchange).expect("the change is valid");
+    [initial, joint.clone(), joint.leave_joint()]
 }
 
 fn paxos_asks() -> [paxos::ElectionMessage; 5] {

@@ -10,7 +10,7 @@ fn corpus(target: &str) -> PathBuf {
 }
 
 #[test]
-fn nothing_in_a_corpus_breaks_anything() {
+fn every_corpus_input_passes() {
     for (name, target) in TARGETS {
         let files = fs::read_dir(corpus(name)).expect("every target has a corpus");
         let mut count = 0;
@@ -39,7 +39,7 @@ fn the_fuzzer_knows_every_target() {
 
 /// A format change alters the seed inputs, and the corpus must then be updated.
 #[test]
-fn every_corpus_begins_with_one_of_each_kind() {
+fn every_corpus_contains_the_current_seed_inputs() {
     for (name, target) in TARGETS {
         for (number, seed) in seeds::of(name).into_iter().enumerate() {
             target(&seed);
@@ -56,16 +56,16 @@ fn every_corpus_begins_with_one_of_each_kind() {
 
 /// Flips bits in the leading bytes of each seed input, and tries its prefixes.
 #[test]
-fn what_is_almost_right_breaks_nothing_either() {
+fn mutated_seed_inputs_pass() {
     for (name, target) in TARGETS {
         // Each mutation of a simulation input is a full run, so test only a sample.
         let step = if name.ends_with("_life") { 61 } else { 1 };
         for seed in seeds::of(name) {
-            for place in (0..seed.len().min(400)).step_by(step) {
-                target(&seed[..place]);
+            for position in (0..seed.len().min(400)).step_by(step) {
+                target(&seed[..position]);
                 for flip in [1, 0x80, 0xff] {
                     let mut damaged = seed.clone();
-                    damaged[place] ^= flip;
+                    damaged[position] ^= flip;
                     target(&damaged);
                 }
             }

@@ -65,12 +65,12 @@ fn restore(stream: &[u8]) -> Result<Keyspace, RestoreError> {
 #[test]
 fn a_snapshot_is_the_same_bytes_on_every_node() {
     assert_eq!(stream(sample().snapshot()), stream(sample().snapshot()));
-    let restored = restore(&stream(sample().snapshot())).expect("it is undamaged");
+    let restored = restore(&stream(sample().snapshot())).expect("the snapshot is valid");
     assert_eq!(stream(restored.snapshot()), stream(sample().snapshot()));
     assert_eq!(restored.hash(), sample().hash());
     assert_eq!(restored.size_bytes(), sample().size_bytes());
     assert_eq!(restored.auth(), sample().auth());
-    let empty = restore(&stream(Keyspace::new().snapshot())).expect("it is undamaged");
+    let empty = restore(&stream(Keyspace::new().snapshot())).expect("the snapshot is valid");
     assert_eq!(empty.hash(), Keyspace::new().hash());
 }
 
@@ -107,7 +107,7 @@ fn a_snapshot_of_the_former_format_is_read() {
     let digits =
         FORMAT_2_SNAPSHOT.as_bytes().chunks(2).map(|pair| str::from_utf8(pair).expect("ASCII"));
     let bytes = digits.map(|pair| u8::from_str_radix(pair, 16).expect("a hex number"));
-    let restored = restore(&bytes.collect::<Vec<u8>>()).expect("it is undamaged");
+    let restored = restore(&bytes.collect::<Vec<u8>>()).expect("the snapshot is valid");
     assert_eq!(restored.hash(), 11_117_738_252_904_557_476, "the hash that the old build computed");
     assert_eq!((restored.key_count(), restored.leases().len()), (2, 1));
     assert!(!restored.auth().is_enabled());
@@ -128,8 +128,8 @@ fn a_value_longer_than_a_block_round_trips() {
     let value: Vec<u8> = (0..300_000_u32).map(|number| number as u8).collect();
     let put = Command::Put(Put::new("large", value.clone()));
     keyspace.apply_command(Index(1), put).expect("a plain put is not rejected");
-    let restored = restore(&stream(keyspace.snapshot())).expect("it is undamaged");
-    let found = restored.range(&Range::key("large")).expect("it is readable");
+    let restored = restore(&stream(keyspace.snapshot())).expect("the snapshot is valid");
+    let found = restored.range(&Range::key("large")).expect("the read is valid");
     assert_eq!(found.kvs[0].value.as_bytes(), value);
 }
 
@@ -185,7 +185,7 @@ fn writes_go_on_while_another_thread_writes_the_snapshot() {
     keyspace.apply_command(index, compact).expect("the current revision is compactable");
     while keyspace.sweep(100) {}
     let written = writer.join().expect("writing does not panic");
-    assert_eq!(restore(&written).expect("it is undamaged").hash(), hash);
+    assert_eq!(restore(&written).expect("the snapshot is valid").hash(), hash);
 }
 
 proptest! {

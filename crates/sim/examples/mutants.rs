@@ -9,7 +9,7 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use althing_sim::commitment::mutants::CATALOGUE;
-use althing_sim::mutants::{Kill, Mutant, catalogue};
+use althing_sim::mutants::{Detection, Mutant, catalogue};
 use rustix::time::{ClockId, clock_gettime};
 
 fn main() -> ExitCode {
@@ -21,17 +21,18 @@ fn main() -> ExitCode {
     for mutant in &mutants {
         let Mutant { protocol, bug, seeds_max, .. } = mutant;
         kinds.insert(bug.to_string());
-        let hunt = || mutant.hunt().map(|Kill { seed, violation }| (seed, violation.to_string()));
-        taken.extend(tell(&format!("{protocol:?} {bug}"), *seeds_max, hunt));
+        let detect =
+            || mutant.detect().map(|Detection { seed, violation }| (seed, violation.to_string()));
+        taken.extend(report(&format!("{protocol:?} {bug}"), *seeds_max, detect));
     }
     for mutant in &CATALOGUE {
         kinds.insert(format!("{:?}", mutant.bug));
-        let hunt = || {
-            let outcome = mutant.hunt()?;
+        let detect = || {
+            let outcome = mutant.detect()?;
             Some((outcome.seed, outcome.violations.first()?.to_string()))
         };
         let name = format!("{:?} {:?}", mutant.protocol, mutant.bug);
-        taken.extend(tell(&name, mutant.seeds_max, hunt));
+        taken.extend(report(&name, mutant.seeds_max, detect));
     }
     taken.sort_unstable();
     let seconds = |at: usize| taken.get(at).map_or(0.0, Duration::as_secs_f64);
@@ -43,16 +44,16 @@ fn main() -> ExitCode {
 }
 
 /// Searches for one mutant and prints the result. Returns the CPU time if it was detected.
-fn tell(
+fn report(
     name: &str,
     seeds_max: u64,
-    hunt: impl FnOnce() -> Option<(u64, String)>,
+    detect: impl FnOnce() -> Option<(u64, String)>,
 ) -> Option<Duration> {
     let began = cpu_time();
-    let kill = hunt();
+    let detection = detect();
     let taken = cpu_time() - began;
     let seconds = taken.as_secs_f64();
-    match kill {
+    match detection {
         Some((seed, violation)) => {
             println!("{name:<42} killed by seed {seed:>4} in {seconds:>6.2} s: {violation}");
             Some(taken)

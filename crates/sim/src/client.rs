@@ -6,7 +6,7 @@ use althing_keyspace::{
     Put, Range, Txn,
 };
 
-use crate::answer::{key_name, value_text};
+use crate::convert::{key_name, value_text};
 use crate::linearizability::Action;
 use crate::profile::Load;
 
@@ -16,7 +16,7 @@ pub(crate) struct Client {
     /// The index of the node that receives its requests.
     pub(crate) node: usize,
     /// The index of its outstanding request.
-    pub(crate) waits_for: Option<usize>,
+    pub(crate) pending_request: Option<usize>,
     /// When the next request is due under a steady load. A delayed client catches up, within a
     /// limit.
     pub(crate) due: Time,
@@ -27,7 +27,7 @@ pub(crate) struct Client {
 
 /// The operation that a request carries to a server.
 #[derive(Clone, Debug)]
-pub(crate) enum Ask {
+pub(crate) enum RequestKind {
     /// A linearizable read of a key.
     Read,
     /// A command for the log.
@@ -38,54 +38,65 @@ pub(crate) enum Ask {
 
 /// A generated client request.
 #[derive(Clone, Debug)]
-pub(crate) struct Wish {
+pub(crate) struct ClientRequest {
     pub(crate) key: u32,
     /// The action to record in the history, or `None` if the request changes no key.
     pub(crate) action: Option<Action>,
-    pub(crate) ask: Ask,
+    pub(crate) kind: RequestKind,
 }
 
 impl Client {
     pub(crate) fn new(nodes: &[NodeId], load: &Load, mut random: Random) -> Self {
         let node = random.below(nodes.len() as u64) as usize;
         let seen = vec![None; usize::try_from(load.keys).expect("there are few keys")];
-        Self { node, waits_for: None, due: Time::ZERO, seen, random }
+        Self { node, pending_request: None, due: Time::ZERO, seen, random }
     }
 
     /// Draws the next request. `fresh` is a value that has never been written.
-    pub(crate) fn wish(&mut self, load: &Load, nodes: usize, fresh: u64, revision: i64) -> Wish {
-        if self.random.chance(load.wander) {
+    pub(crate) fn next_request(
+        &mut self,
+        load: &Load,
+        nodes: usize,
+        fresh: u64,
+        revision: i64,
+    ) -> ClientRequest {
+        if self.random.chance(load.switch_node) {
             self.node = self.random.below(nodes as u64) as usize;
         }
         let key = u32::try_from(self.random.below(load.keys)).expect("there are few keys");
         let draw = self.random.below(100);
         if draw < load.reads {
-            return Wish { key, action: Some(Action::Get), ask: Ask::Read };
+            return ClientRequest { key, action: Some(Action::Get), kind: RequestKind::Read };
         }
         if draw == 99 {
             let revision = revision.saturating_sub(5).max(1);
-            let ask = Ask::Write(Command::Compact { revision });
-            return Wish { key, action: None, ask };
+            let kind = RequestKind::Write(Command::Compact { revision });
+            return ClientRequest { key, action: None, kind };
         }
         let name = key_name(key);
         let put = Put::new(name.as_str(), value_text(fresh, load.value_bytes).as_str());
         match self.random.below(10) {
-            0..5 => Wish {
+            0..5 => ClientRequest {
                 key,
                 action: Some(Action::Put { value: fresh }),
-                ask: Ask::Write(Command::Put(put)),
+                kind: RequestKind::Write(Command::Put(put)),
             },
-            5 => Wish {
+            5 => ClientRequest {
                 key,
                 action: Some(Action::Delete),
-                ask: Ask::Write(Command::DeleteRange(DeleteRange::key(name.as_str()))),
+                kind: RequestKind::Write(Command::DeleteRange(DeleteRange::key(name.as_str()))),
             },
             _ => {
                 let expected = self.seen[key as usize];
-                Wish {
+                ClientRequest {
                     key,
                     action: Some(Action::Swap { expected, value: fresh }),
-                    ask: Ask::Write(Command::Txn(swap(&name, expected, put, load.value_bytes))),
+                    kind: RequestKind::Write(Command::Txn(swap(
+                        &name,
+                        expected,
+                        put,
+                        load.value_bytes,
+                    ))),
                 }
             }
         }

@@ -24,12 +24,12 @@ impl Clock {
     }
 
     /// Returns this clock after a forward jump.
-    pub(crate) fn ahead(self, leap: Duration) -> Self {
-        Self { offset: self.offset + leap, ..self }
+    pub(crate) fn jumped(self, jump: Duration) -> Self {
+        Self { offset: self.offset + jump, ..self }
     }
 
     /// Returns the clock's reading at the given simulated time.
-    pub(crate) fn show(self, world: Time) -> Time {
+    pub(crate) fn local_time(self, world: Time) -> Time {
         // Split into millions and remainder to avoid overflow.
         let (millions, rest) = (world.nanos() / MILLION, world.nanos() % MILLION);
         let passed = millions.saturating_mul(self.rate()) + rest * self.rate() / MILLION;
@@ -37,12 +37,12 @@ impl Clock {
     }
 
     /// Returns the earliest simulated time at which the clock reads at least `local`.
-    pub(crate) fn reaches(self, local: Time) -> Time {
+    pub(crate) fn simulated_time_at(self, local: Time) -> Time {
         if local == Time::NEVER {
             return Time::NEVER;
         }
-        let ahead = local.nanos().saturating_sub(self.offset.nanos());
-        let (millions, rest) = (ahead / self.rate(), ahead % self.rate());
+        let elapsed = local.nanos().saturating_sub(self.offset.nanos());
+        let (millions, rest) = (elapsed / self.rate(), elapsed % self.rate());
         let world = millions.saturating_mul(MILLION);
         Time::from_nanos(world.saturating_add((rest * MILLION).div_ceil(self.rate())))
     }
@@ -63,11 +63,11 @@ mod tests {
             let clock = Clock::new(Time::from_nanos(77), drift);
             for local in [77, 78, 1_000, 123_456_789, 9_876_543_210_123] {
                 let local = Time::from_nanos(local);
-                let world = clock.reaches(local);
-                assert!(clock.show(world) >= local, "drift {drift}, {local}");
+                let world = clock.simulated_time_at(local);
+                assert!(clock.local_time(world) >= local, "drift {drift}, {local}");
                 if world > Time::ZERO {
                     let before = Time::from_nanos(world.nanos() - 1);
-                    assert!(clock.show(before) < local, "drift {drift}, {local}");
+                    assert!(clock.local_time(before) < local, "drift {drift}, {local}");
                 }
             }
         }

@@ -18,7 +18,7 @@ pub(crate) struct Envelope<'a> {
 }
 
 impl<'a> Envelope<'a> {
-    pub(crate) fn seal(origin: NodeId, id: ProposalId, command: &Command) -> Arc<[u8]> {
+    pub(crate) fn encode(origin: NodeId, id: ProposalId, command: &Command) -> Arc<[u8]> {
         let mut bytes = Vec::with_capacity(64);
         let mut writer = Writer(&mut bytes);
         writer.u64(origin.number());
@@ -27,7 +27,7 @@ impl<'a> Envelope<'a> {
         bytes.into()
     }
 
-    pub(crate) fn open(bytes: &'a [u8]) -> Result<Self, DecodeError> {
+    pub(crate) fn decode(bytes: &'a [u8]) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes);
         let origin = NodeId::new(reader.u64()?)
             .ok_or(DecodeError::Invalid { what: "proposal from node ID zero" })?;

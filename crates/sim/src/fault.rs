@@ -214,7 +214,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_set_is_read_back_as_it_is_shown() {
+    fn a_fault_set_round_trips_through_its_text() {
         let some = FaultSet::NONE.with(Fault::Loss).with(Fault::BitRot);
         for (faults, text) in
             [(FaultSet::ALL, "all"), (FaultSet::NONE, "none"), (some, "loss,bit-rot")]
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_that_is_none_is_refused_with_those_that_are() {
+    fn an_unknown_name_is_rejected_with_the_valid_names() {
         for wrong in ["", "los", "loss,,delay", "All", "loss, delay"] {
             let error = wrong.parse::<FaultSet>().expect_err("the name is invalid");
             for fault in Fault::ALL {

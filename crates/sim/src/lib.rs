@@ -27,17 +27,17 @@ pub mod linearizability;
 #[cfg(feature = "planted-bugs")]
 pub mod mutants;
 
-mod answer;
 mod bug;
 mod client;
 mod clock;
+mod convert;
 mod coverage;
 mod disk;
 mod envelope;
 mod fault;
-mod fold;
+mod hash;
 mod invariants;
-mod leases;
+mod lease_checker;
 mod minimise;
 mod network;
 mod options;
@@ -48,9 +48,9 @@ mod queue;
 mod schedule;
 mod server;
 mod shared;
-mod starting;
+mod startup;
 mod timeline;
-mod watches;
+mod watch_checker;
 mod world;
 
 pub use bug::{Bug, ServerBug};
@@ -60,8 +60,8 @@ pub use invariants::{Invariant, Violation};
 pub use minimise::minimise;
 pub use options::{Consensus, Options, TraceLevel};
 pub use outcome::{Outcome, Summary};
-pub use protocol::{Law, PaxosProtocol, Protocol, RaftProtocol, Settings};
-pub use schedule::{Befallen, Schedule};
+pub use protocol::{LeaderGuarantee, PaxosProtocol, Protocol, RaftProtocol, Settings};
+pub use schedule::{InjectedFault, Schedule};
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -101,42 +101,42 @@ pub fn run_with<P: Protocol>(
     options: &Options,
     protocol: impl Fn(&Settings, &Options) -> P,
 ) -> Outcome {
-    let lines = if options.trace_level == TraceLevel::Always { options.diary_lines } else { 0 };
-    let outcome = live(seed, options, &protocol, lines);
+    let lines = if options.trace_level == TraceLevel::Always { options.timeline_lines } else { 0 };
+    let outcome = run_once(seed, options, &protocol, lines);
     if outcome.violations.is_empty() || options.trace_level != TraceLevel::OfViolations {
         return outcome;
     }
-    live(seed, options, &protocol, options.diary_lines)
+    run_once(seed, options, &protocol, options.timeline_lines)
 }
 
 /// Seed salt for the operator's profile. Each salt gives a feature a separate random stream, so
 /// that the feature does not shift other draws.
-const CHANGES: u64 = 0x6d65_6d62_6572_7321;
+const OPERATOR_SALT: u64 = 0x6d65_6d62_6572_7321;
 /// Seed salt for whether leaders use lease reads.
-const LEASES: u64 = 0x6c65_6173_6521_0000;
+const LEASE_READS_SALT: u64 = 0x6c65_6173_6521_0000;
 
 /// Seed salt for which restarts disable lease reads.
-const LAPSES: u64 = 0x6c61_7073_6573_2121;
+const LEASE_TOGGLE_SALT: u64 = 0x6c61_7073_6573_2121;
 
 /// Seed salt for the write quorum.
-const QUORUMS: u64 = 0x7175_6f72_756d_7321;
+const WRITE_QUORUM_SALT: u64 = 0x7175_6f72_756d_7321;
 
 /// Seed salt for whether the cluster has a witness.
-const WITNESSES: u64 = 0x7769_746e_6573_7321;
+const WITNESS_SALT: u64 = 0x7769_746e_6573_7321;
 
 /// Seed salt for degradations.
-const HARMS: u64 = 0x6861_726d_6861_726d;
+const DEGRADATION_SALT: u64 = 0x6861_726d_6861_726d;
 
 /// Seed salt for disk rollbacks.
-const COPIES: u64 = 0x636f_7069_6573_2121;
+const ROLLBACK_SALT: u64 = 0x636f_7069_6573_2121;
 
 /// Seed salt for rolling upgrades.
-const VERSIONS: u64 = 0x7665_7273_696f_6e73;
+const UPGRADE_SALT: u64 = 0x7665_7273_696f_6e73;
 
 /// Seed salt for the lease holders.
-const HOLDERS: u64 = 0x6c65_6173_6573_2121;
+const LEASE_HOLDER_SALT: u64 = 0x6c65_6173_6573_2121;
 
-fn live<P: Protocol>(
+fn run_once<P: Protocol>(
     seed: u64,
     options: &Options,
     protocol: &impl Fn(&Settings, &Options) -> P,
@@ -144,44 +144,44 @@ fn live<P: Protocol>(
 ) -> Outcome {
     let mut random = Random::new(seed);
     let mut profile = Profile::draw(&mut random.fork(), options.operations);
-    profile.draw_changes(&mut Random::new(seed ^ CHANGES));
-    profile.draw_harms(&mut Random::new(seed ^ HARMS));
-    profile.draw_leases(&mut Random::new(seed ^ LEASES));
+    profile.draw_operator(&mut Random::new(seed ^ OPERATOR_SALT));
+    profile.draw_degradations(&mut Random::new(seed ^ DEGRADATION_SALT));
+    profile.draw_lease_reads(&mut Random::new(seed ^ LEASE_READS_SALT));
     let drawn = if random.chance(0.7) { 3 } else { 5 };
     let nodes = options.nodes.unwrap_or(drawn);
     if options.quorums {
-        profile.draw_write_quorum(nodes, &mut Random::new(seed ^ QUORUMS));
+        profile.draw_write_quorum(nodes, &mut Random::new(seed ^ WRITE_QUORUM_SALT));
     }
     if options.witnesses {
-        profile.has_witness = Random::new(seed ^ WITNESSES).chance(0.2);
+        profile.has_witness = Random::new(seed ^ WITNESS_SALT).chance(0.2);
     }
     let protocol = protocol(&profile.settings(), options);
     let timeline = Timeline::new(timeline_lines);
 
     bug::plant(options.bug);
     let mut world = World::new(protocol, nodes, options, profile, timeline, &mut random);
-    world.expect_lapses(Random::new(seed ^ LAPSES));
-    world.expect_harm(Random::new(seed ^ HARMS).fork());
+    world.enable_lease_toggling(Random::new(seed ^ LEASE_TOGGLE_SALT));
+    world.enable_degradations(Random::new(seed ^ DEGRADATION_SALT).fork());
     if options.faults.contains(Fault::OldCopy) {
-        world.expect_copies(Random::new(seed ^ COPIES));
+        world.enable_rollbacks(Random::new(seed ^ ROLLBACK_SALT));
     }
     if options.faults.contains(Fault::MixedVersions) {
-        world.expect_upgrades(Random::new(seed ^ VERSIONS));
+        world.enable_upgrades(Random::new(seed ^ UPGRADE_SALT));
     }
     if options.leases {
-        world.expect_holders(Random::new(seed ^ HOLDERS));
+        world.enable_lease_holders(Random::new(seed ^ LEASE_HOLDER_SALT));
     }
-    let lived = catch_unwind(AssertUnwindSafe(|| world.live()));
+    let result = catch_unwind(AssertUnwindSafe(|| world.run()));
     bug::plant(None);
-    if let Err(panic) = lived {
-        let detail = text(&*panic);
+    if let Err(panic) = result {
+        let detail = panic_message(&*panic);
         world.shared().checker.report(Invariant::Assertion, detail);
     }
     Outcome::of(seed, nodes, world)
 }
 
 /// Extracts the message of a panic.
-fn text(panic: &(dyn Any + Send)) -> String {
+fn panic_message(panic: &(dyn Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().map(String::as_str);
     text.or_else(|| panic.downcast_ref::<&str>().copied())
         .unwrap_or("panic without a message")

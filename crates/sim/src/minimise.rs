@@ -3,27 +3,27 @@
 use crate::{Fault, Invariant, Options, Outcome, Schedule, TraceLevel, run};
 
 /// Repeats a failing run with fewer faults while the same invariant is violated, at most
-/// `lives_max` times. Returns the smallest failing run with its timeline, or `None` if the seed
+/// `runs_max` times. Returns the smallest failing run with its timeline, or `None` if the seed
 /// does not fail.
 ///
 /// Removes whole fault classes first. Then removes chunks of the remaining faults, largest first,
 /// by delta debugging (Zeller and Hildebrandt, 2002). The result may not be the global minimum,
 /// because removing a fault changes the later random draws.
-pub fn minimise(seed: u64, options: &Options, lives_max: u32) -> Option<Outcome> {
-    let mut trial = Trial { seed, options, lives_left: lives_max, invariant: None };
-    let mut kept = trial.live(options.schedule.clone())?;
+pub fn minimise(seed: u64, options: &Options, runs_max: u32) -> Option<Outcome> {
+    let mut minimiser = Minimiser { seed, options, runs_left: runs_max, invariant: None };
+    let mut kept = minimiser.run_trial(options.schedule.clone())?;
     for class in Fault::ALL {
         if kept.iter().any(|(_, fault)| *fault == class) {
             let others = kept.iter().filter(|(_, fault)| *fault != class);
-            kept = trial.live_with(others).unwrap_or(kept);
+            kept = minimiser.run_with_only(others).unwrap_or(kept);
         }
     }
     let mut size = kept.len().div_ceil(2);
-    while size > 0 && trial.lives_left > 0 {
+    while size > 0 && minimiser.runs_left > 0 {
         let mut from = 0;
-        while from < kept.len() && trial.lives_left > 0 {
+        while from < kept.len() && minimiser.runs_left > 0 {
             let to = kept.len().min(from + size);
-            match trial.live_with(kept[..from].iter().chain(&kept[to..])) {
+            match minimiser.run_with_only(kept[..from].iter().chain(&kept[to..])) {
                 Some(fewer) => kept = fewer,
                 None => from = to,
             }
@@ -35,29 +35,32 @@ pub fn minimise(seed: u64, options: &Options, lives_max: u32) -> Option<Outcome>
     Some(run(seed, &Options { schedule, trace_level: TraceLevel::Always, ..options.clone() }))
 }
 
-struct Trial<'a> {
+struct Minimiser<'a> {
     seed: u64,
     options: &'a Options,
-    lives_left: u32,
+    runs_left: u32,
     /// The invariant that the first run violated.
     invariant: Option<Invariant>,
 }
 
 /// An injected fault: its number in the schedule and its class.
-type Mishap = (u64, Fault);
+type NumberedFault = (u64, Fault);
 
-impl Trial<'_> {
+impl Minimiser<'_> {
     /// Runs with only these faults.
-    fn live_with<'a>(&mut self, kept: impl Iterator<Item = &'a Mishap>) -> Option<Vec<Mishap>> {
+    fn run_with_only<'a>(
+        &mut self,
+        kept: impl Iterator<Item = &'a NumberedFault>,
+    ) -> Option<Vec<NumberedFault>> {
         let numbers: Vec<u64> = kept.map(|(number, _)| *number).collect();
-        self.live(Some(Schedule::of(&numbers)))
+        self.run_trial(Some(Schedule::of(&numbers)))
     }
 
     /// Runs once. Returns the injected faults if the same invariant is violated.
-    fn live(&mut self, schedule: Option<Schedule>) -> Option<Vec<Mishap>> {
-        self.lives_left = self.lives_left.checked_sub(1)?;
+    fn run_trial(&mut self, schedule: Option<Schedule>) -> Option<Vec<NumberedFault>> {
+        self.runs_left = self.runs_left.checked_sub(1)?;
         let options =
-            Options { schedule, trace_level: TraceLevel::Mishaps, ..self.options.clone() };
+            Options { schedule, trace_level: TraceLevel::FaultsOnly, ..self.options.clone() };
         let outcome = run(self.seed, &options);
         let broken = outcome.violations.first()?.invariant;
         if *self.invariant.get_or_insert(broken) != broken {
@@ -67,7 +70,7 @@ impl Trial<'_> {
             outcome
                 .injected_faults
                 .iter()
-                .map(|injected_faults| (injected_faults.number, injected_faults.fault))
+                .map(|injected| (injected.number, injected.fault))
                 .collect(),
         )
     }

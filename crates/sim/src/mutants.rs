@@ -29,20 +29,20 @@ pub struct Mutant {
     /// The bug to plant.
     pub bug: Bug,
     /// The invariants whose violation counts as detecting the bug.
-    pub breaks: &'static [Invariant],
+    pub violates: &'static [Invariant],
     /// Maximum number of seeds until strict checks must detect the bug.
     pub seeds_max: u64,
     /// Whether detection needs one-minute runs under a steady load instead of the default short
     /// runs.
-    pub is_even: bool,
+    pub needs_steady_load: bool,
     /// The invariant that the bug must also violate without strict checks, and the seed budget for
     /// that.
-    pub harms: Option<(Invariant, u64)>,
+    pub effect: Option<(Invariant, u64)>,
 }
 
 /// The run that detected (killed) a mutant.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Kill {
+pub struct Detection {
     /// The seed of the run.
     pub seed: u64,
     /// The reported violation.
@@ -51,41 +51,41 @@ pub struct Kill {
 
 impl Mutant {
     /// Runs seeds with strict checks until one detects the bug or the budget is used up.
-    pub fn hunt(&self) -> Option<Kill> {
-        (1..=self.seeds_max).find_map(|seed| self.shows_in(seed))
+    pub fn detect(&self) -> Option<Detection> {
+        (1..=self.seeds_max).find_map(|seed| self.detect_with_seed(seed))
     }
 
     /// Runs one seed with strict checks. Returns the violation if it is an expected one.
-    pub fn shows_in(&self, seed: u64) -> Option<Kill> {
-        self.live(seed, true, self.breaks)
+    pub fn detect_with_seed(&self, seed: u64) -> Option<Detection> {
+        self.run_seed(seed, true, self.violates)
     }
 
     /// Runs seeds without strict checks until the bug has a visible effect. Also returns `None` if
     /// the catalogue lists no such effect.
-    pub fn hunt_harm(&self) -> Option<Kill> {
-        let (_, seeds_max) = self.harms?;
-        (1..=seeds_max).find_map(|seed| self.harms_in(seed))
+    pub fn detect_effect(&self) -> Option<Detection> {
+        let (_, seeds_max) = self.effect?;
+        (1..=seeds_max).find_map(|seed| self.detect_effect_with_seed(seed))
     }
 
     /// Runs one seed without strict checks. Returns the violation if it is the expected one.
-    pub fn harms_in(&self, seed: u64) -> Option<Kill> {
-        let (invariant, _) = self.harms?;
-        self.live(seed, false, &[invariant])
+    pub fn detect_effect_with_seed(&self, seed: u64) -> Option<Detection> {
+        let (invariant, _) = self.effect?;
+        self.run_seed(seed, false, &[invariant])
     }
 
-    fn live(&self, seed: u64, is_eager: bool, wanted: &[Invariant]) -> Option<Kill> {
+    fn run_seed(&self, seed: u64, is_strict: bool, wanted: &[Invariant]) -> Option<Detection> {
         let options = Options {
             consensus: self.protocol,
             bug: Some(self.bug),
-            is_eager,
+            is_strict,
             trace_level: TraceLevel::Never,
             faults: self.faults(),
-            storm: if self.is_even { MINUTE } else { Options::default().storm },
-            operations: NonZero::new(if self.is_even { 10 } else { 0 }),
+            storm: if self.needs_steady_load { MINUTE } else { Options::default().storm },
+            operations: NonZero::new(if self.needs_steady_load { 10 } else { 0 }),
             ..Options::default()
         };
         let violation = run(seed, &options).violations.into_iter().next()?;
-        wanted.contains(&violation.invariant).then_some(Kill { seed, violation })
+        wanted.contains(&violation.invariant).then_some(Detection { seed, violation })
     }
 
     fn faults(&self) -> FaultSet {
@@ -105,7 +105,7 @@ pub fn catalogue() -> Vec<Mutant> {
     let under = |protocol, rows: &[Mutant]| -> Vec<Mutant> {
         rows.iter().map(|mutant| Mutant { protocol, ..*mutant }).collect()
     };
-    let both = [&BOTH[..], &LOG, &STATE, &SERVER].concat();
+    let both = [&REPLICATION[..], &STORAGE, &KEYSPACE, &SERVER].concat();
     [
         under(Consensus::Raft, &RAFT),
         under(Consensus::Raft, &both),
@@ -117,30 +117,30 @@ pub fn catalogue() -> Vec<Mutant> {
 
 /// Consensus bugs that are tested under Raft.
 const RAFT: [Mutant; 21] = [
-    consensus(C::ForgetsVote, &[Durability, ElectionSafety], 5).harms(ElectionSafety, 3_000),
-    consensus(C::CommitsOldTerms, &[LeaderCompleteness], 300).harms(LeaderCompleteness, 8_000),
-    consensus(C::ReadsUnconfirmed, &[Linearizability], 100).harms(Linearizability, 100),
-    consensus(C::AcknowledgesEarly, &[Durability, Quorum], 10).harms(Durability, 10),
+    consensus(C::ForgetsVote, &[Durability, ElectionSafety], 5).effect(ElectionSafety, 3_000),
+    consensus(C::CommitsOldTerms, &[LeaderCompleteness], 300).effect(LeaderCompleteness, 8_000),
+    consensus(C::ReadsUnconfirmed, &[Linearizability], 100).effect(Linearizability, 100),
+    consensus(C::AcknowledgesEarly, &[Durability, Quorum], 10).effect(Durability, 10),
     consensus(
         C::KeepsConflicts,
         &[LogMatching, StateMachineSafety, ProposalOutcome, Durability],
         50,
     )
-    .harms(LogMatching, 100),
-    consensus(C::SkipsJoint, &[Membership], 20).harms(Membership, 20),
-    consensus(C::LeavesJointEarly, &[Membership], 10).harms(Membership, 10),
-    consensus(C::ChangesEarly, &[Membership], 50).harms(Membership, 50),
+    .effect(LogMatching, 100),
+    consensus(C::SkipsJoint, &[Membership], 20).effect(Membership, 20),
+    consensus(C::LeavesJointEarly, &[Membership], 10).effect(Membership, 10),
+    consensus(C::ChangesEarly, &[Membership], 50).effect(Membership, 50),
     consensus(C::AsksNewVotersOnly, &[Quorum, Durability, LeaderCompleteness], 20)
-        .harms(Durability, 300),
-    consensus(C::CountsLearners, &[Quorum, Durability], 100).harms(Durability, 100),
-    consensus(C::CountsItself, &[Quorum, Durability], 100).harms(Durability, 100),
-    consensus(C::KeepsConfiguration, &[Membership], 100).harms(Membership, 100),
-    consensus(C::ForgetsConfiguration, &[Membership], 10).harms(Membership, 10),
-    consensus(C::InstallsOldConfiguration, &[Membership], 100).harms(Membership, 100),
-    consensus(C::StaysWhenRemoved, &[Membership], 100).harms(Membership, 100),
-    consensus(C::LeavesSilently, &[Liveness], 8_000).harms(Liveness, 8_000),
-    consensus(C::LearnersStand, &[Membership], 200).harms(Membership, 200),
-    consensus(C::HandsOverBlindly, &[LeaderCompleteness], 1_000).harms(LeaderCompleteness, 1_000),
+        .effect(Durability, 300),
+    consensus(C::CountsLearners, &[Quorum, Durability], 100).effect(Durability, 100),
+    consensus(C::CountsItself, &[Quorum, Durability], 100).effect(Durability, 100),
+    consensus(C::KeepsConfiguration, &[Membership], 100).effect(Membership, 100),
+    consensus(C::ForgetsConfiguration, &[Membership], 10).effect(Membership, 10),
+    consensus(C::InstallsOldConfiguration, &[Membership], 100).effect(Membership, 100),
+    consensus(C::StaysWhenRemoved, &[Membership], 100).effect(Membership, 100),
+    consensus(C::LeavesSilently, &[Liveness], 8_000).effect(Liveness, 8_000),
+    consensus(C::LearnersStand, &[Membership], 200).effect(Membership, 200),
+    consensus(C::HandsOverBlindly, &[LeaderCompleteness], 1_000).effect(LeaderCompleteness, 1_000),
     consensus(C::VotesBlindly, &[LeaderCompleteness, Durability], 50),
     consensus(C::VotesTwice, &[Quorum, ElectionSafety], 20),
     consensus(C::WitnessVotesBlindly, &[LeaderCompleteness, Durability], 500),
@@ -148,46 +148,46 @@ const RAFT: [Mutant; 21] = [
 
 /// Consensus bugs that are tested under Multi-Paxos.
 const PAXOS: [Mutant; 27] = [
-    consensus(C::ForgetsPromise, &[Durability], 5).harms(Recovery, 5),
-    consensus(C::ReusesBallot, &[Durability], 5).harms(Recovery, 10),
-    consensus(C::TellsNothing, &[LeaderCompleteness], 100).harms(LeaderCompleteness, 100),
+    consensus(C::ForgetsPromise, &[Durability], 5).effect(Recovery, 5),
+    consensus(C::ReusesBallot, &[Durability], 5).effect(Recovery, 10),
+    consensus(C::TellsNothing, &[LeaderCompleteness], 100).effect(LeaderCompleteness, 100),
     consensus(C::LowestBallotWins, &[LeaderCompleteness, Durability], 300)
-        .harms(LeaderCompleteness, 3_000),
-    consensus(C::KeepsOldBallots, &[Durability], 5).harms(Durability, 3_000),
-    consensus(C::ForgetsAcceptances, &[Durability], 3_000).harms(Durability, 3_000),
+        .effect(LeaderCompleteness, 3_000),
+    consensus(C::KeepsOldBallots, &[Durability], 5).effect(Durability, 3_000),
+    consensus(C::ForgetsAcceptances, &[Durability], 3_000).effect(Durability, 3_000),
     consensus(C::IgnoresLearnedMembers, &[Quorum, LeaderCompleteness], 300)
-        .harms(LeaderCompleteness, 3_000),
-    consensus(C::NeedsOnePromise, &[Quorum, LeaderCompleteness], 5).harms(LeaderCompleteness, 30),
-    consensus(C::DropsBehindSnapshot, &[Durability, Liveness], 2_000).harms(Liveness, 2_000),
-    consensus(C::ReadsUnconfirmed, &[Linearizability], 50).harms(Linearizability, 50),
-    consensus(C::AcknowledgesEarly, &[Durability, Quorum], 10).harms(Durability, 10),
+        .effect(LeaderCompleteness, 3_000),
+    consensus(C::NeedsOnePromise, &[Quorum, LeaderCompleteness], 5).effect(LeaderCompleteness, 30),
+    consensus(C::DropsBehindSnapshot, &[Durability, Liveness], 2_000).effect(Liveness, 2_000),
+    consensus(C::ReadsUnconfirmed, &[Linearizability], 50).effect(Linearizability, 50),
+    consensus(C::AcknowledgesEarly, &[Durability, Quorum], 10).effect(Durability, 10),
     consensus(
         C::KeepsConflicts,
         &[LogMatching, StateMachineSafety, ProposalOutcome, Durability],
         50,
     )
-    .harms(StateMachineSafety, 50),
-    consensus(C::SkipsJoint, &[Membership], 20).harms(Membership, 20),
-    consensus(C::LeavesJointEarly, &[Membership], 10).harms(Membership, 10),
-    consensus(C::ChangesEarly, &[Membership], 50).harms(Membership, 50),
+    .effect(StateMachineSafety, 50),
+    consensus(C::SkipsJoint, &[Membership], 20).effect(Membership, 20),
+    consensus(C::LeavesJointEarly, &[Membership], 10).effect(Membership, 10),
+    consensus(C::ChangesEarly, &[Membership], 50).effect(Membership, 50),
     consensus(C::AsksNewVotersOnly, &[Durability, StateMachineSafety], 100)
-        .harms(Durability, 1_000),
-    consensus(C::CountsLearners, &[Durability], 50).harms(Durability, 50),
-    consensus(C::CountsItself, &[Durability], 100).harms(Durability, 100),
-    consensus(C::KeepsConfiguration, &[Membership], 100).harms(Membership, 100),
-    consensus(C::ForgetsConfiguration, &[Membership], 10).harms(Membership, 10),
-    consensus(C::InstallsOldConfiguration, &[Membership], 50).harms(Membership, 50),
-    consensus(C::StaysWhenRemoved, &[Membership], 100).harms(Membership, 100),
-    consensus(C::LeavesSilently, &[Liveness], 3_000).harms(Liveness, 3_000),
-    consensus(C::LearnersStand, &[Membership], 100).harms(Membership, 100),
+        .effect(Durability, 1_000),
+    consensus(C::CountsLearners, &[Durability], 50).effect(Durability, 50),
+    consensus(C::CountsItself, &[Durability], 100).effect(Durability, 100),
+    consensus(C::KeepsConfiguration, &[Membership], 100).effect(Membership, 100),
+    consensus(C::ForgetsConfiguration, &[Membership], 10).effect(Membership, 10),
+    consensus(C::InstallsOldConfiguration, &[Membership], 50).effect(Membership, 50),
+    consensus(C::StaysWhenRemoved, &[Membership], 100).effect(Membership, 100),
+    consensus(C::LeavesSilently, &[Liveness], 3_000).effect(Liveness, 3_000),
+    consensus(C::LearnersStand, &[Membership], 100).effect(Membership, 100),
     consensus(C::AnswersUnpromised, &[Durability], 20),
     consensus(C::FillsWithheld, &[LogMatching], 5_000),
     consensus(C::LeadsWithholding, &[Assertion], 5_000),
 ];
 
 /// Bugs in the shared replication code, tested under both protocols.
-const BOTH: [Mutant; 17] = [
-    consensus(C::LosesReads, &[Liveness], 10).harms(Liveness, 10),
+const REPLICATION: [Mutant; 17] = [
+    consensus(C::LosesReads, &[Liveness], 10).effect(Liveness, 10),
     consensus(
         C::CommitsUnmatched,
         &[ProposalOutcome, StateMachineSafety, Durability, LeaderCompleteness],
@@ -201,7 +201,7 @@ const BOTH: [Mutant; 17] = [
     consensus(C::ObeysOldEpochs, &[Assertion, Quorum, Monotonic], 20),
     consensus(C::TakesRepeats, &[ProposalOutcome], 20),
     consensus(C::ElectsByMajority, &[Quorum, LeaderCompleteness, Durability], 1_000)
-        .harms(LeaderCompleteness, 5_000),
+        .effect(LeaderCompleteness, 5_000),
     consensus(C::LeaseFromAnswer, &[ReadLease, Linearizability], 1_500),
     consensus(C::LeaseIgnoresDrift, &[ReadLease, Linearizability], 3_000),
     consensus(C::LeaseDuringHandover, &[ReadLease, Linearizability], 4_000),
@@ -212,7 +212,7 @@ const BOTH: [Mutant; 17] = [
 ];
 
 /// Bugs in the log and the snapshot store, tested under both protocols.
-const LOG: [Mutant; 13] = [
+const STORAGE: [Mutant; 13] = [
     log(S::SkipsSync, &[Recovery], 10),
     log(S::IgnoresFailedSync, &[Recovery], 8_000),
     log(S::CutsDamage, &[Recovery], 200),
@@ -229,7 +229,7 @@ const LOG: [Mutant; 13] = [
 ];
 
 /// Bugs in the state machine, tested under both protocols.
-const STATE: [Mutant; 11] = [
+const KEYSPACE: [Mutant; 11] = [
     keyspace(K::FreezesRevision, &[Assertion, Linearizability, Watch], 20),
     keyspace(K::DeletesNothing, &[Linearizability, Watch], 10),
     keyspace(K::ComparesNothing, &[Linearizability], 10),
@@ -238,7 +238,7 @@ const STATE: [Mutant; 11] = [
     keyspace(K::WatchesSkip, &[Watch], 10),
     keyspace(K::WatchesMissCompaction, &[Watch], 300),
     keyspace(K::ExpiresEarly, &[Lease], 1_000),
-    keyspace(K::SkipsNotes, &[Lease], 300).evenly(),
+    keyspace(K::SkipsNotes, &[Lease], 300).under_steady_load(),
     keyspace(K::KeepsLeasedKeys, &[Lease, Watch, Assertion], 1_000),
     keyspace(K::SnapshotsForgetCreation, &[Recovery], 50),
 ];
@@ -250,42 +250,49 @@ const SERVER: [Mutant; 11] = [
     server(ServerBug::ReadsEarly, &[Linearizability], 50),
     server(ServerBug::ReusesNumbers, &[ProposalOutcome], 10),
     server(ServerBug::RefusesUnknown, &[Linearizability, ProposalOutcome], 100),
-    server(ServerBug::TimesEarly, &[Lease], 500).evenly(),
-    server(ServerBug::RenewsUnconfirmed, &[Lease], 2_000).evenly(),
+    server(ServerBug::TimesEarly, &[Lease], 500).under_steady_load(),
+    server(ServerBug::RenewsUnconfirmed, &[Lease], 2_000).under_steady_load(),
     server(ServerBug::InstallsNothing, &[EqualState], 50),
     server(ServerBug::ForgetsLoyalty, &[ReadLease, Linearizability], 3_000),
     server(ServerBug::TellsUndurable, &[Recovery], 3_000),
     server(ServerBug::IgnoresHoldings, &[Recovery], 300),
 ];
 
-const fn consensus(bug: C, breaks: &'static [Invariant], seeds_max: u64) -> Mutant {
-    mutant(Bug::Consensus(bug), breaks, seeds_max)
+const fn consensus(bug: C, violates: &'static [Invariant], seeds_max: u64) -> Mutant {
+    mutant(Bug::Consensus(bug), violates, seeds_max)
 }
 
-const fn log(bug: S, breaks: &'static [Invariant], seeds_max: u64) -> Mutant {
-    mutant(Bug::Storage(bug), breaks, seeds_max)
+const fn log(bug: S, violates: &'static [Invariant], seeds_max: u64) -> Mutant {
+    mutant(Bug::Storage(bug), violates, seeds_max)
 }
 
-const fn keyspace(bug: K, breaks: &'static [Invariant], seeds_max: u64) -> Mutant {
-    mutant(Bug::Keyspace(bug), breaks, seeds_max)
+const fn keyspace(bug: K, violates: &'static [Invariant], seeds_max: u64) -> Mutant {
+    mutant(Bug::Keyspace(bug), violates, seeds_max)
 }
 
-const fn server(bug: ServerBug, breaks: &'static [Invariant], seeds_max: u64) -> Mutant {
-    mutant(Bug::Server(bug), breaks, seeds_max)
+const fn server(bug: ServerBug, violates: &'static [Invariant], seeds_max: u64) -> Mutant {
+    mutant(Bug::Server(bug), violates, seeds_max)
 }
 
-const fn mutant(bug: Bug, breaks: &'static [Invariant], seeds_max: u64) -> Mutant {
-    Mutant { protocol: Consensus::Raft, bug, breaks, seeds_max, is_even: false, harms: None }
+const fn mutant(bug: Bug, violates: &'static [Invariant], seeds_max: u64) -> Mutant {
+    Mutant {
+        protocol: Consensus::Raft,
+        bug,
+        violates,
+        seeds_max,
+        needs_steady_load: false,
+        effect: None,
+    }
 }
 
 impl Mutant {
-    const fn evenly(mut self) -> Self {
-        self.is_even = true;
+    const fn under_steady_load(mut self) -> Self {
+        self.needs_steady_load = true;
         self
     }
 
-    const fn harms(mut self, invariant: Invariant, seeds_max: u64) -> Self {
-        self.harms = Some((invariant, seeds_max));
+    const fn effect(mut self, invariant: Invariant, seeds_max: u64) -> Self {
+        self.effect = Some((invariant, seeds_max));
         self
     }
 }

@@ -8,7 +8,7 @@ use crate::Fault;
 
 /// The loss, duplication and delay on links that are not cut.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct Weather {
+pub(crate) struct NetworkConditions {
     /// Probability that a message is lost.
     pub(crate) loss: f64,
     /// Probability that a message is duplicated.
@@ -25,9 +25,9 @@ pub(crate) struct Weather {
     pub(crate) tail_max: Duration,
 }
 
-impl Weather {
+impl NetworkConditions {
     /// A fast, ordered network without faults.
-    pub(crate) const FAIR: Self = Self {
+    pub(crate) const HEALTHY: Self = Self {
         loss: 0.0,
         duplication: 0.0,
         is_ordered: true,
@@ -38,20 +38,24 @@ impl Weather {
     };
 
     /// Draws the delay of one message.
-    fn delay(&self, random: &mut Random, befalls: &mut impl FnMut(Fault) -> bool) -> Duration {
-        let (least, most) = if self.tail > 0.0 && random.chance(self.tail) && befalls(Fault::Delay)
-        {
-            (self.delay_max, self.tail_max)
-        } else {
-            (self.delay_min, self.delay_max)
-        };
+    fn delay(
+        &self,
+        random: &mut Random,
+        should_inject: &mut impl FnMut(Fault) -> bool,
+    ) -> Duration {
+        let (least, most) =
+            if self.tail > 0.0 && random.chance(self.tail) && should_inject(Fault::Delay) {
+                (self.delay_max, self.tail_max)
+            } else {
+                (self.delay_min, self.delay_max)
+            };
         random.duration(least, most + Duration::from_nanos(1))
     }
 }
 
 /// Whether and when a message is delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum Delivery {
     /// The link to the receiver is cut.
     Cut,
     /// The message is lost.
@@ -65,7 +69,7 @@ pub(crate) enum Fate {
 /// The state of all links between the nodes.
 #[derive(Debug)]
 pub(crate) struct Network {
-    pub(crate) weather: Weather,
+    pub(crate) conditions: NetworkConditions,
     /// Number of active cuts, by sender and receiver.
     cuts: Vec<Vec<u32>>,
     /// Arrival time of the last in-order message, by sender and receiver.
@@ -78,57 +82,58 @@ pub(crate) struct Network {
 pub(crate) struct Cut(pub(crate) Vec<(usize, usize)>);
 
 impl Network {
-    pub(crate) fn new(nodes: usize, weather: Weather, random: Random) -> Self {
+    pub(crate) fn new(nodes: usize, conditions: NetworkConditions, random: Random) -> Self {
         let (cuts, latest) = (vec![vec![0; nodes]; nodes], vec![vec![Time::ZERO; nodes]; nodes]);
-        Self { weather, cuts, latest, random }
+        Self { conditions, cuts, latest, random }
     }
 
-    /// Decides the delivery of one message. `befalls` confirms or suppresses each drawn fault.
+    /// Decides the delivery of one message. `should_inject` confirms or suppresses each drawn
+    /// fault.
     pub(crate) fn route(
         &mut self,
         now: Time,
         from: usize,
         to: usize,
-        mut befalls: impl FnMut(Fault) -> bool,
-    ) -> Fate {
-        let Self { weather, cuts, latest, random } = self;
+        mut should_inject: impl FnMut(Fault) -> bool,
+    ) -> Delivery {
+        let Self { conditions, cuts, latest, random } = self;
         if cuts[from][to] > 0 {
-            return Fate::Cut;
+            return Delivery::Cut;
         }
-        if random.chance(weather.loss) && befalls(Fault::Loss) {
-            return Fate::Lost;
+        if random.chance(conditions.loss) && should_inject(Fault::Loss) {
+            return Delivery::Lost;
         }
-        let mut first = now + weather.delay(random, &mut befalls);
-        if weather.is_ordered {
+        let mut first = now + conditions.delay(random, &mut should_inject);
+        if conditions.is_ordered {
             first = first.max(latest[from][to]);
             latest[from][to] = first;
         }
-        if random.chance(weather.duplication) && befalls(Fault::Duplication) {
-            return Fate::Twice(first, now + weather.delay(random, &mut befalls));
+        if random.chance(conditions.duplication) && should_inject(Fault::Duplication) {
+            return Delivery::Twice(first, now + conditions.delay(random, &mut should_inject));
         }
-        Fate::Once(first)
+        Delivery::Once(first)
     }
 
-    /// Cuts the links. Cuts are counted, so each needs a matching [`Self::mend`].
+    /// Cuts the links. Cuts are counted, so each needs a matching [`Self::heal`].
     pub(crate) fn cut(&mut self, cut: &Cut) {
         for (from, to) in &cut.0 {
             self.cuts[*from][*to] += 1;
         }
     }
 
-    pub(crate) fn mend(&mut self, cut: &Cut) {
+    pub(crate) fn heal(&mut self, cut: &Cut) {
         for (from, to) in &cut.0 {
             self.cuts[*from][*to] = self.cuts[*from][*to].saturating_sub(1);
         }
     }
 
     /// Returns whether the link from one node to another is intact.
-    pub(crate) fn leads(&self, from: usize, to: usize) -> bool {
+    pub(crate) fn is_connected(&self, from: usize, to: usize) -> bool {
         self.cuts[from][to] == 0
     }
 
     /// Removes all cuts.
-    pub(crate) fn mend_all(&mut self) {
+    pub(crate) fn heal_all(&mut self) {
         for row in &mut self.cuts {
             row.fill(0);
         }

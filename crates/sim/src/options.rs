@@ -34,11 +34,11 @@ pub struct Options {
     pub witnesses: bool,
     /// Whether to also report unsafe states that have had no visible effect yet, such as a
     /// committed entry that an electable node lacks. Default: true.
-    pub is_eager: bool,
+    pub is_strict: bool,
     /// Which runs record a timeline. Default: those with a violation.
     pub trace_level: TraceLevel,
     /// Number of most recent events that the timeline keeps. Default: 200.
-    pub diary_lines: usize,
+    pub timeline_lines: usize,
     /// A bug to plant, to prove that the checkers detect it. It has no effect without the feature
     /// `planted-bugs`.
     pub bug: Option<Bug>,
@@ -63,7 +63,7 @@ pub enum TraceLevel {
     /// nothing.
     OfViolations,
     /// Records only the injected faults, for every run.
-    Mishaps,
+    FaultsOnly,
     /// Records both for every run.
     Always,
 }
@@ -80,9 +80,9 @@ impl Default for Options {
             leases: true,
             quorums: true,
             witnesses: true,
-            is_eager: true,
+            is_strict: true,
             trace_level: TraceLevel::OfViolations,
-            diary_lines: 200,
+            timeline_lines: 200,
             bug: None,
         }
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 use althing_core::Time;
 
 use crate::world::World;
-use crate::{Befallen, Coverage, FaultSet, Mark, Options, Protocol, Violation};
+use crate::{Coverage, FaultSet, InjectedFault, Mark, Options, Protocol, Violation};
 
 /// The result of one run.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub struct Outcome {
     /// The most recent events, if the trace level records them.
     pub timeline: Vec<String>,
     /// The injected faults, if the trace level records them.
-    pub injected_faults: Vec<Befallen>,
+    pub injected_faults: Vec<InjectedFault>,
 }
 
 impl Outcome {
@@ -60,7 +60,7 @@ impl Outcome {
             undecided: shared.undecided,
             coverage: shared.coverage,
             timeline: shared.timeline.into_lines(),
-            injected_faults: shared.mishaps.into_told(),
+            injected_faults: shared.injector.into_injected(),
         }
     }
 
@@ -75,7 +75,7 @@ impl fmt::Display for Outcome {
         for line in &self.timeline {
             writeln!(f, "{line}")?;
         }
-        for Befallen { at, fault, what, .. } in &self.injected_faults {
+        for InjectedFault { at, fault, what, .. } in &self.injected_faults {
             writeln!(f, "{:>16} {fault}: {what}", at.to_string())?;
         }
         for violation in &self.violations {

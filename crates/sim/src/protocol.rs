@@ -16,19 +16,19 @@ pub trait Protocol {
     /// The protocol's replica type.
     type Replica: Replica;
 
-    /// Starts the replica of `node` from its recovered state. If `keeps_leases` is false, lease
+    /// Starts the replica of `node` from its recovered state. If `uses_lease_reads` is false, lease
     /// reads are disabled until the next restart.
     fn start(
         &self,
         node: NodeId,
         restart: RecoveredState,
-        keeps_leases: bool,
+        uses_lease_reads: bool,
         seed: u64,
         now: Time,
     ) -> Self::Replica;
 
     /// Returns the leader guarantee that the checker verifies.
-    fn law(&self) -> Law;
+    fn guarantee(&self) -> LeaderGuarantee;
 
     /// Returns the protocol name that is stored in each node's data directory.
     fn name(&self) -> &'static str {
@@ -38,21 +38,21 @@ pub trait Protocol {
 
 /// The guarantee that a protocol gives about its leaders.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Law {
+pub enum LeaderGuarantee {
     /// Raft: each term has at most one leader, whose log contains all committed entries when it is
     /// elected.
-    Terms,
+    PerTerm,
     /// Multi-Paxos: each ballot belongs to one node, which learns the committed entries from the
     /// acceptors with the highest ballots.
-    Ballots,
+    PerBallot,
 }
 
-impl Law {
+impl LeaderGuarantee {
     /// Returns the ID of the leadership that a promise belongs to: its term or its whole ballot.
-    pub(crate) const fn reign(self, promise: Ballot) -> Ballot {
+    pub(crate) const fn epoch(self, promise: Ballot) -> Ballot {
         match self {
-            Self::Terms => Ballot::unvoted(promise.round),
-            Self::Ballots => promise,
+            Self::PerTerm => Ballot::unvoted(promise.round),
+            Self::PerBallot => promise,
         }
     }
 }
@@ -79,7 +79,7 @@ pub struct Settings {
 impl Profile {
     fn lease_drift(&self) -> Option<u32> {
         let drift = u32::try_from(self.drift_max).expect("the maximum drift fits into u32");
-        self.has_leases.then_some(drift)
+        self.has_lease_reads.then_some(drift)
     }
 
     pub(crate) fn settings(&self) -> Settings {
@@ -121,28 +121,31 @@ fn drawn(settings: &Settings, options: &Options) -> replication::Options {
     }
 }
 
-/// Returns the options with lease reads disabled, unless `keeps_leases` is set.
-fn lapsed(options: &replication::Options, keeps_leases: bool) -> replication::Options {
-    let lease_drift = options.lease_drift.filter(|_| keeps_leases);
+/// Returns the options with lease reads disabled, unless `uses_lease_reads` is set.
+fn with_lease_reads(
+    options: &replication::Options,
+    uses_lease_reads: bool,
+) -> replication::Options {
+    let lease_drift = options.lease_drift.filter(|_| uses_lease_reads);
     replication::Options { lease_drift, ..options.clone() }
 }
 
 impl Protocol for RaftProtocol {
     type Replica = Raft;
 
-    fn law(&self) -> Law {
-        Law::Terms
+    fn guarantee(&self) -> LeaderGuarantee {
+        LeaderGuarantee::PerTerm
     }
 
     fn start(
         &self,
         node: NodeId,
         restart: RecoveredState,
-        keeps_leases: bool,
+        uses_lease_reads: bool,
         seed: u64,
         now: Time,
     ) -> Raft {
-        Raft::new(node, lapsed(&self.0, keeps_leases), restart, seed, now)
+        Raft::new(node, with_lease_reads(&self.0, uses_lease_reads), restart, seed, now)
     }
 }
 
@@ -160,18 +163,18 @@ impl PaxosProtocol {
 impl Protocol for PaxosProtocol {
     type Replica = MultiPaxos;
 
-    fn law(&self) -> Law {
-        Law::Ballots
+    fn guarantee(&self) -> LeaderGuarantee {
+        LeaderGuarantee::PerBallot
     }
 
     fn start(
         &self,
         node: NodeId,
         restart: RecoveredState,
-        keeps_leases: bool,
+        uses_lease_reads: bool,
         seed: u64,
         now: Time,
     ) -> MultiPaxos {
-        MultiPaxos::new(node, lapsed(&self.0, keeps_leases), restart, seed, now)
+        MultiPaxos::new(node, with_lease_reads(&self.0, uses_lease_reads), restart, seed, now)
     }
 }

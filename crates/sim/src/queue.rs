@@ -53,7 +53,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn events_come_by_time_and_then_in_the_order_they_were_put_in() {
+    fn events_are_ordered_by_time_and_then_by_insertion() {
         let mut queue = Queue::new();
         for (at, event) in [(5, "c"), (1, "a"), (5, "d"), (3, "b")] {
             queue.push(Time::from_nanos(at), event);

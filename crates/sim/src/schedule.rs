@@ -39,7 +39,7 @@ impl Schedule {
 
 /// A fault that the simulator injected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Befallen {
+pub struct InjectedFault {
     /// The fault's number in the [`Schedule`].
     pub number: u64,
     /// The simulated time of the injection.
@@ -52,28 +52,32 @@ pub struct Befallen {
 
 /// Filters each drawn fault by the enabled classes and the schedule.
 #[derive(Debug)]
-pub(crate) struct Mishaps {
+pub(crate) struct FaultInjector {
     faults: FaultSet,
     schedule: Option<Schedule>,
     /// Number of faults drawn so far, including suppressed ones.
     drawn: u64,
     /// Whether injected faults are recorded.
-    is_told: bool,
-    told: Vec<Befallen>,
+    is_recording: bool,
+    injected: Vec<InjectedFault>,
 }
 
-impl Mishaps {
-    pub(crate) const fn new(faults: FaultSet, schedule: Option<Schedule>, is_told: bool) -> Self {
-        Self { faults, schedule, drawn: 0, is_told, told: Vec::new() }
+impl FaultInjector {
+    pub(crate) const fn new(
+        faults: FaultSet,
+        schedule: Option<Schedule>,
+        is_recording: bool,
+    ) -> Self {
+        Self { faults, schedule, drawn: 0, is_recording, injected: Vec::new() }
     }
 
     /// Returns whether this fault class is enabled.
-    pub(crate) const fn include(&self, fault: Fault) -> bool {
+    pub(crate) const fn is_enabled(&self, fault: Fault) -> bool {
         self.faults.contains(fault)
     }
 
     /// Numbers a drawn fault and returns whether to inject it.
-    pub(crate) fn befalls(
+    pub(crate) fn should_inject(
         &mut self,
         at: Time,
         fault: Fault,
@@ -83,14 +87,14 @@ impl Mishaps {
         self.drawn += 1;
         let happens = self.faults.contains(fault)
             && self.schedule.as_ref().is_none_or(|schedule| schedule.allows(number));
-        if happens && self.is_told {
-            self.told.push(Befallen { number, at, fault, what: what() });
+        if happens && self.is_recording {
+            self.injected.push(InjectedFault { number, at, fault, what: what() });
         }
         happens
     }
 
-    pub(crate) fn into_told(self) -> Vec<Befallen> {
-        self.told
+    pub(crate) fn into_injected(self) -> Vec<InjectedFault> {
+        self.injected
     }
 }
 
@@ -99,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_schedule_lets_happen_what_its_bits_say_and_nothing_beyond() {
+    fn a_schedule_allows_exactly_its_set_bits() {
         let schedule = Schedule::of(&[0, 3, 17]);
         assert_eq!(schedule, Schedule::from_bytes(&[0b1001, 0, 0b10]));
         let happens: Vec<u64> = (0..1_000).filter(|number| schedule.allows(*number)).collect();
@@ -108,14 +112,17 @@ mod tests {
     }
 
     #[test]
-    fn what_is_switched_off_counts_and_does_not_happen() {
+    fn a_disabled_fault_is_numbered_but_not_injected() {
         let schedule = Schedule::of(&[1, 2]);
-        let mut mishaps = Mishaps::new(FaultSet::NONE.with(Fault::Loss), Some(schedule), true);
-        let mut befalls = |fault| mishaps.befalls(Time::ZERO, fault, || "n1 to n2".into());
-        let happened = [Fault::Loss, Fault::Pause, Fault::Loss, Fault::Loss].map(&mut befalls);
+        let mut injector =
+            FaultInjector::new(FaultSet::NONE.with(Fault::Loss), Some(schedule), true);
+        let mut should_inject =
+            |fault| injector.should_inject(Time::ZERO, fault, || "n1 to n2".into());
+        let happened =
+            [Fault::Loss, Fault::Pause, Fault::Loss, Fault::Loss].map(&mut should_inject);
         assert_eq!(happened, [false, false, true, false]);
-        let told: Vec<u64> =
-            mishaps.into_told().iter().map(|injected_faults| injected_faults.number).collect();
-        assert_eq!(told, [2]);
+        let injected: Vec<u64> =
+            injector.into_injected().iter().map(|injected| injected.number).collect();
+        assert_eq!(injected, [2]);
     }
 }

@@ -7,20 +7,20 @@ use althing_consensus::{Message, ReconfigureError};
 use althing_core::codec::Writer;
 use althing_core::{Change, Configuration, InvalidChange, LogId, NodeId, Random, Time};
 
-use crate::client::Ask;
+use crate::client::RequestKind;
 use crate::coverage::{Coverage, Mark};
-use crate::disk::{Ending, Lane};
-use crate::fold::Fold;
+use crate::disk::{CrashKind, Lane};
+use crate::hash::Hash64;
 use crate::invariants::Checker;
-use crate::leases::Leases;
+use crate::lease_checker::LeaseChecker;
 use crate::linearizability::Observed;
-use crate::network::{Cut, Fate, Network};
+use crate::network::{Cut, Delivery, Network};
 use crate::profile::Profile;
-use crate::protocol::Law;
+use crate::protocol::LeaderGuarantee;
 use crate::queue::Queue;
-use crate::schedule::Mishaps;
-use crate::timeline::{Did, Timeline};
-use crate::watches::Watches;
+use crate::schedule::FaultInjector;
+use crate::timeline::{NodeLine, Timeline};
+use crate::watch_checker::WatchChecker;
 use crate::{Bug, Fault, Options, ServerBug, TraceLevel};
 
 /// An event in the simulation's queue.
@@ -29,65 +29,65 @@ pub(crate) enum Event {
     /// A message arrives. `number` is its sequence number on the link.
     Deliver { to: usize, from: usize, number: u64, bytes: Rc<[u8]> },
     /// A client request arrives at a node.
-    Ask { node: usize, life: u64, request: usize, key: u32, ask: Ask },
+    ClientRequest { node: usize, incarnation: u64, request: usize, key: u32, kind: RequestKind },
     /// A replica's timer fires.
-    Alarm { node: usize, life: u64 },
+    Tick { node: usize, incarnation: u64 },
     /// A log write and its sync complete.
-    LogWritten { node: usize, life: u64 },
+    LogWritten { node: usize, incarnation: u64 },
     /// A job of the snapshot thread completes.
-    SnapshotWorked { node: usize, life: u64 },
+    SnapshotJobDone { node: usize, incarnation: u64 },
     /// A node finishes opening its store.
-    Started { node: usize, life: u64 },
+    Started { node: usize, incarnation: u64 },
     /// A stopped node starts.
-    Restart { node: usize, life: u64 },
+    Restart { node: usize, incarnation: u64 },
     /// A node crashes at a previously drawn crash point.
-    Die { node: usize, life: u64, ending: Ending },
+    Crash { node: usize, incarnation: u64, crash_kind: CrashKind },
     /// A paused node resumes.
     Resume { node: usize },
     /// A slow, full or failing disk recovers.
-    DiskWell { node: usize },
+    DiskRecovered { node: usize },
     /// A partition heals.
-    Mend(Cut),
+    HealPartition(Cut),
     /// The next outage is drawn.
-    Fault,
+    InjectOutage,
     /// The next degradation is drawn.
-    Harm,
+    InjectDegradation,
     /// A lease holder sends its next request.
-    Hold,
+    LeaseRequest,
     /// Members exchange their log positions, and a disk may be copied or rolled back.
-    Copy,
+    DiskRollback,
     /// The operator restarts a node with a newer version.
     Upgrade,
     /// A slow node returns to normal speed.
-    Brisk { node: usize },
+    SlowdownEnded { node: usize },
     /// A lease promise from before a restart expires.
-    Outgrown { node: usize, life: u64 },
+    LeasePromiseExpired { node: usize, incarnation: u64 },
     /// An event that a slow node handles after its delay.
-    Late { node: usize, event: Box<Self> },
+    Delayed { node: usize, event: Box<Self> },
     /// The operator performs the next action.
-    Operate,
+    OperatorAction,
     /// A client sends its next request.
-    Think { client: usize },
+    NextRequest { client: usize },
     /// A client request times out.
-    GiveUp { client: usize, request: usize },
+    ClientTimeout { client: usize, request: usize },
     /// The fault phase ends.
-    Calm,
+    EndFaults,
     /// The simulator checks whether the nodes have converged.
-    Look,
+    CheckConvergence,
 }
 
 impl Event {
     /// Returns the node that handles this event. Pausing or slowing that node delays the event.
-    pub(crate) const fn needs(&self) -> Option<usize> {
+    pub(crate) const fn target_node(&self) -> Option<usize> {
         match self {
             Self::Deliver { to: node, .. }
-            | Self::Ask { node, .. }
-            | Self::Alarm { node, .. }
+            | Self::ClientRequest { node, .. }
+            | Self::Tick { node, .. }
             | Self::LogWritten { node, .. }
-            | Self::SnapshotWorked { node, .. }
+            | Self::SnapshotJobDone { node, .. }
             | Self::Started { node, .. }
-            | Self::Outgrown { node, .. }
-            | Self::Late { node, .. } => Some(*node),
+            | Self::LeasePromiseExpired { node, .. }
+            | Self::Delayed { node, .. } => Some(*node),
             _ => None,
         }
     }
@@ -103,15 +103,15 @@ pub(crate) enum Reply {
     /// The request was not applied and never will be.
     Refused,
     /// The outcome is unknown, for example because the node crashed.
-    Gone,
+    Unknown,
 }
 
 /// The nodes of a run and the protocol guarantee that they must keep.
 pub(crate) struct ClusterSpec {
     /// The initial members, followed by the spare nodes.
     pub(crate) ids: Vec<NodeId>,
-    pub(crate) founding: Configuration,
-    pub(crate) law: Law,
+    pub(crate) initial: Configuration,
+    pub(crate) guarantee: LeaderGuarantee,
 }
 
 /// The environment that all nodes share: time, event queue, network and checkers.
@@ -120,23 +120,23 @@ pub(crate) struct Shared {
     pub(crate) queue: Queue<Event>,
     pub(crate) network: Network,
     pub(crate) checker: Checker,
-    pub(crate) mishaps: Mishaps,
-    pub(crate) watches: Watches,
-    pub(crate) leases: Leases,
+    pub(crate) injector: FaultInjector,
+    pub(crate) watches: WatchChecker,
+    pub(crate) leases: LeaseChecker,
     pub(crate) coverage: Coverage,
     pub(crate) timeline: Timeline,
-    pub(crate) trace: Fold,
+    pub(crate) trace: Hash64,
     pub(crate) profile: Profile,
     pub(crate) ids: Vec<NodeId>,
     /// The initial configuration of the cluster.
-    pub(crate) founding: Configuration,
+    pub(crate) initial: Configuration,
     /// The random source for node and disk behaviour that has no separate stream.
     pub(crate) random: Random,
     /// Draws which restarts disable lease reads.
-    pub(crate) lapses: Random,
+    pub(crate) lease_toggle_random: Random,
     /// For each node, whether the next start must enable lease reads: initially, and after a start
     /// without.
-    has_lapsed: Vec<bool>,
+    had_lease_reads_off: Vec<bool>,
     /// For each node and lane, whether the disk is currently slow.
     pub(crate) is_slow: Vec<[bool; 2]>,
     /// Undelivered responses, each with the index of its request.
@@ -146,7 +146,7 @@ pub(crate) struct Shared {
     /// Whether the linearizability search hit its step limit.
     pub(crate) undecided: bool,
     /// For each node, whether its disk was corrupted.
-    pub(crate) is_damaged: Vec<bool>,
+    pub(crate) is_corrupted: Vec<bool>,
     bug: Option<Bug>,
     /// Message sequence numbers, by sender and receiver.
     links: Vec<Vec<Link>>,
@@ -167,32 +167,32 @@ impl Shared {
         options: &Options,
         random: &mut Random,
     ) -> Self {
-        let ClusterSpec { ids, founding, law } = cluster;
+        let ClusterSpec { ids, initial, guarantee } = cluster;
         let count = ids.len();
-        let is_told = timeline.is_kept() || options.trace_level == TraceLevel::Mishaps;
+        let is_recording = timeline.is_enabled() || options.trace_level == TraceLevel::FaultsOnly;
         Self {
             now: Time::ZERO,
             queue: Queue::new(),
-            network: Network::new(count, profile.weather, random.fork()),
-            checker: Checker::new(&ids, &founding, law, options.is_eager),
-            mishaps: Mishaps::new(options.faults, options.schedule.clone(), is_told),
-            watches: Watches::new(count),
-            leases: Leases::new(profile.drift_max),
+            network: Network::new(count, profile.network, random.fork()),
+            checker: Checker::new(&ids, &initial, guarantee, options.is_strict),
+            injector: FaultInjector::new(options.faults, options.schedule.clone(), is_recording),
+            watches: WatchChecker::new(count),
+            leases: LeaseChecker::new(profile.drift_max),
             coverage: Coverage::default(),
             timeline,
-            trace: Fold::new(),
+            trace: Hash64::new(),
             profile,
-            founding,
+            initial,
             ids,
             random: random.fork(),
-            lapses: Random::new(0),
-            has_lapsed: vec![true; count],
+            lease_toggle_random: Random::new(0),
+            had_lease_reads_off: vec![true; count],
             is_slow: vec![[false; 2]; count],
             replies: Vec::new(),
             messages: 0,
             snapshots_installed: 0,
             undecided: false,
-            is_damaged: vec![false; count],
+            is_corrupted: vec![false; count],
             bug: options.bug,
             links: vec![vec![Link::default(); count]; count],
             buffer: Vec::new(),
@@ -209,27 +209,28 @@ impl Shared {
     }
 
     /// Returns whether to inject a drawn fault.
-    pub(crate) fn befalls(&mut self, fault: Fault, what: impl FnOnce() -> String) -> bool {
-        self.mishaps.befalls(self.now, fault, what)
+    pub(crate) fn should_inject(&mut self, fault: Fault, what: impl FnOnce() -> String) -> bool {
+        self.injector.should_inject(self.now, fault, what)
     }
 
     /// Returns the configuration of a node with an empty log: the initial one, or an empty one for
     /// a spare node.
-    pub(crate) fn founding_of(&self, node: usize) -> Configuration {
-        let founds = self.founding.contains(self.ids[node]);
-        if founds { self.founding.clone() } else { Configuration::default() }
+    pub(crate) fn initial_configuration_of(&self, node: usize) -> Configuration {
+        let is_initial_member = self.initial.contains(self.ids[node]);
+        if is_initial_member { self.initial.clone() } else { Configuration::default() }
     }
 
     /// Draws whether a starting node enables lease reads. It always does on its first start and
     /// after a start without them, if the run uses lease reads.
-    pub(crate) fn keeps_leases(&mut self, node: usize) -> bool {
-        let lapses = !self.has_lapsed[node] && self.lapses.chance(self.profile.lapses);
-        self.has_lapsed[node] = lapses;
-        self.profile.has_leases && !lapses
+    pub(crate) fn uses_lease_reads(&mut self, node: usize) -> bool {
+        let is_off = !self.had_lease_reads_off[node]
+            && self.lease_toggle_random.chance(self.profile.lease_toggle_rate);
+        self.had_lease_reads_off[node] = is_off;
+        self.profile.has_lease_reads && !is_off
     }
 
     /// Records the coverage marks for the initial configuration.
-    pub(crate) fn mark_founding(&mut self) {
+    pub(crate) fn mark_bootstrap(&mut self) {
         if self.profile.write_quorum.is_some() {
             self.mark(Mark::OtherQuorums);
         }
@@ -276,7 +277,7 @@ impl Shared {
     /// Adds a line about a node to the timeline.
     pub(crate) fn note(&mut self, node: usize, what: impl FnOnce() -> String) {
         let id = self.ids[node];
-        self.timeline.note(self.now, || Did(id, what()).to_string());
+        self.timeline.note(self.now, || NodeLine(id, what()).to_string());
     }
 
     /// Draws the latency of one disk job.
@@ -289,18 +290,18 @@ impl Shared {
     /// Sends a message through the simulated network.
     pub(crate) fn send<M: Message>(&mut self, from: usize, to: NodeId, message: &M) {
         let to = usize::try_from(to.number() - 1).expect("nodes are numbered from one");
-        let (mishaps, now) = (&mut self.mishaps, self.now);
-        let befalls = |fault| {
-            mishaps.befalls(now, fault, || format!("n{} → n{} {message}", from + 1, to + 1))
+        let (injector, now) = (&mut self.injector, self.now);
+        let should_inject = |fault| {
+            injector.should_inject(now, fault, || format!("n{} → n{} {message}", from + 1, to + 1))
         };
-        let fate = self.network.route(now, from, to, befalls);
+        let delivery = self.network.route(now, from, to, should_inject);
         self.messages += 1;
-        self.note(from, || format!("→ n{} {message} {}", to + 1, Shown(fate)));
-        let (first, second) = match fate {
-            Fate::Cut => return self.mark(Mark::MessageCut),
-            Fate::Lost => return self.mark(Mark::MessageLost),
-            Fate::Once(at) => (at, None),
-            Fate::Twice(first, second) => {
+        self.note(from, || format!("→ n{} {message} {}", to + 1, ShowDelivery(delivery)));
+        let (first, second) = match delivery {
+            Delivery::Cut => return self.mark(Mark::MessageCut),
+            Delivery::Lost => return self.mark(Mark::MessageLost),
+            Delivery::Once(at) => (at, None),
+            Delivery::Twice(first, second) => {
                 self.mark(Mark::MessageDuplicated);
                 (first, Some(second))
             }
@@ -330,15 +331,15 @@ impl Shared {
     }
 }
 
-struct Shown(Fate);
+struct ShowDelivery(Delivery);
 
-impl std::fmt::Display for Shown {
+impl std::fmt::Display for ShowDelivery {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self.0 {
-            Fate::Cut => f.write_str("(cut)"),
-            Fate::Lost => f.write_str("(lost)"),
-            Fate::Once(at) => write!(f, "(at {at})"),
-            Fate::Twice(first, second) => write!(f, "(at {first} and {second})"),
+            Delivery::Cut => f.write_str("(cut)"),
+            Delivery::Lost => f.write_str("(lost)"),
+            Delivery::Once(at) => write!(f, "(at {at})"),
+            Delivery::Twice(first, second) => write!(f, "(at {first} and {second})"),
         }
     }
 }

@@ -18,7 +18,7 @@ impl Timeline {
         Self { lines_max, lines: VecDeque::new() }
     }
 
-    pub(crate) const fn is_kept(&self) -> bool {
+    pub(crate) const fn is_enabled(&self) -> bool {
         self.lines_max > 0
     }
 
@@ -38,9 +38,9 @@ impl Timeline {
 }
 
 /// Formats a node and its action as two columns.
-pub(crate) struct Did<W, T>(pub(crate) W, pub(crate) T);
+pub(crate) struct NodeLine<W, T>(pub(crate) W, pub(crate) T);
 
-impl<W: fmt::Display, T: fmt::Display> fmt::Display for Did<W, T> {
+impl<W: fmt::Display, T: fmt::Display> fmt::Display for NodeLine<W, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{:<4}{}", self.0.to_string(), self.1)
     }

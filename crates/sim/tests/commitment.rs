@@ -1,20 +1,20 @@
 //! Simulates many transactions under faults with each atomic commit protocol.
 
 use althing_core::Random;
-use althing_sim::commitment::{Axiom, Options, Outcome, Protocol, run};
+use althing_sim::commitment::{Options, Outcome, Property, Protocol, run};
 
 /// Number of seeds per protocol.
 const SEEDS: u64 = 5_000;
 
-fn lives(options: Options) -> impl Iterator<Item = Outcome> {
+fn runs(options: Options) -> impl Iterator<Item = Outcome> {
     (1..=SEEDS).map(move |seed| run(seed, &options))
 }
 
 #[test]
-fn no_fault_divides_those_who_decide_or_keeps_them_waiting() {
+fn agreement_and_termination_hold_under_faults() {
     for protocol in [Protocol::TwoPhase, Protocol::QuorumThreePhase, Protocol::PaxosCommit] {
         let (mut messages, mut faults, mut commits) = (0, 0, 0);
-        for outcome in lives(Options::of(protocol)) {
+        for outcome in runs(Options::of(protocol)) {
             assert_eq!(outcome.violations, [], "{protocol:?}, {outcome}");
             messages += outcome.messages;
             faults += outcome.faults;
@@ -28,10 +28,10 @@ fn no_fault_divides_those_who_decide_or_keeps_them_waiting() {
 }
 
 #[test]
-fn without_faults_it_is_commit_if_everybody_said_yes() {
+fn unanimous_yes_votes_commit_without_faults() {
     for protocol in Protocol::ALL {
-        let calm = Options { has_faults: false, ..Options::of(protocol) };
-        for outcome in lives(calm).take(2_000) {
+        let fault_free = Options { has_faults: false, ..Options::of(protocol) };
+        for outcome in runs(fault_free).take(2_000) {
             assert_eq!(outcome.violations, [], "{protocol:?}, {outcome}");
             assert_eq!(outcome.faults, 0);
         }
@@ -40,21 +40,21 @@ fn without_faults_it_is_commit_if_everybody_said_yes() {
 
 /// Skeen's protocol treats an unreachable site as crashed.
 #[test]
-fn three_phases_without_a_quorum_are_divided_where_the_network_is() {
-    let divided = |outcome: &Outcome| {
-        outcome.violations.iter().any(|violation| violation.axiom == Axiom::Agreement)
+fn three_phase_commit_without_a_quorum_disagrees_under_partitions() {
+    let disagrees = |outcome: &Outcome| {
+        outcome.violations.iter().any(|violation| violation.property == Property::Agreement)
     };
-    let found = lives(Options::of(Protocol::ThreePhase)).find(divided);
+    let found = runs(Options::of(Protocol::ThreePhase)).find(disagrees);
     println!("{}", found.expect("some seed violates agreement"));
 }
 
 /// Avoiding this blocking is the purpose of the other protocols.
 #[test]
-fn who_loses_its_coordinator_for_good_waits_only_under_two_phase_commit() {
+fn only_two_phase_commit_blocks_without_its_coordinator() {
     for protocol in Protocol::ALL {
         let options =
             Options { has_faults: false, loses_coordinator: true, ..Options::of(protocol) };
-        let waiting = lives(options).take(2_000).filter(|outcome| !outcome.violations.is_empty());
+        let waiting = runs(options).take(2_000).filter(|outcome| !outcome.violations.is_empty());
         let waiting = waiting.count();
         println!("{protocol:?}: {waiting} of 2000 are never decided");
         assert_eq!(waiting > 0, protocol == Protocol::TwoPhase, "{protocol:?}: {waiting}");
@@ -62,7 +62,7 @@ fn who_loses_its_coordinator_for_good_waits_only_under_two_phase_commit() {
 }
 
 #[test]
-fn a_seed_has_one_course() {
+fn a_seed_is_deterministic() {
     let mut random = Random::new(1);
     for protocol in Protocol::ALL {
         let options = Options::of(protocol);
@@ -79,7 +79,7 @@ fn every_planted_bug_is_found() {
 
     let mut survivors = Vec::new();
     for mutant in CATALOGUE {
-        match mutant.hunt() {
+        match mutant.detect() {
             Some(outcome) => println!("{:?}: {outcome}", mutant.bug),
             None => survivors.push(mutant.bug),
         }

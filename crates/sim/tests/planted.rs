@@ -7,13 +7,13 @@ use std::sync::{Mutex, PoisonError};
 use std::thread;
 
 use althing_consensus::replication::Bug;
-use althing_sim::mutants::{Kill, Mutant, catalogue};
+use althing_sim::mutants::{Detection, Mutant, catalogue};
 use althing_sim::{Consensus, Invariant, Options, minimise, run};
 
 /// Known seeds for bugs that take many runs to detect. If a change to the random draws invalidates
 /// one, the tests fall back to a full search and print the new seed with `--nocapture`. `cargo
 /// xtask mutants` always does the full search.
-const LATE: [(Consensus, &str, u64); 47] = [
+const KNOWN_SEEDS: [(Consensus, &str, u64); 47] = [
     (Consensus::Raft, "consensus AsksNewVotersOnly", 210),
     (Consensus::Raft, "consensus CommitsOldTerms", 7_773),
     (Consensus::Raft, "consensus ElectsByMajority", 72),
@@ -63,15 +63,18 @@ const LATE: [(Consensus, &str, u64); 47] = [
     (Consensus::Paxos, "server TellsUndurable", 53),
 ];
 
-/// Returns the first seed in [`LATE`] that still detects the mutant.
-fn recall(mutant: &Mutant, shows: fn(&Mutant, u64) -> Option<Kill>) -> Option<Kill> {
+/// Returns the first seed in [`KNOWN_SEEDS`] that still detects the mutant.
+fn try_known_seeds(
+    mutant: &Mutant,
+    shows: fn(&Mutant, u64) -> Option<Detection>,
+) -> Option<Detection> {
     let name = mutant.bug.to_string();
     let is_its = |late: &&(Consensus, &str, u64)| (late.0, late.1) == (mutant.protocol, &*name);
-    LATE.iter().filter(is_its).find_map(|&(.., seed)| shows(mutant, seed))
+    KNOWN_SEEDS.iter().filter(is_its).find_map(|&(.., seed)| shows(mutant, seed))
 }
 
 /// Searches for all mutants in parallel, and fails if any is not detected.
-fn hunt_all(mutants: Vec<Mutant>, hunt: fn(&Mutant) -> Option<Kill>) {
+fn detect_all(mutants: Vec<Mutant>, detect: fn(&Mutant) -> Option<Detection>) {
     let threads = thread::available_parallelism().map_or(1, NonZero::get);
     let waiting = Mutex::new(VecDeque::from(mutants));
     let next = || waiting.lock().unwrap_or_else(PoisonError::into_inner).pop_front();
@@ -81,8 +84,8 @@ fn hunt_all(mutants: Vec<Mutant>, hunt: fn(&Mutant) -> Option<Kill>) {
             scope.spawn(|| {
                 while let Some(mutant) = next() {
                     let Mutant { protocol, bug, .. } = mutant;
-                    match hunt(&mutant) {
-                        Some(Kill { seed, violation }) => {
+                    match detect(&mutant) {
+                        Some(Detection { seed, violation }) => {
                             println!("{protocol:?}, {bug}: seed {seed}: {violation}");
                         }
                         None => {
@@ -101,23 +104,25 @@ fn hunt_all(mutants: Vec<Mutant>, hunt: fn(&Mutant) -> Option<Kill>) {
 
 #[test]
 fn every_mutant_is_found_and_the_report_names_what_it_breaks() {
-    hunt_all(catalogue(), |mutant| recall(mutant, Mutant::shows_in).or_else(|| mutant.hunt()));
-}
-
-#[test]
-fn what_a_mutant_breaks_shows_in_the_harm_it_does_as_well() {
-    let harmful = catalogue().into_iter().filter(|mutant| mutant.harms.is_some());
-    hunt_all(harmful.collect(), |mutant| {
-        recall(mutant, Mutant::harms_in).or_else(|| mutant.hunt_harm())
+    detect_all(catalogue(), |mutant| {
+        try_known_seeds(mutant, Mutant::detect_with_seed).or_else(|| mutant.detect())
     });
 }
 
 #[test]
-fn what_a_mutant_takes_is_few_faults() {
+fn mutants_also_have_a_visible_effect_without_strict_checks() {
+    let with_effect = catalogue().into_iter().filter(|mutant| mutant.effect.is_some());
+    detect_all(with_effect.collect(), |mutant| {
+        try_known_seeds(mutant, Mutant::detect_effect_with_seed).or_else(|| mutant.detect_effect())
+    });
+}
+
+#[test]
+fn minimising_a_failing_run_removes_most_faults() {
     let bug = Some(Bug::CommitsOldTerms.into());
     let options = Options { bug, ..Options::default() };
     let mutant = catalogue().into_iter().find(|mutant| mutant.bug == Bug::CommitsOldTerms.into());
-    let seed = mutant.and_then(|mutant| mutant.hunt()).expect("the bug is detected").seed;
+    let seed = mutant.and_then(|mutant| mutant.detect()).expect("the bug is detected").seed;
     let whole = run(seed, &options);
     let least = minimise(seed, &options, 600).expect("the seed fails");
     let invariant = |outcome: &althing_sim::Outcome| outcome.violations[0].invariant;
@@ -138,14 +143,14 @@ fn the_same_seeds_are_clean_without_the_bugs() {
 }
 
 #[test]
-fn a_report_tells_what_happened_before() {
+fn a_report_includes_the_preceding_events() {
     let options = Options { bug: Some(Bug::AcknowledgesEarly.into()), ..Options::default() };
     let durability = |seed: &u64| {
         let violations = run(*seed, &options).violations;
         violations.first().is_some_and(|first| first.invariant == Invariant::Durability)
     };
     let outcome = run((1..20).find(durability).expect("the bug is detected"), &options);
-    assert!(outcome.timeline.len() <= options.diary_lines);
+    assert!(outcome.timeline.len() <= options.timeline_lines);
     let text = outcome.to_string();
     for expected in ["Durability is violated", "AppendReply accepted", "is durable", "← n"] {
         assert!(text.contains(expected), "no {expected:?} in:\n{text}");

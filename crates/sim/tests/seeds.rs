@@ -11,8 +11,8 @@ use althing_consensus::RecoveredState;
 use althing_consensus::raft::Raft;
 use althing_core::{NodeId, Random, Time};
 use althing_sim::{
-    Consensus, Fault, FaultSet, Invariant, Law, Mark, Options, Protocol, RaftProtocol, Schedule,
-    Settings, Summary, TraceLevel, run, run_bytes, run_with,
+    Consensus, Fault, FaultSet, Invariant, LeaderGuarantee, Mark, Options, Protocol, RaftProtocol,
+    Schedule, Settings, Summary, TraceLevel, run, run_bytes, run_with,
 };
 
 /// Returns the seeds to run. A soak test runs ten times as many.
@@ -61,7 +61,7 @@ const LATER_REGRESSIONS: [(Consensus, u64, &str); 4] = [
 ];
 
 /// The fault classes that have separate random streams from the outages.
-const HARMS: [Fault; 10] = [
+const SEPARATELY_DRAWN_FAULTS: [Fault; 10] = [
     Fault::ClockJump,
     Fault::SlowNode,
     Fault::BitRot,
@@ -140,8 +140,8 @@ fn no_seed_breaks_an_invariant(consensus: Consensus) {
             println!("seed {seed}: {violation}");
         }
         let failed = summary.failed.len();
-        let told = Options { trace_level: TraceLevel::OfViolations, ..options };
-        panic!("{failed} seeds failed; the first:\n{}", run(*seed, &told));
+        let traced = Options { trace_level: TraceLevel::OfViolations, ..options };
+        panic!("{failed} seeds failed; the first:\n{}", run(*seed, &traced));
     }
     let missing: Vec<Mark> = summary.coverage.missing().collect();
     assert!(missing.is_empty(), "never covered: {missing:?}");
@@ -149,23 +149,23 @@ fn no_seed_breaks_an_invariant(consensus: Consensus) {
 }
 
 #[test]
-fn a_seed_has_one_course() {
+fn a_seed_is_deterministic() {
     for seed in [1, 2, 3, 1_234_567_890_123, u64::MAX] {
         for nodes in [3, 5] {
             for consensus in [Consensus::Raft, Consensus::Paxos] {
                 let options = Options { consensus, nodes: Some(nodes), ..Options::default() };
                 let (first, second) = (run(seed, &options), run(seed, &options));
                 assert_eq!(first, second, "seed {seed}");
-                let told = run(seed, &Options { trace_level: TraceLevel::Always, ..options });
-                assert_eq!(first.trace_hash, told.trace_hash, "tracing does not change a run");
-                assert!(!told.timeline.is_empty());
+                let traced = run(seed, &Options { trace_level: TraceLevel::Always, ..options });
+                assert_eq!(first.trace_hash, traced.trace_hash, "tracing does not change a run");
+                assert!(!traced.timeline.is_empty());
             }
         }
     }
 }
 
 #[test]
-fn a_seed_has_the_same_course_on_every_machine() {
+fn trace_hashes_are_the_same_on_every_machine() {
     let traces = TRACES.map(|(consensus, seed, _)| {
         let outcome = run(seed, &Options { consensus, ..Options::default() });
         (consensus, seed, outcome.trace_hash)
@@ -174,9 +174,9 @@ fn a_seed_has_the_same_course_on_every_machine() {
 }
 
 #[test]
-fn what_is_switched_off_does_not_happen() {
-    let calm = Options { faults: FaultSet::NONE, ..Options::default() };
-    let summary = run_many(1..200, &calm);
+fn disabled_faults_are_not_injected() {
+    let fault_free = Options { faults: FaultSet::NONE, ..Options::default() };
+    let summary = run_many(1..200, &fault_free);
     assert_eq!(summary.failed, []);
     assert_eq!(summary.coverage.faults(), 0, "{:?}", summary.coverage);
     assert!(summary.commits > 0);
@@ -186,12 +186,12 @@ fn what_is_switched_off_does_not_happen() {
         for seed in 1..40 {
             let outcome = run(
                 seed,
-                &Options { faults, trace_level: TraceLevel::Mishaps, ..Options::default() },
+                &Options { faults, trace_level: TraceLevel::FaultsOnly, ..Options::default() },
             );
             assert!(outcome.is_clean(), "without {fault}: {outcome}");
-            for injected_faults in outcome.injected_faults {
-                assert_ne!(injected_faults.fault, fault, "a disabled fault was injected");
-                happened = happened.with(injected_faults.fault);
+            for injected in outcome.injected_faults {
+                assert_ne!(injected.fault, fault, "a disabled fault was injected");
+                happened = happened.with(injected.fault);
             }
         }
     }
@@ -201,27 +201,25 @@ fn what_is_switched_off_does_not_happen() {
 }
 
 #[test]
-fn any_bytes_are_a_schedule_and_give_one_course() {
+fn any_bytes_are_a_deterministic_schedule() {
     let mut random = Random::new(5);
     for length in [0, 1, 7, 100, 3_000] {
         let bytes: Vec<u8> = (0..length).map(|_| random.next_u64() as u8).collect();
         let schedule = Some(Schedule::from_bytes(&bytes));
-        let options = Options { trace_level: TraceLevel::Mishaps, ..Options::default() };
+        let options = Options { trace_level: TraceLevel::FaultsOnly, ..Options::default() };
         let outcome = run_bytes(&[&11_u64.to_le_bytes()[..], &bytes].concat(), &options);
         assert!(outcome.is_clean(), "{outcome}");
         assert_eq!(outcome, run(11, &Options { schedule, ..options }));
         let happened = |number: u64| bytes[(number / 8) as usize] >> (number % 8) & 1 == 1;
-        assert!(
-            outcome.injected_faults.iter().all(|injected_faults| happened(injected_faults.number))
-        );
+        assert!(outcome.injected_faults.iter().all(|injected| happened(injected.number)));
         assert_eq!(outcome.injected_faults.is_empty(), length == 0);
     }
 }
 
 #[test]
-fn an_even_load_is_as_much_as_was_asked_for() {
-    let lives = [(1..201, Duration::from_secs(2)), (1..21, Duration::from_secs(120))];
-    for (seeds, storm) in lives {
+fn a_steady_load_has_the_requested_rate() {
+    let cases = [(1..201, Duration::from_secs(2)), (1..21, Duration::from_secs(120))];
+    for (seeds, storm) in cases {
         // The rate is exact without faults. A permanently lost cluster lowers it.
         for (faults, possible) in [(FaultSet::NONE, 9.9..10.1), (FaultSet::ALL, 9.3..10.2)] {
             let operations = NonZero::new(10);
@@ -235,7 +233,7 @@ fn an_even_load_is_as_much_as_was_asked_for() {
 }
 
 #[test]
-fn other_seeds_have_other_courses() {
+fn different_seeds_give_different_runs() {
     let options = Options::default();
     let hashes: std::collections::BTreeSet<u64> =
         (1..50).map(|seed| run(seed, &options).trace_hash).collect();
@@ -243,10 +241,10 @@ fn other_seeds_have_other_courses() {
 }
 
 #[test]
-fn what_was_found_once_stays_mended() {
+fn regression_seeds_pass() {
     for (consensus, seed, what) in REGRESSIONS {
         // These seeds were found before degradations, leases, write quorums and witnesses existed.
-        let faults = HARMS.into_iter().fold(FaultSet::ALL, FaultSet::without);
+        let faults = SEPARATELY_DRAWN_FAULTS.into_iter().fold(FaultSet::ALL, FaultSet::without);
         let options = Options {
             consensus,
             faults,
@@ -261,7 +259,7 @@ fn what_was_found_once_stays_mended() {
 }
 
 #[test]
-fn what_was_found_later_stays_mended() {
+fn later_regression_seeds_pass() {
     for (consensus, seed, what) in LATER_REGRESSIONS {
         let faults = FaultSet::ALL.without(Fault::OldCopy).without(Fault::MixedVersions);
         let outcome = run(seed, &Options { consensus, faults, ..Options::default() });
@@ -270,28 +268,28 @@ fn what_was_found_later_stays_mended() {
 }
 
 /// A Raft that either has an election timeout longer than the run or panics at startup.
-struct Broken {
+struct BrokenRaft {
     raft: RaftProtocol,
     panics: bool,
 }
 
-impl Protocol for Broken {
+impl Protocol for BrokenRaft {
     type Replica = Raft;
 
-    fn law(&self) -> Law {
-        Law::Terms
+    fn guarantee(&self) -> LeaderGuarantee {
+        LeaderGuarantee::PerTerm
     }
 
     fn start(
         &self,
         node: NodeId,
         restart: RecoveredState,
-        keeps_leases: bool,
+        uses_lease_reads: bool,
         seed: u64,
         now: Time,
     ) -> Raft {
         assert!(!self.panics, "this protocol does not start");
-        self.raft.start(node, restart, keeps_leases, seed, now)
+        self.raft.start(node, restart, uses_lease_reads, seed, now)
     }
 }
 
@@ -300,17 +298,17 @@ fn first_violation(panics: bool) -> Option<Invariant> {
     let outcome = run_with(1, &options, |settings, options| {
         let settings =
             Settings { election_timeout: Duration::from_secs(3_600), ..settings.clone() };
-        Broken { raft: RaftProtocol::draw(&settings, options), panics }
+        BrokenRaft { raft: RaftProtocol::draw(&settings, options), panics }
     });
     outcome.violations.first().map(|violation| violation.invariant)
 }
 
 #[test]
-fn a_cluster_that_never_works_again_is_reported() {
+fn a_cluster_that_never_recovers_is_reported() {
     assert_eq!(first_violation(false), Some(Invariant::Liveness));
 }
 
 #[test]
-fn an_assertion_that_fires_is_an_outcome() {
+fn a_panic_is_reported_as_a_violation() {
     assert_eq!(first_violation(true), Some(Invariant::Assertion));
 }

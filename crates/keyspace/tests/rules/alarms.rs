@@ -70,14 +70,14 @@ fn no_space_blocks_puts_and_corruption_blocks_all_writes() {
 fn alarms_are_in_the_snapshot_and_in_the_hash() {
     let [mut keyspace, mut other] = [Keyspace::new(), Keyspace::new()];
     for keyspace in [&mut keyspace, &mut other] {
-        apply(keyspace, Command::Put(put())).expect("it is put");
+        apply(keyspace, Command::Put(put())).expect("a valid put");
     }
     set(&mut keyspace, AlarmKind::Corrupt, true);
     other.skip_entry(Index(2));
     assert_ne!(keyspace.hash(), other.hash());
     let mut restore = Restore::new();
-    keyspace.snapshot().write(&mut |block| restore.feed(block)).expect("it is whole");
-    let restored = restore.finish().expect("it is whole");
+    keyspace.snapshot().write(&mut |block| restore.feed(block)).expect("the snapshot is valid");
+    let restored = restore.finish().expect("the snapshot is valid");
     assert_eq!(restored.alarms(), keyspace.alarms());
     assert_eq!(restored.hash(), keyspace.hash());
 }

@@ -101,9 +101,9 @@ fn the_hash_of_a_revision_ignores_later_writes() {
     let [third, last] = [at(&keyspace, 3), at(&keyspace, 0)];
     assert_ne!(third, last);
     assert_eq!(at(&keyspace, 5), last);
-    apply(&mut keyspace, Command::DeleteRange(DeleteRange::key("a"))).expect("it is there");
+    apply(&mut keyspace, Command::DeleteRange(DeleteRange::key("a"))).expect("it exists");
     assert_eq!((at(&keyspace, 3), at(&keyspace, 5)), (third, last));
-    apply(&mut keyspace, Command::Compact { revision: 4 }).expect("it is in the past");
+    apply(&mut keyspace, Command::Compact { revision: 4 }).expect("the revision exists");
     assert_eq!(at(&keyspace, 3), Err(Rejection::Compacted));
     assert_eq!(at(&keyspace, 7), Err(Rejection::FutureRevision));
     let unswept = at(&keyspace, 5);

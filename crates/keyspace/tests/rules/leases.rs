@@ -19,7 +19,7 @@ fn attached(key: &str, lease: i64) -> Put {
 }
 
 fn keys_of(keyspace: &Keyspace, id: i64) -> Vec<String> {
-    let lease = keyspace.lease(id).expect("it was granted");
+    let lease = keyspace.lease(id).expect("the lease exists");
     lease.keys().map(|key| String::from_utf8_lossy(key.as_bytes()).into_owned()).collect()
 }
 
@@ -27,7 +27,7 @@ fn keys_of(keyspace: &Keyspace, id: i64) -> Vec<String> {
 fn two_leases() -> Keyspace {
     let mut keyspace = Keyspace::new();
     for id in [1, 2] {
-        grant(&mut keyspace, id, 10).expect("it is new");
+        grant(&mut keyspace, id, 10).expect("the ID is unused");
     }
     for (key, lease) in [("a", 1), ("b", 1), ("c", 2), ("d", 0)] {
         apply(&mut keyspace, Command::Put(attached(key, lease))).expect("the lease is there");
@@ -42,7 +42,7 @@ fn grants_and_checkpoints_create_no_revision() {
     assert_eq!(granted, Ok(Reply::LeaseGrant { id: 7, ttl: 60, revision: 1 }));
     let remaining = vec![(7, 30), (8, 30)];
     apply(&mut keyspace, Command::LeaseCheckpoint { remaining }).expect("one of them is there");
-    let lease = keyspace.lease(7).expect("it was granted");
+    let lease = keyspace.lease(7).expect("the lease exists");
     assert_eq!((lease.ttl(), lease.remaining(), keyspace.revision()), (60, 30, 1));
 }
 
@@ -80,7 +80,7 @@ fn each_expired_lease_gets_a_separate_revision() {
 #[test]
 fn a_lease_without_keys_leaves_no_revision_behind() {
     let mut keyspace = Keyspace::new();
-    grant(&mut keyspace, 1, 5).expect("it is new");
+    grant(&mut keyspace, 1, 5).expect("the ID is unused");
     assert_eq!(revoke(&mut keyspace, 1), Ok(Reply::LeaseRevoke { id: 1, revision: 1 }));
 }
 
@@ -133,7 +133,7 @@ fn a_rolled_back_transaction_attaches_no_keys() {
 fn the_memory_of_leases_is_counted_and_given_back() {
     let mut keyspace = Keyspace::new();
     let empty = keyspace.size_bytes();
-    grant(&mut keyspace, 1, 5).expect("it is new");
+    grant(&mut keyspace, 1, 5).expect("the ID is unused");
     let granted = keyspace.size_bytes();
     assert!(granted > empty);
     write(&mut keyspace, "a", "tied");
@@ -145,6 +145,6 @@ fn the_memory_of_leases_is_counted_and_given_back() {
     assert!(apply(&mut keyspace, Command::Compact { revision }).is_ok());
     while keyspace.sweep(100) {}
     assert!(keyspace.size_bytes() <= written);
-    revoke(&mut keyspace, 1).expect("it is there");
+    revoke(&mut keyspace, 1).expect("it exists");
     assert_eq!(written - granted + empty, keyspace.size_bytes() + "tied".len() as u64);
 }

@@ -71,7 +71,7 @@ fn between(key: &str, range_end: &str) -> Range {
 }
 
 fn found(keyspace: &Keyspace, range: &Range) -> Vec<String> {
-    let reply = keyspace.range(range).expect("it is readable");
+    let reply = keyspace.range(range).expect("the read is valid");
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
     reply
         .kvs

@@ -5,7 +5,7 @@ use althing_keyspace::{Command, Keyspace, Member, Put, Range, Rejection};
 
 fn put(keyspace: &mut Keyspace, index: u64, key: &str, value: &str) {
     let put = Put { key: key.into(), value: value.into(), ..Put::default() };
-    keyspace.apply_command(Index(index), Command::Put(put)).expect("it is put");
+    keyspace.apply_command(Index(index), Command::Put(put)).expect("a valid put");
 }
 
 fn old_cluster() -> Keyspace {
@@ -18,7 +18,7 @@ fn old_cluster() -> Keyspace {
         peer_urls: Vec::new(),
         client_urls: Vec::new(),
     };
-    keyspace.apply_command(Index(3), Command::PublishMember(member)).expect("it is known");
+    keyspace.apply_command(Index(3), Command::PublishMember(member)).expect("a valid member");
     keyspace
 }
 
@@ -34,7 +34,7 @@ fn a_new_cluster_keeps_the_keys_and_skips_revisions() {
     keyspace.reset_for_new_cluster(1000).expect("no overflow");
     assert_eq!(keyspace.revision(), 1003);
     assert!(keyspace.members().is_empty());
-    assert_eq!(read(&keyspace, 0).expect("it is there"), b"2");
+    assert_eq!(read(&keyspace, 0).expect("it exists"), b"2");
     assert_eq!(read(&keyspace, 1002), Err(Rejection::Compacted));
     assert!(keyspace.events_since(3).is_err(), "a watch from the old cluster fails");
     put(&mut keyspace, 4, "a", "3");
@@ -48,7 +48,7 @@ fn a_new_cluster_without_a_revision_bump_keeps_its_history() {
     keyspace.reset_for_new_cluster(0).expect("no overflow");
     assert_eq!(keyspace.revision(), 3);
     assert!(keyspace.members().is_empty());
-    assert_eq!(read(&keyspace, 2).expect("it is kept"), b"1");
+    assert_eq!(read(&keyspace, 2).expect("the history is kept"), b"1");
 }
 
 #[test]

@@ -28,7 +28,7 @@ fn range_bounds_and_filters_match_etcd() {
         (Range { min_mod_revision: 99, ..Range::key("a") }, "", 1),
     ];
     for (range, expected, count) in cases {
-        let reply = keyspace.range(&range).expect("it is readable");
+        let reply = keyspace.range(&range).expect("the read is valid");
         let mut keys: String =
             reply.kvs.iter().map(|kv| String::from_utf8_lossy(kv.key.as_bytes())).collect();
         if reply.more {
@@ -63,7 +63,7 @@ fn a_range_is_sorted_as_etcd_sorts() {
     for (sort_order, sort_target, limit, expected) in cases {
         for keys_only in [false, true] {
             let range = Range { sort_order, sort_target, limit, keys_only, ..Range::all() };
-            let reply = keyspace.range(&range).expect("it is readable");
+            let reply = keyspace.range(&range).expect("the read is valid");
             let mut keys: String =
                 reply.kvs.iter().map(|kv| String::from_utf8_lossy(kv.key.as_bytes())).collect();
             if reply.more {

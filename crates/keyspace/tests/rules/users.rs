@@ -50,7 +50,7 @@ pub(crate) fn enable(keyspace: &mut Keyspace) {
 
 /// Returns the principal for the user's current password.
 pub(crate) fn user(keyspace: &Keyspace, name: &str) -> Principal {
-    Principal::user(name, keyspace.auth().user(name).expect("it is there").since())
+    Principal::user(name, keyspace.auth().user(name).expect("it exists").since())
 }
 
 /// Authorizes a command for `principal` and applies it.
@@ -150,7 +150,7 @@ fn users_and_roles_have_a_limit() {
 fn a_password_change_invalidates_sign_ins_and_tokens() {
     let mut keyspace = Keyspace::new();
     enable(&mut keyspace);
-    let since = |keyspace: &Keyspace| keyspace.auth().user("root").expect("it is there").since();
+    let since = |keyspace: &Keyspace| keyspace.auth().user("root").expect("it exists").since();
     let sign_in = |since| {
         let (token_digest, issued_seconds) = ([7; 32], 1_700_000_000);
         Command::SignIn(SignIn { name: "root".into(), since, token_digest, issued_seconds })

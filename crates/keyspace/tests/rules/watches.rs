@@ -44,12 +44,12 @@ fn a_watch_may_begin_at_the_compacted_revision_but_not_before() {
     write(&mut keyspace, "a", "2");
     erase(&mut keyspace, "a", "");
     write(&mut keyspace, "a", "3");
-    compact(&mut keyspace, 4).expect("it is in the past");
+    compact(&mut keyspace, 4).expect("the revision exists");
     while keyspace.sweep(1) {}
     let refused = keyspace.events_since(3).map(|_| ());
     assert_eq!(refused, Err(Rejection::Compacted));
     assert_eq!(events(&keyspace, 4), ["4 a ->-", "5 a ->3"]);
-    compact(&mut keyspace, 5).expect("it is in the past");
+    compact(&mut keyspace, 5).expect("the revision exists");
     while keyspace.sweep(1) {}
     assert_eq!(events(&keyspace, 5), ["5 a ->3"]);
 }
@@ -57,12 +57,12 @@ fn a_watch_may_begin_at_the_compacted_revision_but_not_before() {
 #[test]
 fn lease_expiry_produces_delete_events() {
     let mut keyspace = Keyspace::new();
-    apply(&mut keyspace, Command::LeaseGrant { id: 1, ttl: 5 }).expect("it is new");
+    apply(&mut keyspace, Command::LeaseGrant { id: 1, ttl: 5 }).expect("the ID is unused");
     for key in ["b", "a"] {
         let put = Put { lease: 1, ..put(key, "1") };
         apply(&mut keyspace, Command::Put(put)).expect("the lease is there");
     }
-    apply(&mut keyspace, Command::LeaseExpire { ids: vec![1] }).expect("it is there");
+    apply(&mut keyspace, Command::LeaseExpire { ids: vec![1] }).expect("it exists");
     assert_eq!(events(&keyspace, 4), ["4 a 1>-", "4 b 1>-"]);
 }
 

@@ -22,7 +22,7 @@ use althing_atomic_commit::three_phase::{Site, Termination};
 use althing_atomic_commit::{Vote, paxos_commit, two_phase};
 use althing_core::{Majority, NodeId, Random};
 
-pub use outcome::{Axiom, Outcome, Violation};
+pub use outcome::{Outcome, Property, Violation};
 
 use world::World;
 
@@ -68,21 +68,21 @@ pub fn run(seed: u64, options: &Options) -> Outcome {
     let mut random = Random::new(seed);
     let count = 3 + random.below(3);
     let participants: Vec<NodeId> = (1..=count).map(node).collect();
-    let is_able: Vec<bool> = participants.iter().map(|_| random.chance(0.93)).collect();
-    let votes = || participants.iter().copied().zip(is_able.iter().copied());
-    let is_possible = is_able.iter().all(|is_able| *is_able);
+    let votes_yes: Vec<bool> = participants.iter().map(|_| random.chance(0.93)).collect();
+    let votes = || participants.iter().copied().zip(votes_yes.iter().copied());
+    let all_vote_yes = votes_yes.iter().all(|votes_yes| *votes_yes);
     let coordinator = node(COORDINATOR);
     match options.protocol {
         Protocol::TwoPhase => {
-            let mut vote = |(node, is_able)| {
+            let mut vote = |(node, votes_yes)| {
                 let reads = random.chance(0.1);
                 let yes = if reads { Vote::ReadOnly } else { Vote::Yes };
-                (node, if is_able { yes } else { Vote::No })
+                (node, if votes_yes { yes } else { Vote::No })
             };
             let votes: Vec<(NodeId, Vote)> = votes().map(&mut vote).collect();
             let has_last_agent = random.chance(0.3);
             let parties = two_phase::Role::all_parties(coordinator, &votes, has_last_agent);
-            World::new(seed, options, parties, coordinator, is_possible, random).live()
+            World::new(seed, options, parties, coordinator, all_vote_yes, random).run()
         }
         Protocol::ThreePhase | Protocol::QuorumThreePhase => {
             let termination = match options.protocol {
@@ -92,16 +92,16 @@ pub fn run(seed: u64, options: &Options) -> Outcome {
             let group = Majority::new(participants.iter().copied());
             let first = participants[0];
             let site =
-                |(me, is_able)| (me, Site::new(me, group.clone(), first, termination, is_able));
+                |(me, votes_yes)| (me, Site::new(me, group.clone(), first, termination, votes_yes));
             let parties = votes().map(site).collect();
-            World::new(seed, options, parties, first, is_possible, random).live()
+            World::new(seed, options, parties, first, all_vote_yes, random).run()
         }
         Protocol::PaxosCommit => {
             let leaders = [COORDINATOR, COORDINATOR + 1].map(node);
             let acceptors = [ACCEPTOR, ACCEPTOR + 1, ACCEPTOR + 2].map(node);
             let votes: Vec<(NodeId, bool)> = votes().collect();
             let parties = paxos_commit::Role::all_parties(&leaders, &acceptors, &votes);
-            World::new(seed, options, parties, coordinator, is_possible, random).live()
+            World::new(seed, options, parties, coordinator, all_vote_yes, random).run()
         }
     }
 }

@@ -18,10 +18,10 @@ pub struct Mutant {
 
 impl Mutant {
     /// Runs seeds with the bug planted, and returns the first outcome with a violation.
-    pub fn hunt(&self) -> Option<Outcome> {
+    pub fn detect(&self) -> Option<Outcome> {
         plant(Some(self.bug));
-        let lives = (1..=self.seeds_max).map(|seed| run(seed, &Options::of(self.protocol)));
-        let found = lives.into_iter().find(|outcome| !outcome.violations.is_empty());
+        let runs = (1..=self.seeds_max).map(|seed| run(seed, &Options::of(self.protocol)));
+        let found = runs.into_iter().find(|outcome| !outcome.violations.is_empty());
         plant(None);
         found
     }

@@ -8,13 +8,13 @@ use althing_core::NodeId;
 
 /// A correctness property of atomic commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Axiom {
+pub enum Property {
     /// AC1 and AC2: all parties that decide make the same decision, and never reverse it.
     Agreement,
     /// AC3: a commit requires a yes vote from every participant.
     Validity,
     /// AC4: if all participants vote yes and nothing fails, the decision is commit.
-    Usefulness,
+    NonTriviality,
     /// AC5: every party decides after the faults stop.
     Termination,
 }
@@ -23,7 +23,7 @@ pub enum Axiom {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Violation {
     /// The violated property.
-    pub axiom: Axiom,
+    pub property: Property,
     /// The decisions made so far, by node.
     pub decisions: Vec<(NodeId, Decision)>,
     /// The nodes that are still waiting.
@@ -56,7 +56,7 @@ impl Outcome {
 
 impl fmt::Display for Violation {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{:?} is violated:", self.axiom)?;
+        write!(f, "{:?} is violated:", self.property)?;
         for (node, decision) in &self.decisions {
             write!(f, " {node} {decision},")?;
         }

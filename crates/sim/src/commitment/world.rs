@@ -6,30 +6,30 @@ use std::time::Duration;
 use althing_atomic_commit::{Decision, Party, Step};
 use althing_core::{NodeId, Random, Time};
 
-use super::{Axiom, Options, Outcome, Violation};
+use super::{Options, Outcome, Property, Violation};
 use crate::queue::Queue;
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 /// Duration of the fault phase.
-const STORM: Duration = Duration::from_secs(2);
+const FAULT_PHASE: Duration = Duration::from_secs(2);
 /// Time after the fault phase within which all parties must decide.
-const PATIENCE: Duration = Duration::from_secs(60);
+const DECISION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The parties of one transaction, with their network and disks.
 pub(super) struct World<P: Party> {
     seed: u64,
     options: Options,
-    is_possible: bool,
+    all_vote_yes: bool,
     /// The party that starts the transaction.
     first: NodeId,
-    members: BTreeMap<NodeId, Member<P>>,
+    members: BTreeMap<NodeId, Process<P>>,
     queue: Queue<Event<P>>,
     now: Time,
     random: Random,
     /// Minimum time until a waiting party times out.
-    patience: Duration,
+    timeout_min: Duration,
     /// Probability of each of message loss, delay and duplication during the fault phase.
-    mishap: f64,
+    fault_rate: f64,
     /// One side of the current partition, and when the partition ends.
     cut: (BTreeSet<NodeId>, Time),
     decided: BTreeSet<(NodeId, Decision)>,
@@ -38,27 +38,27 @@ pub(super) struct World<P: Party> {
     faults: u64,
 }
 
-struct Member<P: Party> {
+struct Process<P: Party> {
     party: P,
     disk: Option<P::Record>,
     /// Incremented at each crash. Writes of an earlier incarnation are discarded.
-    life: u32,
+    incarnation: u32,
     /// Incremented when the timer is reset. Only the latest timer fires.
-    alarm: u32,
+    timer: u32,
     is_up: bool,
     /// When all queued writes complete.
     written_at: Time,
     /// Number of steps whose write or messages are still pending.
-    unwritten: u32,
+    pending_steps: u32,
 }
 
 enum Event<P: Party> {
     Deliver { from: NodeId, to: NodeId, message: P::Message },
-    Written { node: NodeId, life: u32, step: Step<P>, decision: Option<Decision> },
-    TimeUp { node: NodeId, alarm: u32 },
+    Written { node: NodeId, incarnation: u32, step: Step<P>, decision: Option<Decision> },
+    Timeout { node: NodeId, timer: u32 },
     Crash(NodeId),
     Start(NodeId),
-    Cut,
+    Partition,
 }
 
 impl<P> World<P>
@@ -72,28 +72,29 @@ where
         options: &Options,
         parties: Vec<(NodeId, P)>,
         first: NodeId,
-        is_possible: bool,
+        all_vote_yes: bool,
         mut random: Random,
     ) -> Self {
-        let member = |party| Member {
+        let member = |party| Process {
             party,
             disk: None,
-            life: 0,
-            alarm: 0,
+            incarnation: 0,
+            timer: 0,
             is_up: true,
             written_at: Time::ZERO,
-            unwritten: 0,
+            pending_steps: 0,
         };
         Self {
             seed,
             options: *options,
-            is_possible,
+            all_vote_yes,
             first,
             members: parties.into_iter().map(|(node, party)| (node, member(party))).collect(),
             queue: Queue::new(),
             now: Time::ZERO,
-            patience: if options.has_faults && random.chance(0.4) { 3 } else { 30 } * MILLISECOND,
-            mishap: if random.chance(0.3) { 0.3 } else { 0.05 },
+            timeout_min: if options.has_faults && random.chance(0.4) { 3 } else { 30 }
+                * MILLISECOND,
+            fault_rate: if random.chance(0.3) { 0.3 } else { 0.05 },
             random,
             cut: (BTreeSet::new(), Time::ZERO),
             decided: BTreeSet::new(),
@@ -103,23 +104,23 @@ where
         }
     }
 
-    pub(super) fn live(mut self) -> Outcome {
-        self.expect_faults();
+    pub(super) fn run(mut self) -> Outcome {
+        self.schedule_faults();
         for node in self.members.keys().copied().collect::<Vec<_>>() {
             self.step(node, P::begin);
-            self.expect_time_up(node);
+            self.reset_timer(node);
         }
         while let Some((at, event)) = self.queue.pop() {
-            if at > Time::ZERO + STORM + PATIENCE
-                || self.is_settled()
+            if at > Time::ZERO + FAULT_PHASE + DECISION_TIMEOUT
+                || self.is_finished()
                 || !self.violations.is_empty()
             {
                 break;
             }
             self.now = at;
-            self.happen(event);
+            self.handle(event);
         }
-        self.judge_end();
+        self.check_final_state();
         Outcome {
             seed: self.seed,
             decision: self.decided.iter().next().map(|(_, decision)| *decision),
@@ -130,7 +131,7 @@ where
         }
     }
 
-    fn expect_faults(&mut self) {
+    fn schedule_faults(&mut self) {
         if self.options.loses_coordinator {
             let at = self.random.duration(Duration::ZERO, 20 * MILLISECOND);
             self.queue.push(Time::ZERO + at, Event::Crash(self.first));
@@ -141,46 +142,46 @@ where
         let nodes: Vec<NodeId> = self.members.keys().copied().collect();
         for _ in 0..self.random.below(5) {
             let node = nodes[self.random.below(nodes.len() as u64) as usize];
-            let at = Time::ZERO + self.early();
+            let at = Time::ZERO + self.draw_fault_time();
             self.queue.push(at, Event::Crash(node));
         }
         for _ in 0..self.random.below(5) {
-            let at = Time::ZERO + self.early();
-            self.queue.push(at, Event::Cut);
+            let at = Time::ZERO + self.draw_fault_time();
+            self.queue.push(at, Event::Partition);
         }
     }
 
     /// Draws a time in the fault phase. Early times are more likely, because transactions are
     /// short.
-    fn early(&mut self) -> Duration {
-        let most = if self.random.chance(0.8) { 10 * self.patience } else { STORM };
+    fn draw_fault_time(&mut self) -> Duration {
+        let most = if self.random.chance(0.8) { 10 * self.timeout_min } else { FAULT_PHASE };
         self.random.duration(Duration::ZERO, most)
     }
 
     /// Draws the duration of a fault: usually a few timeouts, sometimes much longer.
-    fn span(&mut self) -> Duration {
-        let most = if self.random.chance(0.7) { 10 * self.patience } else { STORM / 2 };
+    fn draw_fault_duration(&mut self) -> Duration {
+        let most = if self.random.chance(0.7) { 10 * self.timeout_min } else { FAULT_PHASE / 2 };
         self.random.duration(MILLISECOND, most)
     }
 
-    fn happen(&mut self, event: Event<P>) {
+    fn handle(&mut self, event: Event<P>) {
         match event {
             Event::Deliver { from, to, message } => {
                 if self.members.get(&to).is_some_and(|member| member.is_up) {
                     self.step(to, |party| party.receive(from, message));
-                    self.expect_time_up(to);
+                    self.reset_timer(to);
                 }
             }
-            Event::Written { node, life, step, decision } => {
-                if self.members[&node].life == life {
+            Event::Written { node, incarnation, step, decision } => {
+                if self.members[&node].incarnation == incarnation {
                     self.written(node, step, decision);
                 }
             }
-            Event::TimeUp { node, alarm } => {
+            Event::Timeout { node, timer } => {
                 let member = &self.members[&node];
-                if member.alarm == alarm && member.is_up && member.party.is_waiting() {
+                if member.timer == timer && member.is_up && member.party.is_waiting() {
                     self.step(node, P::time_out);
-                    self.expect_time_up(node);
+                    self.reset_timer(node);
                 }
             }
             Event::Crash(node) => self.crash(node),
@@ -189,32 +190,32 @@ where
                 member.party = member.party.restart(member.disk.clone());
                 member.is_up = true;
                 let decision = member.party.decision();
-                self.expect_time_up(node);
-                self.look(node, decision);
+                self.reset_timer(node);
+                self.record_decision(node, decision);
             }
-            Event::Cut => {
+            Event::Partition => {
                 self.faults += 1;
                 let nodes: Vec<NodeId> = self.members.keys().copied().collect();
                 let side = nodes.into_iter().filter(|_| self.random.chance(0.5)).collect();
-                let until = self.now + self.span();
-                self.cut = (side, until.min(Time::ZERO + STORM));
+                let until = self.now + self.draw_fault_duration();
+                self.cut = (side, until.min(Time::ZERO + FAULT_PHASE));
             }
         }
     }
 
     fn crash(&mut self, node: NodeId) {
-        let is_gone = self.is_gone(node);
+        let is_permanently_down = self.is_permanently_down(node);
         let member = self.members.get_mut(&node).expect("the node is a party");
         if !member.is_up {
             return;
         }
         self.faults += 1;
         member.is_up = false;
-        member.life += 1;
+        member.incarnation += 1;
         member.written_at = self.now;
-        member.unwritten = 0;
-        if !is_gone {
-            let back = self.now + self.span();
+        member.pending_steps = 0;
+        if !is_permanently_down {
+            let back = self.now + self.draw_fault_duration();
             self.queue.push(back, Event::Start(node));
         }
     }
@@ -228,19 +229,19 @@ where
             let takes = self.random.duration(MILLISECOND / 10, 2 * MILLISECOND);
             member.written_at = member.written_at.max(self.now) + takes;
         }
-        member.unwritten += 1;
-        let (at, life) = (member.written_at.max(self.now), member.life);
+        member.pending_steps += 1;
+        let (at, incarnation) = (member.written_at.max(self.now), member.incarnation);
         let decision = member.party.decision();
-        self.queue.push(at, Event::Written { node, life, step, decision });
+        self.queue.push(at, Event::Written { node, incarnation, step, decision });
     }
 
     fn written(&mut self, node: NodeId, step: Step<P>, decision: Option<Decision>) {
         let member = self.members.get_mut(&node).expect("the node is a party");
-        member.unwritten -= 1;
+        member.pending_steps -= 1;
         if let Some(record) = step.state() {
             member.disk = Some(record.clone());
         }
-        self.look(node, decision);
+        self.record_decision(node, decision);
         for (to, message) in step.written() {
             self.send(node, to, message);
         }
@@ -248,19 +249,19 @@ where
 
     fn send(&mut self, from: NodeId, to: NodeId, message: P::Message) {
         self.messages += 1;
-        let is_storm = self.options.has_faults && self.now < Time::ZERO + STORM;
+        let is_fault_phase = self.options.has_faults && self.now < Time::ZERO + FAULT_PHASE;
         let (side, until) = &self.cut;
         let is_cut = self.now < *until && side.contains(&from) != side.contains(&to);
-        if is_cut || is_storm && self.random.chance(self.mishap) {
+        if is_cut || is_fault_phase && self.random.chance(self.fault_rate) {
             self.faults += 1;
             return;
         }
-        let copies = if is_storm && self.random.chance(self.mishap) { 2 } else { 1 };
+        let copies = if is_fault_phase && self.random.chance(self.fault_rate) { 2 } else { 1 };
         self.faults += copies - 1;
         for _ in 0..copies {
-            let is_late = is_storm && self.random.chance(self.mishap);
+            let is_late = is_fault_phase && self.random.chance(self.fault_rate);
             let takes = if is_late {
-                self.span()
+                self.draw_fault_duration()
             } else {
                 self.random.duration(MILLISECOND / 10, MILLISECOND)
             };
@@ -270,53 +271,53 @@ where
     }
 
     /// Restarts the party's timer with a random timeout.
-    fn expect_time_up(&mut self, node: NodeId) {
-        let at = self.now + self.random.duration(self.patience, 6 * self.patience);
+    fn reset_timer(&mut self, node: NodeId) {
+        let at = self.now + self.random.duration(self.timeout_min, 6 * self.timeout_min);
         let member = self.members.get_mut(&node).expect("the node is a party");
-        member.alarm += 1;
-        self.queue.push(at, Event::TimeUp { node, alarm: member.alarm });
+        member.timer += 1;
+        self.queue.push(at, Event::Timeout { node, timer: member.timer });
     }
 
     /// Records a party's durable decision and checks agreement and validity.
-    fn look(&mut self, node: NodeId, decision: Option<Decision>) {
+    fn record_decision(&mut self, node: NodeId, decision: Option<Decision>) {
         let Some(decision) = decision.filter(|it| self.decided.insert((node, *it))) else { return };
         let others = self.decided.iter().any(|(_, other)| *other != decision);
         if others {
-            self.report(Axiom::Agreement);
-        } else if decision == Decision::Commit && !self.is_possible {
-            self.report(Axiom::Validity);
+            self.report(Property::Agreement);
+        } else if decision == Decision::Commit && !self.all_vote_yes {
+            self.report(Property::Validity);
         }
     }
 
     /// Returns whether all parties are finished, except for a permanently crashed coordinator.
-    fn is_settled(&self) -> bool {
+    fn is_finished(&self) -> bool {
         self.members.iter().all(|(node, member)| {
-            let is_busy = member.party.is_waiting() || member.unwritten > 0;
-            if member.is_up { !is_busy } else { self.is_gone(*node) }
+            let is_busy = member.party.is_waiting() || member.pending_steps > 0;
+            if member.is_up { !is_busy } else { self.is_permanently_down(*node) }
         })
     }
 
-    fn is_gone(&self, node: NodeId) -> bool {
+    fn is_permanently_down(&self, node: NodeId) -> bool {
         self.options.loses_coordinator && node == self.first
     }
 
-    fn judge_end(&mut self) {
+    fn check_final_state(&mut self) {
         if !self.violations.is_empty() {
             return;
         }
         let is_commit = self.decided.iter().any(|(_, decision)| *decision == Decision::Commit);
-        let is_calm = !self.options.has_faults && !self.options.loses_coordinator;
-        if !self.is_settled() {
-            self.report(Axiom::Termination);
-        } else if is_calm && self.is_possible != is_commit {
-            self.report(Axiom::Usefulness);
+        let is_fault_free = !self.options.has_faults && !self.options.loses_coordinator;
+        if !self.is_finished() {
+            self.report(Property::Termination);
+        } else if is_fault_free && self.all_vote_yes != is_commit {
+            self.report(Property::NonTriviality);
         }
     }
 
-    fn report(&mut self, axiom: Axiom) {
+    fn report(&mut self, property: Property) {
         let waiting = self.members.iter().filter(|(_, member)| member.party.is_waiting());
         let waiting = waiting.map(|(node, _)| *node).collect();
         let decisions = self.decided.iter().copied().collect();
-        self.violations.push(Violation { axiom, decisions, waiting });
+        self.violations.push(Violation { property, decisions, waiting });
     }
 }

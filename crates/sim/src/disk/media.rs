@@ -65,7 +65,7 @@ impl Step {
 pub(super) struct Media {
     files: BTreeMap<FileId, Content>,
     names: BTreeMap<String, FileId>,
-    names_unsynced: Vec<Renaming>,
+    names_unsynced: Vec<DirectoryChange>,
     /// Whether individual unsynced sectors can survive a power loss.
     tears: bool,
 }
@@ -73,7 +73,7 @@ pub(super) struct Media {
 #[derive(Debug, Default)]
 struct Content {
     durable: Vec<u8>,
-    unsynced: Vec<Change>,
+    unsynced: Vec<FileChange>,
     /// The offset of the last synced write.
     last_synced: usize,
     /// The page cache after a failed sync. Readers see it instead of `durable` until power is lost.
@@ -81,7 +81,7 @@ struct Content {
 }
 
 #[derive(Clone, Debug)]
-enum Change {
+enum FileChange {
     /// Replaces the content with this many zeros.
     Resize(usize),
     Write {
@@ -91,7 +91,7 @@ enum Change {
 }
 
 #[derive(Clone, Debug)]
-enum Renaming {
+enum DirectoryChange {
     Link { name: String, file: FileId },
     Rename { from: String, to: String },
     Unlink { name: String },
@@ -106,23 +106,25 @@ impl Media {
     pub(super) fn take(&mut self, step: Step) {
         match step {
             Step::Create { name, file, size } => {
-                self.files.entry(file).or_default().unsynced.push(Change::Resize(size));
-                self.names_unsynced.push(Renaming::Link { name, file });
+                self.files.entry(file).or_default().unsynced.push(FileChange::Resize(size));
+                self.names_unsynced.push(DirectoryChange::Link { name, file });
             }
             Step::Write { file, offset, bytes } => {
                 let content = self.files.entry(file).or_default();
-                content.unsynced.push(Change::Write { offset, bytes });
+                content.unsynced.push(FileChange::Write { offset, bytes });
             }
             Step::Sync { file } => self.files.entry(file).or_default().sync(),
             Step::FailedSync { file, seed } => {
                 let content = self.files.entry(file).or_default();
                 content.fail_to_sync(&mut Random::new(seed));
             }
-            Step::Rename { from, to } => self.names_unsynced.push(Renaming::Rename { from, to }),
-            Step::Remove { name } => self.names_unsynced.push(Renaming::Unlink { name }),
+            Step::Rename { from, to } => {
+                self.names_unsynced.push(DirectoryChange::Rename { from, to })
+            }
+            Step::Remove { name } => self.names_unsynced.push(DirectoryChange::Unlink { name }),
             Step::SyncNames => {
-                for renaming in self.names_unsynced.drain(..) {
-                    rename(&mut self.names, renaming);
+                for change in self.names_unsynced.drain(..) {
+                    rename(&mut self.names, change);
                 }
                 self.forget_unnamed();
             }
@@ -186,8 +188,8 @@ impl Media {
     /// Returns the names that a newly started process sees.
     pub(super) fn names(&self) -> BTreeMap<String, FileId> {
         let mut names = self.names.clone();
-        for renaming in &self.names_unsynced {
-            rename(&mut names, renaming.clone());
+        for change in &self.names_unsynced {
+            rename(&mut names, change.clone());
         }
         names
     }
@@ -214,10 +216,10 @@ impl Media {
         let count = self.names_unsynced.len();
         let in_order = random.chance(0.5);
         let prefix = random.below(count as u64 + 1) as usize;
-        for (position, renaming) in self.names_unsynced.drain(..).enumerate() {
+        for (position, change) in self.names_unsynced.drain(..).enumerate() {
             let survives = if in_order { position < prefix } else { random.chance(0.5) };
             if survives {
-                rename(&mut self.names, renaming);
+                rename(&mut self.names, change);
             }
         }
     }
@@ -225,9 +227,9 @@ impl Media {
     fn forget_unnamed(&mut self) {
         if self.files.len() > self.names.len() + self.names_unsynced.len() {
             let named = |file: &FileId| {
-                let waits = |renaming: &Renaming| match renaming {
-                    Renaming::Link { file: linked, .. } => linked == file,
-                    Renaming::Rename { .. } | Renaming::Unlink { .. } => false,
+                let waits = |change: &DirectoryChange| match change {
+                    DirectoryChange::Link { file: linked, .. } => linked == file,
+                    DirectoryChange::Rename { .. } | DirectoryChange::Unlink { .. } => false,
                 };
                 self.names.values().any(|other| other == file)
                     || self.names_unsynced.iter().any(waits)
@@ -244,7 +246,7 @@ impl Media {
 impl Content {
     fn sync(&mut self) {
         for change in self.unsynced.drain(..) {
-            if let Change::Write { offset, .. } = &change {
+            if let FileChange::Write { offset, .. } = &change {
                 self.last_synced = *offset;
             }
             change.apply(&mut self.durable);
@@ -255,14 +257,14 @@ impl Content {
     }
 
     fn fail_to_sync(&mut self, random: &mut Random) {
-        let survives = survival(random);
+        let survives = draw_survival_rate(random);
         let cached = self.cached.get_or_insert_with(|| self.durable.clone());
         for change in self.unsynced.drain(..) {
             change.apply(cached);
             match change {
                 // The file system journals file lengths, so they survive.
-                Change::Resize(_) => change.apply(&mut self.durable),
-                Change::Write { .. } => {
+                FileChange::Resize(_) => change.apply(&mut self.durable),
+                FileChange::Write { .. } => {
                     change.apply_in_part(&mut self.durable, survives, random);
                 }
             }
@@ -274,7 +276,7 @@ impl Content {
         if self.unsynced.is_empty() {
             return false;
         }
-        let survives = if tears { survival(random) } else { 0.0 };
+        let survives = if tears { draw_survival_rate(random) } else { 0.0 };
         let mut sectors = Sectors::default();
         for change in self.unsynced.drain(..) {
             sectors.add(change.apply_in_part(&mut self.durable, survives, random));
@@ -284,7 +286,7 @@ impl Content {
 }
 
 /// Draws the probability that a sector survives.
-fn survival(random: &mut Random) -> f64 {
+fn draw_survival_rate(random: &mut Random) -> f64 {
     [0.0, 0.1, 0.5, 0.9, 1.0][random.below(5) as usize]
 }
 
@@ -301,7 +303,7 @@ impl Sectors {
     }
 }
 
-impl Change {
+impl FileChange {
     fn apply(&self, content: &mut Vec<u8>) {
         match self {
             Self::Resize(size) => {
@@ -350,18 +352,18 @@ pub(super) fn write(content: &mut Vec<u8>, offset: usize, bytes: &[u8]) {
     content[offset..end].copy_from_slice(bytes);
 }
 
-fn rename(names: &mut BTreeMap<String, FileId>, renaming: Renaming) {
-    match renaming {
-        Renaming::Link { name, file } => {
+fn rename(names: &mut BTreeMap<String, FileId>, change: DirectoryChange) {
+    match change {
+        DirectoryChange::Link { name, file } => {
             names.insert(name, file);
         }
-        Renaming::Rename { from, to } => {
+        DirectoryChange::Rename { from, to } => {
             // The source name may have been lost.
             if let Some(file) = names.remove(&from) {
                 names.insert(to, file);
             }
         }
-        Renaming::Unlink { name } => {
+        DirectoryChange::Unlink { name } => {
             names.remove(&name);
         }
     }

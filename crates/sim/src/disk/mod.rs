@@ -1,6 +1,6 @@
 //! A simulated disk that keeps synced data and may lose any part of unsynced data.
 
-mod damage;
+mod corruption;
 mod media;
 
 use std::cell::RefCell;
@@ -9,7 +9,7 @@ use std::rc::Rc;
 
 use althing_core::{Disk, DiskError, DiskErrorKind, DiskFile, Random};
 
-pub(crate) use damage::Damage;
+pub(crate) use corruption::Corruption;
 use media::{FileId, Media, Step};
 
 /// The disk of one node. Clones refer to the same disk.
@@ -41,23 +41,23 @@ pub(crate) enum Lane {
 
 /// The kind of a crash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Ending {
+pub(crate) enum CrashKind {
     /// The process crashed. The operating system keeps all written data.
     Process,
     /// The machine lost power. Unsynced data may be lost entirely or by sector.
-    Power,
+    PowerLoss,
 }
 
 /// An injected fault that makes disk operations fail.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Trouble {
+pub(crate) enum DiskFault {
     /// The disk becomes full.
     Full {
         /// Number of bytes that still fit.
         after: u64,
     },
     /// The disk starts to return I/O errors.
-    Fails {
+    IoError {
         /// Number of operations that still succeed.
         after: u32,
     },
@@ -75,8 +75,8 @@ struct State {
     first: u64,
     lane: Lane,
     /// For each lane, the first step of its work in progress.
-    under_way: [Option<u64>; 2],
-    trouble: Option<Trouble>,
+    in_progress: [Option<u64>; 2],
+    fault: Option<DiskFault>,
     random: Random,
 }
 
@@ -102,7 +102,7 @@ impl SimDisk {
     pub(crate) fn start(&self, lane: Lane) {
         let mut state = self.0.borrow_mut();
         let next = state.first + state.steps.len() as u64;
-        let before = state.under_way[lane as usize].replace(next);
+        let before = state.in_progress[lane as usize].replace(next);
         assert!(before.is_none(), "the work of a lane does not overlap");
         state.lane = lane;
     }
@@ -110,28 +110,28 @@ impl SimDisk {
     /// Completes the lane's work, so that a crash can no longer interrupt it.
     pub(crate) fn finish(&self, lane: Lane) {
         let mut state = self.0.borrow_mut();
-        state.under_way[lane as usize] = None;
+        state.in_progress[lane as usize] = None;
         state.settle();
     }
 
     /// Injects a fault, or clears it with `None`.
-    pub(crate) fn set_trouble(&self, trouble: Option<Trouble>) {
-        self.0.borrow_mut().trouble = trouble;
+    pub(crate) fn set_fault(&self, fault: Option<DiskFault>) {
+        self.0.borrow_mut().fault = fault;
     }
 
     /// Simulates a crash: interrupts work in progress and, on power loss, drops unsynced data.
     /// Returns whether a write was torn.
-    pub(crate) fn end(&self, ending: Ending) -> bool {
+    pub(crate) fn crash(&self, crash_kind: CrashKind) -> bool {
         let state = &mut *self.0.borrow_mut();
         // Fully synced files keep their visible content, which avoids copying most files.
         let is_open = |step: &(Lane, Step)| step.1.file();
         let open: BTreeSet<FileId> = state.steps.iter().filter_map(is_open).collect();
-        state.cut();
+        state.interrupt();
         let State { media, random, files, names, .. } = state;
         files.retain(|file, _| !open.contains(file) && media.is_synced(*file));
-        let torn = match ending {
-            Ending::Process => false,
-            Ending::Power => media.lose_power(random),
+        let torn = match crash_kind {
+            CrashKind::Process => false,
+            CrashKind::PowerLoss => media.lose_power(random),
         };
         *names = media.names();
         for file in names.values() {
@@ -151,8 +151,8 @@ impl State {
             steps: VecDeque::new(),
             first: 0,
             lane: Lane::Log,
-            under_way: [None, None],
-            trouble: None,
+            in_progress: [None, None],
+            fault: None,
             random,
         }
     }
@@ -160,7 +160,7 @@ impl State {
     /// Moves the steps that a crash can no longer discard to the media.
     fn settle(&mut self) {
         let next = self.first + self.steps.len() as u64;
-        let until = self.under_way.iter().flatten().copied().min().unwrap_or(next);
+        let until = self.in_progress.iter().flatten().copied().min().unwrap_or(next);
         for (_, step) in self.steps.drain(..usize::try_from(until - self.first).unwrap_or(0)) {
             self.media.take(step);
         }
@@ -168,9 +168,9 @@ impl State {
     }
 
     /// Interrupts each lane's work in progress after a random step.
-    fn cut(&mut self) {
+    fn interrupt(&mut self) {
         let mut kept = [0_u64; 2];
-        for (lane, started) in self.under_way.iter().enumerate() {
+        for (lane, started) in self.in_progress.iter().enumerate() {
             let Some(started) = *started else { continue };
             let skip = usize::try_from(started - self.first).unwrap_or(usize::MAX);
             let of_lane = |step: &&(Lane, Step)| step.0 as usize == lane;
@@ -180,26 +180,31 @@ impl State {
         for (position, (lane, step)) in self.steps.drain(..).enumerate() {
             let lane = lane as usize;
             let is_open =
-                self.under_way[lane].is_some_and(|from| self.first + position as u64 >= from);
+                self.in_progress[lane].is_some_and(|from| self.first + position as u64 >= from);
             if is_open && kept[lane] == 0 {
                 continue;
             }
             kept[lane] = kept[lane].saturating_sub(u64::from(is_open));
             self.media.take(step);
         }
-        self.under_way = [None, None];
+        self.in_progress = [None, None];
     }
 
     fn take(&mut self, step: Step) {
         self.steps.push_back((self.lane, step));
-        if self.under_way == [None, None] {
+        if self.in_progress == [None, None] {
             self.settle();
         }
     }
 
     /// Reserves space for `bytes`, or fails if the disk is full.
-    fn claim(&mut self, operation: &'static str, file: &str, bytes: u64) -> Result<(), DiskError> {
-        let Some(Trouble::Full { after }) = &mut self.trouble else { return Ok(()) };
+    fn reserve(
+        &mut self,
+        operation: &'static str,
+        file: &str,
+        bytes: u64,
+    ) -> Result<(), DiskError> {
+        let Some(DiskFault::Full { after }) = &mut self.fault else { return Ok(()) };
         let Some(left) = after.checked_sub(bytes) else {
             let kind = DiskErrorKind::Full;
             return Err(DiskError { operation, file: file.into(), kind });
@@ -209,8 +214,8 @@ impl State {
     }
 
     /// Counts one operation, or fails if an I/O error is due.
-    fn work(&mut self, operation: &'static str, file: &str) -> Result<(), DiskError> {
-        let Some(Trouble::Fails { after }) = &mut self.trouble else { return Ok(()) };
+    fn count_operation(&mut self, operation: &'static str, file: &str) -> Result<(), DiskError> {
+        let Some(DiskFault::IoError { after }) = &mut self.fault else { return Ok(()) };
         let Some(left) = after.checked_sub(1) else {
             let kind = DiskErrorKind::Failed("input/output error".into());
             return Err(DiskError { operation, file: file.into(), kind });
@@ -237,8 +242,8 @@ impl Disk for SimDisk {
 
     fn create(&self, name: &str, length: u64) -> Result<SimFile, DiskError> {
         let state = &mut *self.0.borrow_mut();
-        state.claim("create", name, length)?;
-        state.work("create", name)?;
+        state.reserve("create", name, length)?;
+        state.count_operation("create", name)?;
         let file = state.names.get(name).copied().unwrap_or_else(|| {
             state.next_file += 1;
             FileId(state.next_file)
@@ -258,7 +263,7 @@ impl Disk for SimDisk {
     fn rename(&self, from: &str, to: &str) -> Result<(), DiskError> {
         let state = &mut *self.0.borrow_mut();
         let file = state.find("rename", from)?;
-        state.work("rename", from)?;
+        state.count_operation("rename", from)?;
         state.names.remove(from);
         state.names.insert(to.into(), file);
         state.take(Step::Rename { from: from.into(), to: to.into() });
@@ -268,7 +273,7 @@ impl Disk for SimDisk {
     fn remove(&self, name: &str) -> Result<(), DiskError> {
         let state = &mut *self.0.borrow_mut();
         state.find("remove", name)?;
-        state.work("remove", name)?;
+        state.count_operation("remove", name)?;
         state.names.remove(name);
         state.take(Step::Remove { name: name.into() });
         Ok(())
@@ -276,7 +281,7 @@ impl Disk for SimDisk {
 
     fn sync_names(&self) -> Result<(), DiskError> {
         let state = &mut *self.0.borrow_mut();
-        if let Err(error) = state.work("sync", ".") {
+        if let Err(error) = state.count_operation("sync", ".") {
             let seed = state.random.next_u64();
             state.take(Step::FailedSyncNames { seed });
             return Err(error);
@@ -306,8 +311,8 @@ impl DiskFile for SimFile {
         let offset = usize::try_from(offset).expect("simulated files are small");
         let end = offset + bytes.len();
         let grows = end.saturating_sub(state.files.get(&self.file).map_or(0, Vec::len));
-        state.claim("write", &self.name, grows as u64)?;
-        state.work("write", &self.name)?;
+        state.reserve("write", &self.name, grows as u64)?;
+        state.count_operation("write", &self.name)?;
         if let Some(content) = state.files.get_mut(&self.file) {
             media::write(content, offset, bytes);
         }
@@ -317,7 +322,7 @@ impl DiskFile for SimFile {
 
     fn sync(&mut self) -> Result<(), DiskError> {
         let state = &mut *self.disk.0.borrow_mut();
-        if let Err(error) = state.work("sync", &self.name) {
+        if let Err(error) = state.count_operation("sync", &self.name) {
             let seed = state.random.next_u64();
             state.take(Step::FailedSync { file: self.file, seed });
             return Err(error);

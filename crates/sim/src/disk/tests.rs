@@ -14,16 +14,16 @@ fn read(disk: &SimDisk, name: &str) -> Option<Vec<u8>> {
 }
 
 #[test]
-fn what_was_synced_survives_the_loss_of_power_and_the_rest_comes_in_sectors() {
+fn a_power_loss_keeps_synced_data_and_tears_the_rest_by_sector() {
     let mut seen_torn = false;
     for seed in 0..200 {
         let disk = disk(seed);
         let mut file = disk.create("log", 4096).expect("there is room");
-        file.write_at(0, &[1; 2048]).expect("it works");
-        file.sync().expect("it works");
-        disk.sync_names().expect("it works");
-        file.write_at(1024, &[2; 2048]).expect("it works");
-        let torn = disk.end(Ending::Power);
+        file.write_at(0, &[1; 2048]).expect("no fault is injected");
+        file.sync().expect("no fault is injected");
+        disk.sync_names().expect("no fault is injected");
+        file.write_at(1024, &[2; 2048]).expect("no fault is injected");
+        let torn = disk.crash(CrashKind::PowerLoss);
         let bytes = read(&disk, "log").expect("its name was synced");
         assert_eq!(bytes.len(), 4096);
         assert_eq!(bytes[..1024], [1; 1024]);
@@ -39,20 +39,20 @@ fn what_was_synced_survives_the_loss_of_power_and_the_rest_comes_in_sectors() {
 }
 
 #[test]
-fn a_name_that_was_not_synced_may_go_and_may_stay() {
+fn an_unsynced_name_may_or_may_not_survive() {
     let stays = (0..100).filter(|seed| {
         let disk = disk(*seed);
         let mut file = disk.create("new", 0).expect("there is room");
-        file.write_at(0, b"content").expect("it works");
-        file.sync().expect("it works");
-        disk.end(Ending::Power);
+        file.write_at(0, b"content").expect("no fault is injected");
+        file.sync().expect("no fault is injected");
+        disk.crash(CrashKind::PowerLoss);
         read(&disk, "new").is_some_and(|bytes| bytes == b"content")
     });
     assert!((10..90).contains(&stays.count()));
 }
 
 #[test]
-fn a_process_that_dies_loses_only_what_it_had_not_done() {
+fn a_process_crash_keeps_a_prefix_of_the_writes_in_progress() {
     let mut lengths = BTreeSet::new();
     for seed in 0..100 {
         let disk = disk(seed);
@@ -61,28 +61,28 @@ fn a_process_that_dies_loses_only_what_it_had_not_done() {
         disk.finish(Lane::Log);
         disk.start(Lane::Log);
         for position in 0..3 {
-            file.write_at(position, &[7]).expect("it works");
+            file.write_at(position, &[7]).expect("no fault is injected");
         }
-        disk.end(Ending::Process);
+        disk.crash(CrashKind::Process);
         lengths.insert(read(&disk, "log").expect("it was finished").len());
     }
     assert_eq!(lengths.into_iter().collect::<Vec<_>>(), [0, 1, 2, 3]);
 }
 
 #[test]
-fn a_cut_in_one_lane_leaves_what_another_lane_finished() {
+fn a_crash_in_one_lane_keeps_the_finished_work_of_another() {
     for seed in 0..50 {
         let disk = disk(seed);
         disk.start(Lane::Log);
         let mut log = disk.create("log", 0).expect("there is room");
-        log.write_at(0, b"log").expect("it works");
+        log.write_at(0, b"log").expect("no fault is injected");
         disk.start(Lane::Snapshots);
         let mut snapshot = disk.create("snapshot", 0).expect("there is room");
-        snapshot.write_at(0, b"snapshot").expect("it works");
-        snapshot.sync().expect("it works");
-        disk.sync_names().expect("it works");
+        snapshot.write_at(0, b"snapshot").expect("no fault is injected");
+        snapshot.sync().expect("no fault is injected");
+        disk.sync_names().expect("no fault is injected");
         disk.finish(Lane::Snapshots);
-        disk.end(Ending::Power);
+        disk.crash(CrashKind::PowerLoss);
         assert_eq!(read(&disk, "snapshot").as_deref(), Some(&b"snapshot"[..]), "seed {seed}");
     }
 }
@@ -92,24 +92,24 @@ fn a_failed_sync_drops_the_pages_and_a_second_one_does_not_bring_them_back() {
     let lost = (0..100).filter(|seed| {
         let disk = disk(*seed);
         let mut file = disk.create("log", 512).expect("there is room");
-        file.sync().expect("it works");
-        disk.sync_names().expect("it works");
-        file.write_at(0, &[9; 512]).expect("it works");
-        disk.set_trouble(Some(Trouble::Fails { after: 0 }));
+        file.sync().expect("no fault is injected");
+        disk.sync_names().expect("no fault is injected");
+        file.write_at(0, &[9; 512]).expect("no fault is injected");
+        disk.set_fault(Some(DiskFault::IoError { after: 0 }));
         assert!(file.sync().is_err());
-        disk.set_trouble(None);
+        disk.set_fault(None);
         file.sync().expect("the fault is cleared");
         assert_eq!(read(&disk, "log"), Some(vec![9; 512]), "readers see the page");
-        disk.end(Ending::Power);
+        disk.crash(CrashKind::PowerLoss);
         read(&disk, "log") == Some(vec![0; 512])
     });
     assert!((10..90).contains(&lost.count()));
 }
 
 #[test]
-fn a_full_disk_says_so() {
+fn a_full_disk_returns_an_error() {
     let disk = disk(1);
-    disk.set_trouble(Some(Trouble::Full { after: 100 }));
+    disk.set_fault(Some(DiskFault::Full { after: 100 }));
     let mut file = disk.create("a", 60).expect("there is room");
     assert_eq!(file.write_at(50, &[0; 60]).map_err(|error| error.kind), Err(DiskErrorKind::Full));
     file.write_at(50, &[0; 40]).expect("30 more bytes fit");

@@ -3,23 +3,23 @@
 use althing_consensus::ProposalId;
 use althing_core::{Entry, Index, NodeId};
 
-use super::memory::Noted;
-use super::{Applied, Checker, Invariant, Outcome};
+use super::shadow_log::EntryDigest;
+use super::{AppliedEntry, Checker, Invariant, ProposalRecord};
 
 impl Checker {
     /// Checks an entry that a node applied, and its state hash afterwards.
     pub(crate) fn applied(&mut self, node: NodeId, entry: &Entry, state: u64) {
         let index = entry.id.index;
-        let before = std::mem::replace(&mut self.account(node).applied, index);
+        let before = std::mem::replace(&mut self.tracked(node).applied, index);
         self.require(before.next() == index, Invariant::Monotonic, || {
             format!("{node} applied {index} after {before}")
         });
-        let noted = Noted::of(entry);
+        let digest = EntryDigest::of(entry);
         let position = usize::try_from(index.0 - 1).unwrap_or(usize::MAX);
         if self.members.is_witness(node) {
             // A witness has no state to compare, and may be the first node to apply the entry.
-            let first = self.applied.get(position).map(|first| first.noted.ballot);
-            let same = first.is_none_or(|first| first == noted.ballot);
+            let first = self.applied.get(position).map(|first| first.digest.ballot);
+            let same = first.is_none_or(|first| first == digest.ballot);
             self.require(same, Invariant::StateMachineSafety, || {
                 format!(
                     "the witness {node} applied {}, but another node a different entry",
@@ -29,7 +29,7 @@ impl Checker {
             return;
         }
         if position == self.applied.len() {
-            self.applied.push(Applied { noted, state });
+            self.applied.push(AppliedEntry { digest, state });
         }
         let Some(first) = self.applied.get(position).copied() else {
             self.report(
@@ -38,13 +38,13 @@ impl Checker {
             );
             return;
         };
-        self.require(first.noted == noted, Invariant::StateMachineSafety, || {
+        self.require(first.digest == digest, Invariant::StateMachineSafety, || {
             format!(
                 "{node} applied {}, but another node applied an entry of {} at that index",
-                entry.id, first.noted.ballot
+                entry.id, first.digest.ballot
             )
         });
-        if first.noted == noted {
+        if first.digest == digest {
             self.require(first.state == state, Invariant::EqualState, || {
                 format!("the state of {node} differs from the other nodes' after {}", entry.id)
             });
@@ -69,7 +69,8 @@ impl Checker {
     }
 
     fn require_one_outcome(&mut self, node: NodeId, id: ProposalId) {
-        let Some(Outcome { refused: true, applied: Some(index) }) = self.proposals.get(&(node, id))
+        let Some(ProposalRecord { refused: true, applied: Some(index) }) =
+            self.proposals.get(&(node, id))
         else {
             return;
         };

@@ -8,7 +8,7 @@ use althing_core::{Ballot, Configuration, Index, LogId, NodeId, Quorum};
 /// All configurations that ever appeared in a log, and which of them are committed. Quorums are
 /// computed here independently of the code under test.
 #[derive(Debug)]
-pub(super) struct Members {
+pub(super) struct MembershipHistory {
     /// All configurations, by the ID of their entry.
     known: BTreeMap<LogId, Arc<Configuration>>,
     /// The committed configurations with their indexes, starting with the initial one.
@@ -21,23 +21,23 @@ pub(super) struct Members {
     votes: BTreeMap<Ballot, BTreeMap<NodeId, NodeId>>,
 }
 
-impl Members {
-    pub(super) fn new(founding: Configuration) -> Self {
+impl MembershipHistory {
+    pub(super) fn new(initial: Configuration) -> Self {
         Self {
-            witnesses: founding
+            witnesses: initial
                 .witness()
                 .map(|node| (node, Ballot::default()))
                 .into_iter()
                 .collect(),
             known: BTreeMap::new(),
-            committed: vec![(Index::ZERO, Arc::new(founding))],
+            committed: vec![(Index::ZERO, Arc::new(initial))],
             removed: BTreeMap::new(),
             votes: BTreeMap::new(),
         }
     }
 
     /// Records a configuration found in a log. Returns whether its entry is new.
-    pub(super) fn take(&mut self, id: LogId, configuration: &Arc<Configuration>) -> bool {
+    pub(super) fn record(&mut self, id: LogId, configuration: &Arc<Configuration>) -> bool {
         self.known.insert(id, Arc::clone(configuration)).is_none()
     }
 
@@ -87,27 +87,30 @@ impl Members {
     }
 
     /// Records a durable vote.
-    pub(super) fn vote(&mut self, reign: Ballot, voter: NodeId, candidate: NodeId) {
-        self.votes.entry(reign).or_default().insert(voter, candidate);
+    pub(super) fn vote(&mut self, epoch: Ballot, voter: NodeId, candidate: NodeId) {
+        self.votes.entry(epoch).or_default().insert(voter, candidate);
     }
 
     /// Returns whether the durable votes or promises of an epoch elect the candidate under this
     /// configuration.
     pub(super) fn elected(
         &self,
-        reign: Ballot,
+        epoch: Ballot,
         candidate: NodeId,
         configuration: &Configuration,
     ) -> bool {
-        let votes = self.votes.get(&reign);
+        let votes = self.votes.get(&epoch);
         let votes_for = |voter| votes.and_then(|votes| votes.get(&voter)) == Some(&candidate);
-        elect(configuration, votes_for)
+        is_election_quorum(configuration, votes_for)
     }
 
     /// Returns why `next` is not a safe successor of `before`, if it is not.
-    pub(super) fn misstep(before: &Configuration, next: &Configuration) -> Option<String> {
-        if let Some(apart) = decide_apart(before, next) {
-            return Some(format!("{apart:?} and the remaining nodes form disjoint quorums"));
+    pub(super) fn unsafe_transition(
+        before: &Configuration,
+        next: &Configuration,
+    ) -> Option<String> {
+        if let Some(disjoint) = disjoint_quorums(before, next) {
+            return Some(format!("{disjoint:?} and the remaining nodes form disjoint quorums"));
         }
         // Check against the log and not the committed state, which a deposed leader cannot know.
         let is_back = |node: &NodeId| next.contains(*node) || !next.was_removed(*node);
@@ -116,19 +119,26 @@ impl Members {
 }
 
 /// Returns whether the nodes selected by `holds` form a write quorum in each voter set.
-pub(super) fn commit(configuration: &Configuration, holds: impl Fn(NodeId) -> bool) -> bool {
+pub(super) fn is_write_quorum(
+    configuration: &Configuration,
+    holds: impl Fn(NodeId) -> bool,
+) -> bool {
     each_set(configuration, |voters| {
         let count = voters.iter().filter(|node| holds(**node)).count();
-        count >= writers(configuration, voters.len())
+        count >= write_quorum_size(configuration, voters.len())
     })
 }
 
 /// Returns whether the nodes selected by `holds` form an election quorum: in each voter set, a
 /// majority that leaves too few others for a write quorum.
-pub(super) fn elect(configuration: &Configuration, holds: impl Fn(NodeId) -> bool) -> bool {
+pub(super) fn is_election_quorum(
+    configuration: &Configuration,
+    holds: impl Fn(NodeId) -> bool,
+) -> bool {
     each_set(configuration, |voters| {
         let count = voters.iter().filter(|node| holds(**node)).count();
-        count * 2 > voters.len() && voters.len() - count < writers(configuration, voters.len())
+        count * 2 > voters.len()
+            && voters.len() - count < write_quorum_size(configuration, voters.len())
     })
 }
 
@@ -138,7 +148,7 @@ fn each_set(configuration: &Configuration, is_enough: impl Fn(&[NodeId]) -> bool
 }
 
 /// Returns the size of the write quorum for this number of voters.
-fn writers(configuration: &Configuration, voters: usize) -> usize {
+fn write_quorum_size(configuration: &Configuration, voters: usize) -> usize {
     let wanted = configuration.voters().wanted_write_quorum();
     let majority = voters / 2 + 1;
     // With three or more voters, the quorum never requires all of them.
@@ -147,7 +157,7 @@ fn writers(configuration: &Configuration, voters: usize) -> usize {
 
 /// Finds a set of nodes that is a quorum in one configuration while its complement is a conflicting
 /// quorum in the other.
-fn decide_apart(one: &Configuration, other: &Configuration) -> Option<Vec<NodeId>> {
+fn disjoint_quorums(one: &Configuration, other: &Configuration) -> Option<Vec<NodeId>> {
     let voters: BTreeSet<NodeId> = one.nodes().into_iter().chain(other.nodes()).collect();
     let voters: Vec<NodeId> = voters.into_iter().collect();
     (0..1_u32 << voters.len()).find_map(|mask| {
@@ -155,8 +165,9 @@ fn decide_apart(one: &Configuration, other: &Configuration) -> Option<Vec<NodeId
             voters.iter().position(|voter| *voter == node).is_some_and(|at| mask >> at & 1 == 1)
         };
         let is_out = |node| !is_in(node);
-        let apart = (elect(one, is_in) && (commit(other, is_out) || elect(other, is_out)))
-            || (commit(one, is_in) && elect(other, is_out));
-        apart.then(|| voters.iter().copied().filter(|node| is_in(*node)).collect())
+        let disjoint = (is_election_quorum(one, is_in)
+            && (is_write_quorum(other, is_out) || is_election_quorum(other, is_out)))
+            || (is_write_quorum(one, is_in) && is_election_quorum(other, is_out));
+        disjoint.then(|| voters.iter().copied().filter(|node| is_in(*node)).collect())
     })
 }

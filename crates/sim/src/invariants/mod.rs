@@ -11,8 +11,8 @@ mod commits;
 mod elections;
 mod invariant;
 mod members;
-mod memory;
 mod recovery;
+mod shadow_log;
 #[cfg(test)]
 mod tests;
 mod witness;
@@ -24,46 +24,46 @@ use std::sync::Arc;
 use althing_consensus::ProposalId;
 use althing_core::{Ballot, Configuration, Index, LogId, NodeId, Op, Record, Time};
 
-use crate::protocol::Law;
+use crate::protocol::LeaderGuarantee;
 pub use invariant::{Invariant, Violation};
-use members::{Members, commit, elect};
-use memory::{Memory, Noted, configuration_of};
+use members::{MembershipHistory, is_election_quorum, is_write_quorum};
+use shadow_log::{EntryDigest, ShadowLog, configuration_of};
 
 /// Records what all nodes did and collects invariant violations.
 #[derive(Debug)]
 pub(crate) struct Checker {
     /// Whether to also report unsafe states that have had no visible effect yet.
-    is_eager: bool,
-    law: Law,
-    nodes: BTreeMap<NodeId, Account>,
-    founders: Configuration,
-    members: Members,
+    is_strict: bool,
+    guarantee: LeaderGuarantee,
+    nodes: BTreeMap<NodeId, NodeRecord>,
+    initial: Configuration,
+    members: MembershipHistory,
     leaders: BTreeMap<Ballot, NodeId>,
     /// Every entry that was ever in a log, with its payload hash and its predecessor's ballot.
-    entries: BTreeMap<LogId, Linked>,
+    entries: BTreeMap<LogId, EntryLink>,
     /// The committed entries in index order, from index 1.
-    committed: Vec<Committed>,
+    committed: Vec<CommittedEntry>,
     /// For each index, the entry and state of the first node that applied it.
-    applied: Vec<Applied>,
-    proposals: BTreeMap<(NodeId, ProposalId), Outcome>,
+    applied: Vec<AppliedEntry>,
+    proposals: BTreeMap<(NodeId, ProposalId), ProposalRecord>,
     /// Set when a commit needed the witness for its quorum.
-    took_the_witness: bool,
+    witness_was_needed: bool,
     violations: Vec<Violation>,
 }
 
 /// Whether a proposal was refused, and where it was applied.
 #[derive(Clone, Copy, Debug, Default)]
-struct Outcome {
+struct ProposalRecord {
     refused: bool,
     applied: Option<Index>,
 }
 
 #[derive(Debug, Default)]
-struct Account {
+struct NodeRecord {
     /// The log including all issued writes.
-    written: Memory,
+    written: ShadowLog,
     /// The log including only the writes known to be durable.
-    durable: Memory,
+    durable: ShadowLog,
     issued: VecDeque<(Op, Vec<Record>)>,
     /// The newest durable snapshot.
     snapshot: LogId,
@@ -79,35 +79,35 @@ struct Account {
     may_begin_earlier: bool,
     /// The configuration that the node last reported, with the index of the entry it was checked
     /// against.
-    went_by: Option<(Index, Arc<Configuration>)>,
+    last_configuration: Option<(Index, Arc<Configuration>)>,
     /// The configuration entries that the node appended as leader in this step, each with the index
     /// of the previous configuration.
     changed: Vec<(Index, LogId)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Linked {
+struct EntryLink {
     previous: Ballot,
     hash: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Committed {
+struct CommittedEntry {
     id: LogId,
     /// The epoch in which the entry was first reported as committed.
-    reign: Ballot,
+    epoch: Ballot,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Applied {
-    noted: Noted,
+struct AppliedEntry {
+    digest: EntryDigest,
     /// The state hash after applying the entry.
     state: u64,
 }
 
-impl Account {
+impl NodeRecord {
     /// Returns whether this entry, or a snapshot that covers it, survives a power loss.
-    fn keeps(&self, id: LogId) -> bool {
+    fn stores(&self, id: LogId) -> bool {
         self.snapshot.index >= id.index
             || self.durable.begin.index >= id.index
             || self.durable.holds(id)
@@ -117,22 +117,22 @@ impl Account {
 impl Checker {
     pub(crate) fn new(
         nodes: &[NodeId],
-        founding: &Configuration,
-        law: Law,
-        is_eager: bool,
+        initial: &Configuration,
+        guarantee: LeaderGuarantee,
+        is_strict: bool,
     ) -> Self {
         Self {
-            is_eager,
-            law,
-            founders: founding.clone(),
-            members: Members::new(founding.clone()),
-            nodes: nodes.iter().map(|node| (*node, Account::default())).collect(),
+            is_strict,
+            guarantee,
+            initial: initial.clone(),
+            members: MembershipHistory::new(initial.clone()),
+            nodes: nodes.iter().map(|node| (*node, NodeRecord::default())).collect(),
             leaders: BTreeMap::new(),
             entries: BTreeMap::new(),
             committed: Vec::new(),
             applied: Vec::new(),
             proposals: BTreeMap::new(),
-            took_the_witness: false,
+            witness_was_needed: false,
             violations: Vec::new(),
         }
     }
@@ -162,19 +162,20 @@ impl Checker {
 
     /// Returns whether the nodes that are up can elect and commit under every configuration that
     /// may be in effect.
-    pub(crate) fn suffice(&self, is_up: impl Fn(NodeId) -> bool) -> bool {
+    pub(crate) fn has_quorum(&self, is_up: impl Fn(NodeId) -> bool) -> bool {
         let (committed, last) = self.members.committed_at(Index(u64::MAX));
-        let written = self.nodes.values().flat_map(|account| {
-            let written = account.written.configuration();
-            [written, account.durable.configuration()].into_iter().flatten()
+        let written = self.nodes.values().flat_map(|tracked| {
+            let written = tracked.written.configuration();
+            [written, tracked.durable.configuration()].into_iter().flatten()
         });
-        let issued = self.nodes.values().flat_map(|account| &account.issued);
+        let issued = self.nodes.values().flat_map(|tracked| &tracked.issued);
         let issued = issued.flat_map(|(_, records)| records).flat_map(|record| match record {
             Record::Append(entries) => entries.iter().filter_map(configuration_of).collect(),
             Record::Promise(_) | Record::Begin(_) | Record::Accept(_) => Vec::new(),
         });
         let mut all = written.cloned().chain(issued).filter(|(index, _)| index > committed);
-        let is_enough = |members: &_| elect(members, &is_up) && commit(members, &is_up);
+        let is_enough =
+            |members: &_| is_election_quorum(members, &is_up) && is_write_quorum(members, &is_up);
         is_enough(last) && all.all(|(_, configuration)| is_enough(&configuration))
     }
 
@@ -188,13 +189,13 @@ impl Checker {
         }
     }
 
-    fn account(&mut self, node: NodeId) -> &mut Account {
+    fn tracked(&mut self, node: NodeId) -> &mut NodeRecord {
         self.nodes.get_mut(&node).expect("every node is tracked")
     }
 
     /// Returns the last configuration before `index` in a node's log, with its index.
-    fn in_force(&mut self, node: NodeId, index: Index) -> (Index, Arc<Configuration>) {
-        let written = &self.account(node).written;
+    fn configuration_in_log(&mut self, node: NodeId, index: Index) -> (Index, Arc<Configuration>) {
+        let written = &self.tracked(node).written;
         let begin = written.begin.index;
         match written.configuration_before(index) {
             Some(found) => found.clone(),

@@ -3,63 +3,63 @@
 use althing_consensus::RecoveredState;
 use althing_core::{Index, LogId, NodeId};
 
-use super::memory::Memory;
+use super::shadow_log::ShadowLog;
 use super::{Checker, Invariant};
 
 impl Checker {
     /// Records that a node's snapshot at `id` is durable.
     pub(crate) fn snapshotted(&mut self, node: NodeId, id: LogId) {
-        let account = self.account(node);
-        if id.index > account.snapshot.index {
-            account.snapshot = id;
+        let tracked = self.tracked(node);
+        if id.index > tracked.snapshot.index {
+            tracked.snapshot = id;
         }
     }
 
     /// Records that a node starts on a corrupted disk. It may have lost snapshots, provided that
     /// its log still has the entries that they covered.
     pub(crate) fn snapshot_lost(&mut self, node: NodeId) {
-        let account = self.account(node);
-        account.snapshot = LogId::ZERO;
-        account.may_begin_earlier = true;
+        let tracked = self.tracked(node);
+        tracked.snapshot = LogId::ZERO;
+        tracked.may_begin_earlier = true;
     }
 
     /// Records that a node crashed.
-    pub(crate) fn ended(&mut self, node: NodeId) {
-        let account = self.account(node);
-        account.is_alive = false;
-        account.leads = None;
+    pub(crate) fn crashed(&mut self, node: NodeId) {
+        let tracked = self.tracked(node);
+        tracked.is_alive = false;
+        tracked.leads = None;
     }
 
     /// Checks the state that a node recovered from its disk. `state` is the hash of its restored
     /// state machine.
     pub(crate) fn recovered(&mut self, node: NodeId, recovered: &RecoveredState, state: u64) {
         let RecoveredState { promise, begin, ref entries, ref acceptances, .. } = *recovered;
-        let found = Memory::new(promise, begin, entries, acceptances);
-        let account = self.account(node);
-        let may_begin_earlier = std::mem::take(&mut account.may_begin_earlier);
-        let is_as = |expected: &Memory| {
-            expected.is_as(&found) || (may_begin_earlier && found.is_as(expected))
+        let found = ShadowLog::new(promise, begin, entries, acceptances);
+        let tracked = self.tracked(node);
+        let may_begin_earlier = std::mem::take(&mut tracked.may_begin_earlier);
+        let matches_from = |expected: &ShadowLog| {
+            expected.matches_from(&found) || (may_begin_earlier && found.matches_from(expected))
         };
-        let mut expected = account.durable.clone();
-        let mut fits = is_as(&expected);
-        for (_, records) in std::mem::take(&mut account.issued) {
+        let mut expected = tracked.durable.clone();
+        let mut fits = matches_from(&expected);
+        for (_, records) in std::mem::take(&mut tracked.issued) {
             for record in &records {
-                expected.take(record);
+                expected.record(record);
             }
-            fits = fits || is_as(&expected);
+            fits = fits || matches_from(&expected);
         }
-        let (durable, snapshot) = (account.durable.last(), account.snapshot);
-        account.written = found.clone();
-        account.durable = found;
-        if begin.index > account.snapshot.index {
-            account.snapshot = begin;
+        let (durable, snapshot) = (tracked.durable.last(), tracked.snapshot);
+        tracked.written = found.clone();
+        tracked.durable = found;
+        if begin.index > tracked.snapshot.index {
+            tracked.snapshot = begin;
         }
-        account.changed.clear();
-        account.went_by = None;
-        account.promise = promise;
-        account.commit = begin.index;
-        account.applied = begin.index;
-        account.is_alive = true;
+        tracked.changed.clear();
+        tracked.last_configuration = None;
+        tracked.promise = promise;
+        tracked.commit = begin.index;
+        tracked.applied = begin.index;
+        tracked.is_alive = true;
         self.require(fits, Invariant::Recovery, || {
             format!(
                 "{node} recovered {promise} and a log from {begin} with {} entries, but the \
@@ -71,20 +71,20 @@ impl Checker {
             format!("{node} recovered at {begin}, but a snapshot at {snapshot} was durable")
         });
         if let Some(candidate) = promise.node {
-            self.members.vote(self.law.reign(promise), node, candidate);
+            self.members.vote(self.guarantee.epoch(promise), node, candidate);
         }
-        self.state_at(node, begin.index, state);
+        self.check_restored_state(node, begin.index, state);
     }
 
     /// Checks the state hash of a node that installed a snapshot.
     pub(crate) fn installed(&mut self, node: NodeId, id: LogId, state: u64) {
-        let account = self.account(node);
-        account.commit = account.commit.max(id.index);
-        account.applied = account.applied.max(id.index);
-        self.state_at(node, id.index, state);
+        let tracked = self.tracked(node);
+        tracked.commit = tracked.commit.max(id.index);
+        tracked.applied = tracked.applied.max(id.index);
+        self.check_restored_state(node, id.index, state);
     }
 
-    fn state_at(&mut self, node: NodeId, index: Index, state: u64) {
+    fn check_restored_state(&mut self, node: NodeId, index: Index, state: u64) {
         if self.members.is_witness(node) {
             return;
         }

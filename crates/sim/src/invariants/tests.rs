@@ -45,8 +45,8 @@ fn recovered(promise: Ballot, entries: &[Entry]) -> RecoveredState {
 /// Returns a checker for three nodes with empty logs.
 fn checker() -> Checker {
     let nodes: Vec<NodeId> = (1..=3).map(node).collect();
-    let founding = Configuration::of(nodes.iter().copied());
-    let mut checker = Checker::new(&nodes, &founding, Law::Terms, false);
+    let initial = Configuration::of(nodes.iter().copied());
+    let mut checker = Checker::new(&nodes, &initial, LeaderGuarantee::PerTerm, false);
     for node in nodes {
         checker.recovered(node, &recovered(Ballot::ZERO, &[]), 0);
     }
@@ -60,73 +60,73 @@ fn write(checker: &mut Checker, at: u64, op: u64, entries: &[Entry]) {
     checker.persisted(node(at), Op(op));
 }
 
-fn broken(checker: &Checker) -> Vec<Invariant> {
+fn violated(checker: &Checker) -> Vec<Invariant> {
     checker.violations().iter().map(|violation| violation.invariant).collect()
 }
 
 #[test]
 fn two_leaders_of_one_term() {
     let mut checker = checker();
-    checker.leads(
+    checker.check_role(
         node(1),
         &status(Role::Leader, Ballot::new(1, node(1)), 0),
         Time::ZERO,
         Time::ZERO,
     );
-    checker.leads(
+    checker.check_role(
         node(2),
         &status(Role::Leader, Ballot::new(2, node(2)), 0),
         Time::ZERO,
         Time::ZERO,
     );
-    assert_eq!(broken(&checker), []);
-    checker.leads(
+    assert_eq!(violated(&checker), []);
+    checker.check_role(
         node(3),
         &status(Role::Leader, Ballot::new(2, node(3)), 0),
         Time::ZERO,
         Time::ZERO,
     );
-    assert_eq!(broken(&checker), [Invariant::ElectionSafety]);
+    assert_eq!(violated(&checker), [Invariant::ElectionSafety]);
 }
 
 #[test]
 fn a_leader_that_overwrites() {
     let mut checker = checker();
     write(&mut checker, 1, 1, &[entry(id(1, 2, 1), "a")]);
-    checker.leads(
+    checker.check_role(
         node(1),
         &status(Role::Leader, Ballot::new(3, node(1)), 0),
         Time::ZERO,
         Time::ZERO,
     );
     write(&mut checker, 1, 2, &[entry(id(3, 1, 2), "b")]);
-    assert_eq!(broken(&checker), []);
+    assert_eq!(violated(&checker), []);
     write(&mut checker, 1, 3, &[entry(id(3, 1, 1), "c")]);
-    assert_eq!(broken(&checker), [Invariant::LeaderAppendOnly]);
+    assert_eq!(violated(&checker), [Invariant::LeaderAppendOnly]);
 }
 
 #[test]
-fn an_entry_that_follows_different_ones_or_carries_different_things() {
+fn an_entry_with_different_predecessors_or_payloads() {
     let mut checker = checker();
     write(&mut checker, 1, 1, &[entry(id(1, 1, 1), "a"), entry(id(2, 2, 2), "b")]);
     write(&mut checker, 2, 1, &[entry(id(1, 1, 1), "a"), entry(id(2, 2, 2), "other")]);
-    assert_eq!(broken(&checker), [Invariant::LogMatching]);
+    assert_eq!(violated(&checker), [Invariant::LogMatching]);
     write(&mut checker, 3, 1, &[entry(id(2, 2, 1), "x"), entry(id(2, 2, 2), "b")]);
-    assert_eq!(broken(&checker), [Invariant::LogMatching; 2]);
+    assert_eq!(violated(&checker), [Invariant::LogMatching; 2]);
 }
 
 #[test]
-fn a_commit_that_is_on_no_majority_or_leaves_its_disk() {
+fn a_commit_that_is_not_durable_on_a_majority() {
     let mut checker = checker();
     let entries = [entry(id(1, 1, 1), "a")];
     write(&mut checker, 1, 1, &entries);
     checker.issued(node(2), Op(1), &[Record::Append(entries.to_vec())]);
-    checker.progressed(node(1), &status(Role::Leader, Ballot::new(1, node(1)), 1));
-    assert_eq!(broken(&checker), [Invariant::Durability]);
+    checker.check_progress(node(1), &status(Role::Leader, Ballot::new(1, node(1)), 1));
+    assert_eq!(violated(&checker), [Invariant::Durability]);
 
     checker.persisted(node(2), Op(1));
     write(&mut checker, 2, 2, &[entry(id(2, 3, 1), "b")]);
-    assert_eq!(broken(&checker), [Invariant::Durability; 2]);
+    assert_eq!(violated(&checker), [Invariant::Durability; 2]);
 }
 
 #[test]
@@ -136,40 +136,40 @@ fn a_copy_may_be_overwritten_as_long_as_others_are_enough() {
     for node in 1..=3 {
         write(&mut checker, node, 1, &entries);
     }
-    checker.progressed(node(1), &status(Role::Leader, Ballot::new(1, node(1)), 1));
+    checker.check_progress(node(1), &status(Role::Leader, Ballot::new(1, node(1)), 1));
     write(&mut checker, 2, 2, &[entry(id(2, 3, 1), "b")]);
-    assert_eq!(broken(&checker), []);
+    assert_eq!(violated(&checker), []);
     write(&mut checker, 3, 2, &[entry(id(2, 3, 1), "b")]);
-    assert_eq!(broken(&checker), [Invariant::Durability]);
+    assert_eq!(violated(&checker), [Invariant::Durability]);
 }
 
 #[test]
-fn a_leader_without_what_was_committed() {
+fn a_leader_without_a_committed_entry() {
     let mut checker = checker();
     for at in [1, 2] {
         write(&mut checker, at, 1, &[entry(id(1, 1, 1), "a")]);
     }
-    checker.progressed(node(1), &status(Role::Leader, Ballot::new(1, node(1)), 1));
-    checker.leads(
+    checker.check_progress(node(1), &status(Role::Leader, Ballot::new(1, node(1)), 1));
+    checker.check_role(
         node(2),
         &status(Role::Leader, Ballot::new(2, node(2)), 0),
         Time::ZERO,
         Time::ZERO,
     );
-    assert_eq!(broken(&checker), []);
-    checker.leads(
+    assert_eq!(violated(&checker), []);
+    checker.check_role(
         node(3),
         &status(Role::Leader, Ballot::new(3, node(3)), 0),
         Time::ZERO,
         Time::ZERO,
     );
-    assert_eq!(broken(&checker), [Invariant::LeaderCompleteness]);
+    assert_eq!(violated(&checker), [Invariant::LeaderCompleteness]);
 }
 
 #[test]
-fn a_commit_that_can_still_be_voted_away() {
+fn a_commit_that_an_electable_node_lacks() {
     let mut checker = checker();
-    checker.is_eager = true;
+    checker.is_strict = true;
     // Figure 8 of the Raft paper: an entry of term 2 on a majority, and a log that ends in term 3.
     for at in [1, 2] {
         write(&mut checker, at, 1, &[entry(id(2, 1, 1), "a")]);
@@ -177,49 +177,49 @@ fn a_commit_that_can_still_be_voted_away() {
     write(&mut checker, 3, 1, &[entry(id(3, 3, 1), "b")]);
     let promise = Ballot::new(4, node(1));
     checker.issued(node(1), Op(2), &[Record::Promise(promise)]);
-    checker.progressed(node(1), &status(Role::Leader, promise, 1));
-    assert_eq!(broken(&checker), [Invariant::LeaderCompleteness]);
+    checker.check_progress(node(1), &status(Role::Leader, promise, 1));
+    assert_eq!(violated(&checker), [Invariant::LeaderCompleteness]);
 }
 
 #[test]
-fn other_commands_or_other_states_at_one_place() {
+fn different_commands_or_states_at_one_index() {
     let mut checker = checker();
     checker.applied(node(1), &entry(id(1, 1, 1), "a"), 77);
     checker.applied(node(2), &entry(id(1, 1, 1), "a"), 77);
-    assert_eq!(broken(&checker), []);
+    assert_eq!(violated(&checker), []);
     checker.applied(node(3), &entry(id(1, 1, 1), "b"), 77);
     checker.applied(node(1), &entry(id(1, 1, 2), "c"), 78);
     checker.applied(node(2), &entry(id(1, 1, 2), "c"), 79);
-    assert_eq!(broken(&checker), [Invariant::StateMachineSafety, Invariant::EqualState]);
+    assert_eq!(violated(&checker), [Invariant::StateMachineSafety, Invariant::EqualState]);
     checker.installed(node(3), id(1, 1, 2), 80);
-    assert_eq!(broken(&checker).last(), Some(&Invariant::EqualState));
+    assert_eq!(violated(&checker).last(), Some(&Invariant::EqualState));
 }
 
 #[test]
-fn what_falls_or_is_skipped() {
+fn a_promise_or_index_that_goes_back_or_skips() {
     let mut checker = checker();
-    checker.leads(
+    checker.check_role(
         node(1),
         &status(Role::Follower, Ballot::new(2, node(3)), 0),
         Time::ZERO,
         Time::ZERO,
     );
-    checker.leads(
+    checker.check_role(
         node(1),
         &status(Role::Follower, Ballot::new(2, node(2)), 0),
         Time::ZERO,
         Time::ZERO,
     );
-    assert_eq!(broken(&checker), [Invariant::Monotonic]);
-    checker.progressed(node(1), &status(Role::Follower, Ballot::ZERO, 2));
-    checker.progressed(node(1), &status(Role::Follower, Ballot::ZERO, 1));
-    assert_eq!(broken(&checker), [Invariant::Monotonic; 2]);
+    assert_eq!(violated(&checker), [Invariant::Monotonic]);
+    checker.check_progress(node(1), &status(Role::Follower, Ballot::ZERO, 2));
+    checker.check_progress(node(1), &status(Role::Follower, Ballot::ZERO, 1));
+    assert_eq!(violated(&checker), [Invariant::Monotonic; 2]);
     checker.applied(node(2), &entry(id(1, 1, 2), "a"), 1);
-    assert!(broken(&checker)[2..].contains(&Invariant::Monotonic));
+    assert!(violated(&checker)[2..].contains(&Invariant::Monotonic));
 }
 
 #[test]
-fn a_node_comes_back_with_some_state_that_it_was_in_since_the_last_durable_one() {
+fn recovery_must_yield_the_durable_writes_plus_a_prefix_of_the_rest() {
     let promise = Ballot::new(2, node(1));
     let (first, second) = (entry(id(1, 1, 1), "a"), entry(id(1, 1, 2), "b"));
     let prepared = || {
@@ -227,7 +227,7 @@ fn a_node_comes_back_with_some_state_that_it_was_in_since_the_last_durable_one()
         write(&mut checker, 1, 1, std::slice::from_ref(&first));
         checker.issued(node(1), Op(2), &[Record::Append(vec![second.clone()])]);
         checker.issued(node(1), Op(3), &[Record::Promise(promise)]);
-        checker.ended(node(1));
+        checker.crashed(node(1));
         checker
     };
     let both = [first.clone(), second.clone()];
@@ -243,17 +243,17 @@ fn a_node_comes_back_with_some_state_that_it_was_in_since_the_last_durable_one()
         let mut checker = prepared();
         checker.recovered(node(1), &recovered(promise, entries), 0);
         let expected: &[Invariant] = if fits { &[] } else { &[Invariant::Recovery] };
-        assert_eq!(broken(&checker), expected, "{name}");
+        assert_eq!(violated(&checker), expected, "{name}");
     }
 }
 
 #[test]
-fn a_durable_snapshot_that_did_not_come_back() {
+fn a_durable_snapshot_that_is_not_recovered() {
     let mut checker = checker();
     checker.snapshotted(node(1), id(1, 1, 5));
-    checker.ended(node(1));
+    checker.crashed(node(1));
     checker.recovered(node(1), &recovered(Ballot::ZERO, &[]), 0);
-    assert_eq!(broken(&checker), [Invariant::Recovery]);
+    assert_eq!(violated(&checker), [Invariant::Recovery]);
 }
 
 #[test]
@@ -262,10 +262,10 @@ fn a_proposal_with_two_outcomes() {
     checker.proposal_applied(node(1), ProposalId(7), Index(3));
     checker.proposal_applied(node(1), ProposalId(7), Index(3));
     checker.proposal_refused(node(1), ProposalId(8));
-    assert_eq!(broken(&checker), []);
+    assert_eq!(violated(&checker), []);
     checker.proposal_applied(node(1), ProposalId(7), Index(4));
     checker.proposal_applied(node(1), ProposalId(8), Index(5));
-    assert_eq!(broken(&checker), [Invariant::ProposalOutcome; 2]);
+    assert_eq!(violated(&checker), [Invariant::ProposalOutcome; 2]);
 }
 
 /// Returns the configuration of these voters after applying `changes` in one step.
@@ -282,22 +282,22 @@ fn remove(number: u64) -> Change {
     Change::Remove { node: node(number) }
 }
 
-fn configures(id: LogId, configuration: &Configuration) -> Entry {
+fn configuration_entry(id: LogId, configuration: &Configuration) -> Entry {
     Entry { id, payload: Payload::Configuration(configuration.clone().into()) }
 }
 
-fn goes_by(status: Status, configuration: &Configuration) -> Status {
+fn with_configuration(status: Status, configuration: &Configuration) -> Status {
     Status { configuration: configuration.clone().into(), ..status }
 }
 
 /// Returns a checker for five nodes, of which three are initial members. Node 1 leads term 1.
 fn checker_of_five() -> Checker {
     let nodes: Vec<NodeId> = (1..=5).map(node).collect();
-    let mut checker = Checker::new(&nodes, &members(1..=3, &[]), Law::Terms, false);
+    let mut checker = Checker::new(&nodes, &members(1..=3, &[]), LeaderGuarantee::PerTerm, false);
     for node in nodes {
         checker.recovered(node, &recovered(Ballot::ZERO, &[]), 0);
     }
-    checker.leads(
+    checker.check_role(
         node(1),
         &status(Role::Leader, Ballot::new(1, node(1)), 0),
         Time::ZERO,
@@ -308,13 +308,13 @@ fn checker_of_five() -> Checker {
 }
 
 #[test]
-fn two_configurations_that_decide_apart() {
+fn consecutive_configurations_with_disjoint_quorums() {
     let mut checker = checker_of_five();
     let joint = members(1..=3, &[remove(1), add(4)]);
-    write(&mut checker, 1, 1, &[configures(id(1, 1, 1), &joint)]);
-    assert_eq!(broken(&checker), []);
-    write(&mut checker, 2, 1, &[configures(id(2, 2, 1), &joint.leave_joint())]);
-    assert_eq!(broken(&checker), [Invariant::Membership]);
+    write(&mut checker, 1, 1, &[configuration_entry(id(1, 1, 1), &joint)]);
+    assert_eq!(violated(&checker), []);
+    write(&mut checker, 2, 1, &[configuration_entry(id(2, 2, 1), &joint.leave_joint())]);
+    assert_eq!(violated(&checker), [Invariant::Membership]);
 }
 
 #[test]
@@ -324,16 +324,19 @@ fn a_change_before_the_last_one_is_committed() {
         let lead = Ballot::new(1, node(1));
         let joint = members(1..=3, &[add(4)]);
         for at in 1..=holders {
-            write(&mut checker, at, 1, &[configures(id(1, 1, 1), &joint)]);
+            write(&mut checker, at, 1, &[configuration_entry(id(1, 1, 1), &joint)]);
         }
-        checker.progressed(node(1), &goes_by(status(Role::Leader, lead, 0), &joint));
+        checker.check_progress(node(1), &with_configuration(status(Role::Leader, lead, 0), &joint));
         let settled = joint.leave_joint();
-        write(&mut checker, 1, 2, &[configures(id(1, 1, 2), &settled)]);
+        write(&mut checker, 1, 2, &[configuration_entry(id(1, 1, 2), &settled)]);
         let commit = u64::from(holders == 2);
-        checker.progressed(node(1), &goes_by(status(Role::Leader, lead, commit), &settled));
+        checker.check_progress(
+            node(1),
+            &with_configuration(status(Role::Leader, lead, commit), &settled),
+        );
         // Durability would need three of the four new voters, which this test ignores.
         let found: Vec<Invariant> =
-            broken(&checker).into_iter().filter(|it| *it != Invariant::Durability).collect();
+            violated(&checker).into_iter().filter(|it| *it != Invariant::Durability).collect();
         assert_eq!(found, expected);
     }
 }
@@ -345,42 +348,42 @@ fn a_commit_that_only_learners_or_one_set_of_voters_hold() {
         let mut checker = checker_of_five();
         let next = members(1..=3, changes);
         for at in [1, 4, 5] {
-            write(&mut checker, at, 1, &[configures(id(1, 1, 1), &next)]);
+            write(&mut checker, at, 1, &[configuration_entry(id(1, 1, 1), &next)]);
         }
         let status = status(Role::Leader, Ballot::new(1, node(1)), 1);
-        checker.progressed(node(1), &goes_by(status, &next));
-        assert_eq!(broken(&checker), [Invariant::Durability]);
+        checker.check_progress(node(1), &with_configuration(status, &next));
+        assert_eq!(violated(&checker), [Invariant::Durability]);
     }
 }
 
 #[test]
-fn a_node_that_goes_by_other_members_than_its_log_names() {
+fn a_node_whose_configuration_differs_from_its_log() {
     let mut checker = checker_of_five();
     let follows = status(Role::Follower, Ballot::ZERO, 0);
-    let waits = goes_by(follows.clone(), &Configuration::default());
-    checker.progressed(node(2), &follows);
-    checker.progressed(node(4), &waits);
-    assert_eq!(broken(&checker), []);
-    checker.progressed(node(2), &waits);
-    assert_eq!(broken(&checker), [Invariant::Membership]);
+    let waits = with_configuration(follows.clone(), &Configuration::default());
+    checker.check_progress(node(2), &follows);
+    checker.check_progress(node(4), &waits);
+    assert_eq!(violated(&checker), []);
+    checker.check_progress(node(2), &waits);
+    assert_eq!(violated(&checker), [Invariant::Membership]);
 }
 
 #[test]
 fn a_leader_that_is_no_voter_or_was_not_voted_for() {
     let mut checker = checker_of_five();
-    checker.is_eager = true;
+    checker.is_strict = true;
     let vote = [Record::Promise(Ballot::new(2, node(2)))];
     for at in [2, 4, 5] {
         checker.issued(node(at), Op(1), &vote);
         checker.persisted(node(at), Op(1));
     }
     let leads = |leader| status(Role::Leader, Ballot::new(2, node(leader)), 0);
-    checker.leads(node(2), &leads(2), Time::ZERO, Time::ZERO);
-    assert_eq!(broken(&checker), [Invariant::Quorum], "4 and 5 are not members");
+    checker.check_role(node(2), &leads(2), Time::ZERO, Time::ZERO);
+    assert_eq!(violated(&checker), [Invariant::Quorum], "4 and 5 are not members");
 
     let mut checker = checker_of_five();
-    checker.leads(node(4), &leads(4), Time::ZERO, Time::ZERO);
-    assert_eq!(broken(&checker), [Invariant::Membership]);
+    checker.check_role(node(4), &leads(4), Time::ZERO, Time::ZERO);
+    assert_eq!(violated(&checker), [Invariant::Membership]);
 }
 
 #[test]
@@ -390,40 +393,43 @@ fn a_removed_node_that_comes_back_or_commits_a_command() {
     let joint = members(1..=3, &[remove(1)]);
     let settled = joint.leave_joint();
     for (index, configuration) in [(1, &joint), (2, &settled)] {
-        let entry = configures(id(1, 1, index), configuration);
+        let entry = configuration_entry(id(1, 1, index), configuration);
         for at in 1..=3 {
             write(&mut checker, at, index, std::slice::from_ref(&entry));
         }
-        let status = goes_by(status(Role::Leader, lead, index), configuration);
-        checker.progressed(node(1), &status);
+        let status = with_configuration(status(Role::Leader, lead, index), configuration);
+        checker.check_progress(node(1), &status);
     }
-    assert_eq!(broken(&checker), []);
+    assert_eq!(violated(&checker), []);
     let opening = Entry { id: id(1, 1, 3), payload: Payload::Noop };
     for (index, entry) in [(3, opening), (4, entry(id(1, 1, 4), "a"))] {
-        assert_eq!(broken(&checker), []);
+        assert_eq!(violated(&checker), []);
         for at in 1..=3 {
             write(&mut checker, at, index, std::slice::from_ref(&entry));
         }
-        checker.progressed(node(1), &goes_by(status(Role::Leader, lead, index), &settled));
+        checker.check_progress(
+            node(1),
+            &with_configuration(status(Role::Leader, lead, index), &settled),
+        );
     }
-    assert_eq!(broken(&checker), [Invariant::Membership], "only the command is reported");
+    assert_eq!(violated(&checker), [Invariant::Membership], "only the command is reported");
 
     let back = members(1..=3, &[]);
-    write(&mut checker, 2, 5, &[configures(id(2, 2, 5), &back)]);
-    assert_eq!(broken(&checker), [Invariant::Membership; 2]);
+    write(&mut checker, 2, 5, &[configuration_entry(id(2, 2, 5), &back)]);
+    assert_eq!(violated(&checker), [Invariant::Membership; 2]);
 }
 
 #[test]
-fn a_leader_beside_one_who_may_read_by_lease() {
-    let mut checker = Checker { is_eager: true, ..checker() };
+fn an_election_during_another_leaders_read_lease() {
+    let mut checker = Checker { is_strict: true, ..checker() };
     let lease_until = Time::from_nanos(5);
     let leads = |number| status(Role::Leader, Ballot::new(number, node(number)), 0);
-    checker.leads(node(1), &leads(1), Time::from_nanos(1), lease_until);
-    checker.leads(node(2), &leads(2), Time::from_nanos(4), Time::ZERO);
-    assert!(broken(&checker).contains(&Invariant::ReadLease));
+    checker.check_role(node(1), &leads(1), Time::from_nanos(1), lease_until);
+    checker.check_role(node(2), &leads(2), Time::from_nanos(4), Time::ZERO);
+    assert!(violated(&checker).contains(&Invariant::ReadLease));
 
-    let mut checker = Checker { is_eager: true, ..self::checker() };
-    checker.leads(node(1), &leads(1), Time::from_nanos(1), lease_until);
-    checker.leads(node(2), &leads(2), lease_until, Time::ZERO);
-    assert!(!broken(&checker).contains(&Invariant::ReadLease));
+    let mut checker = Checker { is_strict: true, ..self::checker() };
+    checker.check_role(node(1), &leads(1), Time::from_nanos(1), lease_until);
+    checker.check_role(node(2), &leads(2), lease_until, Time::ZERO);
+    assert!(!violated(&checker).contains(&Invariant::ReadLease));
 }

@@ -2,9 +2,9 @@
 
 use althing_core::{Index, LogId, NodeId};
 
-use super::members::{commit, elect};
+use super::members::{is_election_quorum, is_write_quorum};
 use super::{Checker, Invariant};
-use crate::protocol::Law;
+use crate::protocol::LeaderGuarantee;
 
 impl Checker {
     /// Returns whether this node is the witness in any committed configuration.
@@ -13,23 +13,23 @@ impl Checker {
     }
 
     /// Returns whether a commit needed the witness since the last call.
-    pub(crate) const fn took_the_witness(&mut self) -> bool {
-        std::mem::replace(&mut self.took_the_witness, false)
+    pub(crate) const fn witness_was_needed(&mut self) -> bool {
+        std::mem::replace(&mut self.witness_was_needed, false)
     }
 
     /// Returns whether the cluster is blocked because no running full member has the witness's last
     /// committed entry.
-    pub(crate) fn waits_for_a_disk(&self, is_up: impl Fn(NodeId) -> bool) -> bool {
+    pub(crate) fn is_blocked_on_disk(&self, is_up: impl Fn(NodeId) -> bool) -> bool {
         let members = self.members.committed();
         let Some(witness) = members.witness().filter(|witness| is_up(*witness)) else {
             return false;
         };
         let last = self.nodes[&witness].durable.last();
-        let keeps = |node| self.nodes.get(&node).is_some_and(|account| account.keeps(last));
+        let stores = |node| self.nodes.get(&node).is_some_and(|tracked| tracked.stores(last));
         let is_full = |node| node != witness && is_up(node);
-        let holds = |node| members.is_voter(node) && is_full(node) && keeps(node);
+        let holds = |node| members.is_voter(node) && is_full(node) && stores(node);
         let is_held = self.nodes.keys().any(|node| holds(*node));
-        !is_held && self.is_on_a_quorum(last) && !elect(members, is_full)
+        !is_held && self.is_on_a_quorum(last) && !is_election_quorum(members, is_full)
     }
 
     /// Returns whether an entry is durable on a write quorum of the configuration in the log of one
@@ -39,35 +39,35 @@ impl Checker {
     /// nodes may not know yet. That is safe: a candidate in the joint configuration also needs a
     /// quorum of the new voters, and finds the entry there.
     fn is_on_a_quorum(&self, id: LogId) -> bool {
-        let keeps = |node| self.nodes.get(&node).is_some_and(|account| account.keeps(id));
-        let holders = self.nodes.values().filter(|account| account.keeps(id));
-        let mut known = holders.map(|account| {
-            let committed = || self.members.committed_at(account.written.begin.index);
-            account.written.configuration().unwrap_or_else(committed)
+        let stores = |node| self.nodes.get(&node).is_some_and(|tracked| tracked.stores(id));
+        let holders = self.nodes.values().filter(|tracked| tracked.stores(id));
+        let mut known = holders.map(|tracked| {
+            let committed = || self.members.committed_at(tracked.written.begin.index);
+            tracked.written.configuration().unwrap_or_else(committed)
         });
-        known.any(|(_, members)| commit(members, keeps))
+        known.any(|(_, members)| is_write_quorum(members, stores))
     }
 
     /// Checks that the witness's last entry is committed, counting the witness's own copy. If it
     /// received entries earlier, it could reject all candidates because of an entry that is lost.
-    pub(super) fn require_committed_by(&mut self, witness: NodeId) {
+    pub(super) fn check_witness_log(&mut self, witness: NodeId) {
         let durable = &self.nodes[&witness].durable;
-        let (last, reign) = (durable.last(), self.law.reign(durable.promise));
-        let is_harmless = match self.law {
+        let (last, epoch) = (durable.last(), self.guarantee.epoch(durable.promise));
+        let is_harmless = match self.guarantee {
             // An entry of an earlier term can be overwritten, however many disks store it.
-            Law::Terms => self.law.reign(last.ballot) != reign,
+            LeaderGuarantee::PerTerm => self.guarantee.epoch(last.ballot) != epoch,
             // A Paxos acceptor rejects no candidate for a shorter log. Entries from before the node
             // became the witness are complete and can be learned from it.
-            Law::Ballots => durable
+            LeaderGuarantee::PerBallot => durable
                 .accepted_at(last.index)
                 .is_some_and(|accepted| self.members.precedes_witness(witness, accepted)),
         };
         if is_harmless {
             return;
         }
-        let (_, configuration) = self.in_force(witness, Index(u64::MAX));
-        let place = usize::try_from(last.index.previous().0).unwrap_or(usize::MAX);
-        let is_known = self.committed.get(place).is_some_and(|committed| committed.id == last);
+        let (_, configuration) = self.configuration_in_log(witness, Index(u64::MAX));
+        let position = usize::try_from(last.index.previous().0).unwrap_or(usize::MAX);
+        let is_known = self.committed.get(position).is_some_and(|committed| committed.id == last);
         let is_committed = is_known || self.is_on_a_quorum(last);
         self.require(is_committed, Invariant::Durability, || {
             format!("the witness {witness} stores {last}, but no quorum of {configuration} does")

@@ -12,7 +12,7 @@ mod operation;
 mod revisions;
 mod search;
 
-pub use operation::{Action, Found, Observed, Operation};
+pub use operation::{Action, KeyVersion, Observed, Operation};
 pub use revisions::check_revisions;
 pub use search::{Search, search};
 
@@ -25,7 +25,7 @@ pub enum Verdict {
     /// A valid order exists.
     Linearizable,
     /// No valid order exists.
-    Violated(Fault),
+    Violated(Anomaly),
     /// The search hit its step limit.
     Unknown {
         /// The first key that could not be decided.
@@ -35,14 +35,14 @@ pub enum Verdict {
 
 /// The evidence that a history is not linearizable.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Fault {
+pub struct Anomaly {
     /// A description of the conflict.
     pub why: String,
     /// The conflicting operations, as indexes into the history.
     pub operations: Vec<usize>,
 }
 
-impl fmt::Display for Fault {
+impl fmt::Display for Anomaly {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.why)
     }
@@ -50,13 +50,13 @@ impl fmt::Display for Fault {
 
 /// The result of checking a history in revision order.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ByRevision {
+pub enum RevisionCheck {
     /// The revision order is a valid linearization.
-    Explained,
+    Linearizable,
     /// No valid order exists.
-    Violated(Fault),
+    Violated(Anomaly),
     /// The order is valid except for some keys, which writes with unknown outcome may have changed.
-    Open {
+    Undecided {
         /// The undecided keys in ascending order.
         keys: Vec<u32>,
     },
@@ -66,9 +66,9 @@ pub enum ByRevision {
 /// have failed, and reads without a response.
 pub fn check(history: &[Operation]) -> Verdict {
     let open = match check_revisions(history) {
-        ByRevision::Explained => return Verdict::Linearizable,
-        ByRevision::Violated(fault) => return Verdict::Violated(fault),
-        ByRevision::Open { keys } => keys,
+        RevisionCheck::Linearizable => return Verdict::Linearizable,
+        RevisionCheck::Violated(anomaly) => return Verdict::Violated(anomaly),
+        RevisionCheck::Undecided { keys } => keys,
     };
     let mut by_key: BTreeMap<u32, Vec<usize>> = open.iter().map(|key| (*key, Vec::new())).collect();
     for (position, operation) in history.iter().enumerate() {
@@ -86,9 +86,9 @@ pub fn check(history: &[Operation]) -> Verdict {
                 let shown: Vec<String> =
                     operations.iter().map(|at| history[*at].to_string()).collect();
                 let why = format!("no valid order for key {key} beyond: {}", shown.join("; "));
-                return Verdict::Violated(Fault { why, operations });
+                return Verdict::Violated(Anomaly { why, operations });
             }
-            Search::GivenUp => unknown = unknown.or(Some(key)),
+            Search::StepLimit => unknown = unknown.or(Some(key)),
         }
     }
     unknown.map_or(Verdict::Linearizable, |key| Verdict::Unknown { key })

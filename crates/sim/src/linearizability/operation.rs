@@ -46,7 +46,7 @@ pub enum Action {
 
 /// The version of a key that a read returned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Found {
+pub struct KeyVersion {
     /// The stored value.
     pub value: u64,
     /// The revision that wrote the value.
@@ -66,7 +66,7 @@ pub enum Observed {
         /// The store's revision at the read.
         revision: u64,
         /// The key's version, or `None` if the key did not exist.
-        found: Option<Found>,
+        found: Option<KeyVersion>,
     },
     /// A delete succeeded.
     Delete {
@@ -81,11 +81,11 @@ pub enum Observed {
         revision: u64,
     },
     /// A compare-and-swap failed its comparison and wrote nothing.
-    Kept {
+    SwapFailed {
         /// The store's revision at the comparison.
         revision: u64,
         /// The key's actual version, or `None` if the key did not exist.
-        found: Option<Found>,
+        found: Option<KeyVersion>,
     },
 }
 
@@ -97,7 +97,7 @@ impl Observed {
             | Self::Get { revision, .. }
             | Self::Delete { revision, .. }
             | Self::Swapped { revision }
-            | Self::Kept { revision, .. } => *revision,
+            | Self::SwapFailed { revision, .. } => *revision,
         }
     }
 
@@ -105,15 +105,17 @@ impl Observed {
     pub const fn wrote(&self) -> bool {
         match self {
             Self::Put { .. } | Self::Swapped { .. } | Self::Delete { deleted: true, .. } => true,
-            Self::Get { .. } | Self::Kept { .. } | Self::Delete { deleted: false, .. } => false,
+            Self::Get { .. } | Self::SwapFailed { .. } | Self::Delete { deleted: false, .. } => {
+                false
+            }
         }
     }
 
     /// Returns the key's version if the response shows it. `Some(None)` means that the key did not
     /// exist.
-    pub const fn saw(&self) -> Option<Option<Found>> {
+    pub const fn saw(&self) -> Option<Option<KeyVersion>> {
         match self {
-            Self::Get { found, .. } | Self::Kept { found, .. } => Some(*found),
+            Self::Get { found, .. } | Self::SwapFailed { found, .. } => Some(*found),
             Self::Delete { deleted: false, .. } => Some(None),
             Self::Put { .. } | Self::Swapped { .. } | Self::Delete { deleted: true, .. } => None,
         }
@@ -123,7 +125,7 @@ impl Observed {
 impl Action {
     /// Returns the key's value after the action takes effect: `Some(None)` for a delete, `None` for
     /// a read.
-    pub const fn leaves(self) -> Option<Option<u64>> {
+    pub const fn resulting_value(self) -> Option<Option<u64>> {
         match self {
             Self::Put { value } | Self::Swap { value, .. } => Some(Some(value)),
             Self::Delete => Some(None),
@@ -153,11 +155,11 @@ impl fmt::Display for Operation {
             Observed::Put { .. } | Observed::Swapped { .. } => " → done",
             Observed::Delete { deleted: true, .. } => " → deleted",
             Observed::Delete { deleted: false, .. } => " → not found",
-            Observed::Get { .. } | Observed::Kept { .. } => " →",
+            Observed::Get { .. } | Observed::SwapFailed { .. } => " →",
         })?;
-        if let Observed::Get { found, .. } | Observed::Kept { found, .. } = observed {
+        if let Observed::Get { found, .. } | Observed::SwapFailed { found, .. } = observed {
             match found {
-                Some(Found { value, written }) => write!(f, " {value} written at {written}")?,
+                Some(KeyVersion { value, written }) => write!(f, " {value} written at {written}")?,
                 None => f.write_str(" nothing")?,
             }
         }

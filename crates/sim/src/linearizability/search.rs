@@ -19,7 +19,7 @@ pub enum Search {
         stuck: Vec<usize>,
     },
     /// The search hit its step limit.
-    GivenUp,
+    StepLimit,
 }
 
 /// Searches for a linearization of one key's operations, using values but not revisions.
@@ -30,8 +30,8 @@ pub enum Search {
 /// effect at any later point or never.
 pub fn search(operations: &[&Operation]) -> Search {
     let mut list = List::new(operations);
-    let mut done = Done::new(operations.len());
-    let mut seen: BTreeSet<(Done, Option<u64>)> = BTreeSet::new();
+    let mut done = OperationSet::new(operations.len());
+    let mut seen: BTreeSet<(OperationSet, Option<u64>)> = BTreeSet::new();
     let mut path: Vec<(usize, Option<u64>)> = Vec::new();
     let mut state: Option<u64> = None;
     let mut longest = (0, Vec::new());
@@ -52,24 +52,24 @@ pub fn search(operations: &[&Operation]) -> Search {
                 }
                 path.push((operation, state));
                 state = after;
-                list.lift(operation);
+                list.remove(operation);
                 at = list.first();
             }
             Node::Return => {
                 if longest.1.is_empty() || path.len() > longest.0 {
-                    longest = (path.len(), list.under_way());
+                    longest = (path.len(), list.pending_calls());
                 }
                 let Some((operation, before)) = path.pop() else {
                     return Search::Impossible { stuck: longest.1 };
                 };
                 state = before;
                 done.set(operation, false);
-                list.put_back(operation);
+                list.restore(operation);
                 at = list.next[list.calls[operation]];
             }
         }
     }
-    Search::GivenUp
+    Search::StepLimit
 }
 
 /// Returns the value after the operation, or `None` if its response is impossible in `state`.
@@ -77,7 +77,7 @@ fn step(operation: &Operation, state: Option<u64>) -> Option<Option<u64>> {
     let Some(observed) = operation.observed else {
         return Some(match operation.action {
             Action::Swap { expected, .. } if expected != state => state,
-            action => action.leaves().unwrap_or(state),
+            action => action.resulting_value().unwrap_or(state),
         });
     };
     let fits = match (operation.action, observed) {
@@ -85,20 +85,21 @@ fn step(operation: &Operation, state: Option<u64>) -> Option<Option<u64>> {
         (Action::Get, Observed::Get { found, .. }) => found.map(|found| found.value) == state,
         (Action::Delete, Observed::Delete { deleted, .. }) => deleted == state.is_some(),
         (Action::Swap { expected, .. }, Observed::Swapped { .. }) => expected == state,
-        (Action::Swap { expected, .. }, Observed::Kept { found, .. }) => {
+        (Action::Swap { expected, .. }, Observed::SwapFailed { found, .. }) => {
             expected != state && found.map(|found| found.value) == state
         }
         _ => false,
     };
-    let after = if observed.wrote() { operation.action.leaves().unwrap_or(state) } else { state };
+    let after =
+        if observed.wrote() { operation.action.resulting_value().unwrap_or(state) } else { state };
     fits.then_some(after)
 }
 
 /// A bit set of the operations that are linearized so far.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Done(Box<[u64]>);
+struct OperationSet(Box<[u64]>);
 
-impl Done {
+impl OperationSet {
     fn new(count: usize) -> Self {
         Self(vec![0; count.div_ceil(64)].into())
     }
@@ -165,15 +166,15 @@ impl List {
         self.next[self.nodes.len()]
     }
 
-    fn lift(&mut self, operation: usize) {
+    fn remove(&mut self, operation: usize) {
         self.unlink(self.calls[operation]);
         if let Some(node) = self.returns[operation] {
             self.unlink(node);
         }
     }
 
-    /// Undoes the most recent [`Self::lift`] that is still in effect.
-    fn put_back(&mut self, operation: usize) {
+    /// Undoes the most recent [`Self::remove`] that is still in effect.
+    fn restore(&mut self, operation: usize) {
         if let Some(node) = self.returns[operation] {
             self.link(node);
         }
@@ -197,7 +198,7 @@ impl List {
     }
 
     /// Returns the operations called before the first remaining return.
-    fn under_way(&self) -> Vec<usize> {
+    fn pending_calls(&self) -> Vec<usize> {
         let mut calls = Vec::new();
         let mut at = self.first();
         while let Some(node) = at {

@@ -30,7 +30,7 @@ impl Operation {
     }
 
     fn saw(self, value: u64, written: u64, revision: u64) -> Self {
-        let found = Some(Found { value, written });
+        let found = Some(KeyVersion { value, written });
         self.did(Action::Get, Observed::Get { revision, found })
     }
 
@@ -47,8 +47,8 @@ impl Operation {
     }
 
     fn kept(self, expected: Option<u64>, value: u64, found: (u64, u64), revision: u64) -> Self {
-        let found = Some(Found { value: found.0, written: found.1 });
-        self.did(Action::Swap { expected, value }, Observed::Kept { revision, found })
+        let found = Some(KeyVersion { value: found.0, written: found.1 });
+        self.did(Action::Swap { expected, value }, Observed::SwapFailed { revision, found })
     }
 
     fn unanswered(self, action: Action) -> Self {
@@ -184,7 +184,7 @@ fn by_search(history: &[Operation]) -> bool {
 }
 
 #[test]
-fn good_histories_are_accepted_by_both_ways() {
+fn both_checks_accept_good_histories() {
     for (name, history) in good() {
         assert_eq!(check(&history), Verdict::Linearizable, "{name}");
         assert!(by_search(&history), "{name}");
@@ -192,7 +192,7 @@ fn good_histories_are_accepted_by_both_ways() {
 }
 
 #[test]
-fn bad_histories_are_rejected_by_both_ways() {
+fn both_checks_reject_bad_histories() {
     for (name, history) in bad() {
         let verdict = check(&history);
         assert!(matches!(verdict, Verdict::Violated(_)), "{name}: {verdict:?}");
@@ -201,7 +201,7 @@ fn bad_histories_are_rejected_by_both_ways() {
 }
 
 #[test]
-fn revisions_that_cannot_be_are_rejected_though_the_values_might() {
+fn impossible_revisions_are_rejected_even_if_the_values_fit() {
     for (name, history) in [
         ("two writes at one revision", vec![at(1, 1, 5).put(7, 2), at(2, 2, 6).put(8, 2)]),
         ("revisions against time", vec![at(1, 1, 2).put(7, 3), at(2, 3, 4).on(1).put(8, 2)]),
@@ -221,7 +221,7 @@ fn revisions_that_cannot_be_are_rejected_though_the_values_might() {
 }
 
 #[test]
-fn the_search_finds_what_no_revision_tells() {
+fn the_search_decides_what_revisions_leave_open() {
     // The delete with unknown outcome must lie between the two reads, but no revision is free for
     // it. The revision check leaves this open, and the values alone allow it.
     let history = [
@@ -230,13 +230,13 @@ fn the_search_finds_what_no_revision_tells() {
         at(1, 4, 5).saw(7, 2, 2),
         at(1, 6, 7).saw_nothing(2),
     ];
-    assert_eq!(check_revisions(&history), ByRevision::Open { keys: vec![0] });
+    assert_eq!(check_revisions(&history), RevisionCheck::Undecided { keys: vec![0] });
     assert!(by_search(&history));
 }
 
 /// Generates a linearizable history of overlapping operations on a model store.
 fn generate(random: &mut Random, count: usize, keys: u64, unanswered: f64) -> Vec<Operation> {
-    let mut store: BTreeMap<u32, Found> = BTreeMap::new();
+    let mut store: BTreeMap<u32, KeyVersion> = BTreeMap::new();
     let mut revision = 1;
     let mut history = Vec::with_capacity(count);
     for number in 0..count as u64 {
@@ -253,7 +253,7 @@ fn generate(random: &mut Random, count: usize, keys: u64, unanswered: f64) -> Ve
         let operation = match random.below(6) {
             0 | 1 => {
                 revision += 1;
-                store.insert(key, Found { value, written: revision });
+                store.insert(key, KeyVersion { value, written: revision });
                 operation.put(value, revision)
             }
             2 => {
@@ -265,7 +265,7 @@ fn generate(random: &mut Random, count: usize, keys: u64, unanswered: f64) -> Ve
             3 => {
                 let expected = before.map(|found| found.value);
                 revision += 1;
-                store.insert(key, Found { value, written: revision });
+                store.insert(key, KeyVersion { value, written: revision });
                 operation.swapped(expected, value, revision)
             }
             _ => operation.did(Action::Get, Observed::Get { revision, found: before }),
@@ -282,7 +282,7 @@ fn generate(random: &mut Random, count: usize, keys: u64, unanswered: f64) -> Ve
 }
 
 #[test]
-fn both_ways_accept_what_a_real_store_did_and_reject_it_once_it_is_falsified() {
+fn generated_histories_pass_and_fail_after_a_stale_read_is_added() {
     let mut random = Random::new(3);
     let mut falsified = 0;
     for _ in 0..300 {
@@ -313,14 +313,14 @@ fn both_ways_accept_what_a_real_store_did_and_reject_it_once_it_is_falsified() {
 }
 
 #[test]
-fn a_hundred_thousand_operations_are_judged_by_their_revisions() {
+fn the_revision_check_handles_a_hundred_thousand_operations() {
     let history = generate(&mut Random::new(5), 100_000, 20, 0.01);
-    assert_eq!(check_revisions(&history), ByRevision::Explained);
+    assert_eq!(check_revisions(&history), RevisionCheck::Linearizable);
     let mut wrong = history;
     let read = wrong
         .iter()
         .rposition(|operation| matches!(operation.observed, Some(Observed::Get { .. })))
         .expect("a third of them are reads");
     wrong[read].observed = Some(Observed::Get { revision: 2, found: None });
-    assert!(matches!(check_revisions(&wrong), ByRevision::Violated(_)));
+    assert!(matches!(check_revisions(&wrong), RevisionCheck::Violated(_)));
 }

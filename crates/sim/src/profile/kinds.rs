@@ -4,51 +4,51 @@ use crate::Fault;
 
 /// A membership change or leadership transfer that the simulated operator can request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Errand {
+pub(crate) enum OperatorAction {
     AddVoter,
     AddLearner,
     Promote,
     Remove,
     /// Replaces one voter.
-    Replace,
+    ReplaceOne,
     /// Replaces two voters in one change.
-    Exchange,
-    SetCard,
+    ReplaceTwo,
+    SetMetadata,
     Transfer,
 }
 
-impl Errand {
+impl OperatorAction {
     pub(crate) const COUNT: usize = 8;
     pub(super) const ALL: [Self; Self::COUNT] = [
         Self::AddVoter,
         Self::AddLearner,
         Self::Promote,
         Self::Remove,
-        Self::Replace,
-        Self::Exchange,
-        Self::SetCard,
+        Self::ReplaceOne,
+        Self::ReplaceTwo,
+        Self::SetMetadata,
         Self::Transfer,
     ];
 }
 
 /// A fault that takes down or stalls a process, a link or a disk for a while.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum Outage {
     PowerLoss,
     PowerLossOfAll,
     ProcessDeath,
     Pause,
     Isolation,
-    Deafness,
-    Muteness,
-    Halves,
-    Tangle,
+    InboundCut,
+    OutboundCut,
+    RandomSplit,
+    RandomLinkCuts,
     SlowDisk,
     DiskFull,
-    DiskFails,
+    DiskError,
 }
 
-impl Kind {
+impl Outage {
     pub(crate) const COUNT: usize = 12;
     pub(super) const ALL: [Self; Self::COUNT] = [
         Self::PowerLoss,
@@ -56,13 +56,13 @@ impl Kind {
         Self::ProcessDeath,
         Self::Pause,
         Self::Isolation,
-        Self::Deafness,
-        Self::Muteness,
-        Self::Halves,
-        Self::Tangle,
+        Self::InboundCut,
+        Self::OutboundCut,
+        Self::RandomSplit,
+        Self::RandomLinkCuts,
         Self::SlowDisk,
         Self::DiskFull,
-        Self::DiskFails,
+        Self::DiskError,
     ];
 
     /// Returns the fault class that enables this kind.
@@ -72,11 +72,11 @@ impl Kind {
             Self::PowerLossOfAll => Fault::PowerLossOfAll,
             Self::ProcessDeath => Fault::ProcessDeath,
             Self::Pause => Fault::Pause,
-            Self::Isolation | Self::Halves => Fault::Partition,
-            Self::Deafness | Self::Muteness | Self::Tangle => Fault::OneWay,
+            Self::Isolation | Self::RandomSplit => Fault::Partition,
+            Self::InboundCut | Self::OutboundCut | Self::RandomLinkCuts => Fault::OneWay,
             Self::SlowDisk => Fault::SlowDisk,
             Self::DiskFull => Fault::DiskFull,
-            Self::DiskFails => Fault::DiskError,
+            Self::DiskError => Fault::DiskError,
         }
     }
 }

@@ -1,31 +1,31 @@
 //! Draws the parameters of a run from its seed: timing, sizes, load and fault rates.
 
-mod harm;
+mod degradations;
 mod kinds;
 
-pub(crate) use harm::{Harm, Harms};
-pub(crate) use kinds::{Errand, Kind};
+pub(crate) use degradations::{Degradation, DegradationProfile};
+pub(crate) use kinds::{OperatorAction, Outage};
 
 use std::num::NonZero;
 use std::time::Duration;
 
 use althing_core::Random;
 
-use crate::network::Weather;
+use crate::network::NetworkConditions;
 
 /// The parameters of one run, drawn from its seed. Most runs disable most fault kinds, which makes
 /// the others frequent (swarm testing).
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct Profile {
-    pub(crate) weather: Weather,
-    pub(crate) faults: Faults,
+    pub(crate) network: NetworkConditions,
+    pub(crate) outages: OutageProfile,
     pub(crate) timing: Timing,
     pub(crate) sizes: Sizes,
     pub(crate) load: Load,
     /// `None` if the membership never changes.
-    pub(crate) change: Option<Changes>,
+    pub(crate) operator: Option<OperatorProfile>,
     /// `None` if the run injects no degradations.
-    pub(crate) harms: Option<Harms>,
+    pub(crate) degradations: Option<DegradationProfile>,
     /// Maximum clock drift in either direction, in ppm.
     pub(crate) drift_max: i64,
     /// Number of voters that must store an entry, or `None` for a majority.
@@ -33,41 +33,41 @@ pub(crate) struct Profile {
     /// Whether the last initial member is a witness. The operator replaces a removed witness.
     pub(crate) has_witness: bool,
     /// Whether leaders serve lease reads, assuming `drift_max`.
-    pub(crate) has_leases: bool,
+    pub(crate) has_lease_reads: bool,
     /// Probability that a node with lease reads restarts with them disabled.
-    pub(crate) lapses: f64,
+    pub(crate) lease_toggle_rate: f64,
 }
 
 /// How often and for how long a run injects outages.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Faults {
+pub(crate) struct OutageProfile {
     /// Mean time between two outages.
-    pub(crate) pause_between: Duration,
+    pub(crate) mean_interval: Duration,
     /// The relative frequency of each kind.
-    pub(crate) weights: [(Kind, u32); Kind::COUNT],
+    pub(crate) weights: [(Outage, u32); Outage::COUNT],
     /// Probability of a crash after each step of a node.
-    pub(crate) death_at_step: f64,
+    pub(crate) crash_at_step: f64,
     /// Probability of a crash during each log write.
-    pub(crate) death_at_write: f64,
+    pub(crate) crash_at_write: f64,
     /// Probability of a crash directly after a term or vote is durable and its messages are sent.
-    pub(crate) death_at_promise: f64,
+    pub(crate) crash_at_promise: f64,
     /// Minimum and maximum time until a crashed node restarts.
     pub(crate) restart: (Duration, Duration),
     /// Minimum and maximum duration of a fault other than a crash.
-    pub(crate) lasting: (Duration, Duration),
+    pub(crate) duration: (Duration, Duration),
     /// Probability that an outage targets the leader instead of a random node.
     pub(crate) at_leader: f64,
 }
 
 /// How often a run's operator changes the cluster.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Changes {
+pub(crate) struct OperatorProfile {
     /// Number of spare nodes that can be added.
     pub(crate) spares: usize,
     /// Mean time between two operator actions.
-    pub(crate) pause_between: Duration,
+    pub(crate) mean_interval: Duration,
     /// The relative frequency of each action.
-    pub(crate) weights: [(Errand, u32); Errand::COUNT],
+    pub(crate) weights: [(OperatorAction, u32); OperatorAction::COUNT],
     /// Probability that the operator contacts the leader instead of a random node.
     pub(crate) at_leader: f64,
 }
@@ -102,15 +102,15 @@ pub(crate) struct Load {
     /// Minimum value size in bytes. Long values let a write tear at several sectors.
     pub(crate) value_bytes: usize,
     /// Maximum pause between a response and the next request.
-    pub(crate) think: Duration,
+    pub(crate) think_time: Duration,
     /// The request timeout.
-    pub(crate) patience: Duration,
+    pub(crate) request_timeout: Duration,
     /// The interval between a client's requests under a steady load.
     pub(crate) period: Option<Duration>,
     /// The percentage of requests that are reads.
     pub(crate) reads: u64,
     /// Probability that a client picks a random node for its next request.
-    pub(crate) wander: f64,
+    pub(crate) switch_node: f64,
 }
 
 const fn micros(micros: u64) -> Duration {
@@ -141,15 +141,15 @@ pub(crate) fn pick_weighted<T: Copy>(random: &mut Random, choices: &[(T, u32)]) 
 }
 
 /// Under a steady load, the time between faults is multiplied by this factor.
-const EVEN_PAUSES: u32 = 5;
+const STEADY_INTERVAL_FACTOR: u32 = 5;
 
 /// Maximum number of clients under a steady load. Each can leave a request with unknown outcome,
 /// which makes the linearizability check more expensive.
-const EVEN_CLIENTS_MAX: u32 = 16;
+const STEADY_CLIENTS_MAX: u32 = 16;
 
 /// The scenario that a run emphasizes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Temper {
+enum Focus {
     /// No particular scenario.
     Mixed,
     /// Short leaderships, many candidates, and voters that crash after voting and restart
@@ -161,7 +161,7 @@ enum Temper {
     SlowLogs,
 }
 
-impl Temper {
+impl Focus {
     const MIX: [Self; 8] = [
         Self::Mixed,
         Self::Mixed,
@@ -177,10 +177,10 @@ impl Temper {
 impl Profile {
     /// Draws a profile. `operations` is the steady request rate from the options.
     pub(crate) fn draw(random: &mut Random, operations: Option<NonZero<u32>>) -> Self {
-        let impatient = millis(one_of(random, &[60, 100, 150]));
+        let short_timeout = millis(one_of(random, &[60, 100, 150]));
         let heartbeats = one_of(random, &[5, 6, 8]);
         let (election_timeout, heartbeats) = match operations {
-            None => (impatient, heartbeats),
+            None => (short_timeout, heartbeats),
             Some(_) => (Duration::from_secs(1), 10),
         };
         let timing = Timing {
@@ -197,49 +197,57 @@ impl Profile {
             sizes.chunk_bytes *= 10;
         }
         let mut profile = Self {
-            weather: weather(random, election_timeout),
-            faults: faults(random, election_timeout),
+            network: network(random, election_timeout),
+            outages: outages(random, election_timeout),
             sizes,
             load,
             timing,
             drift_max: one_of(random, &[0, 500, 20_000, 150_000]),
-            change: None,
+            operator: None,
             write_quorum: None,
             has_witness: false,
-            has_leases: false,
-            lapses: 0.0,
-            harms: None,
+            has_lease_reads: false,
+            lease_toggle_rate: 0.0,
+            degradations: None,
         };
-        match one_of(random, &Temper::MIX) {
-            Temper::Mixed => {}
-            Temper::Elections => profile.elect_often(random),
-            Temper::StaleLeaders => profile.depose_unnoticed(random),
-            Temper::SlowLogs => profile.write_slowly(),
+        match one_of(random, &Focus::MIX) {
+            Focus::Mixed => {}
+            Focus::Elections => profile.stress_elections(random),
+            Focus::StaleLeaders => profile.stress_stale_leaders(random),
+            Focus::SlowLogs => profile.stress_slow_logs(),
         }
         if let Some(operations) = operations {
-            profile.even_out(operations);
+            profile.use_steady_load(operations);
         }
         profile
     }
 
     /// Enables the operator in half of all runs.
-    pub(crate) fn draw_changes(&mut self, random: &mut Random) {
+    pub(crate) fn draw_operator(&mut self, random: &mut Random) {
         if random.chance(0.5) {
             return;
         }
         let enabled = one_of(random, &[0.5, 0.9]);
-        let weights = Errand::ALL.map(|errand| {
-            let usual = match errand {
-                Errand::AddLearner | Errand::Promote | Errand::Remove | Errand::Replace => 3,
-                Errand::AddVoter | Errand::Exchange | Errand::Transfer => 2,
-                Errand::SetCard => 1,
+        let weights = OperatorAction::ALL.map(|action| {
+            let usual = match action {
+                OperatorAction::AddLearner
+                | OperatorAction::Promote
+                | OperatorAction::Remove
+                | OperatorAction::ReplaceOne => 3,
+                OperatorAction::AddVoter
+                | OperatorAction::ReplaceTwo
+                | OperatorAction::Transfer => 2,
+                OperatorAction::SetMetadata => 1,
             };
-            (errand, if random.chance(enabled) { usual } else { 0 })
+            (action, if random.chance(enabled) { usual } else { 0 })
         });
-        let pauses = if self.load.period.is_some() { EVEN_PAUSES } else { 1 };
-        self.change = Some(Changes {
+        let interval_factor = if self.load.period.is_some() { STEADY_INTERVAL_FACTOR } else { 1 };
+        self.operator = Some(OperatorProfile {
             spares: one_of(random, &[1, 3, 4]),
-            pause_between: self.timing.election_timeout * pauses * one_of(random, &[1, 2, 4]) / 2,
+            mean_interval: self.timing.election_timeout
+                * interval_factor
+                * one_of(random, &[1, 2, 4])
+                / 2,
             weights,
             at_leader: one_of(random, &[0.6, 0.95]),
         });
@@ -247,11 +255,11 @@ impl Profile {
 
     /// Enables lease reads in a third of the runs without clock jumps, under which no lease is
     /// safe. Call this after drawing the degradations.
-    pub(crate) fn draw_leases(&mut self, random: &mut Random) {
-        let leaps = self.harms.as_ref().is_some_and(Harms::leap_clocks);
-        self.has_leases = random.chance(0.33) && !leaps;
-        if self.has_leases && random.chance(0.3) {
-            self.try_loyalty();
+    pub(crate) fn draw_lease_reads(&mut self, random: &mut Random) {
+        let has_jumps = self.degradations.as_ref().is_some_and(DegradationProfile::has_clock_jumps);
+        self.has_lease_reads = random.chance(0.33) && !has_jumps;
+        if self.has_lease_reads && random.chance(0.3) {
+            self.stress_lease_promises();
         }
     }
 
@@ -265,26 +273,26 @@ impl Profile {
 
     /// Stresses lease promises: one node loses contact with the leader and campaigns, while the
     /// other followers crash and restart immediately, often with lease reads disabled.
-    fn try_loyalty(&mut self) {
+    fn stress_lease_promises(&mut self) {
         let election_timeout = self.timing.election_timeout;
         self.timing.write = (micros(50), micros(400));
         self.timing.heartbeat_interval = election_timeout / 5;
-        self.weather = Weather::FAIR;
-        self.lapses = 0.9;
-        let faults = &mut self.faults;
-        faults.pause_between = election_timeout / 4;
-        faults.lasting = (election_timeout, election_timeout * 3);
-        faults.restart = (micros(100), millis(2));
-        faults.at_leader = 0.0;
-        for (kind, weight) in &mut faults.weights {
+        self.network = NetworkConditions::HEALTHY;
+        self.lease_toggle_rate = 0.9;
+        let outages = &mut self.outages;
+        outages.mean_interval = election_timeout / 4;
+        outages.duration = (election_timeout, election_timeout * 3);
+        outages.restart = (micros(100), millis(2));
+        outages.at_leader = 0.0;
+        for (kind, weight) in &mut outages.weights {
             *weight = match kind {
-                Kind::Tangle => 1,
-                Kind::PowerLoss | Kind::ProcessDeath => 4,
+                Outage::RandomLinkCuts => 1,
+                Outage::PowerLoss | Outage::ProcessDeath => 4,
                 _ => 0,
             };
         }
         // Write rarely, so that the candidate's log stays current enough to win votes.
-        self.load.think = election_timeout;
+        self.load.think_time = election_timeout;
         self.load.reads = 90;
     }
 
@@ -295,30 +303,30 @@ impl Profile {
     /// Each client waits for its response, so there are enough clients to keep the rate even if a
     /// response takes a second. Delays and sizes are adjusted so that, without faults, few requests
     /// take longer and none is refused.
-    fn even_out(&mut self, operations: NonZero<u32>) {
-        let clients = operations.get().min(EVEN_CLIENTS_MAX);
+    fn use_steady_load(&mut self, operations: NonZero<u32>) {
+        let clients = operations.get().min(STEADY_CLIENTS_MAX);
         self.load.clients = clients as usize;
         self.load.period = Some(Duration::from_secs(1) * clients / operations.get());
-        self.weather.delay_max = self.weather.delay_max.min(millis(20));
+        self.network.delay_max = self.network.delay_max.min(millis(20));
         self.sizes.chunk_bytes = self.sizes.chunk_bytes.max(4_000);
         self.sizes.uncommitted_bytes_max = self.sizes.uncommitted_bytes_max.max(1 << 20);
-        self.faults.pause_between *= EVEN_PAUSES;
-        self.faults.death_at_step /= 10.0;
-        self.faults.death_at_write /= 10.0;
+        self.outages.mean_interval *= STEADY_INTERVAL_FACTOR;
+        self.outages.crash_at_step /= 10.0;
+        self.outages.crash_at_write /= 10.0;
         // Without snapshots the log would keep growing and slow down every restart.
         self.sizes.snapshot_every = self.sizes.snapshot_every.clamp(100, 500);
     }
 
     /// Draws whether and how often the run injects degradations.
-    pub(crate) fn draw_harms(&mut self, random: &mut Random) {
-        let pauses = if self.load.period.is_some() { EVEN_PAUSES } else { 1 };
-        self.harms = Harms::draw(random, &self.timing, pauses);
+    pub(crate) fn draw_degradations(&mut self, random: &mut Random) {
+        let interval_factor = if self.load.period.is_some() { STEADY_INTERVAL_FACTOR } else { 1 };
+        self.degradations = DegradationProfile::draw(random, &self.timing, interval_factor);
     }
 
-    fn elect_often(&mut self, random: &mut Random) {
+    fn stress_elections(&mut self, random: &mut Random) {
         let election_timeout = self.timing.election_timeout;
         self.timing.write = (micros(50), micros(400));
-        self.weather = Weather {
+        self.network = NetworkConditions {
             loss: one_of(random, &[0.0, 0.05]),
             duplication: one_of(random, &[0.1, 0.3]),
             is_ordered: false,
@@ -327,68 +335,73 @@ impl Profile {
             tail: one_of(random, &[0.1, 0.3]),
             tail_max: election_timeout / 2,
         };
-        let faults = &mut self.faults;
-        faults.pause_between = election_timeout * 2;
-        faults.lasting = (election_timeout, election_timeout * 3);
-        faults.restart = (micros(100), millis(2));
-        faults.death_at_promise = 0.3;
-        faults.at_leader = 0.9;
-        faults.only(&[Kind::Isolation, Kind::Pause, Kind::Muteness, Kind::PowerLoss]);
+        let outages = &mut self.outages;
+        outages.mean_interval = election_timeout * 2;
+        outages.duration = (election_timeout, election_timeout * 3);
+        outages.restart = (micros(100), millis(2));
+        outages.crash_at_promise = 0.3;
+        outages.at_leader = 0.9;
+        outages.only(&[Outage::Isolation, Outage::Pause, Outage::OutboundCut, Outage::PowerLoss]);
         self.sizes.snapshot_every = one_of(random, &[40, 100_000]);
         self.sizes.append_bytes_max = 1;
         self.sizes.window_messages = one_of(random, &[1, 4]);
-        self.load.think = millis(20);
-        self.load.patience = election_timeout * 2;
+        self.load.think_time = millis(20);
+        self.load.request_timeout = election_timeout * 2;
         self.load.reads = 10;
     }
 
-    fn write_slowly(&mut self) {
+    fn stress_slow_logs(&mut self) {
         let election_timeout = self.timing.election_timeout;
         self.timing.write = (millis(1), millis(15));
-        self.weather = Weather::FAIR;
+        self.network = NetworkConditions::HEALTHY;
         self.sizes.snapshot_every = 2;
         self.load.clients = 5;
-        self.load.think = millis(5);
-        let faults = &mut self.faults;
-        faults.pause_between = election_timeout / 2;
-        faults.lasting = (election_timeout, election_timeout * 2);
-        faults.restart = (micros(100), millis(2));
-        faults.at_leader = 0.1;
-        faults.only(&[Kind::SlowDisk, Kind::PowerLoss, Kind::PowerLossOfAll, Kind::Isolation]);
+        self.load.think_time = millis(5);
+        let outages = &mut self.outages;
+        outages.mean_interval = election_timeout / 2;
+        outages.duration = (election_timeout, election_timeout * 2);
+        outages.restart = (micros(100), millis(2));
+        outages.at_leader = 0.1;
+        outages.only(&[
+            Outage::SlowDisk,
+            Outage::PowerLoss,
+            Outage::PowerLossOfAll,
+            Outage::Isolation,
+        ]);
     }
 
-    fn depose_unnoticed(&mut self, random: &mut Random) {
+    fn stress_stale_leaders(&mut self, random: &mut Random) {
         let election_timeout = self.timing.election_timeout;
         self.timing.write = (micros(50), micros(400));
-        self.weather = Weather { loss: 0.0, tail: 0.0, ..self.weather };
-        self.weather.delay_max = millis(1);
+        self.network = NetworkConditions { loss: 0.0, tail: 0.0, ..self.network };
+        self.network.delay_max = millis(1);
         // A leader with a slow clock takes longer to notice that it lost its quorum.
         self.drift_max = 200_000;
-        let faults = &mut self.faults;
-        faults.pause_between = election_timeout * one_of(random, &[4, 6]);
-        faults.lasting = (election_timeout * 2, election_timeout * 4);
-        faults.at_leader = 1.0;
-        faults.only(&[Kind::Isolation, Kind::Deafness, Kind::Pause, Kind::Halves]);
+        let outages = &mut self.outages;
+        outages.mean_interval = election_timeout * one_of(random, &[4, 6]);
+        outages.duration = (election_timeout * 2, election_timeout * 4);
+        outages.at_leader = 1.0;
+        outages.only(&[Outage::Isolation, Outage::InboundCut, Outage::Pause, Outage::RandomSplit]);
         self.load.clients = 5;
         self.load.keys = 1;
-        self.load.wander = 1.0;
-        self.load.think = millis(10);
-        self.load.patience = election_timeout / 2;
+        self.load.switch_node = 1.0;
+        self.load.think_time = millis(10);
+        self.load.request_timeout = election_timeout / 2;
         self.load.reads = 60;
     }
 }
 
-impl Faults {
-    fn only(&mut self, kinds: &[Kind]) {
+impl OutageProfile {
+    fn only(&mut self, kinds: &[Outage]) {
         for (kind, weight) in &mut self.weights {
             *weight = u32::from(kinds.contains(kind));
         }
     }
 }
 
-fn weather(random: &mut Random, election_timeout: Duration) -> Weather {
+fn network(random: &mut Random, election_timeout: Duration) -> NetworkConditions {
     let delay_max = one_of(random, &[micros(600), millis(2), millis(8)]);
-    Weather {
+    NetworkConditions {
         loss: one_of(random, &[0.0, 0.0, 0.01, 0.05, 0.2]),
         duplication: one_of(random, &[0.0, 0.0, 0.02, 0.2]),
         is_ordered: random.chance(0.4),
@@ -399,30 +412,32 @@ fn weather(random: &mut Random, election_timeout: Duration) -> Weather {
     }
 }
 
-fn faults(random: &mut Random, election_timeout: Duration) -> Faults {
+fn outages(random: &mut Random, election_timeout: Duration) -> OutageProfile {
     let enabled = one_of(random, &[0.15, 0.4, 0.8]);
-    let weights = Kind::ALL.map(|kind| {
+    let weights = Outage::ALL.map(|kind| {
         let usual = match kind {
-            Kind::PowerLoss | Kind::Isolation => 4,
-            Kind::ProcessDeath | Kind::Pause | Kind::Halves | Kind::Tangle => 2,
-            Kind::PowerLossOfAll
-            | Kind::Deafness
-            | Kind::Muteness
-            | Kind::SlowDisk
-            | Kind::DiskFull
-            | Kind::DiskFails => 1,
+            Outage::PowerLoss | Outage::Isolation => 4,
+            Outage::ProcessDeath | Outage::Pause | Outage::RandomSplit | Outage::RandomLinkCuts => {
+                2
+            }
+            Outage::PowerLossOfAll
+            | Outage::InboundCut
+            | Outage::OutboundCut
+            | Outage::SlowDisk
+            | Outage::DiskFull
+            | Outage::DiskError => 1,
         };
         (kind, if random.chance(enabled) { usual } else { 0 })
     });
     let long = election_timeout * one_of(random, &[2, 5]);
-    Faults {
-        pause_between: election_timeout * one_of(random, &[1, 3, 8]),
+    OutageProfile {
+        mean_interval: election_timeout * one_of(random, &[1, 3, 8]),
         weights,
-        death_at_step: one_of(random, &[0.0, 0.0, 0.0005, 0.002]),
-        death_at_write: one_of(random, &[0.0, 0.0, 0.005, 0.03]),
-        death_at_promise: one_of(random, &[0.0, 0.0, 0.05]),
+        crash_at_step: one_of(random, &[0.0, 0.0, 0.0005, 0.002]),
+        crash_at_write: one_of(random, &[0.0, 0.0, 0.005, 0.03]),
+        crash_at_promise: one_of(random, &[0.0, 0.0, 0.05]),
         restart: one_of(random, &[(micros(200), millis(5)), (millis(1), long)]),
-        lasting: (election_timeout / 2, long),
+        duration: (election_timeout / 2, long),
         at_leader: one_of(random, &[0.0, 0.5, 0.9]),
     }
 }
@@ -444,10 +459,10 @@ fn load(random: &mut Random, election_timeout: Duration) -> Load {
         clients: one_of(random, &[2, 3, 5]),
         keys: one_of(random, &[1, 2, 5]),
         value_bytes: one_of(random, &[0, 0, 600, 1_500]),
-        think: millis(one_of(random, &[10, 40])),
-        patience: election_timeout * one_of(random, &[2, 5]),
+        think_time: millis(one_of(random, &[10, 40])),
+        request_timeout: election_timeout * one_of(random, &[2, 5]),
         reads: one_of(random, &[20, 50]),
-        wander: one_of(random, &[0.05, 0.3, 1.0]),
+        switch_node: one_of(random, &[0.05, 0.3, 1.0]),
         period: None,
     }
 }

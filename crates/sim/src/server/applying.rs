@@ -7,27 +7,27 @@ use althing_core::{Entry, Index, LogId, Payload};
 use althing_keyspace::{LeaseTimers, Range, Reply as KeyspaceReply};
 
 use super::snapshots::Job;
-use super::{Death, Server};
+use super::{FatalError, Server};
 use crate::ServerBug;
-use crate::answer::{found_in, key_name, observed, revision};
+use crate::convert::{key_name, key_version, observed, revision};
 use crate::coverage::Mark;
 use crate::envelope::Envelope;
 use crate::invariants::Invariant;
 use crate::linearizability::Observed;
 use crate::shared::{Reply, Shared};
-use crate::starting::restore;
-use crate::watches::Met;
+use crate::startup::restore;
+use crate::watch_checker::WatchPoll;
 
 /// Maximum size in bytes of one batch of entries to apply.
-const APPLY_BYTES: usize = 16 << 10;
+const APPLY_BYTES_MAX: usize = 16 << 10;
 
 impl<R: Replica> Server<R> {
     /// Applies the entries up to `to`, then serves reads and watches and takes a snapshot if one is
     /// due.
-    pub(super) fn apply(&mut self, shared: &mut Shared, to: Index) -> Result<(), Death> {
+    pub(super) fn apply(&mut self, shared: &mut Shared, to: Index) -> Result<(), FatalError> {
         while self.applied.index < to {
             let entries: Vec<Entry> =
-                self.replica.committed(self.applied.index, APPLY_BYTES).cloned().collect();
+                self.replica.committed(self.applied.index, APPLY_BYTES_MAX).cloned().collect();
             for entry in &entries {
                 self.apply_entry(shared, entry)?;
             }
@@ -36,9 +36,9 @@ impl<R: Replica> Server<R> {
         self.answer_reads(shared);
         let keeps_keys = !shared.checker.is_witness(self.id);
         let read = keeps_keys.then(|| shared.watches.read(self.node, &self.keyspace));
-        match read.unwrap_or(Ok(Met::Nothing)) {
-            Ok(Met::Nothing) => {}
-            Ok(Met::Compacted) => shared.mark(Mark::WatchCompacted),
+        match read.unwrap_or(Ok(WatchPoll::Current)) {
+            Ok(WatchPoll::Current) => {}
+            Ok(WatchPoll::Compacted) => shared.mark(Mark::WatchCompacted),
             Err(why) => {
                 let detail = format!("on {}: {why}", self.id);
                 shared.checker.report(Invariant::Watch, detail);
@@ -56,7 +56,7 @@ impl<R: Replica> Server<R> {
         Ok(())
     }
 
-    fn apply_entry(&mut self, shared: &mut Shared, entry: &Entry) -> Result<(), Death> {
+    fn apply_entry(&mut self, shared: &mut Shared, entry: &Entry) -> Result<(), FatalError> {
         let index = entry.id.index;
         let mut answer = None;
         match &entry.payload {
@@ -65,13 +65,13 @@ impl<R: Replica> Server<R> {
                 self.keyspace.skip_entry(index);
                 // The entry may be a proposal of this node from before it knew that it is the
                 // witness.
-                self.cannot_tell(shared);
+                self.fail_pending_as_unknown(shared);
             }
             Payload::Command(bytes) => {
-                let Ok(Envelope { origin, id, command }) = Envelope::open(bytes) else {
+                let Ok(Envelope { origin, id, command }) = Envelope::decode(bytes) else {
                     let detail = format!("the committed entry {} was never proposed", entry.id);
                     shared.checker.report(Invariant::StateMachineSafety, detail);
-                    return Err(Death::Wrong);
+                    return Err(FatalError::Violation);
                 };
                 let is_awaited = origin == self.id && self.proposals.contains_key(&id);
                 let reply = match is_awaited {
@@ -79,7 +79,7 @@ impl<R: Replica> Server<R> {
                     false => self.keyspace.apply_without_reads(index, command),
                 };
                 if let Ok(reply) = &reply {
-                    self.lease_clock_learns(shared, reply);
+                    self.update_lease_timers(shared, reply);
                 }
                 shared.checker.proposal_applied(origin, id, index);
                 if origin == self.id
@@ -103,9 +103,9 @@ impl<R: Replica> Server<R> {
             shared.replies.push((request, reply));
         }
         if entry.payload == Payload::Noop {
-            self.lessor.opened(self.clock.show(shared.now), self.keyspace.leases());
+            self.lease_timers.opened(self.clock.local_time(shared.now), self.keyspace.leases());
             if self.leads() && entry.id.ballot == self.replica.status().promise {
-                self.lease_clock_begins(shared);
+                self.start_lease_timers(shared);
             }
             // A proposal from an earlier ballot that is not applied by now never will be.
             let lost: Vec<ProposalId> = self
@@ -138,23 +138,23 @@ impl<R: Replica> Server<R> {
                 .range(&Range::key(key_name(*key).as_str()))
                 .expect("a read at the current revision is valid");
             let revision = revision(found.revision);
-            let found = found.kvs.first().map(found_in);
+            let found = found.kvs.first().map(key_version);
             shared.replies.push((*request, Reply::Done(Observed::Get { revision, found })));
             false
         });
     }
 
     /// Replaces the keyspace with a received snapshot.
-    pub(super) fn install(&mut self, shared: &mut Shared, id: LogId) -> Result<(), Death> {
-        self.lessor = LeaseTimers::default();
+    pub(super) fn install(&mut self, shared: &mut Shared, id: LogId) -> Result<(), FatalError> {
+        self.lease_timers = LeaseTimers::default();
         match restore(&self.snapshots, id) {
             Ok(_) if shared.planted(ServerBug::InstallsNothing) => {}
             Ok((keyspace, _)) => self.keyspace = keyspace,
-            Err(_) if shared.is_damaged[self.node] => return Err(Death::Damaged),
+            Err(_) if shared.is_corrupted[self.node] => return Err(FatalError::Corruption),
             Err(why) => {
                 let detail = format!("{} cannot install a snapshot: {why}", self.id);
                 shared.checker.report(Invariant::Recovery, detail);
-                return Err(Death::Wrong);
+                return Err(FatalError::Violation);
             }
         }
         let is_witness = shared.checker.is_witness(self.id);
@@ -164,15 +164,15 @@ impl<R: Replica> Server<R> {
         shared.checker.installed(self.id, id, self.keyspace.applied_hash());
         self.applied = id;
         self.snapshotted = self.snapshotted.max(id.index);
-        self.cannot_tell(shared);
+        self.fail_pending_as_unknown(shared);
         Ok(())
     }
 
     /// Fails all pending proposals with an unknown outcome, because a snapshot or a withheld entry
     /// may contain them.
-    fn cannot_tell(&mut self, shared: &mut Shared) {
+    fn fail_pending_as_unknown(&mut self, shared: &mut Shared) {
         let unknown = std::mem::take(&mut self.proposals);
-        let reply = Reply::Gone;
+        let reply = Reply::Unknown;
         let reply = if shared.planted(ServerBug::RefusesUnknown) { Reply::Refused } else { reply };
         shared.replies.extend(unknown.into_values().map(|(request, _)| (request, reply)));
     }

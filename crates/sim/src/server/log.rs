@@ -5,15 +5,15 @@ use althing_core::{LogId, Op, Record};
 use althing_storage::WalError;
 
 use super::snapshots::Job;
-use super::{Death, Server};
+use super::{FatalError, Server};
 use crate::coverage::Mark;
-use crate::disk::{Ending, Lane};
+use crate::disk::{CrashKind, Lane};
 use crate::shared::{Event, Shared};
 use crate::{Fault, ServerBug};
 
 /// The batch that the log thread is writing.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Writing {
+pub(super) struct LogBatch {
     last: Op,
     begins: Option<LogId>,
     promises: bool,
@@ -31,7 +31,7 @@ impl<R: Replica> Server<R> {
     }
 
     /// Starts one write and sync of all queued records, if the log thread is idle.
-    pub(super) fn write_log(&mut self, shared: &mut Shared) -> Result<(), Death> {
+    pub(super) fn write_log(&mut self, shared: &mut Shared) -> Result<(), FatalError> {
         let Some((last, _)) = self.log_queue.last() else { return Ok(()) };
         if self.writing.is_some() {
             return Ok(());
@@ -45,56 +45,58 @@ impl<R: Replica> Server<R> {
         });
         let promises = records.iter().any(|record| matches!(record, Record::Promise(_)));
         self.disk.start(Lane::Log);
-        self.wal.commit(&records).map_err(death_by_log)?;
+        self.wal.commit(&records).map_err(fatal_wal_error)?;
         if let Some(begin) = begins {
-            self.wal.purge_before(begin).map_err(death_by_log)?;
+            self.wal.purge_before(begin).map_err(fatal_wal_error)?;
         }
-        self.writing = Some(Writing { last, begins, promises });
+        self.writing = Some(LogBatch { last, begins, promises });
         if shared.planted(ServerBug::PersistsEarly) {
-            self.replica.persisted(self.clock.show(shared.now), last);
+            self.replica.persisted(self.clock.local_time(shared.now), last);
         }
-        let (node, life) = (self.node, self.life);
+        let (node, incarnation) = (self.node, self.incarnation);
         let done = shared.now + shared.latency(node, Lane::Log);
         let during = || format!("{} during a write", self.id);
-        if shared.random.chance(shared.profile.faults.death_at_write)
-            && shared.befalls(Fault::CrashPoint, during)
+        if shared.random.chance(shared.profile.outages.crash_at_write)
+            && shared.should_inject(Fault::CrashPoint, during)
         {
-            let ending = if shared.random.chance(0.7) { Ending::Power } else { Ending::Process };
+            let crash_kind =
+                if shared.random.chance(0.7) { CrashKind::PowerLoss } else { CrashKind::Process };
             let at = shared.now
                 + shared.random.duration(std::time::Duration::ZERO, done.since(shared.now));
-            shared.queue.push(at, Event::Die { node, life, ending });
+            shared.queue.push(at, Event::Crash { node, incarnation, crash_kind });
         }
-        shared.queue.push(done, Event::LogWritten { node, life });
+        shared.queue.push(done, Event::LogWritten { node, incarnation });
         Ok(())
     }
 
     /// Handles the completion of a log write.
-    pub(crate) fn log_written(&mut self, shared: &mut Shared) -> Result<(), Death> {
+    pub(crate) fn on_log_written(&mut self, shared: &mut Shared) -> Result<(), FatalError> {
         self.disk.finish(Lane::Log);
-        let Writing { last, begins, promises } =
+        let LogBatch { last, begins, promises } =
             self.writing.take().expect("a write is in progress");
         shared.checker.persisted(self.id, last);
         shared.note(self.node, || format!("{last} is durable"));
         self.outbox.persisted(last);
-        self.replica.persisted(self.clock.show(shared.now), last);
+        self.replica.persisted(self.clock.local_time(shared.now), last);
         if let Some(begin) = begins {
             self.jobs.push_back(Job::RemoveOlderThan(begin));
         }
         let promised = || format!("{} after persisting a promise", self.id);
         if promises
-            && shared.random.chance(shared.profile.faults.death_at_promise)
-            && shared.befalls(Fault::CrashPoint, promised)
+            && shared.random.chance(shared.profile.outages.crash_at_promise)
+            && shared.should_inject(Fault::CrashPoint, promised)
         {
-            let (node, life, ending) = (self.node, self.life, Ending::Power);
-            shared.queue.push(shared.now, Event::Die { node, life, ending });
+            let (node, incarnation, crash_kind) =
+                (self.node, self.incarnation, CrashKind::PowerLoss);
+            shared.queue.push(shared.now, Event::Crash { node, incarnation, crash_kind });
         }
-        self.go_on(shared)
+        self.process_outputs(shared)
     }
 }
 
-fn death_by_log(error: WalError) -> Death {
+fn fatal_wal_error(error: WalError) -> FatalError {
     match error {
         WalError::Disk(error) => error.into(),
-        WalError::Poisoned => Death::Failed,
+        WalError::Poisoned => FatalError::DiskFailed,
     }
 }

@@ -1,7 +1,7 @@
 //! A simulated server: drives one replica, its storage and its keyspace.
 
 mod applying;
-mod lessor;
+mod lease_timers;
 mod log;
 mod snapshots;
 
@@ -21,16 +21,16 @@ use althing_core::{
 use althing_keyspace::{Command, Keyspace, LeaseTimers};
 use althing_storage::{SnapshotStore, Store, Wal};
 
-use self::log::Writing;
-use self::snapshots::{Job, Worked};
-use crate::client::Ask;
+use self::log::LogBatch;
+use self::snapshots::{Job, JobResult};
+use crate::client::RequestKind;
 use crate::clock::Clock;
 use crate::coverage::Mark;
 use crate::disk::{Lane, SimDisk};
 use crate::envelope::Envelope;
 use crate::shared::{Event, Reply, Shared};
-use crate::starting::Starting;
-use crate::world::Order;
+use crate::startup::Startup;
+use crate::world::AdminCommand;
 use crate::{Protocol, ServerBug};
 
 /// A running server. It drives its replica as the real node does, but its threads are events and
@@ -38,41 +38,41 @@ use crate::{Protocol, ServerBug};
 pub(crate) struct Server<R: Replica> {
     node: usize,
     id: NodeId,
-    life: u64,
+    incarnation: u64,
     clock: Clock,
     disk: SimDisk,
     replica: R,
     outbox: Outbox<R::Message>,
     outputs: Vec<Output<R::Message>>,
     /// The simulated time of the next scheduled tick.
-    alarm: Time,
+    next_tick: Time,
     wal: Wal<SimDisk>,
     log_queue: Vec<(Op, Vec<Record>)>,
-    writing: Option<Writing>,
+    writing: Option<LogBatch>,
     snapshots: SnapshotStore<SimDisk>,
     jobs: VecDeque<Job>,
-    working: Option<Worked>,
+    running_job: Option<JobResult>,
     keyspace: Keyspace,
     /// The last applied entry.
     applied: LogId,
     /// The index of the latest snapshot, finished or queued.
     snapshotted: Index,
     leader: Option<NodeId>,
-    numbers: u64,
+    last_id: u64,
     /// The index of the current configuration entry.
     configured: Index,
     is_removed: bool,
     /// Whether an operator requested the leadership transfer in progress.
-    is_told_to_leave: bool,
+    is_transfer_requested: bool,
     /// Pending proposals, with the client request and the ballot at submission.
     proposals: BTreeMap<ProposalId, (usize, Ballot)>,
     /// Reads that wait for a read index, with the client request and the key.
     reads: BTreeMap<ReadId, (usize, u32)>,
     /// Keep-alives that wait for the leadership to be confirmed.
-    confirms: BTreeMap<ReadId, usize>,
-    lessor: LeaseTimers,
+    pending_renewals: BTreeMap<ReadId, usize>,
+    lease_timers: LeaseTimers,
     /// The lease timers propose nothing before this time, after a refused proposal.
-    lessor_pause: Time,
+    lease_timers_paused_until: Time,
     /// Reads that wait until their read index is applied.
     ready: Vec<(Index, usize, u32)>,
 }
@@ -82,29 +82,29 @@ pub(crate) struct Host {
     /// The node's index in the simulation.
     pub(crate) node: usize,
     /// Number of times that the node has crashed.
-    pub(crate) life: u64,
+    pub(crate) incarnation: u64,
     pub(crate) clock: Clock,
     pub(crate) disk: SimDisk,
 }
 
 /// An error that stops a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Death {
+pub(crate) enum FatalError {
     /// The disk is full.
-    Full,
+    DiskFull,
     /// The disk returned an I/O error.
-    Failed,
+    DiskFailed,
     /// The data on the disk is corrupt.
-    Damaged,
+    Corruption,
     /// An invariant was violated. The violation is already reported to the checker.
-    Wrong,
+    Violation,
 }
 
-impl From<DiskError> for Death {
+impl From<DiskError> for FatalError {
     fn from(error: DiskError) -> Self {
         match error.kind {
-            DiskErrorKind::Full => Self::Full,
-            DiskErrorKind::NotFound | DiskErrorKind::Failed(_) => Self::Failed,
+            DiskErrorKind::Full => Self::DiskFull,
+            DiskErrorKind::NotFound | DiskErrorKind::Failed(_) => Self::DiskFailed,
         }
     }
 }
@@ -114,13 +114,13 @@ impl<R: Replica> Server<R> {
         shared: &mut Shared,
         protocol: &P,
         host: Host,
-        starting: Starting,
+        startup: Startup,
     ) -> Self {
-        let Host { node, life, clock, disk } = host;
-        let Starting { opened, keyspace, restart, keeps_leases, is_damaged } = starting;
+        let Host { node, incarnation, clock, disk } = host;
+        let Startup { opened, keyspace, restart, uses_lease_reads, is_corrupted } = startup;
         let id = shared.ids[node];
         let RecoveredState { promise, begin, entries, .. } = &restart;
-        if is_damaged {
+        if is_corrupted {
             shared.checker.snapshot_lost(id);
         }
         shared.checker.recovered(id, &restart, keyspace.applied_hash());
@@ -129,44 +129,46 @@ impl<R: Replica> Server<R> {
         });
         let applied = *begin;
         let changed = |entry: &Entry| matches!(entry.payload, Payload::Configuration(_));
-        if restart.configuration != shared.founding_of(node) || entries.iter().any(changed) {
+        if restart.configuration != shared.initial_configuration_of(node)
+            || entries.iter().any(changed)
+        {
             shared.mark(Mark::ConfigurationRecovered);
         }
         let seed = shared.random.next_u64();
-        let now = clock.show(shared.now);
-        if !keeps_leases && !restart.no_vote_for.is_zero() {
-            let over = clock.reaches(now + restart.no_vote_for);
-            shared.queue.push(over, Event::Outgrown { node, life });
+        let now = clock.local_time(shared.now);
+        if !uses_lease_reads && !restart.no_vote_for.is_zero() {
+            let over = clock.simulated_time_at(now + restart.no_vote_for);
+            shared.queue.push(over, Event::LeasePromiseExpired { node, incarnation });
         }
         Self {
             node,
             id,
-            life,
+            incarnation,
             clock,
             disk,
-            replica: protocol.start(id, restart, keeps_leases, seed, now),
+            replica: protocol.start(id, restart, uses_lease_reads, seed, now),
             outbox: Outbox::default(),
             outputs: Vec::new(),
-            alarm: Time::NEVER,
+            next_tick: Time::NEVER,
             wal: opened.wal,
             log_queue: Vec::new(),
             writing: None,
             snapshots: opened.snapshots,
             jobs: VecDeque::new(),
-            working: None,
+            running_job: None,
             keyspace,
             applied,
             snapshotted: applied.index,
             leader: None,
-            numbers: 0,
+            last_id: 0,
             configured: Index::ZERO,
             is_removed: false,
-            is_told_to_leave: false,
+            is_transfer_requested: false,
             proposals: BTreeMap::new(),
             reads: BTreeMap::new(),
-            confirms: BTreeMap::new(),
-            lessor: LeaseTimers::default(),
-            lessor_pause: Time::ZERO,
+            pending_renewals: BTreeMap::new(),
+            lease_timers: LeaseTimers::default(),
+            lease_timers_paused_until: Time::ZERO,
             ready: Vec::new(),
         }
     }
@@ -184,7 +186,7 @@ impl<R: Replica> Server<R> {
     }
 
     /// Clears the stored lease promise after it has expired.
-    pub(crate) fn forget_loyalty(&mut self, shared: &mut Shared) -> Result<(), Death> {
+    pub(crate) fn clear_lease_promise(&mut self, shared: &mut Shared) -> Result<(), FatalError> {
         shared.note(self.node, || "clears its expired lease promise".into());
         // If this fails, the next start merely waits for the promise again.
         let _ = Store::save_lease_promise(&self.disk, Duration::ZERO);
@@ -201,15 +203,15 @@ impl<R: Replica> Server<R> {
         self.log_queue.is_empty()
             && self.writing.is_none()
             && self.jobs.is_empty()
-            && self.working.is_none()
+            && self.running_job.is_none()
     }
 
     /// Consumes a crashing server and returns the requests that it leaves without a response.
-    pub(crate) fn abandoned(self, shared: &mut Shared) -> Vec<usize> {
+    pub(crate) fn into_pending_requests(self, shared: &mut Shared) -> Vec<usize> {
         if self.jobs.iter().any(|job| matches!(job, Job::Store(chunk) if !chunk.last))
             || matches!(
-                self.working,
-                Some(Worked::ChunkOutcome { stored: ChunkOutcome::Partial, .. })
+                self.running_job,
+                Some(JobResult::Stored { stored: ChunkOutcome::Partial, .. })
             )
         {
             shared.mark(Mark::SnapshotInterrupted);
@@ -224,7 +226,7 @@ impl<R: Replica> Server<R> {
         let reads = self.reads.into_values().map(|(request, _)| request);
         proposals
             .chain(reads)
-            .chain(self.confirms.into_values())
+            .chain(self.pending_renewals.into_values())
             .chain(self.ready.into_iter().map(|(_, request, _)| request))
             .collect()
     }
@@ -235,66 +237,66 @@ impl<R: Replica> Server<R> {
         shared: &mut Shared,
         from: usize,
         bytes: &[u8],
-    ) -> Result<(), Death> {
+    ) -> Result<(), FatalError> {
         let mut reader = Reader::new(bytes);
         let message = R::Message::decode(&mut reader)
             .and_then(|message| reader.finish().map(|()| message))
             .expect("peers send valid messages");
         shared.note(self.node, || format!("← n{} {message}", from + 1));
         let from = shared.ids[from];
-        self.replica.receive(self.clock.show(shared.now), from, message);
-        self.go_on(shared)
+        self.replica.receive(self.clock.local_time(shared.now), from, message);
+        self.process_outputs(shared)
     }
 
     /// Handles a timer tick.
-    pub(crate) fn wake(&mut self, shared: &mut Shared) -> Result<(), Death> {
-        if shared.now >= self.alarm {
-            self.alarm = Time::NEVER;
+    pub(crate) fn wake(&mut self, shared: &mut Shared) -> Result<(), FatalError> {
+        if shared.now >= self.next_tick {
+            self.next_tick = Time::NEVER;
         }
-        self.replica.tick(self.clock.show(shared.now));
-        self.go_on(shared)
+        self.replica.tick(self.clock.local_time(shared.now));
+        self.process_outputs(shared)
     }
 
     /// Handles a client request.
-    pub(crate) fn ask(
+    pub(crate) fn on_request(
         &mut self,
         shared: &mut Shared,
         request: usize,
         key: u32,
-        ask: &Ask,
-    ) -> Result<(), Death> {
+        kind: &RequestKind,
+    ) -> Result<(), FatalError> {
         if self.is_witness() {
             shared.replies.push((request, Reply::Refused));
             return Ok(());
         }
-        let now = self.clock.show(shared.now);
-        let number = self.number(shared);
-        match ask {
-            Ask::Read => {
+        let now = self.clock.local_time(shared.now);
+        let number = self.next_id(shared);
+        match kind {
+            RequestKind::Read => {
                 if self.leader.is_some_and(|leader| leader != self.id) {
                     shared.mark(Mark::ReadForwarded);
                 }
                 self.reads.insert(ReadId(number), (request, key));
                 self.replica.read(now, ReadId(number));
             }
-            Ask::Write(command) => self.propose(shared, request, number, command),
-            Ask::Renew(lease) => self.renew(shared, request, number, *lease),
+            RequestKind::Write(command) => self.propose(shared, request, number, command),
+            RequestKind::Renew(lease) => self.renew(shared, request, number, *lease),
         }
-        self.go_on(shared)
+        self.process_outputs(shared)
     }
 
     /// Returns a new proposal or read ID. IDs increase and are unique across restarts.
-    fn number(&mut self, shared: &Shared) -> u64 {
-        self.numbers += 1;
+    fn next_id(&mut self, shared: &Shared) -> u64 {
+        self.last_id += 1;
         if shared.planted(ServerBug::ReusesNumbers) {
-            return self.numbers;
+            return self.last_id;
         }
-        self.life << 32 | self.numbers
+        self.incarnation << 32 | self.last_id
     }
 
     fn propose(&mut self, shared: &mut Shared, request: usize, number: u64, command: &Command) {
-        let (now, id) = (self.clock.show(shared.now), ProposalId(number));
-        match self.replica.propose(now, id, Envelope::seal(self.id, id, command)) {
+        let (now, id) = (self.clock.local_time(shared.now), ProposalId(number));
+        match self.replica.propose(now, id, Envelope::encode(self.id, id, command)) {
             Ok(ballot) => {
                 if ballot.node != Some(self.id) {
                     shared.mark(Mark::ProposalForwarded);
@@ -319,42 +321,46 @@ impl<R: Replica> Server<R> {
     }
 
     /// Handles an operator's command.
-    pub(crate) fn obey(&mut self, shared: &mut Shared, order: Order) -> Result<(), Death> {
-        let now = self.clock.show(shared.now);
-        match order {
-            Order::Change(changes) => {
+    pub(crate) fn on_admin_command(
+        &mut self,
+        shared: &mut Shared,
+        command: AdminCommand,
+    ) -> Result<(), FatalError> {
+        let now = self.clock.local_time(shared.now);
+        match command {
+            AdminCommand::Change(changes) => {
                 let before = self.configuration();
                 let outcome = self.replica.reconfigure(now, &changes);
                 shared.mark_change(&before, &changes, outcome);
             }
-            Order::Transfer(to) => {
+            AdminCommand::Transfer(to) => {
                 let begun = self.replica.transfer(now, to).is_ok();
-                self.is_told_to_leave |= begun;
+                self.is_transfer_requested |= begun;
                 shared.mark(if begun { Mark::TransferBegun } else { Mark::TransferRefused });
             }
         }
-        self.go_on(shared)
+        self.process_outputs(shared)
     }
 
     /// Handles the completion of a job of the snapshot thread.
-    pub(crate) fn snapshot_worked(&mut self, shared: &mut Shared) -> Result<(), Death> {
+    pub(crate) fn on_snapshot_job_done(&mut self, shared: &mut Shared) -> Result<(), FatalError> {
         self.disk.finish(Lane::Snapshots);
-        let now = self.clock.show(shared.now);
-        match self.working.take().expect("a job is in progress") {
-            Worked::Written(id) => {
+        let now = self.clock.local_time(shared.now);
+        match self.running_job.take().expect("a job is in progress") {
+            JobResult::Written(id) => {
                 shared.mark(Mark::SnapshotTaken);
                 shared.checker.snapshotted(self.id, id);
                 shared.note(self.node, || format!("wrote a snapshot at {id}"));
                 self.replica.snapshotted(now, id);
             }
-            Worked::Loaded { to, chunk } => {
+            JobResult::Loaded { to, chunk } => {
                 shared.mark(match chunk {
                     Some(_) => Mark::SnapshotChunkSent,
                     None => Mark::SnapshotGone,
                 });
                 self.replica.chunk_loaded(now, to, chunk);
             }
-            Worked::ChunkOutcome { id, stored } => {
+            JobResult::Stored { id, stored } => {
                 if let ChunkOutcome::Complete { configuration } = &stored {
                     if **configuration != *self.configuration() {
                         shared.mark(Mark::ConfigurationInstalled);
@@ -363,21 +369,21 @@ impl<R: Replica> Server<R> {
                 }
                 self.replica.chunk_stored(now, id, stored);
             }
-            Worked::Removed => {}
+            JobResult::Removed => {}
         }
-        self.go_on(shared)
+        self.process_outputs(shared)
     }
 
     /// Processes the replica's outputs, starts disk work and schedules the next tick.
-    fn go_on(&mut self, shared: &mut Shared) -> Result<(), Death> {
-        self.lease_clock_acts(shared);
+    fn process_outputs(&mut self, shared: &mut Shared) -> Result<(), FatalError> {
+        self.propose_due_lease_commands(shared);
         let mut outputs = std::mem::take(&mut self.outputs);
-        self.replica.drain(self.clock.show(shared.now), &mut outputs);
+        self.replica.drain(self.clock.local_time(shared.now), &mut outputs);
         let status = self.replica.status();
-        let lease_until = self.clock.reaches(status.lease_until);
-        shared.checker.leads(self.id, &status, shared.now, lease_until);
+        let lease_until = self.clock.simulated_time_at(status.lease_until);
+        shared.checker.check_role(self.id, &status, shared.now, lease_until);
         for output in outputs.drain(..) {
-            self.carry_out(shared, output)?;
+            self.handle_output(shared, output)?;
         }
         self.outputs = outputs;
         if status.membership == MembershipStatus::Removed
@@ -387,8 +393,8 @@ impl<R: Replica> Server<R> {
             shared.mark(Mark::RemovalLearned);
         }
         self.is_removed |= status.membership == MembershipStatus::Removed;
-        shared.checker.progressed(self.id, &status);
-        if shared.checker.took_the_witness() {
+        shared.checker.check_progress(self.id, &status);
+        if shared.checker.witness_was_needed() {
             shared.mark(Mark::WitnessNeeded);
         }
         self.apply(shared, status.commit)?;
@@ -396,18 +402,22 @@ impl<R: Replica> Server<R> {
             shared.send(self.node, to, &message);
         }
         self.write_log(shared)?;
-        self.work(shared)?;
-        let lessor = self.lessor.wake_at().max(self.lessor_pause);
-        let wake = self.clock.reaches(self.replica.wake_at().min(lessor));
-        if wake < self.alarm {
-            self.alarm = wake.max(shared.now + Duration::from_nanos(1));
-            let (node, life) = (self.node, self.life);
-            shared.queue.push(self.alarm, Event::Alarm { node, life });
+        self.start_next_job(shared)?;
+        let lease_timers = self.lease_timers.wake_at().max(self.lease_timers_paused_until);
+        let wake = self.clock.simulated_time_at(self.replica.wake_at().min(lease_timers));
+        if wake < self.next_tick {
+            self.next_tick = wake.max(shared.now + Duration::from_nanos(1));
+            let (node, incarnation) = (self.node, self.incarnation);
+            shared.queue.push(self.next_tick, Event::Tick { node, incarnation });
         }
         Ok(())
     }
 
-    fn carry_out(&mut self, shared: &mut Shared, output: Output<R::Message>) -> Result<(), Death> {
+    fn handle_output(
+        &mut self,
+        shared: &mut Shared,
+        output: Output<R::Message>,
+    ) -> Result<(), FatalError> {
         match output {
             Output::Persist { op, records } => self.persist(shared, op, records),
             Output::Send(message) => self.outbox.push(message),
@@ -418,7 +428,7 @@ impl<R: Replica> Server<R> {
                 self.refuse(shared, id);
             }
             Output::ReadReady { id, index } => {
-                if let Some(request) = self.confirms.remove(&id) {
+                if let Some(request) = self.pending_renewals.remove(&id) {
                     shared.replies.push((request, Reply::DoneUnobserved));
                 }
                 if let Some((request, key)) = self.reads.remove(&id) {
@@ -431,9 +441,9 @@ impl<R: Replica> Server<R> {
                     ReadIndexError::NoLeader => Mark::ReadRefused,
                     ReadIndexError::Deposed => Mark::ReadDeposed,
                 });
-                let confirms = self.confirms.remove(&id);
+                let pending_renewals = self.pending_renewals.remove(&id);
                 let reads = self.reads.remove(&id).map(|(request, _)| request);
-                let refused = confirms.into_iter().chain(reads);
+                let refused = pending_renewals.into_iter().chain(reads);
                 shared.replies.extend(refused.map(|request| (request, Reply::Refused)));
             }
             Output::LoadChunk { to, snapshot: id, offset, header_only } => {
@@ -445,7 +455,7 @@ impl<R: Replica> Server<R> {
                 shared.note(self.node, || format!("transfers leadership to {to}: {outcome:?}"));
                 let done = outcome == TransferOutcome::Done;
                 shared.mark(if done { Mark::TransferDone } else { Mark::TransferAbandoned });
-                if !std::mem::take(&mut self.is_told_to_leave) && done {
+                if !std::mem::take(&mut self.is_transfer_requested) && done {
                     shared.mark(Mark::StalledLeaderLeft);
                 }
             }
@@ -458,16 +468,16 @@ impl<R: Replica> Server<R> {
                     format!("uses configuration {configuration} from index {index}")
                 });
             }
-            Output::Leader { epoch, leader } => self.leader_known(shared, epoch, leader),
+            Output::Leader { epoch, leader } => self.on_leader_change(shared, epoch, leader),
         }
         Ok(())
     }
 
-    fn leader_known(&mut self, shared: &mut Shared, epoch: Ballot, leader: Option<NodeId>) {
+    fn on_leader_change(&mut self, shared: &mut Shared, epoch: Ballot, leader: Option<NodeId>) {
         // The lease timers start again only after the new leader applies its first entry.
-        self.lessor.end();
+        self.lease_timers.end();
         if shared.planted(ServerBug::TimesEarly) && leader == Some(self.id) {
-            self.lease_clock_begins(shared);
+            self.start_lease_timers(shared);
         }
         let led = std::mem::replace(&mut self.leader, leader) == Some(self.id);
         let status = self.replica.status();

@@ -7,7 +7,7 @@ use althing_core::{Configuration, LogId, NodeId};
 use althing_keyspace::Snapshot;
 use althing_storage::{ReceiveOutcome, SnapshotError};
 
-use super::{Death, Server};
+use super::{FatalError, Server};
 use crate::coverage::Mark;
 use crate::disk::Lane;
 use crate::invariants::Invariant;
@@ -22,45 +22,45 @@ pub(super) enum Job {
 }
 
 /// The result of a job of the snapshot thread.
-pub(super) enum Worked {
+pub(super) enum JobResult {
     Written(LogId),
     Loaded { to: NodeId, chunk: Option<Chunk> },
-    ChunkOutcome { id: LogId, stored: ChunkOutcome },
+    Stored { id: LogId, stored: ChunkOutcome },
     Removed,
 }
 
 impl<R: Replica> Server<R> {
     /// Starts the next job if the snapshot thread is idle.
-    pub(super) fn work(&mut self, shared: &mut Shared) -> Result<(), Death> {
-        if self.working.is_some() {
+    pub(super) fn start_next_job(&mut self, shared: &mut Shared) -> Result<(), FatalError> {
+        if self.running_job.is_some() {
             return Ok(());
         }
         let Some(job) = self.jobs.pop_front() else { return Ok(()) };
         self.disk.start(Lane::Snapshots);
-        self.working = Some(self.do_job(shared, job)?);
-        let (node, life) = (self.node, self.life);
+        self.running_job = Some(self.do_job(shared, job)?);
+        let (node, incarnation) = (self.node, self.incarnation);
         let done = shared.now + shared.latency(node, Lane::Snapshots);
-        shared.queue.push(done, Event::SnapshotWorked { node, life });
+        shared.queue.push(done, Event::SnapshotJobDone { node, incarnation });
         Ok(())
     }
 
-    fn do_job(&mut self, shared: &mut Shared, job: Job) -> Result<Worked, Death> {
+    fn do_job(&mut self, shared: &mut Shared, job: Job) -> Result<JobResult, FatalError> {
         let chunk_bytes = shared.profile.sizes.chunk_bytes;
-        let mut wrong = |error: SnapshotError| match error {
+        let mut fatal = |error: SnapshotError| match error {
             SnapshotError::Disk(error) => error.into(),
-            _ if shared.is_damaged[self.node] => Death::Damaged,
+            _ if shared.is_corrupted[self.node] => FatalError::Corruption,
             error => {
                 let detail = format!("{} has an invalid snapshot: {error}", self.id);
                 shared.checker.report(Invariant::Recovery, detail);
-                Death::Wrong
+                FatalError::Violation
             }
         };
         Ok(match job {
             Job::Write { id, configuration, snapshot } => {
-                let mut writer = self.snapshots.write(id, &configuration).map_err(&mut wrong)?;
-                snapshot.write(&mut |bytes| writer.write(bytes)).map_err(&mut wrong)?;
-                writer.finish().map_err(&mut wrong)?;
-                Worked::Written(id)
+                let mut writer = self.snapshots.write(id, &configuration).map_err(&mut fatal)?;
+                snapshot.write(&mut |bytes| writer.write(bytes)).map_err(&mut fatal)?;
+                writer.finish().map_err(&mut fatal)?;
+                JobResult::Written(id)
             }
             Job::Load { to, id, offset, header_only } => {
                 let read = match header_only {
@@ -75,34 +75,34 @@ impl<R: Replica> Server<R> {
                         last: chunk.last,
                     }),
                     Err(SnapshotError::Missing(_)) => None,
-                    Err(error) => return Err(wrong(error)),
+                    Err(error) => return Err(fatal(error)),
                 };
-                Worked::Loaded { to, chunk }
+                JobResult::Loaded { to, chunk }
             }
             Job::Store(Chunk { snapshot: id, offset, data, last }) => {
                 let outcome = self.snapshots.receive_chunk(id, offset, &data, last);
                 if let Err(SnapshotError::Rejected { .. }) = outcome
-                    && shared.is_damaged.contains(&true)
+                    && shared.is_corrupted.contains(&true)
                 {
                     shared.mark(Mark::SnapshotRefused);
-                    return Ok(Worked::ChunkOutcome { id, stored: ChunkOutcome::Rejected });
+                    return Ok(JobResult::Stored { id, stored: ChunkOutcome::Rejected });
                 }
                 // If no disk is corrupted, an invalid snapshot is a bug.
-                let stored = match outcome.map_err(&mut wrong)? {
+                let stored = match outcome.map_err(&mut fatal)? {
                     ReceiveOutcome::Accepted { .. } => ChunkOutcome::Partial,
                     ReceiveOutcome::OutOfOrder { .. } => ChunkOutcome::Rejected,
                     ReceiveOutcome::Complete => {
-                        let configuration = self.snapshots.configuration(id).map_err(wrong)?;
+                        let configuration = self.snapshots.configuration(id).map_err(fatal)?;
                         let configuration =
                             configuration.expect("every snapshot has a configuration").into();
                         ChunkOutcome::Complete { configuration }
                     }
                 };
-                Worked::ChunkOutcome { id, stored }
+                JobResult::Stored { id, stored }
             }
             Job::RemoveOlderThan(id) => {
-                self.snapshots.remove_older_than(id).map_err(&mut wrong)?;
-                Worked::Removed
+                self.snapshots.remove_older_than(id).map_err(&mut fatal)?;
+                JobResult::Removed
             }
         })
     }

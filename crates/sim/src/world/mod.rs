@@ -1,17 +1,17 @@
-//! The event loop of a run, and the life cycle of its nodes.
+//! The event loop of a run, and the crashes and restarts of its nodes.
 
-mod copies;
-mod fate;
-mod harm;
-mod holders;
+mod clients;
+mod degradations;
+mod lease_holders;
 mod operator;
-mod requests;
+mod outages;
+mod rollback;
 mod upgrade;
 
-pub(crate) use operator::Order;
+pub(crate) use operator::AdminCommand;
 
-use copies::Copier;
-use holders::Holders;
+use lease_holders::LeaseHolders;
+use rollback::RollbackInjector;
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -22,25 +22,25 @@ use althing_core::{Configuration, NodeId, Quorum, Random, Time};
 use crate::client::Client;
 use crate::clock::Clock;
 use crate::coverage::Mark;
-use crate::disk::{Ending, Lane, SimDisk};
+use crate::disk::{CrashKind, Lane, SimDisk};
 use crate::invariants::Invariant;
 use crate::linearizability::Operation;
 use crate::profile::Profile;
-use crate::server::{Death, Host, Server};
+use crate::server::{FatalError, Host, Server};
 use crate::shared::{ClusterSpec, Event, Reply, Shared};
-use crate::starting::Starting;
+use crate::startup::Startup;
 use crate::timeline::Timeline;
 use crate::{Fault, Options, Protocol};
 
-/// Maximum number of events in a run, plus `EVENTS_A_SECOND_MAX` for each second of the fault
+/// Maximum number of events in a run, plus `EVENTS_PER_SECOND_MAX` for each second of the fault
 /// phase. A run that exceeds it is livelocked.
 const EVENTS_MAX: u64 = 3_000_000;
-const EVENTS_A_SECOND_MAX: u64 = 1_000_000;
+const EVENTS_PER_SECOND_MAX: u64 = 1_000_000;
 /// Maximum number of events queued for a paused node. Further messages are dropped, as by a full
 /// socket buffer.
 const BACKLOG_MAX: usize = 2_000;
 /// Number of election timeouts within which the cluster must recover after the fault phase.
-const CALM_TIMEOUTS: u32 = 60;
+const RECOVERY_TIMEOUTS: u32 = 60;
 
 /// Number of extra clients during an overload.
 const OVERLOAD_CLIENTS: usize = 8;
@@ -51,40 +51,40 @@ pub(crate) struct World<P: Protocol> {
     shared: Shared,
     nodes: Vec<Node<P::Replica>>,
     clients: Vec<Client>,
-    requests: Vec<Request>,
-    stage: Stage,
+    requests: Vec<RequestRecord>,
+    phase: Phase,
     /// When the fault phase ends.
-    calm_at: Time,
+    faults_end_at: Time,
     /// The random source for outages, crash points and restart times.
-    fate: Random,
+    outage_random: Random,
     /// The random source for operator actions.
-    operator: Random,
+    operator_random: Random,
     /// The lease workload, if this run has one.
-    holders: Option<Holders>,
+    holders: Option<LeaseHolders>,
     /// The disk rollback injector, if this run has one.
-    copier: Option<Copier>,
+    rollback: Option<RollbackInjector>,
     /// The random source for the rolling upgrade, if this run has one.
-    upgrader: Option<Random>,
+    upgrade_random: Option<Random>,
     /// The random source for degradations.
-    harmer: Random,
+    degradation_random: Random,
     /// When the current overload ends.
     overload_until: Time,
     /// The logical clock of the client history. Each call and response increments it.
-    moments: u64,
+    history_clock: u64,
     /// Number of client requests so far, excluding those of an overload.
-    calls: u64,
+    request_count: u64,
 }
 
 struct Node<R: Replica> {
     disk: SimDisk,
     clock: Clock,
     /// Number of crashes so far. Events of an earlier incarnation are ignored.
-    life: u64,
+    incarnation: u64,
     state: State<R>,
     /// The events queued during a pause, or `None` if the node is not paused.
     backlog: Option<VecDeque<Event>>,
     /// Whether the node stays down permanently.
-    is_left_down: bool,
+    is_permanently_down: bool,
     /// Whether the disk was rolled back to an old copy.
     is_old_copy: bool,
     /// Whether the node runs the newer version.
@@ -95,28 +95,28 @@ struct Node<R: Replica> {
 
 enum State<R: Replica> {
     Down,
-    Starting(Box<Starting>),
+    Starting(Box<Startup>),
     Up(Box<Server<R>>),
 }
 
 /// A client request and its response so far.
-struct Request {
+struct RequestRecord {
     operation: Operation,
     /// Whether the operation belongs in the history that is checked for linearizability.
-    counts: bool,
+    is_in_history: bool,
 }
 
 /// The phase of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum Phase {
     /// Faults are being injected.
-    Stormy,
+    Injecting,
     /// The faults have stopped. A write and then a read that start after `since` must succeed.
-    Calm { since: u64, wrote: Option<u64> },
+    Recovering { since: u64, wrote: Option<u64> },
     /// The clients have stopped, and all nodes must reach the same state.
-    Settling,
+    Converging,
     /// The nodes have converged.
-    Over,
+    Done,
 }
 
 impl<P: Protocol> World<P> {
@@ -128,18 +128,18 @@ impl<P: Protocol> World<P> {
         timeline: Timeline,
         random: &mut Random,
     ) -> Self {
-        let spares = profile.change.as_ref().map_or(0, |change| change.spares);
+        let spares = profile.operator.as_ref().map_or(0, |operator| operator.spares);
         let ids: Vec<NodeId> = (1..=(nodes + spares) as u64).filter_map(NodeId::new).collect();
-        let founding = Configuration::of(ids.iter().copied().take(nodes))
+        let initial = Configuration::of(ids.iter().copied().take(nodes))
             .with_write_quorum(profile.write_quorum)
             .with_witness(profile.has_witness.then(|| ids[nodes - 1]));
-        let cluster = ClusterSpec { ids: ids.clone(), founding, law: protocol.law() };
+        let cluster = ClusterSpec { ids: ids.clone(), initial, guarantee: protocol.guarantee() };
         let mut shared = Shared::new(cluster, profile, timeline, options, random);
-        shared.mark_founding();
-        if !shared.mishaps.include(Fault::Delay) {
-            shared.network.weather.is_ordered = true;
+        shared.mark_bootstrap();
+        if !shared.injector.is_enabled(Fault::Delay) {
+            shared.network.conditions.is_ordered = true;
         }
-        let mut fate = random.fork();
+        let mut outage_random = random.fork();
         let count = nodes;
         let nodes: Vec<Node<P::Replica>> =
             ids.iter().map(|_| Node::new(&mut shared, random)).collect();
@@ -157,18 +157,18 @@ impl<P: Protocol> World<P> {
         }
         let election_timeout = shared.profile.timing.election_timeout;
         for node in 0..nodes.len() {
-            let at = Time::ZERO + fate.duration(Duration::ZERO, election_timeout);
-            shared.queue.push(at, Event::Restart { node, life: 0 });
+            let at = Time::ZERO + outage_random.duration(Duration::ZERO, election_timeout);
+            shared.queue.push(at, Event::Restart { node, incarnation: 0 });
         }
         for client in 0..clients.len() {
-            shared.queue.push(Time::ZERO + election_timeout, Event::Think { client });
+            shared.queue.push(Time::ZERO + election_timeout, Event::NextRequest { client });
         }
-        let calm_at = Time::ZERO + options.storm;
-        shared.queue.push(Time::ZERO + election_timeout, Event::Fault);
-        shared.queue.push(calm_at, Event::Calm);
-        let operator = fate.clone().fork();
-        if shared.profile.change.is_some() {
-            shared.queue.push(Time::ZERO + election_timeout * 3, Event::Operate);
+        let faults_end_at = Time::ZERO + options.storm;
+        shared.queue.push(Time::ZERO + election_timeout, Event::InjectOutage);
+        shared.queue.push(faults_end_at, Event::EndFaults);
+        let operator_random = outage_random.clone().fork();
+        if shared.profile.operator.is_some() {
+            shared.queue.push(Time::ZERO + election_timeout * 3, Event::OperatorAction);
         }
         Self {
             protocol,
@@ -176,56 +176,56 @@ impl<P: Protocol> World<P> {
             nodes,
             clients,
             requests: Vec::new(),
-            stage: Stage::Stormy,
-            calm_at,
-            fate,
-            operator,
+            phase: Phase::Injecting,
+            faults_end_at,
+            outage_random,
+            operator_random,
             holders: None,
-            copier: None,
-            upgrader: None,
-            harmer: Random::new(0),
+            rollback: None,
+            upgrade_random: None,
+            degradation_random: Random::new(0),
             overload_until: Time::ZERO,
-            moments: 0,
-            calls: 0,
+            history_clock: 0,
+            request_count: 0,
         }
     }
 
     /// Schedules the first degradation and adds the overload clients, if the profile has
     /// degradations.
-    pub(crate) fn expect_harm(&mut self, mut random: Random) {
-        if self.shared.profile.harms.is_none() {
+    pub(crate) fn enable_degradations(&mut self, mut random: Random) {
+        if self.shared.profile.degradations.is_none() {
             return;
         }
-        let founders: Vec<NodeId> = self.shared.founding.voters().nodes();
+        let initial_voters: Vec<NodeId> = self.shared.initial.voters().nodes();
         let extra = (0..OVERLOAD_CLIENTS)
-            .map(|_| Client::new(&founders, &self.shared.profile.load, random.fork()));
+            .map(|_| Client::new(&initial_voters, &self.shared.profile.load, random.fork()));
         self.clients.extend(extra);
-        self.harmer = random;
+        self.degradation_random = random;
         let soon = Time::ZERO + self.shared.profile.timing.election_timeout;
-        self.shared.queue.push(soon, Event::Harm);
+        self.shared.queue.push(soon, Event::InjectDegradation);
     }
 
     /// Sets the random source that decides which restarts disable lease reads.
-    pub(crate) fn expect_lapses(&mut self, random: Random) {
-        self.shared.lapses = random;
+    pub(crate) fn enable_lease_toggling(&mut self, random: Random) {
+        self.shared.lease_toggle_random = random;
     }
 
     /// Enables the lease workload in half of all runs.
-    pub(crate) fn expect_holders(&mut self, mut random: Random) {
+    pub(crate) fn enable_lease_holders(&mut self, mut random: Random) {
         if random.chance(0.5) {
-            self.holders = Some(Holders::new(random));
+            self.holders = Some(LeaseHolders::new(random));
             let soon = Time::ZERO + self.shared.profile.timing.election_timeout;
-            self.shared.queue.push(soon, Event::Hold);
+            self.shared.queue.push(soon, Event::LeaseRequest);
         }
     }
 
     /// Processes events until the nodes converge, time runs out or an invariant is violated.
-    pub(crate) fn live(&mut self) {
-        let patience = self.shared.profile.timing.election_timeout * CALM_TIMEOUTS;
-        let end = self.calm_at + patience;
-        let seconds = self.calm_at.since(Time::ZERO).as_secs();
-        for _ in 0..EVENTS_MAX + seconds * EVENTS_A_SECOND_MAX {
-            if self.stage == Stage::Over || !self.shared.checker.violations().is_empty() {
+    pub(crate) fn run(&mut self) {
+        let recovery_timeout = self.shared.profile.timing.election_timeout * RECOVERY_TIMEOUTS;
+        let end = self.faults_end_at + recovery_timeout;
+        let seconds = self.faults_end_at.since(Time::ZERO).as_secs();
+        for _ in 0..EVENTS_MAX + seconds * EVENTS_PER_SECOND_MAX {
+            if self.phase == Phase::Done || !self.shared.checker.violations().is_empty() {
                 break;
             }
             let Some((at, event)) = self.shared.queue.pop() else { break };
@@ -233,20 +233,20 @@ impl<P: Protocol> World<P> {
                 break;
             }
             self.shared.now = at;
-            self.happen(event);
-            self.hand_out_replies();
+            self.handle(event);
+            self.deliver_replies();
         }
         if self.shared.checker.violations().is_empty() {
-            if self.stage != Stage::Over && !self.is_beyond_help() {
-                let detail = self.what_is_missing();
+            if self.phase != Phase::Done && !self.is_unrecoverable() {
+                let detail = self.describe_liveness_failure();
                 self.shared.checker.report(Invariant::Liveness, detail);
             }
-            self.judge_history();
+            self.check_history();
         }
     }
 
     pub(crate) fn into_shared(self) -> (Shared, u64) {
-        (self.shared, self.calls)
+        (self.shared, self.request_count)
     }
 
     pub(crate) const fn shared(&mut self) -> &mut Shared {
@@ -258,8 +258,9 @@ impl<P: Protocol> World<P> {
         self.nodes.iter().position(|node| node.server().is_some_and(Server::leads))
     }
 
-    fn happen(&mut self, event: Event) {
-        if let Some(node) = event.needs()
+    /// Dispatches an event, unless its node is paused or slow and must receive it later.
+    fn handle(&mut self, event: Event) {
+        if let Some(node) = event.target_node()
             && let Some(backlog) = &mut self.nodes[node].backlog
         {
             if backlog.len() < BACKLOG_MAX || !matches!(event, Event::Deliver { .. }) {
@@ -268,64 +269,70 @@ impl<P: Protocol> World<P> {
             return;
         }
         let event = match event {
-            Event::Late { event, .. } => *event,
+            Event::Delayed { event, .. } => *event,
             event => {
-                let slow = event.needs().and_then(|node| Some((node, self.nodes[node].lag?)));
+                let slow = event.target_node().and_then(|node| Some((node, self.nodes[node].lag?)));
                 if let Some((node, lag)) = slow {
                     let event = Box::new(event);
-                    self.shared.queue.push(self.shared.now + lag, Event::Late { node, event });
+                    self.shared.queue.push(self.shared.now + lag, Event::Delayed { node, event });
                     return;
                 }
                 event
             }
         };
         self.shared.trace.word(self.shared.now.nanos());
+        self.dispatch(event);
+    }
+
+    fn dispatch(&mut self, event: Event) {
         match event {
-            Event::Deliver { to, from, .. } if !self.understand(from, to) => {}
+            Event::Deliver { to, from, .. } if !self.have_same_version(from, to) => {}
             Event::Deliver { to, from, number, bytes } => {
                 self.shared.arrived(from, to, number, &bytes);
                 self.with_server(to, None, |server, shared| server.receive(shared, from, &bytes));
             }
-            Event::Ask { node, life, request, key, ask } => {
-                self.with_server(node, Some(life), |server, shared| {
-                    server.ask(shared, request, key, &ask)
+            Event::ClientRequest { node, incarnation, request, key, kind } => {
+                self.with_server(node, Some(incarnation), |server, shared| {
+                    server.on_request(shared, request, key, &kind)
                 });
             }
-            Event::Alarm { node, life } => self.with_server(node, Some(life), Server::wake),
-            Event::LogWritten { node, life } => {
-                self.with_server(node, Some(life), Server::log_written);
+            Event::Tick { node, incarnation } => {
+                self.with_server(node, Some(incarnation), Server::wake)
             }
-            Event::SnapshotWorked { node, life } => {
-                self.with_server(node, Some(life), Server::snapshot_worked);
+            Event::LogWritten { node, incarnation } => {
+                self.with_server(node, Some(incarnation), Server::on_log_written);
             }
-            Event::Started { node, life } => self.started(node, life),
-            Event::Restart { node, life } => self.restart(node, life),
-            Event::Outgrown { node, life } => {
-                self.with_server(node, Some(life), Server::forget_loyalty);
+            Event::SnapshotJobDone { node, incarnation } => {
+                self.with_server(node, Some(incarnation), Server::on_snapshot_job_done);
             }
-            Event::Die { node, life, ending } => {
-                if self.nodes[node].life == life && self.stage == Stage::Stormy {
-                    self.kill(node, ending);
+            Event::Started { node, incarnation } => self.started(node, incarnation),
+            Event::Restart { node, incarnation } => self.restart(node, incarnation),
+            Event::LeasePromiseExpired { node, incarnation } => {
+                self.with_server(node, Some(incarnation), Server::clear_lease_promise);
+            }
+            Event::Crash { node, incarnation, crash_kind } => {
+                if self.nodes[node].incarnation == incarnation && self.phase == Phase::Injecting {
+                    self.inject_crash(node, crash_kind);
                 }
             }
             Event::Resume { node } => self.resume(node),
-            Event::DiskWell { node } => {
-                self.nodes[node].disk.set_trouble(None);
+            Event::DiskRecovered { node } => {
+                self.nodes[node].disk.set_fault(None);
                 self.shared.is_slow[node] = [false; 2];
             }
-            Event::Mend(cut) => self.shared.network.mend(&cut),
-            Event::Fault => self.strike(),
-            Event::Harm => self.harm(),
-            Event::Hold => self.hold(),
-            Event::Copy => self.copy(),
+            Event::HealPartition(cut) => self.shared.network.heal(&cut),
+            Event::InjectOutage => self.inject_outage(),
+            Event::InjectDegradation => self.inject_degradation(),
+            Event::LeaseRequest => self.send_lease_request(),
+            Event::DiskRollback => self.step_rollback(),
             Event::Upgrade => self.upgrade(),
-            Event::Brisk { node } => self.nodes[node].lag = None,
-            Event::Late { .. } => unreachable!("delayed events are unwrapped above"),
-            Event::Operate => self.operate(),
-            Event::Think { client } => self.think(client),
-            Event::GiveUp { client, request } => self.give_up(client, request),
-            Event::Calm => self.calm(),
-            Event::Look => self.look(),
+            Event::SlowdownEnded { node } => self.nodes[node].lag = None,
+            Event::Delayed { .. } => unreachable!("`handle` unwraps delayed events"),
+            Event::OperatorAction => self.run_operator_action(),
+            Event::NextRequest { client } => self.send_request(client),
+            Event::ClientTimeout { client, request } => self.time_out(client, request),
+            Event::EndFaults => self.end_faults(),
+            Event::CheckConvergence => self.check_convergence(),
         }
     }
 
@@ -333,125 +340,131 @@ impl<P: Protocol> World<P> {
     fn with_server(
         &mut self,
         node: usize,
-        life: Option<u64>,
-        act: impl FnOnce(&mut Server<P::Replica>, &mut Shared) -> Result<(), Death>,
+        incarnation: Option<u64>,
+        act: impl FnOnce(&mut Server<P::Replica>, &mut Shared) -> Result<(), FatalError>,
     ) {
-        let place = &mut self.nodes[node];
-        if life.is_some_and(|life| life != place.life) {
+        let target = &mut self.nodes[node];
+        if incarnation.is_some_and(|incarnation| incarnation != target.incarnation) {
             return;
         }
-        let State::Up(server) = &mut place.state else { return };
+        let State::Up(server) = &mut target.state else { return };
         match act(server, &mut self.shared) {
             Ok(()) => {
-                let risk = self.shared.profile.faults.death_at_step;
-                let strikes = self.stage == Stage::Stormy && self.fate.chance(risk);
+                let risk = self.shared.profile.outages.crash_at_step;
+                let is_drawn = self.phase == Phase::Injecting && self.outage_random.chance(risk);
                 let between = || format!("n{} between two inputs", node + 1);
-                if strikes && self.shared.befalls(Fault::CrashPoint, between) {
-                    let ending =
-                        if self.fate.chance(0.7) { Ending::Power } else { Ending::Process };
-                    self.kill(node, ending);
+                if is_drawn && self.shared.should_inject(Fault::CrashPoint, between) {
+                    let crash_kind = if self.outage_random.chance(0.7) {
+                        CrashKind::PowerLoss
+                    } else {
+                        CrashKind::Process
+                    };
+                    self.inject_crash(node, crash_kind);
                 }
             }
-            Err(death) => self.end_itself(node, &death),
+            Err(error) => self.stop_on_error(node, &error),
         }
     }
 
     /// Stops a server after a fatal error.
-    fn end_itself(&mut self, node: usize, death: &Death) {
-        match death {
-            Death::Full => self.shared.mark(Mark::DiskFull),
-            Death::Failed => self.shared.mark(Mark::DiskFailed),
-            Death::Damaged => self.shared.mark(Mark::DamageFound),
-            Death::Wrong => return,
+    fn stop_on_error(&mut self, node: usize, error: &FatalError) {
+        match error {
+            FatalError::DiskFull => self.shared.mark(Mark::DiskFull),
+            FatalError::DiskFailed => self.shared.mark(Mark::DiskFailed),
+            FatalError::Corruption => self.shared.mark(Mark::DamageFound),
+            FatalError::Violation => return,
         }
-        self.shared.note(node, || format!("stops after a fatal error: {death:?}"));
-        self.die(node, Ending::Process);
+        self.shared.note(node, || format!("stops after a fatal error: {error:?}"));
+        self.crash(node, CrashKind::Process);
     }
 
-    fn kill(&mut self, node: usize, ending: Ending) {
+    fn inject_crash(&mut self, node: usize, crash_kind: CrashKind) {
         if matches!(self.nodes[node].state, State::Down) {
             return;
         }
-        self.shared.mark(match ending {
-            Ending::Power => Mark::PowerLoss,
-            Ending::Process => Mark::ProcessDeath,
+        self.shared.mark(match crash_kind {
+            CrashKind::PowerLoss => Mark::PowerLoss,
+            CrashKind::Process => Mark::ProcessDeath,
         });
-        self.shared.note(node, || format!("crashes: {ending:?}"));
-        self.die(node, ending);
+        self.shared.note(node, || format!("crashes: {crash_kind:?}"));
+        self.crash(node, crash_kind);
     }
 
-    fn die(&mut self, node: usize, ending: Ending) {
-        let place = &mut self.nodes[node];
-        match std::mem::replace(&mut place.state, State::Down) {
+    fn crash(&mut self, node: usize, crash_kind: CrashKind) {
+        let target = &mut self.nodes[node];
+        match std::mem::replace(&mut target.state, State::Down) {
             State::Down => return,
             State::Starting(_) => self.shared.mark(Mark::DeathDuringStart),
             State::Up(server) => {
-                for _ in 0..self.shared.watches.died(node) {
+                for _ in 0..self.shared.watches.on_crash(node) {
                     self.shared.mark(Mark::WatchResumed);
                 }
-                let abandoned = server.abandoned(&mut self.shared);
-                let gone = abandoned.into_iter().map(|request| (request, Reply::Gone));
-                self.shared.replies.extend(gone);
+                let pending = server.into_pending_requests(&mut self.shared);
+                let unknown = pending.into_iter().map(|request| (request, Reply::Unknown));
+                self.shared.replies.extend(unknown);
             }
         }
-        place.life += 1;
-        place.backlog = None;
-        if place.disk.end(ending) {
+        target.incarnation += 1;
+        target.backlog = None;
+        if target.disk.crash(crash_kind) {
             self.shared.mark(Mark::TornWrite);
         }
-        self.shared.checker.ended(self.shared.ids[node]);
-        if !place.is_left_down {
-            let life = place.life;
-            let (least, most) = self.shared.profile.faults.restart;
-            let at = self.shared.now + self.fate.duration(least, most);
-            self.shared.queue.push(at, Event::Restart { node, life });
+        self.shared.checker.crashed(self.shared.ids[node]);
+        if !target.is_permanently_down {
+            let incarnation = target.incarnation;
+            let (least, most) = self.shared.profile.outages.restart;
+            let at = self.shared.now + self.outage_random.duration(least, most);
+            self.shared.queue.push(at, Event::Restart { node, incarnation });
         }
     }
 
-    fn restart(&mut self, node: usize, life: u64) {
-        let place = &mut self.nodes[node];
-        if place.life != life || place.is_left_down || !matches!(place.state, State::Down) {
+    fn restart(&mut self, node: usize, incarnation: u64) {
+        let target = &mut self.nodes[node];
+        if target.incarnation != incarnation
+            || target.is_permanently_down
+            || !matches!(target.state, State::Down)
+        {
             return;
         }
-        place.disk.start(Lane::Log);
-        match Starting::open(&mut self.shared, &self.protocol, node, &place.disk) {
-            Ok(starting) if !self.is_let_in(node, starting.last()) => {}
-            Ok(starting) => {
-                self.nodes[node].state = State::Starting(Box::new(starting));
+        target.disk.start(Lane::Log);
+        match Startup::open(&mut self.shared, &self.protocol, node, &target.disk) {
+            Ok(startup) if !self.is_accepted_by_peers(node, startup.last()) => {}
+            Ok(startup) => {
+                self.nodes[node].state = State::Starting(Box::new(startup));
                 let at = self.shared.now + self.shared.latency(node, Lane::Log);
-                self.shared.queue.push(at, Event::Started { node, life });
+                self.shared.queue.push(at, Event::Started { node, incarnation });
             }
-            Err(Death::Wrong) => {}
-            Err(Death::Damaged) => self.found_damage(node),
-            Err(Death::Full | Death::Failed) => {
+            Err(FatalError::Violation) => {}
+            Err(FatalError::Corruption) => self.on_corruption_detected(node),
+            Err(FatalError::DiskFull | FatalError::DiskFailed) => {
                 self.shared.mark(Mark::StartFailed);
-                self.nodes[node].disk.end(Ending::Process);
+                self.nodes[node].disk.crash(CrashKind::Process);
                 let at = self.shared.now + self.shared.profile.timing.election_timeout;
-                self.shared.queue.push(at, Event::Restart { node, life });
+                self.shared.queue.push(at, Event::Restart { node, incarnation });
             }
         }
     }
 
-    fn started(&mut self, node: usize, life: u64) {
-        let place = &mut self.nodes[node];
-        if place.life != life {
+    fn started(&mut self, node: usize, incarnation: u64) {
+        let target = &mut self.nodes[node];
+        if target.incarnation != incarnation {
             return;
         }
-        let State::Starting(starting) = std::mem::replace(&mut place.state, State::Down) else {
+        let State::Starting(startup) = std::mem::replace(&mut target.state, State::Down) else {
             return;
         };
-        place.disk.finish(Lane::Log);
-        let host = Host { node, life, clock: place.clock, disk: place.disk.clone() };
-        let server = Server::start(&mut self.shared, &self.protocol, host, *starting);
-        place.state = State::Up(Box::new(server));
-        self.with_server(node, Some(life), Server::wake);
+        target.disk.finish(Lane::Log);
+        let host = Host { node, incarnation, clock: target.clock, disk: target.disk.clone() };
+        let server = Server::start(&mut self.shared, &self.protocol, host, *startup);
+        target.state = State::Up(Box::new(server));
+        self.with_server(node, Some(incarnation), Server::wake);
     }
 
     fn resume(&mut self, node: usize) {
         let Some(backlog) = self.nodes[node].backlog.take() else { return };
         self.shared.note(node, || format!("resumes with {} queued events", backlog.len()));
         for event in backlog {
-            self.happen(event);
+            self.handle(event);
         }
     }
 }
@@ -461,7 +474,7 @@ impl<R: Replica> Node<R> {
         let most = shared.profile.drift_max;
         let span = u64::try_from(2 * most + 1).expect("the maximum drift is not negative");
         let mut drift = i64::try_from(random.below(span)).expect("a drift is small") - most;
-        if !shared.mishaps.include(Fault::ClockDrift) {
+        if !shared.injector.is_enabled(Fault::ClockDrift) {
             drift = 0;
         }
         if drift.abs() > 10_000 {
@@ -469,12 +482,12 @@ impl<R: Replica> Node<R> {
         }
         let offset = Time::from_nanos(random.below(3_600_000_000_000));
         Self {
-            disk: SimDisk::new(random.fork(), shared.mishaps.include(Fault::TornWrite)),
+            disk: SimDisk::new(random.fork(), shared.injector.is_enabled(Fault::TornWrite)),
             clock: Clock::new(offset, drift),
-            life: 0,
+            incarnation: 0,
             state: State::Down,
             backlog: None,
-            is_left_down: false,
+            is_permanently_down: false,
             is_old_copy: false,
             is_upgraded: false,
             lag: None,

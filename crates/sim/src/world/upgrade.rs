@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use althing_core::Random;
 
-use super::{Stage, World};
+use super::{Phase, World};
 use crate::coverage::Mark;
-use crate::disk::Ending;
+use crate::disk::CrashKind;
 use crate::shared::Event;
 use crate::{Fault, Protocol};
 
@@ -15,11 +15,11 @@ use crate::{Fault, Protocol};
 /// cluster again.
 impl<P: Protocol> World<P> {
     /// Enables a rolling upgrade in an eighth of all runs.
-    pub(crate) fn expect_upgrades(&mut self, mut random: Random) {
+    pub(crate) fn enable_upgrades(&mut self, mut random: Random) {
         if random.chance(0.125) {
             let soon = random.duration(Duration::ZERO, self.upgrade_pause_max());
             self.shared.queue.push(self.shared.now + soon, Event::Upgrade);
-            self.upgrader = Some(random);
+            self.upgrade_random = Some(random);
         }
     }
 
@@ -28,14 +28,15 @@ impl<P: Protocol> World<P> {
         let pause_max = self.upgrade_pause_max();
         let old: Vec<usize> =
             (0..self.nodes.len()).filter(|node| !self.nodes[*node].is_upgraded).collect();
-        let Some(random) = &mut self.upgrader else { return };
-        if self.stage != Stage::Stormy || old.is_empty() {
+        let Some(random) = &mut self.upgrade_random else { return };
+        if self.phase != Phase::Injecting || old.is_empty() {
             return;
         }
         let node = old[random.below(old.len() as u64) as usize];
         let pause = random.duration(Duration::ZERO, pause_max);
-        if self.shared.befalls(Fault::MixedVersions, || format!("n{} is upgraded", node + 1)) {
-            self.bring_upgrade(node);
+        if self.shared.should_inject(Fault::MixedVersions, || format!("n{} is upgraded", node + 1))
+        {
+            self.upgrade_node(node);
         }
         self.shared.queue.push(self.shared.now + pause, Event::Upgrade);
     }
@@ -45,16 +46,16 @@ impl<P: Protocol> World<P> {
         if self.nodes.iter().any(|node| node.is_upgraded) {
             for node in 0..self.nodes.len() {
                 if !self.nodes[node].is_upgraded {
-                    self.bring_upgrade(node);
+                    self.upgrade_node(node);
                 }
             }
         }
     }
 
-    fn bring_upgrade(&mut self, node: usize) {
+    fn upgrade_node(&mut self, node: usize) {
         self.shared.note(node, || "stops for an upgrade".into());
         self.shared.mark(Mark::Upgrade);
-        self.die(node, Ending::Process);
+        self.crash(node, CrashKind::Process);
         self.nodes[node].is_upgraded = true;
     }
 
@@ -64,7 +65,7 @@ impl<P: Protocol> World<P> {
     }
 
     /// Returns whether both nodes run the same version.
-    pub(super) fn understand(&mut self, from: usize, to: usize) -> bool {
+    pub(super) fn have_same_version(&mut self, from: usize, to: usize) -> bool {
         let is_same = self.nodes[from].is_upgraded == self.nodes[to].is_upgraded;
         if !is_same {
             self.shared.mark(Mark::VersionRefused);

@@ -9,44 +9,49 @@ use althing_core::Time;
 /// measured by the leader's clock from the time of the request. An expired lease must not be
 /// renewed.
 #[derive(Debug)]
-pub(crate) struct Leases {
+pub(crate) struct LeaseChecker {
     leases: BTreeMap<i64, Lease>,
     /// Maximum clock drift in ppm.
     drift_max: u32,
     /// Set after a clock jump, which disables the check for early expiry.
-    has_leapt: bool,
+    has_clock_jumped: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct Lease {
     ttl: Duration,
     /// The request time of the latest acknowledged grant or renewal.
-    asked: Option<Time>,
+    requested: Option<Time>,
     /// When the first node applied the expiry.
     ended: Option<Time>,
 }
 
-impl Leases {
+impl LeaseChecker {
     pub(crate) fn new(drift_max: i64) -> Self {
         let drift_max = u32::try_from(drift_max).expect("the maximum drift fits into u32");
-        Self { leases: BTreeMap::new(), drift_max, has_leapt: false }
+        Self { leases: BTreeMap::new(), drift_max, has_clock_jumped: false }
     }
 
-    pub(crate) const fn leapt(&mut self) {
-        self.has_leapt = true;
+    pub(crate) const fn on_clock_jump(&mut self) {
+        self.has_clock_jumped = true;
     }
 
     /// Records an acknowledged grant or renewal with its request time. Returns a violation, if any.
-    pub(crate) fn acknowledged(&mut self, id: i64, ttl: Duration, asked: Time) -> Option<String> {
+    pub(crate) fn acknowledged(
+        &mut self,
+        id: i64,
+        ttl: Duration,
+        requested: Time,
+    ) -> Option<String> {
         let lease = self.leases.entry(id).or_default();
         lease.ttl = ttl;
-        lease.asked = lease.asked.max(Some(asked));
+        lease.requested = lease.requested.max(Some(requested));
         if let Some(ended) = lease.ended
-            && ended < asked
+            && ended < requested
         {
-            return Some(format!("lease {id} expired at {ended} but was renewed at {asked}"));
+            return Some(format!("lease {id} expired at {ended} but was renewed at {requested}"));
         }
-        self.judge(id)
+        self.check_expiry(id)
     }
 
     /// Records that a node applied the expiry of a lease. Returns a violation, if any.
@@ -56,17 +61,18 @@ impl Leases {
             return None;
         }
         lease.ended = Some(now);
-        self.judge(id)
+        self.check_expiry(id)
     }
 
-    fn judge(&self, id: i64) -> Option<String> {
-        let Lease { ttl, asked, ended } = *self.leases.get(&id)?;
-        let (asked, ended) = (asked?, ended?);
+    fn check_expiry(&self, id: i64) -> Option<String> {
+        let Lease { ttl, requested, ended } = *self.leases.get(&id)?;
+        let (requested, ended) = (requested?, ended?);
         // On a fast clock, the TTL passes in less simulated time.
         let least = ttl * 1_000_000 / (1_000_000 + self.drift_max);
-        let is_early = !self.has_leapt && ended < asked + least;
-        is_early
-            .then(|| format!("lease {id} with TTL {ttl:?} from {asked} expired early at {ended}"))
+        let is_early = !self.has_clock_jumped && ended < requested + least;
+        is_early.then(|| {
+            format!("lease {id} with TTL {ttl:?} from {requested} expired early at {ended}")
+        })
     }
 }
 
@@ -81,8 +87,8 @@ mod tests {
     }
 
     #[test]
-    fn an_end_in_time_is_none_to_report_and_an_early_one_is() {
-        let mut leases = Leases::new(0);
+    fn only_an_early_expiry_is_reported() {
+        let mut leases = LeaseChecker::new(0);
         assert_eq!(leases.acknowledged(1, TTL, at(100)), None);
         assert_eq!(leases.acknowledged(1, TTL, at(900)), None);
         assert!(leases.ended(1, at(2_899)).is_some(), "it was renewed");
@@ -92,16 +98,16 @@ mod tests {
     }
 
     #[test]
-    fn what_is_over_is_not_kept_alive() {
-        let mut leases = Leases::new(0);
+    fn a_renewal_after_expiry_is_reported() {
+        let mut leases = LeaseChecker::new(0);
         assert_eq!(leases.acknowledged(1, TTL, at(0)), None);
         assert_eq!(leases.ended(1, at(2_000)), None);
         assert!(leases.acknowledged(1, TTL, at(2_001)).is_some());
     }
 
     #[test]
-    fn a_late_answer_is_judged_as_well_and_a_fast_clock_is_allowed_for() {
-        let mut leases = Leases::new(100_000);
+    fn late_acknowledgements_are_checked_and_drift_is_tolerated() {
+        let mut leases = LeaseChecker::new(100_000);
         assert_eq!(leases.acknowledged(1, TTL, at(0)), None);
         assert_eq!(leases.ended(1, at(1_900)), None);
         assert!(leases.acknowledged(1, TTL, at(1_000)).is_some(), "it had 900 ms of 2 s");

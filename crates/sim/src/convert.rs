@@ -2,7 +2,7 @@
 
 use althing_keyspace::{KeyValue, OperationReply, Reply as KeyspaceReply};
 
-use crate::linearizability::{Found, Observed};
+use crate::linearizability::{KeyVersion, Observed};
 use crate::shared::Reply;
 
 /// Returns the stored key for a key number.
@@ -28,10 +28,10 @@ pub(crate) fn revision(revision: i64) -> u64 {
 }
 
 /// Parses a key-value pair into its value number and modification revision.
-pub(crate) fn found_in(found: &KeyValue) -> Found {
+pub(crate) fn key_version(found: &KeyValue) -> KeyVersion {
     let text = std::str::from_utf8(found.value.as_bytes()).unwrap_or_default();
     let number = text.split(' ').next().and_then(|number| number.parse().ok());
-    Found { value: number.unwrap_or(u64::MAX), written: revision(found.mod_revision) }
+    KeyVersion { value: number.unwrap_or(u64::MAX), written: revision(found.mod_revision) }
 }
 
 /// Converts a keyspace reply into the response that a client records.
@@ -47,10 +47,10 @@ pub(crate) fn observed(reply: KeyspaceReply) -> Reply {
         }
         KeyspaceReply::Txn(txn) => {
             let found = match txn.replies.first() {
-                Some(OperationReply::Range(range)) => range.kvs.first().map(found_in),
+                Some(OperationReply::Range(range)) => range.kvs.first().map(key_version),
                 _ => None,
             };
-            Reply::Done(Observed::Kept { revision: revision(txn.revision), found })
+            Reply::Done(Observed::SwapFailed { revision: revision(txn.revision), found })
         }
         KeyspaceReply::Compact { .. }
         | KeyspaceReply::PublishMember

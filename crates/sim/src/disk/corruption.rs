@@ -10,20 +10,20 @@ const BLOCK: usize = 4096;
 
 /// A way to corrupt durable data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Damage {
+pub(crate) enum Corruption {
     /// A few bits flip.
-    Bits,
+    BitFlips,
     /// A block overwrites another one, and its original location is zeroed.
-    Misdirected,
+    MisdirectedWrite,
     /// A block is zeroed, as if it had never been written.
-    Stale,
+    ZeroedBlock,
     /// A file is truncated or deleted.
-    Lost,
+    LostFile,
 }
 
 /// The prefix of a file that may be corrupted.
 #[derive(Clone, Debug)]
-struct Stretch {
+struct Region {
     name: String,
     file: FileId,
     length: usize,
@@ -35,12 +35,12 @@ impl SimDisk {
     /// The last synced write of the newest log segment is exempt, because no log can distinguish
     /// corruption there from a torn write. The newest segment is never deleted, because nothing
     /// refers to it and its loss cannot be detected.
-    pub(crate) fn damage(&self, damage: Damage, random: &mut Random) -> Option<String> {
-        match damage {
-            Damage::Bits => self.flip(random),
-            Damage::Misdirected => self.misdirect(random),
-            Damage::Stale => self.put_back(random),
-            Damage::Lost => self.lose(random),
+    pub(crate) fn corrupt(&self, corruption: Corruption, random: &mut Random) -> Option<String> {
+        match corruption {
+            Corruption::BitFlips => self.flip_bits(random),
+            Corruption::MisdirectedWrite => self.misdirect(random),
+            Corruption::ZeroedBlock => self.zero_block(random),
+            Corruption::LostFile => self.lose_file(random),
         }
     }
 
@@ -54,7 +54,7 @@ impl SimDisk {
     }
 
     /// Returns the durable file contents that may be corrupted, excluding temporary files.
-    fn stretches(&self) -> Vec<Stretch> {
+    fn regions(&self) -> Vec<Region> {
         let state = self.0.borrow();
         let durable = || state.media.durable();
         let is_log = |name: &str| name.starts_with("log-");
@@ -65,23 +65,23 @@ impl SimDisk {
         let stays = |(name, file, ..): &(&String, FileId, usize, usize)| {
             matters(name) && state.names.get(*name) == Some(file)
         };
-        let stretches = durable().filter(stays);
-        let stretches = stretches.map(|(name, file, length, last_synced)| Stretch {
+        let regions = durable().filter(stays);
+        let regions = regions.map(|(name, file, length, last_synced)| Region {
             name: name.clone(),
             file,
             length: if Some(name) == newest { last_synced.min(length) } else { length },
         });
-        stretches.filter(|stretch| stretch.length > 0).collect()
+        regions.filter(|region| region.length > 0).collect()
     }
 
-    fn flip(&self, random: &mut Random) -> Option<String> {
-        let mut stretches = self.stretches();
+    fn flip_bits(&self, random: &mut Random) -> Option<String> {
+        let mut regions = self.regions();
         // Prefer snapshots, because they are sent to other nodes.
-        let is_snapshot = |stretch: &Stretch| stretch.name.starts_with("snapshot-");
-        if random.chance(0.5) && stretches.iter().any(is_snapshot) {
-            stretches.retain(is_snapshot);
+        let is_snapshot = |region: &Region| region.name.starts_with("snapshot-");
+        if random.chance(0.5) && regions.iter().any(is_snapshot) {
+            regions.retain(is_snapshot);
         }
-        let Stretch { name, file, length } = one_of(random, &stretches)?;
+        let Region { name, file, length } = one_of(random, &regions)?;
         for _ in 0..=random.below(3) {
             let at = random.below(length as u64) as usize;
             let bit = 1 << random.below(8);
@@ -95,8 +95,8 @@ impl SimDisk {
     }
 
     fn misdirect(&self, random: &mut Random) -> Option<String> {
-        let stretches = self.stretches();
-        let (from, to) = (one_of(random, &stretches)?, one_of(random, &stretches)?);
+        let regions = self.regions();
+        let (from, to) = (one_of(random, &regions)?, one_of(random, &regions)?);
         let (source, target) = (block_of(&from, random), block_of(&to, random));
         let mut block = Vec::new();
         self.alter(from.file, |content| {
@@ -116,23 +116,23 @@ impl SimDisk {
         Some(format!("block {source} of {} was written at {target} of {}", from.name, to.name))
     }
 
-    fn put_back(&self, random: &mut Random) -> Option<String> {
-        let stretch = one_of(random, &self.stretches())?;
-        let at = block_of(&stretch, random);
-        self.alter(stretch.file, |content| {
-            let end = content.len().min(at + BLOCK).min(stretch.length);
+    fn zero_block(&self, random: &mut Random) -> Option<String> {
+        let region = one_of(random, &self.regions())?;
+        let at = block_of(&region, random);
+        self.alter(region.file, |content| {
+            let end = content.len().min(at + BLOCK).min(region.length);
             if let Some(place) = content.get_mut(at..end) {
                 place.fill(0);
             }
         });
-        Some(format!("the block at {at} of {} was zeroed", stretch.name))
+        Some(format!("the block at {at} of {} was zeroed", region.name))
     }
 
-    fn lose(&self, random: &mut Random) -> Option<String> {
-        let stretches = self.stretches();
-        let newest = stretches.iter().filter(|it| it.name.starts_with("log-")).map(|it| &it.name);
+    fn lose_file(&self, random: &mut Random) -> Option<String> {
+        let regions = self.regions();
+        let newest = regions.iter().filter(|it| it.name.starts_with("log-")).map(|it| &it.name);
         let newest = newest.max().cloned();
-        let Stretch { name, file, length } = one_of(random, &stretches)?;
+        let Region { name, file, length } = one_of(random, &regions)?;
         if random.chance(0.5) && Some(&name) != newest.as_ref() {
             let state = &mut *self.0.borrow_mut();
             state.names.remove(&name);
@@ -154,12 +154,12 @@ impl SimDisk {
     }
 }
 
-fn one_of(random: &mut Random, stretches: &[Stretch]) -> Option<Stretch> {
-    let count = stretches.len() as u64;
-    (count > 0).then(|| stretches[random.below(count) as usize].clone())
+fn one_of(random: &mut Random, regions: &[Region]) -> Option<Region> {
+    let count = regions.len() as u64;
+    (count > 0).then(|| regions[random.below(count) as usize].clone())
 }
 
 /// Draws the offset of one of the region's blocks.
-fn block_of(stretch: &Stretch, random: &mut Random) -> usize {
-    random.below(stretch.length.div_ceil(BLOCK) as u64) as usize * BLOCK
+fn block_of(region: &Region, random: &mut Random) -> usize {
+    random.below(region.length.div_ceil(BLOCK) as u64) as usize * BLOCK
 }

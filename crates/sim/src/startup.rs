@@ -12,22 +12,22 @@ use althing_storage::{
 use crate::coverage::Mark;
 use crate::disk::SimDisk;
 use crate::invariants::Invariant;
-use crate::server::Death;
+use crate::server::FatalError;
 use crate::shared::Shared;
 use crate::{Protocol, ServerBug};
 
 /// The recovered state of a node whose simulated startup time has not passed yet.
-pub(crate) struct Starting {
+pub(crate) struct Startup {
     pub(crate) opened: Opened<SimDisk>,
     pub(crate) keyspace: Keyspace,
     pub(crate) restart: RecoveredState,
     /// Whether lease reads are enabled until the next restart.
-    pub(crate) keeps_leases: bool,
+    pub(crate) uses_lease_reads: bool,
     /// Whether the disk was corrupted.
-    pub(crate) is_damaged: bool,
+    pub(crate) is_corrupted: bool,
 }
 
-impl Starting {
+impl Startup {
     /// Returns the index of the last log entry.
     pub(crate) fn last(&self) -> Index {
         self.restart.entries.last().map_or(self.restart.begin, |entry| entry.id).index
@@ -39,8 +39,8 @@ impl Starting {
         protocol: &P,
         node: usize,
         disk: &SimDisk,
-    ) -> Result<Self, Death> {
-        let is_damaged = shared.is_damaged[node];
+    ) -> Result<Self, FatalError> {
+        let is_corrupted = shared.is_corrupted[node];
         let identity = Identity {
             cluster: ClusterId(1),
             node: shared.ids[node],
@@ -49,24 +49,24 @@ impl Starting {
         let segment_size = shared.profile.sizes.segment_bytes;
         let options = StorageOptions { segment_size, first_segment_size: segment_size };
         let seed = shared.random.next_u64();
-        let wrong = |shared: &mut Shared, why: String| {
-            if is_damaged {
-                return Death::Damaged;
+        let fatal = |shared: &mut Shared, why: String| {
+            if is_corrupted {
+                return FatalError::Corruption;
             }
             let detail = format!("{} cannot start: {why}", shared.ids[node]);
             shared.checker.report(Invariant::Recovery, detail);
-            Death::Wrong
+            FatalError::Violation
         };
         let opened = match Store::open(disk.clone(), identity, options, seed) {
             Ok(opened) => opened,
-            Err(OpenError::Disk(error)) if !is_damaged => return Err(error.into()),
-            Err(error) => return Err(wrong(shared, error.to_string())),
+            Err(OpenError::Disk(error)) if !is_corrupted => return Err(error.into()),
+            Err(error) => return Err(fatal(shared, error.to_string())),
         };
         let (keyspace, configuration) = match opened.snapshot {
-            None => (Keyspace::new(), shared.founding_of(node)),
+            None => (Keyspace::new(), shared.initial_configuration_of(node)),
             Some(id) => match restore(&opened.snapshots, id) {
                 Ok(restored) => restored,
-                Err(why) => return Err(wrong(shared, why)),
+                Err(why) => return Err(fatal(shared, why)),
             },
         };
         let begin = opened.snapshot.unwrap_or(LogId::ZERO);
@@ -80,19 +80,19 @@ impl Starting {
         let promise = opened.recovered.promise;
         let mut acceptances = opened.recovered.acceptances.clone();
         acceptances.begin_after(begin.index);
-        let keeps_leases = shared.keeps_leases(node);
-        let no_vote_for = match lease_promise(shared, disk, keeps_leases) {
+        let uses_lease_reads = shared.uses_lease_reads(node);
+        let no_vote_for = match lease_promise(shared, disk, uses_lease_reads) {
             Ok(no_vote_for) => no_vote_for,
-            Err(OpenError::Disk(error)) if !is_damaged => return Err(error.into()),
-            Err(error) => return Err(wrong(shared, error.to_string())),
+            Err(OpenError::Disk(error)) if !is_corrupted => return Err(error.into()),
+            Err(error) => return Err(fatal(shared, error.to_string())),
         };
         let restart =
             RecoveredState { promise, configuration, begin, entries, acceptances, no_vote_for };
         mark_start(shared, &opened);
-        if is_damaged {
+        if is_corrupted {
             shared.mark(Mark::DamageHarmless);
         }
-        Ok(Self { opened, keyspace, restart, keeps_leases, is_damaged })
+        Ok(Self { opened, keyspace, restart, uses_lease_reads, is_corrupted })
     }
 }
 
@@ -101,17 +101,17 @@ impl Starting {
 fn lease_promise(
     shared: &mut Shared,
     disk: &SimDisk,
-    keeps_leases: bool,
+    uses_lease_reads: bool,
 ) -> Result<Duration, OpenError> {
-    if !shared.profile.has_leases {
+    if !shared.profile.has_lease_reads {
         return Ok(Duration::ZERO);
     }
     let earlier = Store::lease_promise(disk)?;
-    let patience = shared.profile.timing.election_timeout;
-    if keeps_leases && earlier < patience {
-        Store::save_lease_promise(disk, patience)?;
+    let election_timeout = shared.profile.timing.election_timeout;
+    if uses_lease_reads && earlier < election_timeout {
+        Store::save_lease_promise(disk, election_timeout)?;
     }
-    if !keeps_leases && earlier > Duration::ZERO {
+    if !uses_lease_reads && earlier > Duration::ZERO {
         shared.mark(Mark::LoyaltyOutgrown);
     }
     if shared.planted(ServerBug::ForgetsLoyalty) {

@@ -10,22 +10,22 @@ use crate::Fault;
 
 /// How often and how severely a run injects degradations.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Harms {
+pub(crate) struct DegradationProfile {
     /// Mean time between two degradations.
-    pub(crate) pause_between: Duration,
+    pub(crate) mean_interval: Duration,
     /// The relative frequency of each kind.
-    pub(crate) weights: [(Harm, u32); Harm::COUNT],
+    pub(crate) weights: [(Degradation, u32); Degradation::COUNT],
     /// Whether disk faults may destroy the quorum. The safety invariants must hold even then.
-    pub(crate) is_ruthless: bool,
+    pub(crate) may_lose_quorum: bool,
     /// Maximum delay of a slow node.
     pub(crate) lag_max: Duration,
     /// Maximum size of a clock jump.
-    pub(crate) leap_max: Duration,
+    pub(crate) clock_jump_max: Duration,
 }
 
 /// A fault that corrupts a node's disk or clock, or slows down its service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Harm {
+pub(crate) enum Degradation {
     BitRot,
     MisdirectedWrite,
     StaleBlock,
@@ -36,7 +36,7 @@ pub(crate) enum Harm {
     Overload,
 }
 
-impl Harm {
+impl Degradation {
     pub(crate) const COUNT: usize = 8;
     const ALL: [Self; Self::COUNT] = [
         Self::BitRot,
@@ -64,7 +64,7 @@ impl Harm {
     }
 
     /// Returns whether this kind corrupts or destroys a disk.
-    pub(crate) const fn is_of_disk(self) -> bool {
+    pub(crate) const fn affects_disk(self) -> bool {
         match self {
             Self::BitRot
             | Self::MisdirectedWrite
@@ -76,26 +76,29 @@ impl Harm {
     }
 }
 
-impl Harms {
+impl DegradationProfile {
     /// Returns whether clock jumps can be injected.
-    pub(crate) fn leap_clocks(&self) -> bool {
-        self.weights.iter().any(|(harm, weight)| *harm == Harm::ClockJump && *weight > 0)
+    pub(crate) fn has_clock_jumps(&self) -> bool {
+        self.weights
+            .iter()
+            .any(|(degradation, weight)| *degradation == Degradation::ClockJump && *weight > 0)
     }
 
     /// Draws the degradations of a run. Half of all runs have none.
-    pub(super) fn draw(random: &mut Random, timing: &Timing, pauses: u32) -> Option<Self> {
+    pub(super) fn draw(random: &mut Random, timing: &Timing, interval_factor: u32) -> Option<Self> {
         if random.chance(0.5) {
             return None;
         }
         let enabled = one_of(random, &[0.3, 0.7]);
-        let weights = Harm::ALL.map(|harm| (harm, u32::from(random.chance(enabled))));
-        let patience = timing.election_timeout;
+        let weights =
+            Degradation::ALL.map(|degradation| (degradation, u32::from(random.chance(enabled))));
+        let election_timeout = timing.election_timeout;
         Some(Self {
-            pause_between: patience * pauses * one_of(random, &[2, 5]),
+            mean_interval: election_timeout * interval_factor * one_of(random, &[2, 5]),
             weights,
-            is_ruthless: random.chance(0.2),
-            lag_max: patience / one_of(random, &[2, 10]),
-            leap_max: patience * one_of(random, &[1, 20]),
+            may_lose_quorum: random.chance(0.2),
+            lag_max: election_timeout / one_of(random, &[2, 10]),
+            clock_jump_max: election_timeout * one_of(random, &[1, 20]),
         })
     }
 }

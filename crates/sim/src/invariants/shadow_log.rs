@@ -8,15 +8,15 @@ use althing_core::{
     Acceptance, Acceptances, Ballot, Configuration, Entry, Index, LogId, Payload, Record,
 };
 
-use crate::fold::Fold;
+use crate::hash::Hash64;
 
 /// A replica's log and promise, rebuilt from the records that it wrote. Shares no code with the
 /// real log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Memory {
+pub(super) struct ShadowLog {
     pub(super) promise: Ballot,
     pub(super) begin: LogId,
-    entries: VecDeque<Noted>,
+    entries: VecDeque<EntryDigest>,
     /// For each entry, the highest ballot under which it was accepted.
     accepted: VecDeque<Ballot>,
     /// The configuration entries with their indexes.
@@ -25,13 +25,13 @@ pub(super) struct Memory {
 
 /// The ballot and payload hash of an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Noted {
+pub(super) struct EntryDigest {
     pub(super) ballot: Ballot,
     /// The hash of the payload.
     pub(super) hash: u64,
 }
 
-impl Noted {
+impl EntryDigest {
     /// The hash of a command whose payload was withheld from a witness.
     pub(super) const WITHHELD: u64 = u64::MAX;
 
@@ -39,28 +39,28 @@ impl Noted {
         let hash = match &entry.payload {
             Payload::Noop => 0,
             Payload::Withheld => Self::WITHHELD,
-            Payload::Command(bytes) => Fold::of(bytes),
+            Payload::Command(bytes) => Hash64::of(bytes),
             Payload::Configuration(configuration) => {
                 let mut bytes = Vec::new();
                 configuration.encode(&mut Writer(&mut bytes));
-                Fold::of(&bytes)
+                Hash64::of(&bytes)
             }
         };
         Self { ballot: entry.id.ballot, hash }
     }
 }
 
-impl Memory {
+impl ShadowLog {
     pub(super) fn new(
         promise: Ballot,
         begin: LogId,
         entries: &[Entry],
         acceptances: &Acceptances,
     ) -> Self {
-        let mut memory = Self { promise, begin, ..Self::default() };
-        memory.extend(entries);
-        acceptances.iter().for_each(|acceptance| memory.accept(acceptance));
-        memory
+        let mut shadow_log = Self { promise, begin, ..Self::default() };
+        shadow_log.extend(entries);
+        acceptances.iter().for_each(|acceptance| shadow_log.accept(acceptance));
+        shadow_log
     }
 
     fn accept(&mut self, Acceptance { ballot, through }: Acceptance) {
@@ -77,7 +77,7 @@ impl Memory {
     }
 
     fn extend(&mut self, entries: &[Entry]) {
-        self.entries.extend(entries.iter().map(Noted::of));
+        self.entries.extend(entries.iter().map(EntryDigest::of));
         self.accepted.extend(entries.iter().map(|entry| entry.id.ballot));
         self.configurations.extend(entries.iter().filter_map(configuration_of));
     }
@@ -96,21 +96,21 @@ impl Memory {
     }
 
     pub(super) fn last(&self) -> LogId {
-        let ballot = self.entries.back().map_or(self.begin.ballot, |noted| noted.ballot);
+        let ballot = self.entries.back().map_or(self.begin.ballot, |digest| digest.ballot);
         LogId::new(ballot, self.begin.index.plus(self.entries.len() as u64))
     }
 
-    pub(super) fn at(&self, index: Index) -> Option<Noted> {
+    pub(super) fn at(&self, index: Index) -> Option<EntryDigest> {
         let position = index.0.checked_sub(self.begin.index.0 + 1)?;
         self.entries.get(usize::try_from(position).ok()?).copied()
     }
 
     /// Returns whether the log contains this entry or starts directly after it.
     pub(super) fn holds(&self, id: LogId) -> bool {
-        id == self.begin || self.at(id.index).is_some_and(|noted| noted.ballot == id.ballot)
+        id == self.begin || self.at(id.index).is_some_and(|digest| digest.ballot == id.ballot)
     }
 
-    pub(super) fn take(&mut self, record: &Record) {
+    pub(super) fn record(&mut self, record: &Record) {
         match record {
             Record::Promise(ballot) => self.promise = *ballot,
             Record::Append(entries) => {
@@ -150,7 +150,7 @@ impl Memory {
     }
 
     /// Returns whether `other` equals this log after compacting it to the start of `other`.
-    pub(super) fn is_as(&self, other: &Self) -> bool {
+    pub(super) fn matches_from(&self, other: &Self) -> bool {
         let mut moved = self.clone();
         moved.begin_at(other.begin);
         moved == *other

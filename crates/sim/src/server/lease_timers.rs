@@ -5,7 +5,7 @@ use althing_keyspace::{Command, LeaseTtl, Range, Reply as KeyspaceReply};
 
 use super::Server;
 use crate::ServerBug;
-use crate::answer::lease_key;
+use crate::convert::lease_key;
 use crate::coverage::Mark;
 use crate::envelope::Envelope;
 use crate::invariants::Invariant;
@@ -13,29 +13,29 @@ use crate::shared::{Reply, Shared};
 
 impl<R: Replica> Server<R> {
     /// Starts the lease timers after this leader has applied all earlier entries.
-    pub(super) fn lease_clock_begins(&mut self, shared: &Shared) {
-        self.lessor.begin(self.clock.show(shared.now), self.keyspace.leases());
+    pub(super) fn start_lease_timers(&mut self, shared: &Shared) {
+        self.lease_timers.begin(self.clock.local_time(shared.now), self.keyspace.leases());
     }
 
     /// Proposes the lease expiries and checkpoints that are due.
-    pub(super) fn lease_clock_acts(&mut self, shared: &Shared) {
-        let now = self.clock.show(shared.now);
-        while now >= self.lessor_pause
-            && let Some(command) = self.lessor.due(now)
+    pub(super) fn propose_due_lease_commands(&mut self, shared: &Shared) {
+        let now = self.clock.local_time(shared.now);
+        while now >= self.lease_timers_paused_until
+            && let Some(command) = self.lease_timers.due(now)
         {
-            let id = ProposalId(self.number(shared));
-            if self.replica.propose(now, id, Envelope::seal(self.id, id, &command)).is_err() {
-                self.lessor_pause = now + shared.profile.timing.heartbeat_interval;
+            let id = ProposalId(self.next_id(shared));
+            if self.replica.propose(now, id, Envelope::encode(self.id, id, &command)).is_err() {
+                self.lease_timers_paused_until = now + shared.profile.timing.heartbeat_interval;
                 return;
             }
-            self.lessor.proposed(&command);
+            self.lease_timers.proposed(&command);
         }
     }
 
     /// Passes an applied command to the lease timers and checks expired leases.
-    pub(super) fn lease_clock_learns(&mut self, shared: &mut Shared, reply: &KeyspaceReply) {
-        let now = self.clock.show(shared.now);
-        self.lessor.applied(now, reply);
+    pub(super) fn update_lease_timers(&mut self, shared: &mut Shared, reply: &KeyspaceReply) {
+        let now = self.clock.local_time(shared.now);
+        self.lease_timers.applied(now, reply);
         match reply {
             KeyspaceReply::LeaseExpire { ids } => {
                 ids.iter().for_each(|id| self.lease_ended(shared, *id))
@@ -63,8 +63,8 @@ impl<R: Replica> Server<R> {
     /// Handles a keep-alive. It is acknowledged only after the leadership is confirmed or, if one
     /// is needed, a checkpoint is applied.
     pub(super) fn renew(&mut self, shared: &mut Shared, request: usize, number: u64, lease: i64) {
-        let now = self.clock.show(shared.now);
-        match self.lessor.renew(now, lease) {
+        let now = self.clock.local_time(shared.now);
+        match self.lease_timers.renew(now, lease) {
             None => shared.replies.push((request, Reply::Refused)),
             Some(LeaseTtl { needs_checkpoint: true, ttl, .. }) => {
                 let remaining = vec![(lease, ttl)];
@@ -74,7 +74,7 @@ impl<R: Replica> Server<R> {
                 shared.replies.push((request, Reply::DoneUnobserved));
             }
             Some(LeaseTtl { .. }) => {
-                self.confirms.insert(ReadId(number), request);
+                self.pending_renewals.insert(ReadId(number), request);
                 self.replica.read(now, ReadId(number));
             }
         }

@@ -4,9 +4,9 @@
 ///
 /// Each step multiplies to 128 bits and folds the halves, after wyhash (Wang Yi).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Fold(u64);
+pub(crate) struct Hash64(u64);
 
-impl Fold {
+impl Hash64 {
     pub(crate) const fn new() -> Self {
         Self(0x8ebc_6af0_9c88_c6e3)
     }
@@ -49,8 +49,8 @@ impl Fold {
 
     /// Hashes one byte string.
     pub(crate) fn of(bytes: &[u8]) -> u64 {
-        let mut fold = Self::new();
-        fold.bytes(bytes);
-        fold.value()
+        let mut hasher = Self::new();
+        hasher.bytes(bytes);
+        hasher.value()
     }
 }

@@ -2,10 +2,10 @@
 
 use althing_keyspace::{Event, Keyspace, Rejection};
 
-use crate::fold::Fold;
+use crate::hash::Hash64;
 
 /// Number of simulated watches.
-const COUNT: usize = 4;
+const WATCH_COUNT: usize = 4;
 
 /// Runs watches over all keys and checks their events. Each watch must see every revision once, in
 /// order, and identical to what the first node applied, on any node and after any fault. If its
@@ -14,10 +14,10 @@ const COUNT: usize = 4;
 /// As in the real server, a watch reads from the state of one node. If that node crashes, the watch
 /// resumes on another.
 #[derive(Debug)]
-pub(crate) struct Watches {
+pub(crate) struct WatchChecker {
     /// The hash of each revision's events on the first node that applied it, from revision 2 on.
-    truth: Vec<u64>,
-    watches: [Watch; COUNT],
+    expected: Vec<u64>,
+    watches: [Watch; WATCH_COUNT],
     nodes: usize,
 }
 
@@ -34,39 +34,39 @@ struct Watch {
 
 /// The result of polling the watches of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Met {
+pub(crate) enum WatchPoll {
     /// No watch hit a compaction.
-    Nothing,
+    Current,
     /// A watch's next revision was compacted.
     Compacted,
 }
 
 /// The revision of the first write.
-const FIRST: i64 = 2;
+const FIRST_REVISION: i64 = 2;
 
-impl Watches {
+impl WatchChecker {
     pub(crate) fn new(nodes: usize) -> Self {
         let watch = |at: usize| {
             let period = [1, 3, 20, 200][at % 4];
-            Watch { node: at % nodes, next: FIRST, period, steps: 0 }
+            Watch { node: at % nodes, next: FIRST_REVISION, period, steps: 0 }
         };
-        Self { truth: Vec::new(), watches: std::array::from_fn(watch), nodes }
+        Self { expected: Vec::new(), watches: std::array::from_fn(watch), nodes }
     }
 
     /// Records the expected events of the revisions that this node is the first to apply.
     pub(crate) fn applied(&mut self, keyspace: &Keyspace) {
-        let from = FIRST + self.truth.len() as i64;
+        let from = FIRST_REVISION + self.expected.len() as i64;
         for revision in from..=keyspace.revision() {
-            let happened = keyspace.events_since(revision).into_iter().flatten();
-            let now = happened.take_while(|happened| happened.revision() == revision);
-            let mut fold = Fold::new();
-            now.for_each(|happened| note(&mut fold, happened.event(false).as_ref()));
-            self.truth.push(fold.value());
+            let events = keyspace.events_since(revision).into_iter().flatten();
+            let now = events.take_while(|event| event.revision() == revision);
+            let mut hasher = Hash64::new();
+            now.for_each(|event| hash_event(&mut hasher, event.event(false).as_ref()));
+            self.expected.push(hasher.value());
         }
     }
 
     /// Moves the watches of a crashed node to the next node. Returns how many moved.
-    pub(crate) fn died(&mut self, node: usize) -> u64 {
+    pub(crate) fn on_crash(&mut self, node: usize) -> u64 {
         let mut moved = 0;
         for watch in self.watches.iter_mut().filter(|watch| watch.node == node) {
             watch.node = (node + 1) % self.nodes;
@@ -76,38 +76,38 @@ impl Watches {
     }
 
     /// Polls the watches of a node. An error describes a violation.
-    pub(crate) fn read(&mut self, node: usize, keyspace: &Keyspace) -> Result<Met, String> {
-        let mut met = Met::Nothing;
-        for at in 0..COUNT {
+    pub(crate) fn read(&mut self, node: usize, keyspace: &Keyspace) -> Result<WatchPoll, String> {
+        let mut poll = WatchPoll::Current;
+        for at in 0..WATCH_COUNT {
             let watch = &mut self.watches[at];
             if watch.node != node {
                 continue;
             }
             watch.steps += 1;
             if watch.steps.is_multiple_of(watch.period) && self.read_at(at, keyspace)? {
-                met = Met::Compacted;
+                poll = WatchPoll::Compacted;
             }
         }
-        Ok(met)
+        Ok(poll)
     }
 
     /// Polls one watch. Returns whether it hit a compaction.
     fn read_at(&mut self, at: usize, keyspace: &Keyspace) -> Result<bool, String> {
         let watch = &mut self.watches[at];
         let compacted = keyspace.compacted_revision();
-        let happened = match keyspace.events_since(watch.next) {
-            Ok(happened) => happened,
+        let events = match keyspace.events_since(watch.next) {
+            Ok(events) => events,
             Err(Rejection::Compacted) if watch.next < compacted => {
                 // Resume at the compacted revision, as a client would.
-                watch.next = compacted.max(FIRST);
+                watch.next = compacted.max(FIRST_REVISION);
                 return Ok(true);
             }
             Err(rejection) => {
                 return Err(format!("a watch from revision {} failed: {rejection}", watch.next));
             }
         };
-        let mut happened = happened.peekable();
-        while let Some(revision) = happened.peek().map(|happened| happened.revision()) {
+        let mut events = events.peekable();
+        while let Some(revision) = events.peek().map(|event| event.revision()) {
             // At the compacted revision, only surviving versions have events, possibly none.
             let is_partial = revision <= compacted;
             let may_skip = watch.next == compacted && revision > watch.next;
@@ -115,12 +115,14 @@ impl Watches {
                 let next = watch.next;
                 return Err(format!("a watch expected revision {next} but received {revision}"));
             }
-            let mut fold = Fold::new();
-            while let Some(happened) = happened.next_if(|next| next.revision() == revision) {
-                note(&mut fold, happened.event(false).as_ref());
+            let mut hasher = Hash64::new();
+            while let Some(event) = events.next_if(|next| next.revision() == revision) {
+                hash_event(&mut hasher, event.event(false).as_ref());
             }
-            let known = usize::try_from(revision - FIRST).ok().and_then(|at| self.truth.get(at));
-            if !is_partial && known != Some(&fold.value()) {
+            let known = usize::try_from(revision - FIRST_REVISION)
+                .ok()
+                .and_then(|at| self.expected.get(at));
+            if !is_partial && known != Some(&hasher.value()) {
                 return Err(format!("a watch received wrong events for revision {revision}"));
             }
             watch.next = revision + 1;
@@ -135,13 +137,13 @@ impl Watches {
     }
 }
 
-fn note(fold: &mut Fold, event: Option<&Event>) {
+fn hash_event(hasher: &mut Hash64, event: Option<&Event>) {
     let Some(Event { is_delete, kv, .. }) = event else { return };
-    fold.word(u64::from(*is_delete));
-    fold.bytes(kv.key.as_bytes());
-    fold.bytes(kv.value.as_bytes());
+    hasher.word(u64::from(*is_delete));
+    hasher.bytes(kv.key.as_bytes());
+    hasher.bytes(kv.value.as_bytes());
     for number in [kv.create_revision, kv.mod_revision, kv.version, kv.lease] {
-        fold.word(number.cast_unsigned());
+        hasher.word(number.cast_unsigned());
     }
 }
 
@@ -159,9 +161,9 @@ mod tests {
     }
 
     /// Returns a checker and two keyspaces that applied the same puts.
-    fn two(keys: &[&str]) -> (Watches, Keyspace, Keyspace) {
+    fn two(keys: &[&str]) -> (WatchChecker, Keyspace, Keyspace) {
         let (mut one, mut other) = (Keyspace::new(), Keyspace::new());
-        let mut watches = Watches::new(2);
+        let mut watches = WatchChecker::new(2);
         for key in keys {
             put(&mut one, key);
             put(&mut other, key);
@@ -171,29 +173,29 @@ mod tests {
     }
 
     #[test]
-    fn a_watch_goes_on_at_another_node_and_one_behind_waits() {
+    fn a_watch_resumes_on_another_node_and_waits_on_a_lagging_one() {
         let (mut watches, one, other) = two(&["a", "b"]);
-        assert_eq!(watches.read(0, &one), Ok(Met::Nothing));
-        assert_eq!(watches.died(0), 2);
-        assert_eq!(watches.read(1, &other), Ok(Met::Nothing));
-        assert_eq!(watches.read(1, &Keyspace::new()), Ok(Met::Nothing), "the node is behind");
+        assert_eq!(watches.read(0, &one), Ok(WatchPoll::Current));
+        assert_eq!(watches.on_crash(0), 2);
+        assert_eq!(watches.read(1, &other), Ok(WatchPoll::Current));
+        assert_eq!(watches.read(1, &Keyspace::new()), Ok(WatchPoll::Current), "the node is behind");
     }
 
     #[test]
-    fn what_never_happened_is_reported() {
+    fn a_wrong_event_is_reported() {
         let (mut watches, ..) = two(&["a", "b"]);
-        let mut false_one = Keyspace::new();
-        put(&mut false_one, "a");
-        put(&mut false_one, "c");
-        assert!(watches.read(0, &false_one).is_err());
+        let mut diverged = Keyspace::new();
+        put(&mut diverged, "a");
+        put(&mut diverged, "c");
+        assert!(watches.read(0, &diverged).is_err());
     }
 
     #[test]
-    fn a_watch_under_which_history_is_compacted_is_told_so() {
+    fn a_watch_behind_the_compacted_revision_gets_an_error() {
         let (mut watches, mut one, _) = two(&["a", "a", "a", "a"]);
         let compact = Command::Compact { revision: 4 };
-        one.apply_command(Index(9), compact).expect("it is in the past");
-        assert_eq!(watches.read(0, &one), Ok(Met::Compacted));
-        assert_eq!(watches.read(0, &one), Ok(Met::Nothing));
+        one.apply_command(Index(9), compact).expect("the revision exists");
+        assert_eq!(watches.read(0, &one), Ok(WatchPoll::Compacted));
+        assert_eq!(watches.read(0, &one), Ok(WatchPoll::Current));
     }
 }
