@@ -7,8 +7,8 @@ use super::{apply, compact, erase, put, run, txn, write};
 /// Formats each event as its revision, its key, and the old and new value.
 fn events(keyspace: &Keyspace, revision: i64) -> Vec<String> {
     let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
-    let write_ref = keyspace.events_since(revision).expect("the revision is not compacted");
-    write_ref
+    let writes = keyspace.events_since(revision).expect("the revision is not compacted");
+    writes
         .filter_map(|write_ref| {
             let event = write_ref.event(true)?;
             let before = event.previous.map_or_else(|| "-".into(), |kv| text(kv.value.as_bytes()));
