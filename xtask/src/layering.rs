@@ -32,8 +32,8 @@ const ORDER: &[(&[&str], &[&str])] = &[
         ],
         &["althing-sim", "althing-node"],
     ),
-    (&["althing-etcd-api"], &["althing-node", "althing"]),
-    (&["althing-node"], &["althing"]),
+    (&["althing-etcd-api"], &["althing-node", "althing-etcd-client"]),
+    (&["althing-node", "althing-etcd-client"], &["althing"]),
     (&["althing-node", "althing", "althing-sim"], &["althing-cli"]),
     (&["althing", "althing-ring"], &["althing-conformance"]),
     // The command's tests and examples use the conformance crate's servers.

@@ -1,20 +1,13 @@
 //! Who the user of a command is to the cluster: a name, a password that never stands on the command
 //! line, and the token that it was exchanged for.
 
-use std::fmt;
 use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
 
-use althing_etcd_api::etcdserverpb::AuthenticateRequest;
-use althing_etcd_api::etcdserverpb::auth_client::AuthClient;
+use althing_etcd_client::User;
 use clap::Args;
-use tonic::metadata::{Ascii, MetadataValue};
-use tonic::service::Interceptor;
-use tonic::{Code, Request, Status, transport};
 use zeroize::Zeroizing;
 
-use crate::client::{Address, Effect, judge};
 use crate::failure::{Failure, Kind};
 use crate::input;
 use crate::output::printable;
@@ -43,12 +36,9 @@ pub(crate) struct UserArguments {
     password_file: Option<PathBuf>,
 }
 
-/// A user's name and password, and the token they were exchanged for. A clone shares the token.
-#[derive(Clone, Default)]
-pub(crate) struct Credentials {
-    user: Option<Arc<(String, Zeroizing<String>)>>,
-    token: Arc<Mutex<Option<MetadataValue<Ascii>>>>,
-}
+/// The user to authenticate as, if there is one.
+#[derive(Debug, Default)]
+pub(crate) struct Credentials(pub(crate) Option<User>);
 
 impl Credentials {
     /// Those of the arguments and the environment; none where neither names a user.
@@ -74,79 +64,8 @@ impl Credentials {
             Some(password) => password,
             None => ask(&format!("Password of {name}: "), "ALTHING_PASSWORD or --password-file")?,
         };
-        Ok(Self { user: Some(Arc::new((name, password))), token: Arc::default() })
+        Ok(Self(Some(User { name, password })))
     }
-
-    /// Exchanges the password for a token, unless that was done already or nobody is named.
-    pub(crate) async fn sign_in(
-        &self,
-        channel: &transport::Channel,
-        address: &Address,
-    ) -> Result<(), Failure> {
-        let Some(user) = &self.user else { return Ok(()) };
-        if self.token().is_some() {
-            return Ok(());
-        }
-        let (name, password) = (user.0.clone(), user.1.to_string());
-        let request = AuthenticateRequest { name, password };
-        match AuthClient::new(channel.clone()).authenticate(request).await {
-            Ok(answer) => {
-                let token = answer.into_inner().token.parse().map_err(|_| {
-                    Failure::new(Kind::Other, format!("the token that {address} gives is no text"))
-                })?;
-                *self.slot() = Some(token);
-                Ok(())
-            }
-            // Where users don't count, everybody may ask.
-            Err(status) if is_not_enabled(&status) => Ok(()),
-            Err(status) => Err(judge(&status, address, Effect::Read).0),
-        }
-    }
-
-    /// The name and the password.
-    pub(crate) fn login(&self) -> Option<(&str, &str)> {
-        self.user.as_ref().map(|user| (&*user.0, &*user.1 as &str))
-    }
-
-    /// Signs in anew the next time.
-    pub(crate) fn forget(&self) {
-        *self.slot() = None;
-    }
-
-    /// Whether the next sign-in could bring another token.
-    pub(crate) fn can_sign_in(&self) -> bool {
-        self.user.is_some()
-    }
-
-    fn token(&self) -> Option<MetadataValue<Ascii>> {
-        self.slot().clone()
-    }
-
-    fn slot(&self) -> std::sync::MutexGuard<'_, Option<MetadataValue<Ascii>>> {
-        self.token.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
-
-/// Every request carries the token.
-impl Interceptor for Credentials {
-    fn call(&mut self, mut request: Request<()>) -> Result<Request<()>, Status> {
-        if let Some(token) = self.token() {
-            request.metadata_mut().insert("token", token);
-        }
-        Ok(request)
-    }
-}
-
-impl fmt::Debug for Credentials {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let name = self.user.as_ref().map(|user| &user.0);
-        f.debug_struct("Credentials").field("user", &name).finish_non_exhaustive()
-    }
-}
-
-fn is_not_enabled(status: &Status) -> bool {
-    status.code() == Code::FailedPrecondition
-        && status.message().contains("authentication is not enabled")
 }
 
 fn variable(name: &str) -> Option<String> {

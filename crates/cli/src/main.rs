@@ -29,7 +29,6 @@ mod output;
 #[cfg(test)]
 mod pages;
 mod ring;
-mod roam;
 mod serve;
 mod settings;
 mod signals;

@@ -33,7 +33,7 @@ use crate::engine::Engine;
 use crate::url::{EngineUrl, Host};
 use crate::{Error, ErrorKind, clock};
 
-use super::etcd::{self, EmbeddedNode};
+use super::etcd;
 
 /// How long the other members are waited for.
 const FOUNDING_MAX: Duration = Duration::from_secs(60);
@@ -52,11 +52,11 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
     let mut member = start(url).await?;
     member.find_others().await?;
     let host: Host = member.node().client_address().to_string().parse()?;
-    etcd::open_with(&mut EngineUrl::new("etcd", vec![host]), Some(Box::new(member))).await
+    etcd::open_embedded(&mut EngineUrl::new("etcd", vec![host]), member).await
 }
 
 /// A member that runs here, and stops when this is dropped.
-struct Resident {
+pub(super) struct EmbeddedNode {
     node: Option<Node>,
     /// Gone when it has stopped.
     running: watch::Sender<()>,
@@ -65,7 +65,7 @@ struct Resident {
 /// How many of this process run, or are about to stop.
 static RESIDENTS: AtomicUsize = AtomicUsize::new(0);
 
-impl Resident {
+impl EmbeddedNode {
     fn new(node: Node) -> Self {
         RESIDENTS.fetch_add(1, Ordering::Relaxed);
         Self { node: Some(node), running: watch::Sender::default() }
@@ -99,17 +99,16 @@ impl Resident {
             }),
         }
     }
-}
 
-impl EmbeddedNode for Resident {
-    fn stopped(&self) -> BoxFuture<'static, ()> {
+    /// Returns a future that completes when the node has stopped, or after [`CLOSING_MAX`].
+    pub(super) fn stopped(&self) -> BoxFuture<'static, ()> {
         let mut running = self.running.subscribe();
         // Nothing is ever sent.
         async move { drop(timeout(CLOSING_MAX, running.changed()).await) }.boxed()
     }
 }
 
-impl Drop for Resident {
+impl Drop for EmbeddedNode {
     /// On another thread: a member waits for its clients to hang up, and they live on this one.
     fn drop(&mut self) {
         let (node, running) = (self.node.take(), std::mem::take(&mut self.running));
@@ -125,7 +124,7 @@ impl Drop for Resident {
 
 /// Starts the member. One that this process has just closed may need a moment to leave its folder
 /// and its ports.
-async fn start(url: &mut EngineUrl) -> Result<Resident, Error> {
+async fn start(url: &mut EngineUrl) -> Result<EmbeddedNode, Error> {
     let start = clock::now();
     let may_wait = || clock::since(start) < CLOSING_MAX;
     loop {
@@ -143,7 +142,7 @@ async fn start(url: &mut EngineUrl) -> Result<Resident, Error> {
         // Recovery reads files, for a while where there is much.
         let starting = tokio::task::spawn_blocking(|| Node::start(settings, listeners));
         match starting.await.expect("what starts a node does not panic") {
-            Ok(node) => return Ok(Resident::new(node)),
+            Ok(node) => return Ok(EmbeddedNode::new(node)),
             Err(NodeError::Open(OpenError::InUse { process, .. }))
                 if process == Some(std::process::id()) && may_wait() =>
             {

@@ -6,7 +6,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio::time::timeout;
 
-use super::{Address, Effect};
+use super::Effect;
 use crate::failure::{Failure, Kind};
 
 /// The HTTP/2 client preface and an empty SETTINGS frame.
@@ -15,7 +15,7 @@ const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 /// Replaces `failure` if the endpoint rejects a plain HTTP/2 greeting within `limit`.
 pub(super) async fn explain(
     failure: Failure,
-    address: &Address,
+    address: &str,
     effect: Effect,
     limit: Duration,
 ) -> Failure {
@@ -49,8 +49,8 @@ pub(super) async fn explain(
 }
 
 /// The first bytes of the answer, or `None` if there is no connection.
-async fn greet(address: &Address) -> Option<Vec<u8>> {
-    let mut stream = TcpStream::connect(address.to_string()).await.ok()?;
+async fn greet(address: &str) -> Option<Vec<u8>> {
+    let mut stream = TcpStream::connect(address).await.ok()?;
     let mut answer = Vec::new();
     // A reset means the same as a close: no more bytes come.
     let _ = stream.write_all(GREETING).await;

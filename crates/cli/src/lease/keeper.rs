@@ -3,20 +3,17 @@
 use std::time::Duration;
 
 use althing::clock;
-use althing_etcd_api::etcdserverpb::{LeaseKeepAliveRequest, LeaseKeepAliveResponse};
+use althing_etcd_client::{Rotation, keep_alive};
 use tokio::time::timeout;
-use tonic::{Code, Status};
+use tonic::{Code, Response};
 
-use super::stub;
-use crate::client::{Client, Effect, judge};
+use crate::client::{Client, rotation_failure, status_failure};
 use crate::failure::{Failure, Kind};
-use crate::roam::Roaming;
-use crate::transport::Channel;
 
 /// Sends the keep-alives of one lease.
 #[derive(Debug)]
 pub(crate) struct Keeper {
-    roaming: Roaming,
+    rotation: Rotation,
     lease: i64,
 }
 
@@ -38,7 +35,7 @@ pub(crate) enum Renewal {
 impl Keeper {
     /// A keeper of `lease` with the endpoints of `client`. Nothing is sent yet.
     pub(crate) fn new(client: &Client, lease: i64) -> Self {
-        Self { roaming: Roaming::new(client), lease }
+        Self { rotation: client.rotation(), lease }
     }
 
     /// Sends one keep-alive to one endpoint, and waits for the answer for `time_max` at most. After
@@ -47,34 +44,28 @@ impl Keeper {
         let renewed = match timeout(time_max, self.ask()).await {
             Ok(renewed) => renewed,
             Err(_) => {
-                let address = self.roaming.address();
+                let address = self.rotation.endpoint();
                 let message = format!("{address} did not answer in {} ms", time_max.as_millis());
                 Err(Failure::new(Kind::Unknown, message))
             }
         };
         if renewed.is_err() {
-            self.roaming.move_on();
+            self.rotation.fail_over();
         }
         renewed
     }
 
     async fn ask(&mut self) -> Result<Renewal, Failure> {
-        let channel = self.roaming.channel().await?;
+        let channel = self.rotation.channel().await;
+        let channel = channel.map_err(|error| rotation_failure(&error, &self.rotation))?;
         let sent = clock::now();
-        match send(channel, self.lease).await {
+        match keep_alive(channel, self.lease).await.map(Response::into_inner) {
             Ok(answer) if answer.ttl > 0 => {
                 Ok(Renewal::Kept { sent, ttl: Duration::from_secs(answer.ttl.unsigned_abs()) })
             }
             Ok(_) => Ok(Renewal::Gone),
             Err(status) if status.code() == Code::NotFound => Ok(Renewal::Gone),
-            Err(status) => Err(judge(&status, self.roaming.address(), Effect::Read).0),
+            Err(status) => Err(status_failure(&status, self.rotation.endpoint())),
         }
     }
-}
-
-async fn send(channel: Channel, lease: i64) -> Result<LeaseKeepAliveResponse, Status> {
-    let request = tokio_stream::once(LeaseKeepAliveRequest { id: lease });
-    let mut answers = stub(channel).lease_keep_alive(request).await?.into_inner();
-    let closed = || Status::unavailable("the server closed the stream without an answer");
-    answers.message().await?.ok_or_else(closed)
 }

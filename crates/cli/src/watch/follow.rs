@@ -8,16 +8,15 @@ use althing_etcd_api::etcdserverpb::watch_client::WatchClient;
 use althing_etcd_api::etcdserverpb::watch_request::RequestUnion;
 use althing_etcd_api::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use althing_etcd_api::mvccpb::Event;
+use althing_etcd_client::{Reason, Rotation, is_permanent, require_leader, status_cause};
 use tokio::time::{Instant, sleep, timeout_at};
 use tokio_stream::StreamExt as _;
-use tonic::metadata::MetadataValue;
-use tonic::{Code, Request, Status, Streaming};
+use tonic::{Status, Streaming};
 
-use crate::client::{ANSWER_BYTES_MAX, Client, Effect, judge};
-use crate::failure::{Failure, Kind, root_cause};
+use crate::client::{ANSWER_BYTES_MAX, Client, rotation_failure, status_failure};
+use crate::failure::{Failure, Kind};
 use crate::kv::show::revision;
 use crate::output::printable;
-use crate::roam::Roaming;
 
 /// The first pause after a connection was lost, and the longest; each is twice the one before.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
@@ -26,7 +25,7 @@ const PAUSE_MAX: Duration = Duration::from_secs(2);
 /// One watch, over whichever endpoint answers.
 #[derive(Debug)]
 pub(crate) struct Following {
-    roaming: Roaming,
+    rotation: Rotation,
     /// What to watch. Its start is the first revision not told yet, or zero while the watch begins
     /// with whatever comes next and no server has said yet which revision that is.
     create: WatchCreateRequest,
@@ -66,7 +65,7 @@ impl Following {
         // does not fall behind what is compacted.
         let create = WatchCreateRequest { progress_notify: true, ..create };
         Self {
-            roaming: Roaming::new(client),
+            rotation: client.rotation(),
             create,
             answers: None,
             answer_time_max: client.timeout(),
@@ -84,14 +83,14 @@ impl Following {
     pub(crate) async fn open(&mut self) -> Result<(), End> {
         let mut causes = Vec::new();
         let mut kind = Kind::Unreachable;
-        for _ in 0..self.roaming.count() {
+        for _ in 0..self.rotation.client().endpoints().len() {
             match self.begin().await {
                 Ok(()) => return Ok(()),
                 Err(Obstacle::End(end)) => return Err(end),
                 Err(Obstacle::Lost(lost, cause)) => {
                     kind = lost;
-                    causes.push(format!("{}: {cause}", self.roaming.address()));
-                    self.roaming.move_on();
+                    causes.push(format!("{}: {cause}", self.rotation.endpoint()));
+                    self.rotation.fail_over();
                 }
             }
         }
@@ -113,9 +112,9 @@ impl Following {
                     self.lose("the server closed the stream");
                     continue;
                 }
-                Err(status) if is_final(&status) => return Err(self.refused(&status)),
+                Err(status) if is_permanent(&status) => return Err(self.refused(&status)),
                 Err(status) => {
-                    self.lose(&told_by(&status));
+                    self.lose(&status_cause(&status));
                     continue;
                 }
             };
@@ -134,13 +133,13 @@ impl Following {
         loop {
             match self.begin().await {
                 Ok(()) => {
-                    let (address, from) = (self.roaming.address(), self.create.start_revision);
+                    let (address, from) = (self.rotation.endpoint(), self.create.start_revision);
                     self.announce(&format!("watches on at {address} from revision {from}"));
                     return Ok(());
                 }
                 Err(Obstacle::End(end)) => return Err(end),
                 Err(Obstacle::Lost(..)) => {
-                    self.roaming.move_on();
+                    self.rotation.fail_over();
                     sleep(self.pause).await;
                     self.pause = (self.pause * 2).min(PAUSE_MAX);
                 }
@@ -151,7 +150,9 @@ impl Following {
     /// Begins the watch at the present endpoint.
     async fn begin(&mut self) -> Result<(), Obstacle> {
         let deadline = Instant::now() + self.answer_time_max;
-        let channel = self.roaming.channel().await.map_err(|failure| match failure.kind {
+        let channel = self.rotation.channel().await;
+        let channel = channel.map_err(|error| rotation_failure(&error, &self.rotation));
+        let channel = channel.map_err(|failure| match failure.kind {
             Kind::Denied => Obstacle::End(End::Refused(failure)),
             kind => Obstacle::Lost(kind, failure.cause.unwrap_or(failure.message)),
         })?;
@@ -159,9 +160,7 @@ impl Following {
         let create = WatchRequest { request_union: Some(create) };
         // The stream of requests stays open: its end would end the watch.
         let requests = tokio_stream::once(create).chain(tokio_stream::pending());
-        let mut request = Request::new(requests);
-        // A node that is cut off from its leader then hangs up instead of saying nothing.
-        request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
+        let request = require_leader(requests);
         let mut stub = WatchClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
         let answers = timeout_at(deadline, async {
             let mut answers = stub.watch(request).await?.into_inner();
@@ -170,12 +169,12 @@ impl Following {
         });
         let (answers, first) = match answers.await {
             Ok(Ok(answers)) => answers,
-            Ok(Err(status)) if is_final(&status) => {
+            Ok(Err(status)) if is_permanent(&status) => {
                 return Err(Obstacle::End(self.refused(&status)));
             }
             Ok(Err(status)) => {
-                let (failure, _) = judge(&status, self.roaming.address(), Effect::Read);
-                return Err(Obstacle::Lost(failure.kind, told_by(&status)));
+                let failure = status_failure(&status, self.rotation.endpoint());
+                return Err(Obstacle::Lost(failure.kind, status_cause(&status)));
             }
             Err(_) => return Err(Obstacle::Lost(Kind::Unknown, "no answer in time".to_owned())),
         };
@@ -200,12 +199,11 @@ impl Following {
             return Err(End::Compacted { wanted, compacted: answer.compact_revision });
         }
         if answer.canceled {
-            let address = self.roaming.address();
+            let address = self.rotation.endpoint();
             let cause = answer.cancel_reason;
-            // As any other call is told it.
-            if let Some((code, _)) = DENIALS.iter().find(|(_, denial)| cause.contains(denial)) {
-                let said = cause.rsplit_once("desc = ").map_or(&*cause, |(_, said)| said);
-                return Err(self.refused(&Status::new(*code, said)));
+            let status = Status::aborted(&cause);
+            if Reason::of(&status).is_denial() {
+                return Err(self.refused(&status));
             }
             let failure = Failure::new(Kind::Other, format!("{address} ended the watch"));
             let failure = if cause.is_empty() { failure } else { failure.cause(cause) };
@@ -225,25 +223,19 @@ impl Following {
     /// Whether a watch ended that had begun, for want of a token that the user can have: users may
     /// count only since.
     fn has_no_token(&self, cause: &str) -> bool {
-        let credentials = self.roaming.credentials();
-        let is_missed =
-            ["user name is empty", "invalid auth token"].iter().any(|word| cause.contains(word));
-        if is_missed && credentials.can_sign_in() {
-            credentials.forget();
-            return true;
-        }
-        false
+        let has_user = self.rotation.client().connector().user().is_some();
+        has_user && Reason::of(&Status::aborted(cause)).needs_new_token()
     }
 
     fn lose(&mut self, cause: &str) {
-        let (address, from) = (self.roaming.address(), self.create.start_revision);
+        let (address, from) = (self.rotation.endpoint(), self.create.start_revision);
         self.announce(&format!("lost {address} ({cause}); goes on from revision {from}"));
         self.answers = None;
-        self.roaming.move_on();
+        self.rotation.fail_over();
     }
 
     fn refused(&self, status: &Status) -> End {
-        End::Refused(judge(status, self.roaming.address(), Effect::Read).0)
+        End::Refused(status_failure(status, self.rotation.endpoint()))
     }
 
     fn announce(&self, text: &str) {
@@ -254,36 +246,10 @@ impl Following {
     }
 }
 
-/// What is in the reason for which a watch ends that its user may not have.
-const DENIALS: [(Code, &str); 3] = [
-    (Code::PermissionDenied, "permission denied"),
-    (Code::Unauthenticated, "invalid auth token"),
-    (Code::InvalidArgument, "user name is empty"),
-];
-
 /// Why a watch did not begin.
 enum Obstacle {
     /// Another endpoint, or the same one later, may take it.
     Lost(Kind, String),
     /// Nobody will.
     End(End),
-}
-
-/// Whether asking again can only bring the same answer.
-fn is_final(status: &Status) -> bool {
-    matches!(
-        status.code(),
-        Code::InvalidArgument
-            | Code::NotFound
-            | Code::PermissionDenied
-            | Code::Unauthenticated
-            | Code::Unimplemented
-            | Code::FailedPrecondition
-            | Code::OutOfRange
-    )
-}
-
-fn told_by(status: &Status) -> String {
-    let source = std::error::Error::source(status);
-    source.map_or_else(|| status.message().to_owned(), root_cause)
 }

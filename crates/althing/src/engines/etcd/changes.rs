@@ -9,11 +9,12 @@ use std::time::Duration;
 use althing_etcd_api::etcdserverpb::range_request::SortOrder;
 use althing_etcd_api::etcdserverpb::request_op::Request as Operation;
 use althing_etcd_api::etcdserverpb::{Compare, RangeRequest};
+use althing_etcd_client::Retry;
 
+use super::connection::client_from_url;
 use super::leases::{grant, number};
-use super::link::Repeat;
 use super::store::{Store, by_age, created_at, delete, one, put, under, written_at};
-use super::{keys, refusal};
+use super::{errors, keys};
 use crate::Error;
 use crate::url::EngineUrl;
 
@@ -42,8 +43,8 @@ impl Keys {
     /// The keys of the cluster that a URL names. Whoever may not write witnesses is told now.
     pub(crate) async fn open(url: &mut EngineUrl) -> Result<Self, Error> {
         let prefix = keys::prefix(url);
-        let keys = Self { store: Store::of(url)?, prefix };
-        keys.has_committed("nothing").await.map_err(refusal::at_first)?;
+        let keys = Self { store: Store::new(&client_from_url(url)?), prefix };
+        keys.has_committed("nothing").await.map_err(errors::while_connecting)?;
         Ok(keys)
     }
 
@@ -57,7 +58,7 @@ impl Keys {
     /// Whether nobody has written what was read.
     pub(crate) async fn are_unchanged(&self, changes: &Changes) -> Result<bool, Error> {
         let unchanged = self.unchanged(changes);
-        Ok(self.store.transact(Repeat::Harmless, unchanged, vec![], vec![]).await?.held)
+        Ok(self.store.transact(Retry::Safe, unchanged, vec![], vec![]).await?.held)
     }
 
     /// Writes everything, unless a key was written since it was read; whether it did. If it did
@@ -70,7 +71,7 @@ impl Keys {
             None => delete(&self.key(key)),
         };
         let writes = changes.written.iter().map(write).chain([put(&witness, COMMITTED, 0)]);
-        let done = self.store.transact(Repeat::Harmless, conditions, writes.collect(), vec![]);
+        let done = self.store.transact(Retry::Safe, conditions, writes.collect(), vec![]);
         Ok(done.await?.held)
     }
 
@@ -80,7 +81,7 @@ impl Keys {
         let is_absent = [created_at(&witness, 0)];
         let forbid = vec![put(&witness, FORBIDDEN, 0)];
         let look = vec![Operation::RequestRange(one(&witness))];
-        let done = self.store.transact(Repeat::Harmless, is_absent, forbid, look).await?;
+        let done = self.store.transact(Retry::Safe, is_absent, forbid, look).await?;
         let mut found = done.found.iter().flat_map(|range| &range.kvs);
         Ok(found.any(|found| found.value.starts_with(COMMITTED)))
     }
@@ -99,7 +100,7 @@ impl Keys {
         let (hourglass, milestone) = (self.witness("hourglass"), self.witness("milestone"));
         let has_run_out = || Some(created_at(&hourglass, 0));
         let look = vec![Operation::RequestRange(one(&milestone))];
-        let seen = self.store.transact(Repeat::Harmless, has_run_out(), look, vec![]).await?;
+        let seen = self.store.transact(Retry::Safe, has_run_out(), look, vec![]).await?;
         if !seen.held {
             return Ok(false);
         }
@@ -112,7 +113,7 @@ impl Keys {
             let passed = passed.to_string();
             let turn = vec![put(&hourglass, b"", lease), put(&milestone, passed.as_bytes(), 0)];
             let conditions = has_run_out().into_iter().chain([is_as_seen]);
-            self.store.transact(Repeat::Harmless, conditions, turn, vec![]).await?;
+            self.store.transact(Retry::Safe, conditions, turn, vec![]).await?;
             return Ok(false);
         };
         let old = RangeRequest {
@@ -123,7 +124,7 @@ impl Keys {
         };
         let old = self.store.range(old).await?;
         let deletes = old.kvs.iter().map(|found| delete(&String::from_utf8_lossy(&found.key)));
-        self.store.transact(Repeat::Harmless, None, deletes.collect(), vec![]).await?;
+        self.store.transact(Retry::Safe, None, deletes.collect(), vec![]).await?;
         Ok(old.more)
     }
 

@@ -5,12 +5,12 @@ use std::time::Duration;
 use althing_etcd_api::etcdserverpb::request_op::Request as Operation;
 use althing_etcd_api::etcdserverpb::{RangeRequest, WatchCreateRequest};
 use althing_etcd_api::mvccpb::KeyValue;
+use althing_etcd_client::Retry;
 use async_trait::async_trait;
 
 use super::Etcd;
 use super::keys::{self, end_of, start_of};
 use super::leases::number;
-use super::link::Repeat;
 use super::store::{created_at, delete, mention, put, under, written_at};
 use crate::Error;
 use crate::engine::{Condition, Entries, Entry, Write, Written};
@@ -48,7 +48,7 @@ impl Entries for Etcd {
         };
         let before = Operation::RequestRange(mention(&key));
         let written =
-            self.store.transact(Repeat::Never, condition, vec![before, change], Vec::new()).await?;
+            self.store.transact(Retry::Never, condition, vec![before, change], Vec::new()).await?;
         if !written.held {
             self.end(lease).await;
             return Ok(Written::Refused);

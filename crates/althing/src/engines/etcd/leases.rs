@@ -1,18 +1,13 @@
 //! Leases, which are those of etcd.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use althing_etcd_api::etcdserverpb::lease_client::LeaseClient;
-use althing_etcd_api::etcdserverpb::{
-    LeaseGrantRequest, LeaseKeepAliveRequest, LeaseRevokeRequest,
-};
-use futures_util::stream;
-use tonic::{Response, Status};
+use althing_etcd_api::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
+use althing_etcd_client::{Client, Retry, keep_alive};
 
-use super::link::{Link, Repeat};
-use super::members::Members;
+use super::connection::Connection;
 use crate::engine::Lease;
 use crate::{Error, ErrorKind};
 
@@ -22,22 +17,22 @@ pub(super) const SECONDS_MAX: u64 = 9_000_000_000;
 /// Begins, renews and ends leases.
 #[derive(Debug)]
 pub(super) struct Leases {
-    calls: Link,
+    calls: Connection,
     /// One that begins with each member. A renewal must get through while a member hangs, and
     /// beside answers that fill a connection, so that it has connections of its own; and one that
     /// is asked for while another waits for its answer is sent to another member.
-    renewals: Vec<Link>,
+    renewals: Vec<Connection>,
     waiting: AtomicUsize,
     /// The link that answered last.
     good: AtomicUsize,
 }
 
 impl Leases {
-    pub(super) fn new(members: &Arc<Members>, timeout: Duration) -> Self {
-        let link = |first| Link::new(members.clone(), first, timeout);
+    pub(super) fn new(client: &Client) -> Self {
+        let starting_at = |first| Connection::new(client, first);
         Self {
-            calls: link(0),
-            renewals: (0..members.addresses().len()).map(link).collect(),
+            calls: starting_at(0),
+            renewals: (0..client.endpoints().len()).map(starting_at).collect(),
             waiting: AtomicUsize::new(0),
             good: AtomicUsize::new(0),
         }
@@ -52,14 +47,8 @@ impl Leases {
     pub(super) async fn renew(&self, id: i64) -> Result<bool, Error> {
         let waiting = Waiting::begin(&self.waiting);
         let position = (self.good.load(Ordering::Relaxed) + waiting.before) % self.renewals.len();
-        let send = async |channel| {
-            let request = stream::iter([LeaseKeepAliveRequest { id }]);
-            let answers = LeaseClient::new(channel).lease_keep_alive(request).await;
-            let answer = answers?.into_inner().message().await?;
-            let closed = || Status::unavailable("the stream was closed without an answer");
-            answer.map(Response::new).ok_or_else(closed)
-        };
-        let renewed = self.renewals[position].call(Repeat::Harmless, send).await;
+        let send = |channel| keep_alive(channel, id);
+        let renewed = self.renewals[position].call(Retry::Safe, send).await;
         match renewed {
             Ok(answer) => {
                 self.good.store(position, Ordering::Relaxed);
@@ -74,7 +63,7 @@ impl Leases {
     pub(super) async fn revoke(&self, id: i64) -> Result<(), Error> {
         let request = LeaseRevokeRequest { id };
         let send = async |channel| LeaseClient::new(channel).lease_revoke(request).await;
-        match self.calls.call(Repeat::Harmless, send).await {
+        match self.calls.call(Retry::Safe, send).await {
             Err(error) if !error.is_lost() => Err(error),
             _ => Ok(()),
         }
@@ -101,14 +90,14 @@ impl Drop for Waiting<'_> {
 }
 
 /// Begins a lease of whole seconds, with this number, or any where that is zero.
-pub(super) async fn grant(calls: &Link, ttl: Duration, id: i64) -> Result<Lease, Error> {
+pub(super) async fn grant(calls: &Connection, ttl: Duration, id: i64) -> Result<Lease, Error> {
     let seconds = ttl.as_secs().saturating_add(u64::from(ttl.subsec_nanos() > 0));
     let seconds = i64::try_from(seconds.clamp(1, SECONDS_MAX)).unwrap_or(i64::MAX);
     let request = LeaseGrantRequest { ttl: seconds, id };
     // One of which nobody heard ends by itself.
-    let repeat = if id == 0 { Repeat::Harmless } else { Repeat::Never };
+    let retry = if id == 0 { Retry::Safe } else { Retry::Never };
     let send = async |channel| LeaseClient::new(channel).lease_grant(request).await;
-    let granted = calls.call(repeat, send).await?;
+    let granted = calls.call(retry, send).await?;
     let ttl = Duration::from_secs(granted.ttl.unsigned_abs());
     Ok(Lease { id: format!("{:x}", granted.id).into(), ttl })
 }

@@ -1,10 +1,11 @@
 //! Keys that only one writer at a time can change: whoever takes over shuts out all before it.
 
 use althing_etcd_api::etcdserverpb::request_op::Request as Operation;
+use althing_etcd_client::Retry;
 
-use super::link::Repeat;
+use super::connection::client_from_url;
 use super::store::{Store, created_at, delete, one, put, under, written_at};
-use super::{keys, refusal};
+use super::{errors, keys};
 use crate::url::EngineUrl;
 use crate::{Error, ErrorKind};
 
@@ -27,7 +28,7 @@ impl Ledger {
     /// Takes the keys over from whoever has them. `title` is written if they are new.
     pub(crate) async fn seize(mut url: EngineUrl, title: &str) -> Result<Self, Error> {
         let prefix = keys::prefix(&mut url);
-        let store = Store::of(&mut url)?;
+        let store = Store::new(&client_from_url(&mut url)?);
         let name = url.path().trim_matches('/');
         if name.is_empty() {
             let message = "the URL of a decision log in a cluster ends with its name";
@@ -37,7 +38,7 @@ impl Ledger {
         let mut ledger = Self { store, prefix, since: 0, title: title.to_owned() };
         let key = ledger.title_key();
         loop {
-            let found = ledger.store.range(one(&key)).await.map_err(refusal::at_first)?;
+            let found = ledger.store.range(one(&key)).await.map_err(errors::while_connecting)?;
             let condition = match found.kvs.first() {
                 Some(found) => {
                     ledger.title = String::from_utf8_lossy(&found.value).into_owned();
@@ -47,7 +48,7 @@ impl Ledger {
             };
             let write = vec![put(&key, ledger.title.as_bytes(), 0)];
             // Who is asked twice may shut out itself, and then tries again.
-            let done = ledger.store.transact(Repeat::Harmless, Some(condition), write, vec![]);
+            let done = ledger.store.transact(Retry::Safe, Some(condition), write, vec![]);
             let done = done.await?;
             if done.held {
                 ledger.since = done.revision;
@@ -65,20 +66,20 @@ impl Ledger {
     /// [`WRITES_MAX`].
     pub(crate) async fn write(&self, entries: &[(String, String)]) -> Result<bool, Error> {
         let puts = entries.iter().map(|(key, value)| put(&self.entry(key), value.as_bytes(), 0));
-        Ok(self.transact(Repeat::ByCaller, puts.collect()).await?.is_some())
+        Ok(self.transact(Retry::ByCaller, puts.collect()).await?.is_some())
     }
 
     /// Deletes entries, if they are still ours. Not more than [`WRITES_MAX`].
     pub(crate) async fn delete(&self, keys: &[String]) -> Result<(), Error> {
         let deletes = keys.iter().map(|key| delete(&self.entry(key)));
-        self.transact(Repeat::Harmless, deletes.collect()).await?;
+        self.transact(Retry::Safe, deletes.collect()).await?;
         Ok(())
     }
 
     /// All entries; `None` if they are no longer ours.
     pub(crate) async fn read(&self) -> Result<Option<Vec<(String, String)>>, Error> {
         let range = Operation::RequestRange(under(&self.entry("")));
-        let Some(found) = self.transact(Repeat::Harmless, vec![range]).await? else {
+        let Some(found) = self.transact(Retry::Safe, vec![range]).await? else {
             return Ok(None);
         };
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
@@ -91,11 +92,11 @@ impl Ledger {
 
     async fn transact(
         &self,
-        repeat: Repeat,
+        retry: Retry,
         operations: Vec<Operation>,
     ) -> Result<Option<Vec<althing_etcd_api::etcdserverpb::RangeResponse>>, Error> {
         let ours = written_at(&self.title_key(), self.since);
-        let done = self.store.transact(repeat, Some(ours), operations, vec![]).await?;
+        let done = self.store.transact(retry, Some(ours), operations, vec![]).await?;
         Ok(done.held.then_some(done.found))
     }
 

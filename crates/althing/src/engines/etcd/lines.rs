@@ -13,14 +13,14 @@ use althing_etcd_api::etcdserverpb::{
 };
 use althing_etcd_api::mvccpb::KeyValue;
 use althing_etcd_api::mvccpb::event::EventType;
+use althing_etcd_client::Retry;
 use async_trait::async_trait;
 use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 
 use super::Etcd;
+use super::errors::if_permitted;
 use super::keys::{self, Home, Seen, end_of, start_of};
 use super::leases::number;
-use super::link::Repeat;
-use super::refusal::if_permitted;
 use super::store::{by_age, created_at, mention, none_since, one, put, under, written_at};
 use crate::engine::{Claim, Lease, Member, QueuePosition, Resource, Token, WaitQueues};
 use crate::{Error, ErrorKind};
@@ -150,7 +150,7 @@ impl Etcd {
         range: RangeRequest,
     ) -> Result<Option<RangeResponse>, Error> {
         let read = vec![Operation::RequestRange(range)];
-        let outcome = self.store.transact(Repeat::Harmless, condition, read, Vec::new()).await?;
+        let outcome = self.store.transact(Retry::Safe, condition, read, Vec::new()).await?;
         Ok(outcome.found.into_iter().next().filter(|_| outcome.held))
     }
 
@@ -229,7 +229,7 @@ impl WaitQueues for Etcd {
             let otherwise = [seat.front(), mention(&seat.key)].map(Operation::RequestRange);
             let outcome = self
                 .store
-                .transact(Repeat::ByCaller, Some(condition), then, otherwise.into())
+                .transact(Retry::ByCaller, Some(condition), then, otherwise.into())
                 .await?;
             let gone = || Error::new(ErrorKind::Lost, "the place was taken away at once");
             let mut found = outcome.found.into_iter();
@@ -325,7 +325,7 @@ impl WaitQueues for Etcd {
             }
             let same = Some(written_at(&key, said.mod_revision));
             let write = vec![put(&key, payload, lease)];
-            if self.store.transact(Repeat::Harmless, same, write, Vec::new()).await?.held {
+            if self.store.transact(Retry::Safe, same, write, Vec::new()).await?.held {
                 return Ok(true);
             }
         }
@@ -381,13 +381,13 @@ impl Etcd {
         self.store.catch_up(&self.prefix).await?;
         let list =
             async |channel| LeaseClient::new(channel).lease_leases(LeaseLeasesRequest {}).await;
-        let leases = self.store.calls.call(Repeat::Harmless, list).await?.leases;
+        let leases = self.store.calls.call(Retry::Safe, list).await?.leases;
         let lines = stream::iter(leases)
             .map(|lease| async move {
                 let request = LeaseTimeToLiveRequest { id: lease.id, keys: true };
                 let ask =
                     async |channel| LeaseClient::new(channel).lease_time_to_live(request).await;
-                let keys = self.store.calls.call(Repeat::Harmless, ask).await?.keys;
+                let keys = self.store.calls.call(Retry::Safe, ask).await?.keys;
                 let lines = keys.iter().filter_map(|key| keys::line(&self.prefix, key, lease.id));
                 Ok::<Vec<Resource>, Error>(lines.collect())
             })

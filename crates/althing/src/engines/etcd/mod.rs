@@ -15,37 +15,34 @@
 
 #[cfg(feature = "transactions")]
 pub(crate) mod changes;
+mod connection;
 mod entries;
+mod errors;
 mod keys;
 mod leases;
 #[cfg(feature = "transactions")]
 pub(crate) mod ledger;
 mod lines;
-mod link;
-mod members;
-mod refusal;
 mod store;
 mod watches;
 
 use std::fmt;
-use std::future::ready;
 use std::sync::Arc;
 use std::time::Duration;
 
 use althing_etcd_api::etcdserverpb::cluster_client::ClusterClient;
 use althing_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use althing_etcd_api::etcdserverpb::{MemberListRequest, StatusRequest, StatusResponse};
-use futures_util::future::{BoxFuture, FutureExt as _};
+use althing_etcd_client::{Client, Retry};
 
 use super::names::MemberNames;
 use crate::engine::{Durability, Engine, Guarantees, Reach, Wakes, Weakness};
 use crate::url::EngineUrl;
 use crate::{Error, ErrorKind};
+use connection::client_from_url;
+use errors::if_permitted;
 use leases::{Leases, SECONDS_MAX};
-use link::Repeat;
-use members::Members;
-use refusal::if_permitted;
-use store::{Store, timeout_of};
+use store::Store;
 
 /// The oldest version that has all we need and is tried.
 const VERSION_MIN: (u32, u32) = (3, 4);
@@ -58,14 +55,9 @@ struct Etcd {
     leases: Leases,
     names: MemberNames,
     guarantees: Guarantees,
-    /// A member that lives in this process, and must live as long as we ask it.
-    member: Option<Box<dyn EmbeddedNode>>,
-}
-
-/// A member of the cluster that stops when it is dropped.
-pub(crate) trait EmbeddedNode: Send + Sync {
-    /// Waits until it has stopped.
-    fn stopped(&self) -> BoxFuture<'static, ()>;
+    /// The node of the embedded engine. It stops when this engine is dropped.
+    #[cfg(feature = "embedded")]
+    embedded: Option<super::embedded::EmbeddedNode>,
 }
 
 impl fmt::Debug for Etcd {
@@ -79,45 +71,56 @@ impl Engine for Etcd {
         &self.guarantees
     }
 
-    fn stopped(&self) -> BoxFuture<'static, ()> {
-        self.member.as_ref().map_or_else(|| ready(()).boxed(), |member| member.stopped())
+    #[cfg(feature = "embedded")]
+    fn stopped(&self) -> futures_util::future::BoxFuture<'static, ()> {
+        self.embedded.as_ref().map_or_else(|| Box::pin(async {}) as _, |node| node.stopped())
     }
 }
 
 /// Connects to the cluster that a URL names.
 pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
-    open_with(url, None).await
+    Ok(Arc::new(connect(url).await?))
 }
 
-/// The same through a member that lives in this process.
-pub(crate) async fn open_with(
+/// Connects to a cluster through `node`, which runs in this process and listens at `url`.
+#[cfg(feature = "embedded")]
+pub(super) async fn open_embedded(
     url: &mut EngineUrl,
-    member: Option<Box<dyn EmbeddedNode>>,
+    node: super::embedded::EmbeddedNode,
 ) -> Result<Arc<dyn Engine>, Error> {
+    Ok(Arc::new(Etcd { embedded: Some(node), ..connect(url).await? }))
+}
+
+async fn connect(url: &mut EngineUrl) -> Result<Etcd, Error> {
     let prefix = keys::prefix(url);
-    let timeout = timeout_of(url)?;
-    let members = Arc::new(Members::of(url)?);
-    url.finish()?;
+    let client = client_from_url(url)?;
     if !url.path().is_empty() {
         let message = format!("a URL of `{}:` has nothing after its hosts", url.scheme());
         let hint = "name what all keys begin with in `?prefix=`";
         return Err(Error::new(ErrorKind::Input, message).hint(hint));
     }
-    let store = Store::new(&members, timeout);
-    let guarantees = ask(&store, &members).await.map_err(refusal::at_first)?;
-    let leases = Leases::new(&members, timeout);
+    let store = Store::new(&client);
+    let guarantees = ask(&store, &client).await.map_err(errors::while_connecting)?;
+    let leases = Leases::new(&client);
     let names = MemberNames::default();
-    Ok(Arc::new(Etcd { prefix, store, leases, names, guarantees, member }))
+    Ok(Etcd {
+        prefix,
+        store,
+        leases,
+        names,
+        guarantees,
+        #[cfg(feature = "embedded")]
+        embedded: None,
+    })
 }
 
 /// Asks a member what the cluster is, and how it is.
 ///
 /// etcd 3.5.28 to 3.5.31 and early 3.6 answer only root. Other users get the weakest guarantees.
-async fn ask(store: &Store, members: &Members) -> Result<Guarantees, Error> {
+async fn ask(store: &Store, client: &Client) -> Result<Guarantees, Error> {
     let status = async |channel| MaintenanceClient::new(channel).status(StatusRequest {}).await;
-    let status =
-        if_permitted(store.calls.call(Repeat::Harmless, status).await)?.unwrap_or_default();
-    let addresses = members.addresses().join(", ");
+    let status = if_permitted(store.calls.call(Retry::Safe, status).await)?.unwrap_or_default();
+    let addresses = client.endpoints().join(", ");
     let api = format!("etcd {}", status.version);
     let engine = format!("the cluster with the API of {} at {addresses}", api.trim_end());
     if version(&status.version).is_some_and(|version| version < VERSION_MIN) {
@@ -128,7 +131,7 @@ async fn ask(store: &Store, members: &Members) -> Result<Guarantees, Error> {
     }
     let list = MemberListRequest { linearizable: true };
     let list = async |channel| ClusterClient::new(channel).member_list(list).await;
-    let list = if_permitted(store.calls.call(Repeat::Harmless, list).await)?.unwrap_or_default();
+    let list = if_permitted(store.calls.call(Retry::Safe, list).await)?.unwrap_or_default();
     let voters = list.members.iter().filter(|member| !member.is_learner).count();
     Ok(Guarantees {
         engine,
@@ -163,7 +166,7 @@ fn weaknesses(status: &StatusResponse) -> Vec<Weakness> {
     let full = is_raised("NOSPACE").then(|| Weakness {
         word: "nospace",
         found: "its store is full, so that it takes no more claims".to_owned(),
-        remedy: "compact it, defragment it, and disarm the alarm; or raise its quota".to_owned(),
+        remedy: errors::FREE_SPACE.to_owned(),
         is_grave: false,
     });
     corrupt.into_iter().chain(full).collect()

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
-use std::time::Duration;
 
 use althing_etcd_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
 use althing_etcd_api::etcdserverpb::kv_client::KvClient;
@@ -13,21 +12,17 @@ use althing_etcd_api::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, RequestOp,
     ResponseHeader, TxnRequest,
 };
+use althing_etcd_client::{Channel, Client, RESPONSE_BYTES_MAX, Retry};
 
+use super::connection::Connection;
 use super::keys::{end_of, start_of};
-use super::link::{Link, Repeat};
-use super::members::{Channel, Members};
 use super::watches::Watches;
 use crate::Error;
-use crate::url::EngineUrl;
-
-/// An answer may be as large as this.
-pub(super) const ANSWER_BYTES_MAX: usize = 512 << 20;
 
 /// The keys of a cluster.
 #[derive(Debug)]
 pub(super) struct Store {
-    pub(super) calls: Link,
+    pub(super) calls: Connection,
     pub(super) watches: Watches,
     heard: Arc<Heard>,
 }
@@ -58,18 +53,9 @@ pub(super) struct Outcome {
 }
 
 impl Store {
-    pub(super) fn new(members: &Arc<Members>, timeout: Duration) -> Self {
-        let (calls, heard) = (Link::new(members.clone(), 0, timeout), Arc::default());
-        Self { calls, watches: Watches::new(members, timeout, &heard), heard }
-    }
-
-    /// The keys of the cluster that a URL names, which has no other options left then.
-    #[cfg(feature = "transactions")]
-    pub(super) fn of(url: &mut EngineUrl) -> Result<Self, Error> {
-        let timeout = timeout_of(url)?;
-        let members = Arc::new(Members::of(url)?);
-        url.finish()?;
-        Ok(Self::new(&members, timeout))
+    pub(super) fn new(client: &Client) -> Self {
+        let (calls, heard) = (Connection::new(client, 0), Arc::default());
+        Self { calls, watches: Watches::new(client, &heard), heard }
     }
 
     pub(super) async fn range(&self, range: RangeRequest) -> Result<RangeResponse, Error> {
@@ -77,7 +63,7 @@ impl Store {
             let range = range.clone();
             async move { stub(channel).range(range).await }
         };
-        let answer = self.calls.call(Repeat::Harmless, send).await?;
+        let answer = self.calls.call(Retry::Safe, send).await?;
         self.heard.note(answer.header.as_ref());
         Ok(answer)
     }
@@ -107,13 +93,13 @@ impl Store {
             let request = request.clone();
             async move { stub(channel).delete_range(request).await }
         };
-        Ok(self.calls.call(Repeat::Never, send).await?.deleted > 0)
+        Ok(self.calls.call(Retry::Never, send).await?.deleted > 0)
     }
 
     /// Does what `then` says if all conditions hold, and what `otherwise` says if not, all at once.
     pub(super) async fn transact(
         &self,
-        repeat: Repeat,
+        retry: Retry,
         conditions: impl IntoIterator<Item = Compare>,
         then: Vec<Operation>,
         otherwise: Vec<Operation>,
@@ -130,7 +116,7 @@ impl Store {
             let request = request.clone();
             async move { stub(channel).txn(request).await }
         };
-        let answer = self.calls.call(repeat, send).await?;
+        let answer = self.calls.call(retry, send).await?;
         self.heard.note(answer.header.as_ref());
         let found = answer.responses.into_iter().filter_map(|one| match one.response {
             Some(Answer::ResponseRange(range)) => Some(range),
@@ -145,18 +131,11 @@ impl Store {
 }
 
 fn stub(channel: Channel) -> KvClient<Channel> {
-    KvClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX)
+    KvClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }
 
 pub(super) fn revision(header: Option<&ResponseHeader>) -> i64 {
     header.map_or(0, |header| header.revision)
-}
-
-/// How long a call may take, over all members.
-pub(super) fn timeout_of(url: &mut EngineUrl) -> Result<Duration, Error> {
-    const TIMEOUT_MS: u64 = 5000;
-    let timeout = url.take_parsed("timeout_ms")?.unwrap_or(TIMEOUT_MS);
-    Ok(Duration::from_millis(timeout.max(1)))
 }
 
 /// A read of one key.

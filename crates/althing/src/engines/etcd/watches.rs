@@ -10,16 +10,15 @@ use althing_etcd_api::etcdserverpb::{
     WatchCancelRequest, WatchCreateRequest, WatchRequest, WatchResponse,
 };
 use althing_etcd_api::mvccpb::Event;
+use althing_etcd_client::{Channel, Client, RESPONSE_BYTES_MAX, Retry, require_leader};
 use futures_util::stream::{self, Stream};
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 use tokio::time::timeout;
-use tonic::metadata::MetadataValue;
 use tonic::{Request, Response, Status};
 
-use super::link::{Link, Repeat};
-use super::members::{Channel, Members};
-use super::store::{ANSWER_BYTES_MAX, Heard};
+use super::connection::Connection;
+use super::store::Heard;
 use crate::Error;
 
 /// A wait ends after so long even where nothing was told: whoever waits looks again, in case a word
@@ -34,15 +33,15 @@ const ANSWERS_MAX: usize = 64;
 #[derive(Debug)]
 pub(super) struct Watches {
     /// Apart from the calls, so that what is told does not wait behind a large answer.
-    link: Link,
+    connection: Connection,
     heard: Arc<Heard>,
     feed: Mutex<Option<Arc<Feed>>>,
 }
 
 impl Watches {
-    pub(super) fn new(members: &Arc<Members>, timeout: Duration, heard: &Arc<Heard>) -> Self {
-        let link = Link::new(members.clone(), 0, timeout);
-        Self { link, heard: heard.clone(), feed: Mutex::default() }
+    pub(super) fn new(client: &Client, heard: &Arc<Heard>) -> Self {
+        let connection = Connection::new(client, 0);
+        Self { connection, heard: heard.clone(), feed: Mutex::default() }
     }
 
     /// Begins to watch. What happens after this is told, so that a look comes next.
@@ -51,7 +50,7 @@ impl Watches {
     /// catch up on wait for up to a tenth of a second.
     pub(super) async fn begin(&self, watched: &[WatchCreateRequest]) -> Result<Watching, Error> {
         let begin = async |channel| self.begin_on(channel, watched).await.map(Response::new);
-        self.link.call(Repeat::Harmless, begin).await
+        self.connection.call(Retry::Safe, begin).await
     }
 
     async fn begin_on(
@@ -109,9 +108,7 @@ impl Feed {
     /// Does not wait for the member, which may say nothing before it is asked for a watch.
     fn open(channel: Channel, heard: Arc<Heard>) -> Self {
         let (requests, mut taken) = mpsc::unbounded_channel();
-        let mut request = Request::new(stream::poll_fn(move |context| taken.poll_recv(context)));
-        // A member that is cut off from its leader then hangs up instead of saying nothing.
-        request.metadata_mut().insert("hasleader", MetadataValue::from_static("true"));
+        let request = require_leader(stream::poll_fn(move |context| taken.poll_recv(context)));
         let routes = Arc::new(Mutex::new(Routes { is_open: true, ..Routes::default() }));
         let served = Served(routes.clone());
         let reader = tokio::spawn(async move {
@@ -176,7 +173,7 @@ async fn read(
     routes: &Mutex<Routes>,
     heard: &Heard,
 ) -> Result<(), Status> {
-    let mut stub = WatchClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
+    let mut stub = WatchClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
     let mut answers = stub.watch(requests).await?.into_inner();
     while let Some(answer) = answers.message().await? {
         heard.note(answer.header.as_ref());

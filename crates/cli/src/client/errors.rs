@@ -1,0 +1,173 @@
+//! Converts the errors of the etcd client to messages, hints and exit codes.
+
+use std::fmt::Display;
+use std::time::Duration;
+
+use althing_etcd_client::{Error, Reason, TlsFault, server_message, status_cause};
+use tonic::Status;
+
+use super::Effect;
+use crate::failure::{Failure, Kind, root_cause};
+
+/// The message for a user who lacks a permission.
+pub(crate) const PERMISSION_DENIED: &str = "permission denied";
+
+const UNKNOWN_WRITE: &str = "read the key before writing again: the write may have happened";
+const OTHER_ENDPOINTS: &str = "`althing status` shows which nodes are up; --endpoints names others";
+
+/// Converts the error of a request that had `timeout` to complete.
+pub(super) fn failure(error: &Error, effect: Effect, timeout: Duration) -> Failure {
+    match error {
+        Error::Status { endpoint, status } => from_status(status, endpoint, effect),
+        Error::Authenticate { endpoint, status } => status_failure(status, endpoint),
+        Error::MalformedToken { endpoint } => {
+            Failure::new(Kind::Other, format!("{endpoint} issued a malformed auth token"))
+        }
+        Error::Timeout { endpoint } => {
+            let time = crate::duration::show(timeout);
+            let hint = match effect {
+                Effect::Read => "`althing status` shows the leader; --timeout waits longer",
+                Effect::Write => UNKNOWN_WRITE,
+            };
+            Failure::new(Kind::Unknown, format!("{endpoint} did not answer in {time}")).hint(hint)
+        }
+        Error::Unresponsive { endpoint } => {
+            Failure::new(Kind::Unknown, format!("timed out authenticating with {endpoint}"))
+        }
+        Error::TlsConfig { endpoint, .. }
+        | Error::Connect { endpoint, .. }
+        | Error::ConnectTimeout { endpoint, .. } => {
+            let (_, cause, tls) = connect_cause(error);
+            Failure::new(Kind::Unreachable, format!("cannot reach {endpoint}"))
+                .cause(cause)
+                .hint(tls.map_or(OTHER_ENDPOINTS, tls_hint))
+        }
+        Error::Unreachable { endpoints, causes } => unreachable(endpoints, causes),
+    }
+}
+
+fn unreachable(endpoints: &[String], causes: &[Error]) -> Failure {
+    let message = match endpoints {
+        [only] => format!("cannot reach {only}"),
+        all => format!("cannot reach any of {} endpoints", all.len()),
+    };
+    let causes = causes.iter().map(connect_cause);
+    let tls = causes.clone().find_map(|(_, _, tls)| tls);
+    let start = "start a cluster with `althing dev`, or name another with --endpoints";
+    let texts: Vec<_> = causes.map(|(endpoint, cause, _)| format!("{endpoint}: {cause}")).collect();
+    Failure::new(Kind::Unreachable, message)
+        .cause(texts.join("; "))
+        .hint(tls.map_or(start, tls_hint))
+}
+
+/// Returns the endpoint, the cause and the TLS fault of a failure to connect.
+fn connect_cause(error: &Error) -> (&str, String, Option<TlsFault>) {
+    match error {
+        Error::TlsConfig { endpoint, source } | Error::Connect { endpoint, source } => {
+            (endpoint, root_cause(source), TlsFault::of(source))
+        }
+        Error::ConnectTimeout { endpoint, limit } => {
+            (endpoint, format!("connecting timed out after {} ms", limit.as_millis()), None)
+        }
+        Error::Authenticate { endpoint, status } | Error::Status { endpoint, status } => {
+            (endpoint, status_cause(status), None)
+        }
+        Error::Unresponsive { endpoint }
+        | Error::Timeout { endpoint }
+        | Error::MalformedToken { endpoint } => (endpoint, "no response".to_owned(), None),
+        Error::Unreachable { .. } => ("all endpoints", "unreachable".to_owned(), None),
+    }
+}
+
+const fn tls_hint(fault: TlsFault) -> &'static str {
+    match fault {
+        TlsFault::UnknownIssuer => "pass the CA of the server's certificate with --cacert FILE",
+        TlsFault::WrongName => "use a host name or an address that the server's certificate lists",
+        TlsFault::InvalidServerCertificate => "reissue the server's certificate",
+        TlsFault::ClientCertificateRequired => {
+            "pass a client certificate with --cert FILE and --key FILE"
+        }
+        TlsFault::ClientCertificateRejected => {
+            "show a certificate of an authority that the server trusts"
+        }
+        TlsFault::PlaintextServer => "the server does not use TLS: use http:// and no --cacert",
+    }
+}
+
+/// Converts the status of a read or a stream.
+pub(crate) fn status_failure(status: &Status, endpoint: impl Display) -> Failure {
+    from_status(status, &endpoint.to_string(), Effect::Read)
+}
+
+fn from_status(status: &Status, endpoint: &str, effect: Effect) -> Failure {
+    let text = server_message(status);
+    let refused = |kind| Failure::new(kind, format!("{endpoint} refused: {text}"));
+    let other = |hint: &str| refused(Kind::Other).hint(hint);
+    let denied = |message: &str| Failure::new(Kind::Denied, message);
+    let incomplete = |kind| {
+        let message = format!("{endpoint} did not complete the request");
+        Failure::new(kind, message).cause(status_cause(status))
+    };
+    if let Some((kind, hint)) = crate::member::advice(text) {
+        return refused(kind).hint(hint);
+    }
+    match Reason::of(status) {
+        Reason::NoLeader => Failure::new(Kind::NoLeader, "the cluster has no leader")
+            .cause(format!("{endpoint}: {}", status.message()))
+            .hint("`althing status` shows which nodes are up; a majority must be"),
+        Reason::Witness | Reason::Learner => refused(Kind::Unreachable),
+        Reason::Tls(fault) => incomplete(Kind::Unreachable).hint(tls_hint(fault)),
+        // One exit code for both: a race decides whether the client notices a closed connection
+        // before or after it sends.
+        Reason::NotSent | Reason::Interrupted => incomplete(Kind::Unknown).hint(match effect {
+            Effect::Read => "try again; `althing status` shows the leader",
+            Effect::Write => UNKNOWN_WRITE,
+        }),
+        Reason::PermissionDenied => denied(PERMISSION_DENIED)
+            .hint("`althing user get` and `role get` show permissions; root can grant them"),
+        Reason::InvalidToken => denied("the auth token is no longer valid")
+            .cause(text)
+            .hint("try again; the user's password may have changed"),
+        Reason::AuthRequired => denied("authentication required")
+            .cause("the request names no user")
+            .hint("name a user with --user NAME or ALTHING_USER"),
+        Reason::AuthFailed => denied("wrong user name or password")
+            .cause(text)
+            .hint("check --user, and ALTHING_PASSWORD or --password-file"),
+        Reason::LeaseNotFound => Failure::new(Kind::NotFound, "there is no such lease")
+            .hint("`althing lease list` shows all leases"),
+        Reason::Unimplemented => other("is this the client port of an Althing or etcd server?"),
+        Reason::Compacted => other("use a newer revision: compaction has deleted older history"),
+        Reason::FutureRevision => other("`althing status -o json` shows the current revision"),
+        Reason::NoSpace => other("delete keys and compact, or raise the server's --quota"),
+        Reason::TooManyRequests => other("the server is overloaded; try again later"),
+        Reason::RequestTooLarge | Reason::Other => refused(Kind::Other),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tonic::Code;
+
+    use super::*;
+
+    #[test]
+    fn each_status_has_its_exit_code() {
+        for (code, text, kind) in [
+            (Code::Unavailable, "etcdserver: no leader", Kind::NoLeader),
+            (Code::Unavailable, "broken pipe", Kind::Unknown),
+            (Code::Unavailable, "etcdserver: leader changed", Kind::Unknown),
+            (Code::Unavailable, "etcdserver: unhealthy cluster", Kind::Other),
+            (Code::InvalidArgument, "etcdserver: user name is empty", Kind::Denied),
+            (Code::InvalidArgument, "etcdserver: key", Kind::Other),
+        ] {
+            for effect in [Effect::Read, Effect::Write] {
+                assert_eq!(
+                    from_status(&Status::new(code, text), "a:1", effect).kind,
+                    kind,
+                    "{text}"
+                );
+            }
+        }
+    }
+}

@@ -1,0 +1,135 @@
+//! A long-lived connection that concurrent requests share, with failover and retries.
+
+use std::fmt;
+
+use tokio::sync::{Mutex, Semaphore};
+use tokio::time::{Instant, sleep, timeout_at};
+use tonic::{Response, Status};
+
+use crate::client::Client;
+use crate::connector::{Channel, Session};
+use crate::error::{Error, Outcome};
+use crate::retry::{Attempts, Retry};
+use crate::rotation::Rotation;
+
+/// Maximum number of requests in flight. Further ones wait before their timeout starts, so that
+/// local queueing is not mistaken for an unresponsive endpoint.
+const IN_FLIGHT_MAX: usize = 64;
+
+/// Returns whether the Tokio runtime that opened a connection still drives it. A request on the
+/// connection of a stopped runtime would hang.
+pub type RuntimeCheck = Box<dyn Fn() -> bool + Send + Sync>;
+
+/// A connection to one endpoint at a time. It moves to the next endpoint after a failure.
+pub struct Connection {
+    client: Client,
+    current: Mutex<Current>,
+    in_flight: Semaphore,
+    watch_runtime: fn() -> RuntimeCheck,
+}
+
+struct Current {
+    rotation: Rotation,
+    is_runtime_alive: RuntimeCheck,
+}
+
+impl Connection {
+    /// Starts at the endpoint with the index `first`. Does not connect.
+    ///
+    /// `watch_runtime` is called after each connect, on the runtime that drives the connection.
+    pub fn new(client: &Client, first: usize, watch_runtime: fn() -> RuntimeCheck) -> Self {
+        let rotation = Rotation::new(client.clone(), first);
+        let current = Mutex::new(Current { rotation, is_runtime_alive: Box::new(|| false) });
+        let in_flight = Semaphore::new(IN_FLIGHT_MAX);
+        Self { client: client.clone(), current, in_flight, watch_runtime }
+    }
+
+    /// Sends a request, and fails over as `retry` allows until the client's timeout expires.
+    ///
+    /// Fails early if no endpoint accepts a connection, or if TLS fails with all of them.
+    pub async fn call<T, F>(&self, retry: Retry, request: impl Fn(Channel) -> F) -> Result<T, Error>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        let _permit = self.in_flight.acquire().await;
+        let (timeout, count) = (self.client.timeout(), self.client.endpoint_count());
+        let mut attempts = Attempts::new(retry, timeout, count, Instant::now());
+        loop {
+            let (generation, session) = self.start_attempt(&mut attempts).await?;
+            let deadline = attempts.attempt_deadline(Instant::now());
+            let status = match timeout_at(deadline, request(session.channel())).await {
+                Ok(Ok(response)) => return Ok(response.into_inner()),
+                Ok(Err(status)) => Some(status),
+                Err(_) => None,
+            };
+            self.on_failure(&mut attempts, generation, &session, status).await?;
+        }
+    }
+
+    async fn start_attempt(&self, attempts: &mut Attempts) -> Result<(usize, Session), Error> {
+        let session = timeout_at(attempts.deadline, self.session()).await;
+        let session = session.unwrap_or_else(|_| Err(self.client.unreachable(Vec::new())));
+        session.map_err(|error| attempts.give_up(error))
+    }
+
+    /// Returns the current session and its generation. If there is none, tries each endpoint once.
+    async fn session(&self) -> Result<(usize, Session), Error> {
+        let mut current = self.current.lock().await;
+        if !(current.is_runtime_alive)() {
+            current.rotation.disconnect();
+        }
+        let was_connected = current.rotation.is_connected();
+        let mut causes = Vec::new();
+        for _ in self.client.endpoints() {
+            match current.rotation.session().await {
+                Ok(session) => {
+                    if !was_connected {
+                        current.is_runtime_alive = (self.watch_runtime)();
+                    }
+                    return Ok((current.rotation.generation(), session));
+                }
+                Err(error) if error.outcome() == Outcome::Rejected => return Err(error),
+                Err(error) => causes.push(error),
+            }
+            current.rotation.advance();
+        }
+        Err(self.client.unreachable(causes))
+    }
+
+    /// Handles an attempt that failed with `status`, or timed out if that is `None`. Returns `Ok`
+    /// when the next attempt is due.
+    async fn on_failure(
+        &self,
+        attempts: &mut Attempts,
+        generation: usize,
+        session: &Session,
+        status: Option<Status>,
+    ) -> Result<(), Error> {
+        let endpoint = self.client.endpoint(generation).to_owned();
+        let (renews_token, error) = match status {
+            Some(status) => (
+                self.client.connector().discard_rejected_token(session, &status),
+                Error::Status { endpoint, status },
+            ),
+            None => (false, Error::Timeout { endpoint }),
+        };
+        if renews_token || error.outcome() != Outcome::Rejected {
+            let rotation = &mut self.current.lock().await.rotation;
+            // A concurrent request may have failed over already.
+            if rotation.generation() == generation {
+                rotation.advance();
+            }
+        }
+        let pause = attempts.on_failure(error, renews_token, Instant::now())?;
+        if !pause.is_zero() {
+            sleep(pause).await;
+        }
+        Ok(())
+    }
+}
+
+impl fmt::Debug for Connection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Connection").field("client", &self.client).finish_non_exhaustive()
+    }
+}
