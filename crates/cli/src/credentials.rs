@@ -1,5 +1,4 @@
-//! Who the user of a command is to the cluster: a name, a password that never stands on the command
-//! line, and the token that it was exchanged for.
+//! Finds the user name and password of a command. The password is never a command-line argument.
 
 use std::io::IsTerminal as _;
 use std::path::{Path, PathBuf};
@@ -12,11 +11,11 @@ use crate::failure::{Failure, Kind};
 use crate::input;
 use crate::output::printable;
 
-/// As whom to ask.
+/// The global authentication flags.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct UserArguments {
-    /// Ask as this user; its password is in ALTHING_PASSWORD or --password-file, or asked for
-    /// [env: ALTHING_USER, else ETCDCTL_USER]
+    /// Authenticate as this user; the password comes from ALTHING_PASSWORD, --password-file or a
+    /// prompt [env: ALTHING_USER, else ETCDCTL_USER]
     #[arg(
         id = "global-user",
         long = "user",
@@ -25,7 +24,7 @@ pub(crate) struct UserArguments {
         help_heading = "Global options"
     )]
     user: Option<String>,
-    /// The file whose first line is the password of --user
+    /// Read the password of --user from the first line of this file
     #[arg(
         id = "global-password-file",
         long = "password-file",
@@ -41,16 +40,16 @@ pub(crate) struct UserArguments {
 pub(crate) struct Credentials(pub(crate) Option<User>);
 
 impl Credentials {
-    /// Those of the arguments and the environment; none where neither names a user.
+    /// Reads the credentials from the flags and the environment. Prompts for a missing password.
     pub(crate) fn find(arguments: &UserArguments) -> Result<Self, Failure> {
         if arguments.user.as_ref().is_some_and(|user| user.contains(':')) {
             return Err(Failure::usage("--user takes a name without a password")
-                .cause("whatever stands on the command line is shown to everybody on this machine")
+                .cause("other users of this machine can read the command line")
                 .hint("put the password into ALTHING_PASSWORD or --password-file FILE"));
         }
         let said = arguments.user.clone().or_else(|| variable("USER"));
         let Some(said) = said else { return Ok(Self::default()) };
-        // In etcdctl's variable the password may follow the name.
+        // `ETCDCTL_USER` can be `name:password`.
         let (name, following) = match said.split_once(':') {
             Some((name, password)) => (name.to_owned(), Some(password.to_owned())),
             None => (said, None),
@@ -73,7 +72,7 @@ fn variable(name: &str) -> Option<String> {
     find("ALTHING").or_else(|| find("ETCDCTL"))
 }
 
-/// The first line of a file; of the standard input if the file is called `-`.
+/// Returns the first line of a file, or of standard input if the path is `-`.
 pub(crate) fn first_line(path: &Path) -> Result<Zeroizing<String>, Failure> {
     let text = input::read_file_or_stdin(path).map(Zeroizing::new).map_err(|error| {
         Failure::usage(format!("cannot read the password in {}", path.display())).cause(error)
@@ -81,13 +80,13 @@ pub(crate) fn first_line(path: &Path) -> Result<Zeroizing<String>, Failure> {
     Ok(Zeroizing::new(text.lines().next().unwrap_or_default().to_owned()))
 }
 
-/// Asks whoever sits at the terminal; where nobody does, says what else to do.
+/// Prompts for a password. Without a terminal, fails with a hint that names `alternative`.
 pub(crate) fn ask(question: &str, instead: &str) -> Result<Zeroizing<String>, Failure> {
     if !std::io::stdin().is_terminal() {
-        let cause = "there is no terminal on which to ask for it";
+        let cause = "cannot prompt for it without a terminal";
         return Err(Failure::usage("a password is missing")
             .cause(cause)
-            .hint(format!("name it in {instead}")));
+            .hint(format!("pass it with {instead}")));
     }
     let typed = rpassword::prompt_password(printable(question.as_bytes()));
     let unreadable = |error| Failure::new(Kind::Other, "cannot read the password").cause(error);

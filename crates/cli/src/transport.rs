@@ -1,4 +1,4 @@
-//! How servers are reached: in plain, or under TLS.
+//! Reads the TLS flags and files of a command, and builds its connector.
 
 use std::path::{Path, PathBuf};
 
@@ -14,11 +14,11 @@ use crate::input;
 
 pub(crate) use althing_etcd_client::Channel;
 
-/// Whom to trust, and what to show; all of it may be missing.
+/// The global TLS flags.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct TlsArguments {
-    /// Trust servers with a certificate of the authorities in this file, and use TLS; without it
-    /// https:// trusts those of this machine [env: ALTHING_CACERT, else ETCDCTL_CACERT]
+    /// Use TLS and verify servers against the CA certificates in this file; without it https://
+    /// uses the system's roots [env: ALTHING_CACERT, else ETCDCTL_CACERT]
     #[arg(
         id = "global-cacert",
         long = "cacert",
@@ -27,7 +27,7 @@ pub(crate) struct TlsArguments {
         help_heading = "Global options"
     )]
     authorities: Option<PathBuf>,
-    /// Show this certificate to servers that ask for one [env: ALTHING_CERT, else ETCDCTL_CERT]
+    /// The TLS client certificate [env: ALTHING_CERT, else ETCDCTL_CERT]
     #[arg(
         id = "global-cert",
         long = "cert",
@@ -56,7 +56,8 @@ pub(crate) struct Transport {
 }
 
 impl Transport {
-    /// Under TLS if the endpoints say so (`is_secure`) or files for it are named.
+    /// Reads and validates the TLS files. Uses TLS if there are any, or if the endpoints have
+    /// `https://` (`is_secure`).
     pub(crate) fn new(
         arguments: &TlsArguments,
         credentials: Credentials,
@@ -80,7 +81,7 @@ impl Transport {
             (certificate, _) => {
                 let missing = if certificate.is_some() { "--key" } else { "--cert" };
                 return Err(Failure::usage(format!("{missing} is missing"))
-                    .cause("a certificate is of no use without its key, nor a key without it"));
+                    .cause("a client certificate needs both --cert and --key"));
             }
         };
         let ca = authorities.map(|path| read(&path, "--cacert")).transpose()?;
@@ -90,7 +91,7 @@ impl Transport {
         Ok(Self { connector, files })
     }
 
-    /// The URL by which the library reaches these servers in the same way.
+    /// Returns the library's engine URL for `servers`, with the same TLS files and user.
     pub(crate) fn url(&self, servers: Vec<Host>) -> EngineUrl {
         let scheme = if self.connector.uses_tls() { "etcds" } else { "etcd" };
         let mut url = EngineUrl::new(scheme, servers);
@@ -104,7 +105,8 @@ impl Transport {
     }
 }
 
-/// Why a private key cannot be parsed. The errors of PEM parsers may quote the key.
+/// Explains why a private key cannot be parsed. The parser's error is not shown, because it may
+/// quote the key.
 pub(crate) fn key_fault(pem: &str) -> &'static str {
     if pem.contains("ENCRYPTED") {
         "the key is encrypted; decrypt it with `openssl pkey`"

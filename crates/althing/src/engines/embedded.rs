@@ -1,21 +1,20 @@
-//! The engine `althing://embedded`: a member of a cluster of Althing, in this very process.
+//! The engine `althing://embedded`: an Althing node that runs inside this process.
 //!
-//! `althing://embedded?data=FOLDER` is a cluster of one, which keeps what it is told over a restart
-//! and needs no other program. With `name` and `members`, each process of a program is a member: as
-//! long as more than half of them live, all of them can lock, elect and read, and nothing
-//! acknowledged is lost.
+//! `althing://embedded?data=FOLDER` is a durable single-node cluster that needs no other program.
+//! With `name` and `members`, each process of an application is one member. While a majority is
+//! running, these processes can lock, elect and read, and no acknowledged write is lost.
 //!
 //! Options:
-//! - `data`: the folder of its log and snapshots. It must be there, since a member that forgets
-//!   what it promised harms the others.
-//! - `members`: all founding members, `a=10.0.0.1:2380,b=10.0.0.2:2380,c=10.0.0.3:2380`, the same
-//!   for all.
-//! - `name`: which of them this one is.
-//! - `clients`: where others reach it with etcd's API, as `127.0.0.1:2379`; nobody else does
-//!   without.
-//! - `consensus`: `raft` or `paxos`, the same for all.
-//! - `cert`, `key`, `ca`: files for TLS between members. Without, they must all be on one machine,
-//!   unless `insecure=true` says that the network can be trusted.
+//! - `data`: the folder for the log and snapshots. Required, because a member that loses its state
+//!   endangers the others.
+//! - `members`: the initial members, `a=10.0.0.1:2380,b=10.0.0.2:2380,c=10.0.0.3:2380`, identical
+//!   in all processes.
+//! - `name`: the name of this member.
+//! - `clients`: the address on which to serve etcd's API, such as `127.0.0.1:2379`. The default is
+//!   a random loopback port.
+//! - `consensus`: `raft` or `paxos`, identical in all processes.
+//! - `cert`, `key`, `ca`: the files for TLS between members. Without them all members must be on
+//!   this machine, unless `insecure=true` declares the network trusted.
 
 use std::error::Error as _;
 use std::io;
@@ -35,18 +34,18 @@ use crate::{Error, ErrorKind, clock};
 
 use super::etcd;
 
-/// How long the other members are waited for.
+/// Maximum wait for a quorum at startup.
 const FOUNDING_MAX: Duration = Duration::from_secs(60);
-/// How long a member that this process had before may take to stop: its clients have five seconds.
+/// Maximum wait for a node of this process to stop. A stopping node gives its clients five seconds.
 const CLOSING_MAX: Duration = Duration::from_secs(10);
-/// Between two looks at what takes a moment.
+/// The polling interval while waiting for a quorum, a port or the data folder.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Starts the member that a URL describes, and opens the cluster through it.
+/// Starts the node that a URL describes, and connects to the cluster through it.
 pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     if !matches!(url.hosts(), [host] if host.name == "embedded" && host.port.is_none()) {
         let message = "the only engine of `althing:` is `althing://embedded`";
-        let hint = "a cluster that runs elsewhere is `etcd://HOST:PORT`";
+        let hint = "for a remote cluster use `etcd://HOST:PORT`";
         return Err(Error::new(ErrorKind::Input, message).hint(hint));
     }
     let mut member = start(url).await?;
@@ -55,14 +54,14 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
     etcd::open_embedded(&mut EngineUrl::new("etcd", vec![host]), member).await
 }
 
-/// A member that runs here, and stops when this is dropped.
+/// A node in this process. Dropping it stops the node.
 pub(super) struct EmbeddedNode {
     node: Option<Node>,
-    /// Gone when it has stopped.
+    /// Dropped when the node has stopped.
     running: watch::Sender<()>,
 }
 
-/// How many of this process run, or are about to stop.
+/// The number of embedded nodes in this process that are running or stopping.
 static RESIDENTS: AtomicUsize = AtomicUsize::new(0);
 
 impl EmbeddedNode {
@@ -72,10 +71,10 @@ impl EmbeddedNode {
     }
 
     fn node(&mut self) -> &mut Node {
-        self.node.as_mut().expect("it is there until this is dropped")
+        self.node.as_mut().expect("only `drop` takes the node")
     }
 
-    /// Waits for more than half of the members: until then nobody could hold anything.
+    /// Waits until a linearizable read succeeds, which requires a quorum.
     async fn find_others(&mut self) -> Result<(), Error> {
         let handle = self.node().handle().clone();
         let found = async {
@@ -86,15 +85,15 @@ impl EmbeddedNode {
         tokio::select! {
             biased;
             ended = self.node().ended() => {
-                let failed = Error::new(ErrorKind::Server, "the embedded member has ended");
+                let failed = Error::new(ErrorKind::Server, "the embedded member has stopped");
                 Err(match ended {
                     Ok(()) => failed,
                     Err(error) => failed.caused_by(error),
                 })
             }
             found = timeout(FOUNDING_MAX, found) => found.map_err(|_| {
-                let message = "the embedded member has not found more than half of the members";
-                let hint = "start the others, and look whether they can reach each other";
+                let message = "timed out waiting for a majority of the members";
+                let hint = "start the other members, and check that they can reach each other";
                 Error::new(ErrorKind::Unreachable, message).hint(hint)
             }),
         }
@@ -103,13 +102,14 @@ impl EmbeddedNode {
     /// Returns a future that completes when the node has stopped, or after [`CLOSING_MAX`].
     pub(super) fn stopped(&self) -> BoxFuture<'static, ()> {
         let mut running = self.running.subscribe();
-        // Nothing is ever sent.
+        // No value is ever sent, so `changed` returns when the sender is dropped.
         async move { drop(timeout(CLOSING_MAX, running.changed()).await) }.boxed()
     }
 }
 
 impl Drop for EmbeddedNode {
-    /// On another thread: a member waits for its clients to hang up, and they live on this one.
+    /// Stops the node on another thread. The node waits for its clients to disconnect, and they may
+    /// run on this thread.
     fn drop(&mut self) {
         let (node, running) = (self.node.take(), std::mem::take(&mut self.running));
         let stop = move || {
@@ -117,13 +117,13 @@ impl Drop for EmbeddedNode {
             RESIDENTS.fetch_sub(1, Ordering::Relaxed);
             drop(running);
         };
-        // Where there is no thread left, what it was given is dropped here.
+        // If spawning fails, the closure and its node are dropped on this thread.
         let _ = std::thread::Builder::new().name("althing-stop".to_owned()).spawn(stop);
     }
 }
 
-/// Starts the member. One that this process has just closed may need a moment to leave its folder
-/// and its ports.
+/// Starts the node. Retries while a node that this process has just closed still holds the data
+/// folder or the ports.
 async fn start(url: &mut EngineUrl) -> Result<EmbeddedNode, Error> {
     let start = clock::now();
     let may_wait = || clock::since(start) < CLOSING_MAX;
@@ -139,9 +139,9 @@ async fn start(url: &mut EngineUrl) -> Result<EmbeddedNode, Error> {
             planned => planned?,
         };
         asked.finish()?;
-        // Recovery reads files, for a while where there is much.
+        // Recovery does blocking I/O, and takes long with a large log.
         let starting = tokio::task::spawn_blocking(|| Node::start(settings, listeners));
-        match starting.await.expect("what starts a node does not panic") {
+        match starting.await.expect("`Node::start` does not panic") {
             Ok(node) => return Ok(EmbeddedNode::new(node)),
             Err(NodeError::Open(OpenError::InUse { process, .. }))
                 if process == Some(std::process::id()) && may_wait() =>
@@ -159,8 +159,11 @@ async fn start(url: &mut EngineUrl) -> Result<EmbeddedNode, Error> {
 fn plan(url: &mut EngineUrl) -> Result<(Settings, Listeners), Error> {
     let wrong = |message: String| Error::new(ErrorKind::Input, message);
     let Some(data) = url.take("data").filter(|data| !data.is_empty()) else {
-        let hint = "as in `althing://embedded?data=/var/lib/app/althing`";
-        return Err(wrong("an embedded member needs a folder for its data".to_owned()).hint(hint));
+        let hint = "for example `althing://embedded?data=/var/lib/app/althing`";
+        return Err(wrong(
+            "the option `data` is missing: an embedded member needs a data folder".to_owned(),
+        )
+        .hint(hint));
     };
     let client = listen(url.take("clients").as_deref().unwrap_or("127.0.0.1:0"))?;
     let (members, name, peer) = match url.take("members") {
@@ -170,7 +173,7 @@ fn plan(url: &mut EngineUrl) -> Result<(Settings, Listeners), Error> {
             let name = url.take("name").unwrap_or_default();
             let Some(own) = members.iter().find(|member| member.name == name) else {
                 return Err(wrong(format!(
-                    "`{name}` is none of the members; say `name` in the URL"
+                    "`{name}` is not in `members`; set `name` to one of them"
                 )));
             };
             let peer = listen(&own.peer)?;
@@ -189,8 +192,8 @@ fn plan(url: &mut EngineUrl) -> Result<(Settings, Listeners), Error> {
         && tls.is_none()
         && !is_trusted
     {
-        let message = format!("the member at {} would be spoken to without TLS", far.peer);
-        let hint = "name `cert`, `key` and `ca`, or trust the network with `insecure=true`";
+        let message = format!("the connection to the member at {} would not use TLS", far.peer);
+        let hint = "set `cert`, `key` and `ca`, or trust the network with `insecure=true`";
         return Err(Error::new(ErrorKind::Unsafe, message).hint(hint));
     }
     let mut settings = Settings::new(name, data, members);
@@ -212,14 +215,14 @@ fn tls(url: &mut EngineUrl) -> Result<Option<TlsFiles>, Error> {
             authorities: Some(authorities.into()),
             revoked: None,
         })),
-        _ => Err(Error::new(ErrorKind::Input, "`cert`, `key` and `ca` go together")),
+        _ => Err(Error::new(ErrorKind::Input, "`cert`, `key` and `ca` must be set together")),
     }
 }
 
 fn member(text: &str) -> Result<MemberAddress, Error> {
     let parts = text.split_once('=').filter(|(name, peer)| !name.is_empty() && peer.contains(':'));
     let Some((name, peer)) = parts else {
-        let message = format!("`{text}` is no member; write `name=host:port`");
+        let message = format!("invalid member `{text}`; write `name=host:port`");
         return Err(Error::new(ErrorKind::Input, message));
     };
     Ok(MemberAddress { name: name.trim().to_owned(), peer: peer.trim().to_owned() })
@@ -232,7 +235,7 @@ fn listen(address: &str) -> Result<TcpListener, Error> {
     })
 }
 
-/// Whether somebody listens already where this member is to.
+/// Returns whether binding failed because the address is in use.
 fn is_in_use(error: &Error) -> bool {
     let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
     cause.is_some_and(|cause| cause.kind() == io::ErrorKind::AddrInUse)
@@ -242,7 +245,7 @@ fn cannot_listen(error: io::Error) -> Error {
     Error::new(ErrorKind::Server, "the embedded member cannot listen").caused_by(error)
 }
 
-/// Whether an address is on this machine for certain.
+/// Returns whether an address is `localhost` or a loopback IP address. Does not resolve names.
 fn is_near(address: &str) -> bool {
     let host = address.parse::<Host>().map(|host| host.name).unwrap_or_default();
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
@@ -257,10 +260,10 @@ mod tests {
     async fn a_member_that_was_closed_has_stopped() {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let url = format!("althing://embedded?data={}", folder.path().display());
-        let althing = Althing::connect(&url).await.expect("it starts");
-        let guard = althing.lock("job").acquire().await.expect("it is free");
+        let althing = Althing::connect(&url).await.expect("the node starts");
+        let guard = althing.lock("job").acquire().await.expect("the lock is free");
         assert_eq!(RESIDENTS.load(Ordering::Relaxed), 1);
-        guard.release().await.expect("it was held");
+        guard.release().await.expect("the lock was held");
         althing.close().await;
         assert_eq!(RESIDENTS.load(Ordering::Relaxed), 0);
     }

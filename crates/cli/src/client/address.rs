@@ -6,23 +6,22 @@ use std::str::FromStr;
 
 use crate::input;
 
-/// What an address begins with that is to be reached under TLS.
+/// The scheme prefix of an address that uses TLS.
 pub(crate) const HTTPS: &str = "https://";
 
-/// Where one server listens for clients: `host:port`.
+/// A validated `host:port`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Address(String);
 
 impl FromStr for Address {
     type Err = String;
 
-    /// Reads `host:port`, also with `http://` or `https://` before it. An error says what was
-    /// expected.
+    /// Parses `host:port`, with an optional `http://` or `https://` prefix.
     fn from_str(text: &str) -> Result<Self, String> {
         let text = input::trim(text);
         refuse_credentials(text)?;
         let bare = without_scheme(text);
-        let wrong = || format!("`{text}` is no address; write host:port, as in 127.0.0.1:2379");
+        let wrong = || format!("invalid address `{text}`; write host:port, as in 127.0.0.1:2379");
         let (host, port) = bare.rsplit_once(':').ok_or_else(wrong)?;
         let is_bracketed = host.starts_with('[') && host.ends_with(']');
         let is_host = !host.is_empty() && (is_bracketed || !host.contains([':', '[', ']']));
@@ -38,7 +37,7 @@ impl FromStr for Address {
 }
 
 impl Address {
-    /// Reads a list of endpoints, and whether they use TLS. The default port is 2379.
+    /// Parses a list of endpoints, and returns whether they use TLS. The default port is 2379.
     pub(crate) fn endpoints(list: &str) -> Result<(Vec<Self>, bool), String> {
         if input::list(list).any(|item| without_scheme(item).contains("://")) {
             return Err("an endpoint is host:port; for another engine use --engine URL".to_owned());
@@ -54,11 +53,11 @@ impl Address {
             _ if endpoints.is_empty() => Err("the list is empty; write host:port".to_owned()),
             0 => Ok((endpoints, false)),
             secure if secure == endpoints.len() => Ok((endpoints, true)),
-            _ => Err("some begin with https:// and others don't; write all alike".to_owned()),
+            _ => Err("only some endpoints start with https://; use one scheme for all".to_owned()),
         }
     }
 
-    /// Reads the address of another node.
+    /// Parses the address of another node. Rejects port 0.
     pub(crate) fn peer(text: &str) -> Result<Self, String> {
         let address: Self = text.parse()?;
         if address.0.trim_end_matches('0').ends_with(':') {
@@ -67,19 +66,19 @@ impl Address {
         Ok(address)
     }
 
-    /// Whether both name the same host and port. Host names ignore letter case.
+    /// Returns whether both have the same host and port, ignoring letter case.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
         self.0.eq_ignore_ascii_case(&other.0)
     }
 
-    /// Whether only this machine can reach it.
+    /// Returns whether the host is `localhost` or a loopback IP address.
     pub(crate) fn is_loopback(&self) -> bool {
         let host = self.0.rsplit_once(':').map_or("", |(host, _)| host);
         host.eq_ignore_ascii_case("localhost")
             || self.0.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_loopback())
     }
 
-    /// Whether it means every interface, which is no place to connect to from elsewhere.
+    /// Returns whether the host is `0.0.0.0` or `[::]`, to which other machines cannot connect.
     pub(crate) fn is_everywhere(&self) -> bool {
         self.0.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_unspecified())
     }
@@ -91,7 +90,7 @@ impl fmt::Display for Address {
     }
 }
 
-/// Refuses the parts of a URL that can hold a password, without quoting them.
+/// Rejects the parts of a URL that can hold a password, without quoting them.
 fn refuse_credentials(text: &str) -> Result<(), String> {
     if text.contains(['@', '?']) {
         return Err("an address has no user, password or options; write host:port".to_owned());

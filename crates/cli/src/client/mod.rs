@@ -1,4 +1,4 @@
-//! Sends the requests of a command through `althing_etcd_client`, and words its errors.
+//! Sends the requests of a command through `althing_etcd_client`.
 
 mod address;
 mod errors;
@@ -18,14 +18,14 @@ pub(crate) use self::errors::{PERMISSION_DENIED, status_failure};
 use crate::failure::{Failure, Kind};
 use crate::transport::{Channel, Transport};
 
-/// Whether a request may change anything, which decides what its loss means.
+/// Whether a request can modify data. Only a read is retried after an unknown outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Effect {
     Read,
     Write,
 }
 
-/// Sends requests to the first endpoint that takes them.
+/// The etcd client of a command. Its errors are [`Failure`]s with exit codes.
 #[derive(Clone, Debug)]
 pub(crate) struct Client {
     endpoints: Vec<Address>,
@@ -34,8 +34,8 @@ pub(crate) struct Client {
 }
 
 impl Client {
-    /// A client of `endpoints`, tried in their order; a request takes `timeout` at most, over all
-    /// of them.
+    /// Creates a client that tries `endpoints` in order. `timeout` covers a request over all of
+    /// them.
     pub(crate) fn new(endpoints: Vec<Address>, transport: Transport, timeout: Duration) -> Self {
         let addresses = endpoints.iter().map(Address::to_string).collect();
         let etcd =
@@ -43,17 +43,17 @@ impl Client {
         Self { endpoints, transport, etcd }
     }
 
-    /// The same client, for one endpoint only.
+    /// Returns a client with the same settings for a single endpoint.
     pub(crate) fn only(&self, endpoint: Address) -> Self {
         Self::new(vec![endpoint], self.transport.clone(), self.timeout())
     }
 
-    /// The endpoints, in the order in which they are tried.
+    /// Returns the endpoints in the order in which they are tried.
     pub(crate) fn endpoints(&self) -> &[Address] {
         &self.endpoints
     }
 
-    /// The same cluster as an engine of the library.
+    /// Returns the library's engine URL for the same cluster and settings.
     pub(crate) fn engine_url(&self) -> EngineUrl {
         let host = |address: &Address| address.to_string().parse().expect("an address has a host");
         let hosts = self.endpoints.iter().map(host).collect();
@@ -65,12 +65,12 @@ impl Client {
         Rotation::new(self.etcd.clone(), 0)
     }
 
-    /// How long a request may take.
+    /// Returns the maximum duration of a request, over all endpoints.
     pub(crate) fn timeout(&self) -> Duration {
         self.etcd.timeout()
     }
 
-    /// Adds the user, the access and the key to a denial.
+    /// Adds the user, the kind of access and the key to a "permission denied" failure.
     pub(crate) fn name_access(&self, mut failure: Failure, access: &str, key: &str) -> Failure {
         if failure.message == PERMISSION_DENIED {
             let user = self.etcd.connector().user().map_or("the user", |user| &user.name);
@@ -79,10 +79,9 @@ impl Client {
         failure
     }
 
-    /// Calls `request` with a connection to each endpoint in turn until one gives an answer.
+    /// Sends `request` to the endpoints in order until one responds.
     ///
-    /// The next endpoint is tried only while it is certain that nothing happened: the connection
-    /// was not made, the server has no leader, or the request cannot change anything.
+    /// A write moves to the next endpoint only if it was certainly not executed.
     pub(crate) async fn call<T, F>(
         &self,
         effect: Effect,

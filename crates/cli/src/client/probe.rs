@@ -12,7 +12,8 @@ use crate::failure::{Failure, Kind};
 /// The HTTP/2 client preface and an empty SETTINGS frame.
 const GREETING: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
-/// Replaces `failure` if the endpoint rejects a plain HTTP/2 greeting within `limit`.
+/// Replaces `failure` with a diagnosis if the endpoint rejects a plaintext HTTP/2 preface within
+/// `limit`.
 pub(super) async fn explain(
     failure: Failure,
     address: &str,
@@ -26,33 +27,35 @@ pub(super) async fn explain(
         // A SETTINGS frame.
         [0, _, _, 4] => failure,
         // A TLS alert.
-        [0x15, 3, ..] => wrong.cause("it expects TLS").hint("write https:// before its address"),
-        // A server under TLS answers plain requests in this way too.
+        [0x15, 3, ..] => {
+            wrong.cause("the server expects TLS").hint("write https:// before its address")
+        }
+        // A TLS server can respond to plaintext requests like this too.
         [b'H', b'T', b'T', b'P'] => wrong
-            .cause("it answers in HTTP/1")
+            .cause("the server responds with HTTP/1")
             .hint("check the port; if that server uses TLS, write https:// before its address"),
         [] => {
-            let cause = "it closes connections without an answer, as a peer port does";
+            let cause = "the server closes connections without a response, as a peer port does";
             let hint = "use the client port, 2379 by default; for TLS write https://";
             match effect {
                 Effect::Read => wrong.cause(cause).hint(hint),
-                // A proxy does the same if its server died after the write.
+                // A proxy does the same if its backend crashed after the write.
                 Effect::Write => Failure::new(Kind::Unknown, failure.message)
                     .cause(cause)
                     .hint(format!("{hint}; if the address is right, the write may have happened")),
             }
         }
         _ => wrong
-            .cause("it answers in another protocol")
+            .cause("the server responds in another protocol")
             .hint("check the port; for Redis or a database use --engine URL"),
     }
 }
 
-/// The first bytes of the answer, or `None` if there is no connection.
+/// Sends the preface and returns up to four bytes of the response, or `None` if connecting fails.
 async fn greet(address: &str) -> Option<Vec<u8>> {
     let mut stream = TcpStream::connect(address).await.ok()?;
     let mut answer = Vec::new();
-    // A reset means the same as a close: no more bytes come.
+    // A reset is treated like a close: no more bytes arrive.
     let _ = stream.write_all(GREETING).await;
     let _ = stream.take(4).read_to_end(&mut answer).await;
     Some(answer)

@@ -1,27 +1,27 @@
-//! The number of a lease as people see it: in hex, as etcd's client shows it.
+//! Parses and formats lease IDs. They are hexadecimal, as in `etcdctl`.
 
 use serde_json::{Value, json};
 
 use crate::input;
 
-/// Reads hex digits, with or without `0x` before them. An error says what was expected.
+/// Parses a positive hexadecimal ID with an optional `0x` prefix.
 pub(crate) fn parse(text: &str) -> Result<i64, String> {
     let normal = input::normalize(text);
     let digits = normal.strip_prefix("0x").unwrap_or(&normal);
     let is_hex = !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_hexdigit());
     let id = i64::from_str_radix(digits, 16).ok().filter(|id| is_hex && *id > 0);
     id.ok_or_else(|| {
-        format!("`{text}` is no number of a lease; it is hex, as in 694d5765fc71500b, and not zero")
+        format!("invalid lease ID `{text}`; write a nonzero hex number, as in 694d5765fc71500b")
     })
 }
 
-/// The form that [`parse`] reads back.
+/// Formats an ID as 16 hex digits.
 pub(crate) fn show(id: i64) -> String {
     format!("{id:016x}")
 }
 
-/// The same in JSON, as text, because numbers of that size do not survive every reader of JSON;
-/// null where there is no lease.
+/// Formats an ID as a JSON string, because many JSON parsers round 64-bit numbers. Zero becomes
+/// `null`.
 pub(crate) fn json(id: i64) -> Value {
     if id == 0 { Value::Null } else { json!(show(id)) }
 }

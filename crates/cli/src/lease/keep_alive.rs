@@ -1,4 +1,4 @@
-//! `althing lease keep-alive`.
+//! `althing lease keep-alive`: renews a lease until the command is stopped.
 
 use std::sync::mpsc::sync_channel;
 
@@ -16,22 +16,22 @@ use crate::output::{Format, print};
 /// Arguments of `althing lease keep-alive`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Ends with exit code 3 when the lease is gone. While the cluster cannot be reached it tries again,
-through every endpoint, for as long as the lease can still be there.
+Exits with code 3 when the lease is gone. While the cluster is unreachable, retries on every
+endpoint until the lease may have expired.
 
 Examples:
   althing lease keep-alive 694d5765fc71500b
   althing lease keep-alive --once 694d5765fc71500b -o json")]
 pub(crate) struct KeepAliveArguments {
-    /// The number of the lease, in hex
+    /// The lease ID, in hex
     #[arg(value_parser = id::parse)]
     id: i64,
-    /// Once only
+    /// Renew the lease once, then exit
     #[arg(long)]
     once: bool,
 }
 
-/// Keeps the lease alive.
+/// Renews the lease until it is lost, and prints a line for each renewal.
 pub(crate) async fn run(
     client: &Client,
     arguments: &KeepAliveArguments,
@@ -45,7 +45,7 @@ pub(crate) async fn run(
     if arguments.once {
         return Ok(Outcome::Done);
     }
-    // Nobody has to read the rest: the lease must not end because a pipe is full or closed.
+    // A thread prints later lines, so that a full or closed pipe cannot let the lease expire.
     let (lines, read) = sync_channel(LINES_MAX);
     std::thread::spawn(move || {
         read.iter().take_while(|line: &Vec<u8>| print(line).is_ok()).count()
@@ -58,11 +58,11 @@ pub(crate) async fn run(
     }
 }
 
-/// So many lines wait for somebody to read them.
+/// Maximum number of lines that wait to be printed. Further lines are dropped.
 const LINES_MAX: usize = 16;
 
-/// A lease that the user may not renew looks as if it was gone; whoever asks for its time hears
-/// more.
+/// Turns "not found" into a denial if the lease exists. A keep-alive reports both cases alike, but
+/// a TTL request does not.
 async fn told_apart(
     client: &Client,
     id: i64,
@@ -73,15 +73,16 @@ async fn told_apart(
             if time_to_live(client, id, false).await.is_err() {
                 return Err(failure);
             }
-            let message = format!("the user may not renew the lease {}", id::show(id));
-            let cause = "a key hangs on it that the user may not write";
+            let message =
+                format!("permission denied: the user may not renew the lease {}", id::show(id));
+            let cause = "the lease has a key that the user may not write";
             Err(Failure::new(Kind::Denied, message).cause(cause))
         }
         renewed => renewed,
     }
 }
 
-/// The first confirmation, from whichever endpoint gives one.
+/// Renews the lease for the first time. Tries each endpoint once.
 async fn first(client: &Client, keeper: &mut Keeper, id: i64) -> Result<Term, Failure> {
     let count = client.endpoints().len();
     let share = client.timeout() / u32::try_from(count).unwrap_or(u32::MAX);
@@ -96,7 +97,7 @@ async fn first(client: &Client, keeper: &mut Keeper, id: i64) -> Result<Term, Fa
     Err(last.expect("there is at least one endpoint"))
 }
 
-/// The next confirmation, tried for until the lease may have ended.
+/// Renews the lease. Retries until the current `term` has ended.
 async fn next(keeper: &mut Keeper, term: Term, id: i64) -> Result<Term, Failure> {
     loop {
         match keeper.renew(term.answer_max()).await {

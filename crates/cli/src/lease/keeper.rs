@@ -1,4 +1,4 @@
-//! Keeping a lease alive over a connection of its own.
+//! Sends lease keep-alives on a dedicated connection.
 
 use std::time::Duration;
 
@@ -17,35 +17,36 @@ pub(crate) struct Keeper {
     lease: i64,
 }
 
-/// What the cluster said to a keep-alive.
+/// The result of a keep-alive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Renewal {
-    /// The lease has its whole time again.
+    /// The TTL of the lease has restarted.
     Kept {
-        /// When the keep-alive was sent, by [`clock::now`]: the lease ends no earlier than `ttl`
-        /// after this, whatever happened to the answer on its way.
+        /// When the keep-alive was sent, by [`clock::now`]. The lease lasts at least `ttl` from
+        /// then, however late the response arrived.
         sent: Duration,
-        /// The whole time.
+        /// The granted TTL.
         ttl: Duration,
     },
-    /// There is no such lease any more.
+    /// The lease has expired or was revoked.
     Gone,
 }
 
 impl Keeper {
-    /// A keeper of `lease` with the endpoints of `client`. Nothing is sent yet.
+    /// Creates a sender for `lease`. Does not connect.
     pub(crate) fn new(client: &Client, lease: i64) -> Self {
         Self { rotation: client.rotation(), lease }
     }
 
-    /// Sends one keep-alive to one endpoint, and waits for the answer for `time_max` at most. After
-    /// a failure the next one goes to the next endpoint.
+    /// Sends one keep-alive to the current endpoint and waits up to `limit`. Fails over after an
+    /// error.
     pub(crate) async fn renew(&mut self, time_max: Duration) -> Result<Renewal, Failure> {
         let renewed = match timeout(time_max, self.ask()).await {
             Ok(renewed) => renewed,
             Err(_) => {
                 let address = self.rotation.endpoint();
-                let message = format!("{address} did not answer in {} ms", time_max.as_millis());
+                let message =
+                    format!("timed out waiting for {address} after {} ms", time_max.as_millis());
                 Err(Failure::new(Kind::Unknown, message))
             }
         };

@@ -1,8 +1,8 @@
-//! `althing lease`: begin, keep and end leases.
+//! `althing lease`: grants, renews, inspects and revokes leases.
 
 pub(crate) mod id;
-pub(crate) mod keep_alive;
-pub(crate) mod keeper;
+mod keep_alive;
+mod keeper;
 mod show;
 
 use std::time::Duration;
@@ -22,19 +22,19 @@ use crate::failure::{Failure, Kind};
 use crate::output::print;
 use crate::transport::Channel;
 
-/// What there is to do with leases.
+/// The subcommands of `althing lease`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum LeaseCommand {
-    /// Begin a lease
+    /// Create a lease
     Grant(GrantArguments),
-    /// End a lease, and delete its keys
+    /// Revoke a lease and delete its keys
     Revoke(RevokeArguments),
     /// Keep a lease alive until this command is stopped
     KeepAlive(keep_alive::KeepAliveArguments),
-    /// Show how long a lease still has
+    /// Show the remaining time of a lease
     #[command(visible_alias = "timetolive")]
     Ttl(TtlArguments),
-    /// List the leases
+    /// List all leases
     #[command(after_help = "Example:\n  althing lease list -o json")]
     List,
 }
@@ -42,18 +42,18 @@ pub(crate) enum LeaseCommand {
 /// Arguments of `althing lease grant`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Keys that are put with the lease are deleted when it ends. The cluster may grant more time than was
-asked for.
+Keys attached to the lease are deleted when it expires or is revoked. The cluster may grant a longer
+TTL than requested.
 
 Examples:
   althing lease grant 60s
   althing lease grant 5m --id 0x1f
   id=$(althing lease grant 10 -o raw)")]
 pub(crate) struct GrantArguments {
-    /// How long it lasts if nobody keeps it alive, in whole seconds: 60, 60s or 5m
+    /// Time to live without a keep-alive, in whole seconds: 60, 60s or 5m
     #[arg(value_parser = duration::parse)]
     ttl: Duration,
-    /// Its number, in hex; the cluster chooses one unless it is given
+    /// The lease ID, in hex; by default the cluster chooses one
     #[arg(long, value_parser = id::parse)]
     id: Option<i64>,
 }
@@ -61,12 +61,12 @@ pub(crate) struct GrantArguments {
 /// Arguments of `althing lease revoke`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-A lease that does not exist is exit code 3.
+Exits with code 3 if the lease does not exist.
 
 Example:
   althing lease revoke 694d5765fc71500b")]
 pub(crate) struct RevokeArguments {
-    /// The number of the lease, in hex
+    /// The lease ID, in hex
     #[arg(value_parser = id::parse)]
     id: i64,
 }
@@ -74,22 +74,22 @@ pub(crate) struct RevokeArguments {
 /// Arguments of `althing lease ttl`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Raw output is the seconds that are left, then a line for each key. A lease that does not exist is
-exit code 3.
+Raw output is the remaining seconds, then one line per key. Exits with code 3 if the lease does not
+exist.
 
 Examples:
   althing lease ttl 694d5765fc71500b
   althing lease ttl 694d5765fc71500b --keys -o json")]
 pub(crate) struct TtlArguments {
-    /// The number of the lease, in hex
+    /// The lease ID, in hex
     #[arg(value_parser = id::parse)]
     id: i64,
-    /// Show its keys too
+    /// Also list the keys attached to the lease
     #[arg(long)]
     keys: bool,
 }
 
-/// Does it.
+/// Runs a lease subcommand and prints its result.
 pub(crate) async fn run(
     global: &GlobalArguments,
     command: LeaseCommand,
@@ -99,10 +99,10 @@ pub(crate) async fn run(
     let result = match command {
         LeaseCommand::Grant(arguments) => {
             let (ttl, id) = (arguments.ttl, arguments.id.unwrap_or_default());
-            show::granted(&grant(&client, ttl, id, Effect::Write).await?, format)
+            show::granted(&grant(&client, ttl, id).await?, format)
         }
         LeaseCommand::Revoke(arguments) => {
-            let response = revoke(&client, arguments.id, Effect::Write).await?;
+            let response = revoke(&client, arguments.id).await?;
             show::revoked(arguments.id, response.header.as_ref(), format)
         }
         LeaseCommand::KeepAlive(arguments) => {
@@ -123,36 +123,32 @@ pub(crate) async fn run(
     print(&result).map(|()| Outcome::Done)
 }
 
-/// Begins a lease, with the number `id` or, for zero, one that the cluster chooses.
-///
-/// Where `effect` is a read, a request whose outcome is not known is sent again: what it left
-/// behind is a lease that nobody keeps alive.
-pub(crate) async fn grant(
+/// Grants a lease, with `ttl` rounded up to whole seconds. The cluster chooses the ID if `id` is
+/// zero.
+async fn grant(
     client: &Client,
     ttl: Duration,
     id: i64,
-    effect: Effect,
 ) -> Result<LeaseGrantResponse, Failure> {
     let seconds = ttl.as_millis().div_ceil(1000);
-    let ttl = i64::try_from(seconds).map_err(|_| Failure::usage("the lease is too long"))?;
+    let ttl = i64::try_from(seconds).map_err(|_| Failure::usage("the lease TTL is too large"))?;
     let send =
         |channel| async move { stub(channel).lease_grant(LeaseGrantRequest { ttl, id }).await };
-    client.call(effect, send).await.map_err(|failure| match failure.kind {
+    client.call(Effect::Write, send).await.map_err(|failure| match failure.kind {
         Kind::Unknown => failure.hint("`althing lease list` shows whether it was granted"),
         _ => failure,
     })
 }
 
-/// Ends a lease. Where `effect` is a read, a request whose outcome is not known is sent again.
-pub(crate) async fn revoke(
+/// Revokes a lease, which deletes its keys.
+async fn revoke(
     client: &Client,
     id: i64,
-    effect: Effect,
 ) -> Result<LeaseRevokeResponse, Failure> {
     let send = |channel| async move { stub(channel).lease_revoke(LeaseRevokeRequest { id }).await };
-    client.call(effect, send).await.map_err(|failure| match failure.kind {
+    client.call(Effect::Write, send).await.map_err(|failure| match failure.kind {
         Kind::NotFound => missing(id),
-        Kind::Unknown => failure.hint("revoke it again: a lease that is gone is exit code 3"),
+        Kind::Unknown => failure.hint("revoke it again; exit code 3 means that the lease is gone"),
         _ => failure,
     })
 }
@@ -172,10 +168,10 @@ async fn time_to_live(
     if response.ttl < 0 { Err(missing(id)) } else { Ok(response) }
 }
 
-/// There is no lease of this number, or no longer.
+/// Returns the failure for a lease that does not exist.
 pub(crate) fn missing(id: i64) -> Failure {
     Failure::new(Kind::NotFound, format!("there is no lease {}", id::show(id)))
-        .hint("`althing lease list` shows those that there are")
+        .hint("`althing lease list` shows all leases")
 }
 
 fn stub(channel: Channel) -> LeaseClient<Channel> {

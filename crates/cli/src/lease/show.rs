@@ -1,4 +1,4 @@
-//! Answers about leases, in each of the output's shapes.
+//! Formats lease responses as a table, JSON or raw output.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use super::id;
 use crate::kv::show::{KEY_COLUMNS_MAX, revision};
 use crate::output::{Format, json_bytes, json_text, printable_cut};
 
-/// A lease that has begun.
+/// Formats a granted lease.
 pub(crate) fn granted(response: &LeaseGrantResponse, format: Format) -> Vec<u8> {
     let number = id::show(response.id);
     match format {
@@ -25,7 +25,7 @@ pub(crate) fn granted(response: &LeaseGrantResponse, format: Format) -> Vec<u8> 
     }
 }
 
-/// A lease that has ended.
+/// Formats a revoked lease.
 pub(crate) fn revoked(lease: i64, header: Option<&ResponseHeader>, format: Format) -> Vec<u8> {
     let number = id::show(lease);
     match format {
@@ -35,7 +35,7 @@ pub(crate) fn revoked(lease: i64, header: Option<&ResponseHeader>, format: Forma
     }
 }
 
-/// A lease that has its whole time again.
+/// Formats a successful keep-alive.
 pub(crate) fn kept(lease: i64, ttl: Duration, format: Format) -> Vec<u8> {
     let (number, ttl) = (id::show(lease), ttl.as_secs());
     match format {
@@ -45,7 +45,7 @@ pub(crate) fn kept(lease: i64, ttl: Duration, format: Format) -> Vec<u8> {
     }
 }
 
-/// How long a lease still has, and its keys where they were asked for.
+/// Formats the remaining TTL of a lease, and its keys if they were requested.
 pub(crate) fn time_to_live(
     response: &LeaseTimeToLiveResponse,
     with_keys: bool,
@@ -78,7 +78,7 @@ pub(crate) fn time_to_live(
     }
 }
 
-/// Every lease, lowest number first.
+/// Formats all lease IDs in ascending order.
 pub(crate) fn list(response: &LeaseLeasesResponse, format: Format) -> Vec<u8> {
     let mut numbers: Vec<String> = response.leases.iter().map(|lease| id::show(lease.id)).collect();
     numbers.sort_unstable();

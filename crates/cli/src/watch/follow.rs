@@ -1,5 +1,5 @@
-//! A watch that survives its connection: it goes on, elsewhere if need be, with the first revision
-//! that it has not told yet.
+//! A watch that reconnects, to another endpoint if necessary, and resumes at the first revision
+//! that it has not delivered.
 
 use std::io::Write as _;
 use std::time::Duration;
@@ -18,16 +18,16 @@ use crate::failure::{Failure, Kind};
 use crate::kv::show::revision;
 use crate::output::printable;
 
-/// The first pause after a connection was lost, and the longest; each is twice the one before.
+/// The bounds of the exponential backoff between reconnection attempts.
 const PAUSE_MIN: Duration = Duration::from_millis(50);
 const PAUSE_MAX: Duration = Duration::from_secs(2);
 
-/// One watch, over whichever endpoint answers.
+/// A watch with endpoint failover.
 #[derive(Debug)]
 pub(crate) struct Following {
     rotation: Rotation,
-    /// What to watch. Its start is the first revision not told yet, or zero while the watch begins
-    /// with whatever comes next and no server has said yet which revision that is.
+    /// The request for the next connection. Its start revision is the first undelivered one, or
+    /// zero until a server has reported the current revision.
     create: WatchCreateRequest,
     answers: Option<Streaming<WatchResponse>>,
     answer_time_max: Duration,
@@ -35,34 +35,34 @@ pub(crate) struct Following {
     is_announced: bool,
 }
 
-/// What a watch tells.
+/// One delivery of a watch.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Told {
-    /// What happened, in order, and never a part of a revision.
+    /// Events in order. The events of one revision are never split.
     Events(Vec<Event>),
-    /// Nothing more happened, up to and with this revision.
+    /// There are no further events up to and including this revision.
     Progress(i64),
 }
 
-/// Why a watch cannot go on.
+/// Why a watch cannot continue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum End {
-    /// What should have been told next is forgotten.
+    /// The next revision to deliver has been compacted.
     Compacted {
-        /// The first revision that was not told.
+        /// The first undelivered revision.
         wanted: i64,
-        /// The first revision that is still there.
+        /// The oldest revision that is still available.
         compacted: i64,
     },
-    /// The cluster refused, or none of the endpoints answered at the beginning.
+    /// The cluster rejected the watch, or no endpoint accepted it at the start.
     Refused(Failure),
 }
 
 impl Following {
-    /// A watch of what `create` says. It is not begun before [`Self::open`] or [`Self::next`].
+    /// Creates a watch. It connects in [`Self::open`] or [`Self::next`].
     pub(crate) fn new(client: &Client, create: WatchCreateRequest) -> Self {
-        // Where nothing happens, the server says so now and then, and the place to resume from
-        // does not fall behind what is compacted.
+        // Progress notifications advance the resume revision of an idle watch, so that compaction
+        // does not overtake it.
         let create = WatchCreateRequest { progress_notify: true, ..create };
         Self {
             rotation: client.rotation(),
@@ -74,12 +74,12 @@ impl Following {
         }
     }
 
-    /// The same, with a word on the standard error where a connection is lost or found again.
+    /// Reports lost and restored connections on standard error.
     pub(crate) fn announced(self) -> Self {
         Self { is_announced: true, ..self }
     }
 
-    /// Begins the watch, through the first endpoint that takes it.
+    /// Starts the watch on the first endpoint that accepts it. Tries each endpoint once.
     pub(crate) async fn open(&mut self) -> Result<(), End> {
         let mut causes = Vec::new();
         let mut kind = Kind::Unreachable;
@@ -94,12 +94,13 @@ impl Following {
                 }
             }
         }
-        let failure = Failure::new(kind, "no endpoint takes the watch").cause(causes.join("; "));
+        let failure =
+            Failure::new(kind, "cannot start the watch on any endpoint").cause(causes.join("; "));
         Err(End::Refused(failure.hint("`althing status` shows which nodes are up")))
     }
 
-    /// What happens next. Where the connection is lost it waits for another one, for however long
-    /// that takes. To give up on this and to call it again skips nothing.
+    /// Returns the next delivery. Reconnects without a time limit. Cancel safe: no event is
+    /// skipped.
     pub(crate) async fn next(&mut self) -> Result<Told, End> {
         loop {
             let Some(answers) = &mut self.answers else {
@@ -119,7 +120,7 @@ impl Following {
                 }
             };
             if answer.canceled && self.has_no_token(&answer.cancel_reason) {
-                self.lose("the user has to sign in");
+                self.lose("the auth token is missing or has expired");
                 continue;
             }
             if let Some(told) = self.take(answer)? {
@@ -128,7 +129,7 @@ impl Following {
         }
     }
 
-    /// Tries each endpoint in turn, with pauses, until one takes the watch.
+    /// Tries the endpoints in turn, with backoff, until one accepts the watch.
     async fn resume(&mut self) -> Result<(), End> {
         loop {
             match self.begin().await {
@@ -147,7 +148,7 @@ impl Following {
         }
     }
 
-    /// Begins the watch at the present endpoint.
+    /// Starts the watch on the current endpoint.
     async fn begin(&mut self) -> Result<(), Obstacle> {
         let deadline = Instant::now() + self.answer_time_max;
         let channel = self.rotation.channel().await;
@@ -158,7 +159,7 @@ impl Following {
         })?;
         let create = RequestUnion::CreateRequest(self.create.clone());
         let create = WatchRequest { request_union: Some(create) };
-        // The stream of requests stays open: its end would end the watch.
+        // The request stream stays open, because closing it would end the watch.
         let requests = tokio_stream::once(create).chain(tokio_stream::pending());
         let request = require_leader(requests);
         let mut stub = WatchClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
@@ -176,12 +177,17 @@ impl Following {
                 let failure = status_failure(&status, self.rotation.endpoint());
                 return Err(Obstacle::Lost(failure.kind, status_cause(&status)));
             }
-            Err(_) => return Err(Obstacle::Lost(Kind::Unknown, "no answer in time".to_owned())),
+            Err(_) => {
+                return Err(Obstacle::Lost(
+                    Kind::Unknown,
+                    "timed out waiting for a response".to_owned(),
+                ));
+            }
         };
         if !first.created && !first.canceled {
             return Err(Obstacle::Lost(
                 Kind::Other,
-                "it does not speak as a watch does".to_owned(),
+                "the first response does not confirm the watch".to_owned(),
             ));
         }
         if self.create.start_revision == 0 {
@@ -192,7 +198,8 @@ impl Following {
         Ok(())
     }
 
-    /// What an answer tells; nothing where it only says that the watch has begun.
+    /// Converts a response and advances the resume revision. Returns `None` for the creation
+    /// response.
     fn take(&mut self, answer: WatchResponse) -> Result<Option<Told>, End> {
         if answer.compact_revision > 0 {
             let wanted = self.create.start_revision;
@@ -205,7 +212,7 @@ impl Following {
             if Reason::of(&status).is_denial() {
                 return Err(self.refused(&status));
             }
-            let failure = Failure::new(Kind::Other, format!("{address} ended the watch"));
+            let failure = Failure::new(Kind::Other, format!("{address} cancelled the watch"));
             let failure = if cause.is_empty() { failure } else { failure.cause(cause) };
             return Err(End::Refused(failure));
         }
@@ -220,8 +227,7 @@ impl Following {
         Ok(Some(if is_progress { Told::Progress(told) } else { Told::Events(answer.events) }))
     }
 
-    /// Whether a watch ended that had begun, for want of a token that the user can have: users may
-    /// count only since.
+    /// Returns whether authenticating again can restore a watch that was cancelled with `cause`.
     fn has_no_token(&self, cause: &str) -> bool {
         let has_user = self.rotation.client().connector().user().is_some();
         has_user && Reason::of(&Status::aborted(cause)).needs_new_token()
@@ -240,16 +246,16 @@ impl Following {
 
     fn announce(&self, text: &str) {
         if self.is_announced {
-            // Where even the standard error is closed there is nobody left to tell.
+            // A write error on standard error cannot be reported anywhere.
             let _ = writeln!(std::io::stderr(), "{}", printable(text.as_bytes()));
         }
     }
 }
 
-/// Why a watch did not begin.
+/// Why a watch did not start.
 enum Obstacle {
-    /// Another endpoint, or the same one later, may take it.
+    /// Another endpoint, or a later attempt, may succeed.
     Lost(Kind, String),
-    /// Nobody will.
+    /// Retrying cannot help.
     End(End),
 }

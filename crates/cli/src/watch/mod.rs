@@ -1,4 +1,4 @@
-//! `althing watch`: tell of every change, one by one, and never leave one out.
+//! `althing watch`: prints every change in order, or runs a command for each.
 
 pub(crate) mod follow;
 mod show;
@@ -24,13 +24,15 @@ use follow::{End, Following, Told};
 /// Arguments of `althing watch`.
 #[derive(Args, Debug)]
 #[command(after_help = "\
-Prints every change as it happens, until it is stopped. When the connection breaks or the server
-dies it goes on by itself, elsewhere if need be, with the first revision that it has not told yet.
+Prints changes as they happen, until it is stopped. If the connection breaks, reconnects to any
+endpoint and resumes at the first revision that it has not printed.
 
-Raw output is PUT or DELETE, the key and the value, a line each (with --prev-kv the former key and
-value before them, as etcdctl does); JSON is a line for each change. A command is run for each
-change, one after the other, with ALTHING_WATCH_TYPE, _KEY, _VALUE and _REVISION in its environment
-(but for a key or value with a zero byte, or over 120 KiB); where it fails, so does the watch.
+Raw output is three lines per change: PUT or DELETE, the key and the value. With --prev-kv the
+previous key and value come before the new ones, as in etcdctl. JSON output is one line per change.
+
+COMMAND runs once per change, in order, with ALTHING_WATCH_TYPE, _KEY, _VALUE and _REVISION in its
+environment. A key or value that has a zero byte or exceeds 120 KiB is left out. If COMMAND fails,
+the watch fails.
 
 Examples:
   althing watch greeting
@@ -40,26 +42,26 @@ Examples:
 pub(crate) struct WatchArguments {
     #[command(flatten)]
     keys: KeyArguments,
-    /// Begin with what happened at this revision; without it, with what happens from now on
+    /// Start at this revision; by default only new changes are shown
     #[arg(long, visible_alias = "rev")]
     #[arg(value_parser = Tolerant(clap::value_parser!(i64).range(1..)))]
     revision: Option<i64>,
-    /// Tell with each change what the key was before
+    /// Include the previous value of each changed key
     #[arg(long, visible_alias = "prev")]
     prev_kv: bool,
-    /// Without writes
+    /// Ignore puts
     #[arg(long, conflicts_with = "no_delete")]
     no_put: bool,
-    /// Without deletions
+    /// Ignore deletions
     #[arg(long)]
     no_delete: bool,
-    /// Tell now and then how far it has come, also where nothing happens
+    /// Print the current revision periodically while no key changes
     #[arg(long, conflicts_with = "command")]
     progress: bool,
-    /// End after so many changes
+    /// Exit after this number of changes
     #[arg(long, value_name = "COUNT", value_parser = Tolerant(clap::value_parser!(u64).range(1..)))]
     events: Option<u64>,
-    /// What to run for each change
+    /// A command to run for each change
     #[arg(last = true, value_name = "COMMAND")]
     pub(crate) command: Vec<OsString>,
 }
@@ -82,7 +84,7 @@ impl WatchArguments {
     }
 }
 
-/// Watches.
+/// Watches until `--events` is reached, standard output is closed or the watch fails.
 pub(crate) async fn run(
     global: &GlobalArguments,
     arguments: WatchArguments,
@@ -115,7 +117,7 @@ pub(crate) async fn run(
     }
 }
 
-/// Prints the events or runs the command for each; `false` where nobody reads any more.
+/// Prints the events, or runs the command for each. Returns `false` if standard output is closed.
 async fn tell(events: &[Event], command: &[OsString], format: Format) -> Result<bool, Failure> {
     for event in events {
         let is_read = match command {
@@ -133,7 +135,7 @@ async fn tell(events: &[Event], command: &[OsString], format: Format) -> Result<
 }
 
 async fn run_for(event: &Event, program: &OsString, arguments: &[OsString]) -> Result<(), Failure> {
-    /// What Linux takes as one variable, with its name.
+    /// Maximum size of a key or value in the environment, below Linux's limit for one variable.
     const VARIABLE_BYTES_MAX: usize = 120 << 10;
     let pair = event.kv.clone().unwrap_or_default();
     let name = program.display();
@@ -155,8 +157,8 @@ async fn run_for(event: &Event, program: &OsString, arguments: &[OsString]) -> R
     let failed = |message: String| {
         let revision = pair.mod_revision;
         let again = format!(
-            "--revision {revision} goes on there, with all that was changed at once with this; {} \
-             after all of that",
+            "--revision {revision} resumes with all changes of this revision; --revision {} \
+             skips them",
             revision + 1
         );
         Failure::new(Kind::Other, message).hint(again)
@@ -168,18 +170,19 @@ async fn run_for(event: &Event, program: &OsString, arguments: &[OsString]) -> R
     }
 }
 
-/// The end of a watch, as its user sees it.
+/// Converts the error of a watch to a message and an exit code.
 pub(crate) fn failure(end: End) -> Failure {
     match end {
         End::Refused(failure) => failure,
         End::Compacted { wanted, compacted } => {
             let message = format!(
-                "revision {wanted} is forgotten: the history was compacted up to {compacted}"
+                "revision {wanted} is no longer available: the history was compacted up to \
+                 {compacted}"
             );
             Failure::new(Kind::Other, message)
-                .cause("what happened in between cannot be told any more")
+                .cause("the changes in between cannot be replayed")
                 .hint(format!(
-                    "read the keys anew, then watch with --revision {compacted} or later"
+                    "read the keys again, then watch with --revision {compacted} or later"
                 ))
         }
     }

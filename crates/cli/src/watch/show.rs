@@ -1,4 +1,4 @@
-//! Events, in each of the output's shapes.
+//! Formats watch events as a table, JSON or raw output.
 
 use althing_etcd_api::mvccpb::event::EventType;
 use althing_etcd_api::mvccpb::{Event, KeyValue};
@@ -8,7 +8,7 @@ use crate::kv::show::{KEY_COLUMNS_MAX, VALUE_COLUMNS_MAX, pair_json};
 use crate::lease;
 use crate::output::{Format, json_bytes, json_text, printable_cut};
 
-/// `PUT` or `DELETE`.
+/// Returns `PUT` or `DELETE`.
 pub(crate) fn type_name(event: &Event) -> &'static str {
     match event.r#type() {
         EventType::Put => "PUT",
@@ -16,12 +16,12 @@ pub(crate) fn type_name(event: &Event) -> &'static str {
     }
 }
 
-/// What stands above the lines for people.
+/// Returns the header row of the table.
 pub(crate) fn heading() -> String {
     row("EVENT", "REVISION", "KEY", "VALUE")
 }
 
-/// One event.
+/// Formats one event.
 pub(crate) fn event(event: &Event, format: Format) -> Vec<u8> {
     let pair = event.kv.clone().unwrap_or_default();
     match format {
@@ -56,7 +56,7 @@ pub(crate) fn event(event: &Event, format: Format) -> Vec<u8> {
     }
 }
 
-/// How far a watch has come where nothing happened.
+/// Formats a progress notification.
 pub(crate) fn progress(revision: i64, format: Format) -> String {
     match format {
         Format::Table => row("-", &revision.to_string(), "", ""),

@@ -1,7 +1,8 @@
-//! Keys that are read first, and written later all at once if nobody else has written them since.
+//! Optimistic transactions: reads record each key's revision, and the buffered writes commit
+//! atomically if none of those keys has changed.
 //!
-//! Each such change leaves a key behind, its *witness*, by which anybody can tell whether it was
-//! done.
+//! Each transaction also writes a *commit marker* key, from which any process can learn its
+//! outcome.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,29 +19,30 @@ use super::{errors, keys};
 use crate::Error;
 use crate::url::EngineUrl;
 
-/// The keys of a cluster under one prefix.
+/// Optimistic access to the keys under one prefix.
 #[derive(Debug)]
 pub(crate) struct Keys {
     store: Store,
     prefix: String,
 }
 
-/// What was read, and what is to be written.
+/// The read set and the write set of a transaction.
 #[derive(Debug, Default)]
 pub(crate) struct Changes {
-    /// At which revision each key was written that was read; zero where there was none.
+    /// The mod revision of each key that was read; zero if the key was absent.
     pub(crate) read: BTreeMap<String, i64>,
-    /// What each key is to hold; nothing where it is to be deleted.
+    /// The new value of each written key; `None` deletes the key.
     pub(crate) written: BTreeMap<String, Option<Vec<u8>>>,
 }
 
-/// What a witness begins with.
+/// The value of a commit marker whose transaction has committed.
 const COMMITTED: &[u8] = b"committed";
-/// The same where the change must not be done any more.
+/// The value of a commit marker that prevents its transaction from committing.
 const FORBIDDEN: &[u8] = b"forbidden";
 
 impl Keys {
-    /// The keys of the cluster that a URL names. Whoever may not write witnesses is told now.
+    /// Connects to the cluster of a URL. Fails immediately if the user may not write commit
+    /// markers.
     pub(crate) async fn open(url: &mut EngineUrl) -> Result<Self, Error> {
         let prefix = keys::prefix(url);
         let keys = Self { store: Store::new(&client_from_url(url)?), prefix };
@@ -48,21 +50,22 @@ impl Keys {
         Ok(keys)
     }
 
-    /// What a key holds, and at which revision it was written; zero if there is none.
+    /// Returns the value and the mod revision of a key. The revision is zero if the key is absent.
     pub(crate) async fn get(&self, key: &str) -> Result<(Option<Vec<u8>>, i64), Error> {
         let found = self.store.range(one(&self.key(key))).await?;
         let found = found.kvs.into_iter().next();
         Ok(found.map_or((None, 0), |found| (Some(found.value.to_vec()), found.mod_revision)))
     }
 
-    /// Whether nobody has written what was read.
+    /// Returns whether every key of the read set still has its recorded revision.
     pub(crate) async fn are_unchanged(&self, changes: &Changes) -> Result<bool, Error> {
         let unchanged = self.unchanged(changes);
         Ok(self.store.transact(Retry::Safe, unchanged, vec![], vec![]).await?.held)
     }
 
-    /// Writes everything, unless a key was written since it was read; whether it did. If it did
-    /// not, or there is an error, it may still do so until [`Self::has_committed`] was asked.
+    /// Applies the write set unless the read set has changed, and returns whether it did. After
+    /// `false` or an error, a delayed request can still commit until [`Self::has_committed`] is
+    /// called.
     pub(crate) async fn commit(&self, name: &str, changes: &Changes) -> Result<bool, Error> {
         let witness = self.witness(name);
         let conditions = self.unchanged(changes).chain([created_at(&witness, 0)]);
@@ -75,7 +78,8 @@ impl Keys {
         Ok(done.await?.held)
     }
 
-    /// Whether the change of this name was done. If it was not it never will be.
+    /// Returns whether the named transaction has committed. If not, prevents it from ever
+    /// committing.
     pub(crate) async fn has_committed(&self, name: &str) -> Result<bool, Error> {
         let witness = self.witness(name);
         let is_absent = [created_at(&witness, 0)];
@@ -86,15 +90,16 @@ impl Keys {
         Ok(found.any(|found| found.value.starts_with(COMMITTED)))
     }
 
-    /// Deletes a few witnesses that are older than this; whether there may be more of them.
+    /// Deletes one batch of commit markers that are at least `hours` old. Returns whether more may
+    /// remain.
     ///
-    /// The cluster measures the time, because a machine whose clock is wrong would delete what
-    /// others still ask for. A key that ends with its lease is an hourglass, and another one a
-    /// milestone that counts how often it ran out. After enough hours, whatever is no younger than
-    /// the milestone is old enough, the milestone itself too. One long lease would not do: etcd
-    /// gives each its whole time again whenever the leader changes.
+    /// The cluster measures the time, because a client with a wrong clock would delete markers that
+    /// are still needed. The `hourglass` key has a one-hour lease, and the `milestone` key counts
+    /// how often that lease has expired. After enough hours, every key created up to the milestone
+    /// is old enough, including the milestone. One long lease would not work, because etcd restarts
+    /// every TTL when the leader changes.
     pub(crate) async fn forget(&self, hours: u32) -> Result<bool, Error> {
-        /// As many operations as a member takes in one transaction.
+        /// Maximum number of deletions per transaction, within etcd's limit of operations.
         const AT_ONCE: i64 = 100;
         const HOUR: Duration = Duration::from_secs(60 * 60);
         let (hourglass, milestone) = (self.witness("hourglass"), self.witness("milestone"));

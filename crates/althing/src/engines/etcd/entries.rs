@@ -1,4 +1,4 @@
-//! Entries: plain keys, as every other client of the cluster sees them.
+//! Implements [`Entries`] with plain etcd keys, which other etcd clients can read and write.
 
 use std::time::Duration;
 
@@ -82,8 +82,8 @@ impl Entries for Etcd {
 }
 
 impl Etcd {
-    /// The entry that a key is; `None` where it is somebody's place in a line, or where no entry
-    /// could have such a key.
+    /// Converts a key-value pair to an entry. Returns `None` if it is a member of a wait queue, or
+    /// if its key is invalid for an entry.
     fn entry(&self, pair: &KeyValue) -> Option<Entry> {
         let key = std::str::from_utf8(&pair.key).ok()?.strip_prefix(&*self.prefix)?;
         let revision = u64::try_from(pair.mod_revision).ok()?;
@@ -92,39 +92,41 @@ impl Etcd {
         is_entry.then(|| Entry { key: key.to_owned(), value: pair.value.to_vec(), revision })
     }
 
-    /// A lease for one entry alone, which its number says.
+    /// Grants a lease for a single entry. The lease ID contains the hash of the key.
     async fn lease_of(&self, key: &str, ttl: Duration) -> Result<i64, Error> {
         loop {
             let id = i64::from(rand::random::<u32>() >> 12) << HASH_BITS | hash(key);
             match self.leases.grant(ttl, id).await {
-                // One in a million is still that of the entry's former lease.
+                // With a chance of one in a million, the ID is that of the entry's previous lease.
                 Err(error) if error.message().contains("lease already exists") => {}
                 granted => return number(&granted?),
             }
         }
     }
 
-    /// Ends a lease that no key hangs on any more. It would end by itself too, only later.
+    /// Revokes a lease that has no keys left. A failure is harmless, because the lease expires
+    /// later.
     async fn end(&self, lease: i64) {
         if lease != 0
             && let Err(error) = self.leases.revoke(lease).await
         {
-            tracing::debug!(%error, "a lease without a key is left to end by itself");
+            tracing::debug!(%error, "cannot revoke an unused lease; it will expire");
         }
     }
 }
 
-/// How much of a lease's number tells which key it is for.
+/// The number of low bits of a lease ID that hold the hash of its entry's key.
 const HASH_BITS: u32 = 43;
 
-/// Whether a lease was made for this entry. Then no other key hangs on it, and once the entry has
-/// another one it is of no use: without this an entry that is written again and again would leave a
-/// lease behind each time, until its time is over.
+/// Returns whether a lease was granted for this entry. Such a lease has no other keys and can be
+/// revoked when the entry gets a new one. Otherwise each rewrite would leak a lease until its TTL
+/// expires.
 fn is_lease_of(lease: i64, key: &str) -> bool {
     lease > 0 && lease & ((1 << HASH_BITS) - 1) == hash(key)
 }
 
-/// FNV-1a, cut to its lower bits: the same in every program that writes the key, for ever.
+/// Returns the low bits of FNV-1a. Every process that writes the key must agree, so this must never
+/// change.
 fn hash(key: &str) -> i64 {
     let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
     let hash = key.as_bytes().iter().fold(0xcbf2_9ce4_8422_2325, mix);

@@ -1,9 +1,9 @@
-//! Which keys the places of a line are.
+//! The key layout of wait queues.
 //!
-//! A place of a lock or an election is `NAME/LEASE.KIND.CLAIM`. `etcdctl lock`, `etcdctl elect` and
-//! etcd's own services write `NAME/LEASE` and wait for all before them under `NAME/`, so that both
-//! stand in one line. Places of other kinds are under `\u{1}KIND/NAME/` in the same way; nobody
-//! else can have such a key, for neither a name nor the key of an entry has a control character.
+//! A member of a lock or an election has the key `NAME/LEASE.KIND.CLAIM`. `etcdctl lock`, `etcdctl
+//! elect` and etcd's own services write `NAME/LEASE` and wait for all older keys under `NAME/`, so
+//! both share one queue. Other kinds use the same layout under `\u{1}KIND/NAME/`. These keys cannot
+//! collide, because resource names and entry keys contain no control characters.
 
 use althing_etcd_api::mvccpb::KeyValue;
 
@@ -11,13 +11,13 @@ use crate::Error;
 use crate::engine::{Claim, Kind, Resource, Token};
 use crate::url::EngineUrl;
 
-/// What the keys of other kinds than locks and elections begin with.
+/// The first character of the keys of all kinds except locks and elections.
 const HIDDEN: char = '\u{1}';
-/// What stands in place of the kind where a place lets others in that are shared.
+/// Replaces the kind in the key of a member with shared access.
 const SHARED: &str = "shared";
 
-/// What all keys begin with: the option `prefix` of the URL. It ends with a slash, so that `app`
-/// has nothing of `app2`.
+/// Takes the URL option `prefix`, which precedes every key. Appends a slash so that `app` does not
+/// include the keys of `app2`.
 pub(super) fn prefix(url: &mut EngineUrl) -> String {
     let mut prefix = url.take("prefix").unwrap_or_default();
     if !prefix.is_empty() && !prefix.ends_with('/') {
@@ -26,15 +26,16 @@ pub(super) fn prefix(url: &mut EngineUrl) -> String {
     prefix
 }
 
-/// The keys of one line.
+/// The key range of one resource's wait queue.
 #[derive(Clone, Debug)]
 pub(super) struct Home {
     kind: Kind,
-    /// What all of them begin with, and, since names may have a slash, those of other lines too.
+    /// The common prefix of the queue's keys. Keys of other resources can have it too, because
+    /// names may contain a slash.
     pub(super) prefix: String,
 }
 
-/// A place as its key tells.
+/// The data of a member that is available without reading its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Seen {
     pub(super) token: Token,
@@ -42,7 +43,7 @@ pub(super) struct Seen {
 }
 
 impl Home {
-    /// The keys of `line`, after what all keys begin with.
+    /// Creates the key range of `resource` under the engine's `prefix`.
     pub(super) fn new(prefix: &str, line: &Resource) -> Self {
         let (kind, name) = (line.kind(), line.name());
         let prefix = match kind {
@@ -52,13 +53,13 @@ impl Home {
         Self { kind, prefix }
     }
 
-    /// The key that is the place of a claim.
+    /// Returns the key that represents a claim in the queue.
     pub(super) fn key(&self, claim: &Claim) -> String {
         let mark = if claim.access.is_shared() { SHARED } else { self.kind.word() };
         format!("{}{}.{mark}.{}", self.prefix, claim.lease.id, claim.id)
     }
 
-    /// The place that a key is; `None` where it is something else that begins alike.
+    /// Parses a key. Returns `None` if it has the prefix but is not a member of this queue.
     pub(super) fn place(&self, pair: &KeyValue) -> Option<Seen> {
         let key = std::str::from_utf8(&pair.key).ok()?;
         let mark = mark(key.strip_prefix(&self.prefix)?, pair.lease)?;
@@ -69,9 +70,9 @@ impl Home {
     }
 }
 
-/// The line in which a key is a place, given what all keys begin with and the lease it hangs on.
+/// Returns the resource of which `key` is a member, given the engine's prefix and the key's lease.
 ///
-/// A key of etcd's own clients does not tell a lock from an election, and counts as a lock.
+/// Keys of etcd's own clients do not distinguish locks from elections, and count as locks.
 pub(super) fn line(prefix: &str, key: &[u8], lease: i64) -> Option<Resource> {
     let key = std::str::from_utf8(key).ok()?.strip_prefix(prefix)?;
     let (home, place) = key.rsplit_once('/')?;
@@ -88,8 +89,8 @@ pub(super) fn line(prefix: &str, key: &[u8], lease: i64) -> Option<Resource> {
     line.ok()
 }
 
-/// What stands between the lease and the claim in the last part of a place's key, or nothing where
-/// it is the lease alone; `None` where that is no place.
+/// Extracts `KIND` from the last segment of a member's key, `LEASE.KIND.CLAIM`. Returns
+/// `Some(None)` for a bare `LEASE`, and `None` if the segment is not a member's.
 fn mark(place: &str, lease: i64) -> Option<Option<&str>> {
     let (id, mark) = match place.split_once('.') {
         None => (place, None),
@@ -98,18 +99,18 @@ fn mark(place: &str, lease: i64) -> Option<Option<&str>> {
     (lease != 0 && id == format!("{lease:x}")).then_some(mark)
 }
 
-/// The end of the range of all keys that begin with `prefix`.
+/// Returns the exclusive end of the range of keys that start with `prefix`.
 pub(super) fn end_of(prefix: &str) -> Vec<u8> {
     let mut end = prefix.as_bytes().to_vec();
     match end.last_mut() {
-        // No byte of UTF-8 is the greatest one.
+        // This cannot overflow, because UTF-8 never contains 0xff.
         Some(last) => *last += 1,
         None => end.push(0),
     }
     end
 }
 
-/// The beginning of that range.
+/// Returns the first key of the range of keys that start with `prefix`.
 pub(super) fn start_of(prefix: &str) -> Vec<u8> {
     if prefix.is_empty() { vec![0] } else { prefix.as_bytes().to_vec() }
 }
@@ -161,19 +162,19 @@ mod tests {
     #[test]
     fn what_etcds_clients_write_counts_in_locks_and_elections() {
         for kind in Kind::ALL {
-            let line = Resource::new(kind, "a").expect("a name");
+            let line = Resource::new(kind, "a").expect("a valid name");
             let place = Home::new("", &line).place(&pair("a/a1"));
             assert_eq!(place.is_some(), matches!(kind, Kind::Lock | Kind::Election));
         }
         for entry in ["a/a2", "a/config", "a/a1.lock", "a/a1/b"] {
-            let line = Resource::new(Kind::Lock, "a").expect("a name");
+            let line = Resource::new(Kind::Lock, "a").expect("a valid name");
             assert_eq!(Home::new("", &line).place(&pair(entry)), None, "{entry}");
         }
     }
 
     #[test]
     fn a_reader_is_known_by_its_key() {
-        let line = Resource::new(Kind::ReadWriteLock, "a").expect("a name");
+        let line = Resource::new(Kind::ReadWriteLock, "a").expect("a valid name");
         let home = Home::new("", &line);
         for access in [Access::Shared, Access::Exclusive] {
             let seen = home.place(&pair(&home.key(&claim(&line, access))));

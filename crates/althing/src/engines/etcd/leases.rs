@@ -1,4 +1,4 @@
-//! Leases, which are those of etcd.
+//! Grants, renews and revokes etcd leases.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -11,19 +11,19 @@ use super::connection::Connection;
 use crate::engine::Lease;
 use crate::{Error, ErrorKind};
 
-/// The longest lease, in seconds, as etcd has it.
+/// etcd's maximum lease TTL, in seconds.
 pub(super) const SECONDS_MAX: u64 = 9_000_000_000;
 
-/// Begins, renews and ends leases.
+/// The connections for lease requests.
 #[derive(Debug)]
 pub(super) struct Leases {
     calls: Connection,
-    /// One that begins with each member. A renewal must get through while a member hangs, and
-    /// beside answers that fill a connection, so that it has connections of its own; and one that
-    /// is asked for while another waits for its answer is sent to another member.
+    /// One keep-alive connection per endpoint. They are dedicated so that renewals are not delayed
+    /// by large responses. Concurrent renewals use different connections, so that one hung server
+    /// does not block them all.
     renewals: Vec<Connection>,
     waiting: AtomicUsize,
-    /// The link that answered last.
+    /// The index of the renewal connection that responded last.
     good: AtomicUsize,
 }
 
@@ -38,12 +38,12 @@ impl Leases {
         }
     }
 
-    /// Begins a lease, as [`grant`] does.
+    /// Calls [`grant`] on the shared lease connection.
     pub(super) async fn grant(&self, ttl: Duration, id: i64) -> Result<Lease, Error> {
         grant(&self.calls, ttl, id).await
     }
 
-    /// Gives a lease its whole time again; `false` where it has ended.
+    /// Restarts the TTL of a lease. Returns `false` if the lease no longer exists.
     pub(super) async fn renew(&self, id: i64) -> Result<bool, Error> {
         let waiting = Waiting::begin(&self.waiting);
         let position = (self.good.load(Ordering::Relaxed) + waiting.before) % self.renewals.len();
@@ -59,7 +59,7 @@ impl Leases {
         }
     }
 
-    /// Ends a lease, with the keys that hang on it.
+    /// Revokes a lease, which deletes its keys. Succeeds if the lease no longer exists.
     pub(super) async fn revoke(&self, id: i64) -> Result<(), Error> {
         let request = LeaseRevokeRequest { id };
         let send = async |channel| LeaseClient::new(channel).lease_revoke(request).await;
@@ -70,10 +70,10 @@ impl Leases {
     }
 }
 
-/// A renewal that waits for its answer, until it is dropped.
+/// Counts a renewal as in flight until it is dropped.
 struct Waiting<'a> {
     count: &'a AtomicUsize,
-    /// How many did before it.
+    /// The number of renewals that were already in flight.
     before: usize,
 }
 
@@ -89,12 +89,13 @@ impl Drop for Waiting<'_> {
     }
 }
 
-/// Begins a lease of whole seconds, with this number, or any where that is zero.
+/// Grants a lease, with `ttl` rounded up to whole seconds. The server chooses the ID if `id` is
+/// zero.
 pub(super) async fn grant(calls: &Connection, ttl: Duration, id: i64) -> Result<Lease, Error> {
     let seconds = ttl.as_secs().saturating_add(u64::from(ttl.subsec_nanos() > 0));
     let seconds = i64::try_from(seconds.clamp(1, SECONDS_MAX)).unwrap_or(i64::MAX);
     let request = LeaseGrantRequest { ttl: seconds, id };
-    // One of which nobody heard ends by itself.
+    // A duplicate with a server-chosen ID is never renewed, and expires.
     let retry = if id == 0 { Retry::Safe } else { Retry::Never };
     let send = async |channel| LeaseClient::new(channel).lease_grant(request).await;
     let granted = calls.call(retry, send).await?;
@@ -102,8 +103,8 @@ pub(super) async fn grant(calls: &Connection, ttl: Duration, id: i64) -> Result<
     Ok(Lease { id: format!("{:x}", granted.id).into(), ttl })
 }
 
-/// The number of a lease, which etcd's tools show in the same way.
+/// Parses the ID of a lease. It is hexadecimal, as in `etcdctl`.
 pub(super) fn number(lease: &Lease) -> Result<i64, Error> {
-    let wrong = |_| Error::new(ErrorKind::Input, format!("`{}` is no lease of etcd", lease.id));
+    let wrong = |_| Error::new(ErrorKind::Input, format!("`{}` is not an etcd lease ID", lease.id));
     i64::from_str_radix(&lease.id, 16).map_err(wrong)
 }

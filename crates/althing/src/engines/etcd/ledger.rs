@@ -1,4 +1,4 @@
-//! Keys that only one writer at a time can change: whoever takes over shuts out all before it.
+//! A key range with a single writer. A new writer fences all earlier ones.
 
 use althing_etcd_api::etcdserverpb::request_op::Request as Operation;
 use althing_etcd_client::Retry;
@@ -9,30 +9,32 @@ use super::{errors, keys};
 use crate::url::EngineUrl;
 use crate::{Error, ErrorKind};
 
-/// The keys under one prefix, as long as nobody else takes them over.
+/// Exclusive access to the keys under one prefix, until another writer takes over.
 #[derive(Debug)]
 pub(crate) struct Ledger {
     store: Store,
-    /// What all keys begin with.
     prefix: String,
-    /// At which revision we took over.
+    /// The revision at which this writer took over. Every request is conditional on it.
     since: i64,
-    /// What stands in the key that tells whose they are, for ever.
+    /// The value of the writer key. The first writer sets it, and it never changes.
     title: String,
 }
 
-/// More operations than this no member takes in one transaction.
+/// Maximum number of writes per transaction, within etcd's limit of operations.
 pub(crate) const WRITES_MAX: usize = 100;
 
 impl Ledger {
-    /// Takes the keys over from whoever has them. `title` is written if they are new.
+    /// Takes over the range and fences the previous writer. Stores `title` only if the range is
+    /// new.
     pub(crate) async fn seize(mut url: EngineUrl, title: &str) -> Result<Self, Error> {
         let prefix = keys::prefix(&mut url);
         let store = Store::new(&client_from_url(&mut url)?);
         let name = url.path().trim_matches('/');
         if name.is_empty() {
-            let message = "the URL of a decision log in a cluster ends with its name";
-            return Err(Error::new(ErrorKind::Input, message).hint("as in `etcd://host/bank`"));
+            let message = "the URL of a decision log must end with the log's name";
+            return Err(
+                Error::new(ErrorKind::Input, message).hint("for example `etcd://host/bank`")
+            );
         }
         let prefix = format!("{prefix}althing/decisions/{name}/");
         let mut ledger = Self { store, prefix, since: 0, title: title.to_owned() };
@@ -47,7 +49,7 @@ impl Ledger {
                 None => created_at(&key, 0),
             };
             let write = vec![put(&key, ledger.title.as_bytes(), 0)];
-            // Who is asked twice may shut out itself, and then tries again.
+            // A retried request may fail against its own first attempt. The loop then repeats.
             let done = ledger.store.transact(Retry::Safe, Some(condition), write, vec![]);
             let done = done.await?;
             if done.held {
@@ -57,26 +59,25 @@ impl Ledger {
         }
     }
 
-    /// What was written when the keys were new.
+    /// Returns the value that the first writer stored.
     pub(crate) fn title(&self) -> &str {
         &self.title
     }
 
-    /// Writes entries, all or none, if they are still ours; whether they are. Not more than
-    /// [`WRITES_MAX`].
+    /// Writes at most [`WRITES_MAX`] entries atomically. Returns `false` if this writer is fenced.
     pub(crate) async fn write(&self, entries: &[(String, String)]) -> Result<bool, Error> {
         let puts = entries.iter().map(|(key, value)| put(&self.entry(key), value.as_bytes(), 0));
         Ok(self.transact(Retry::ByCaller, puts.collect()).await?.is_some())
     }
 
-    /// Deletes entries, if they are still ours. Not more than [`WRITES_MAX`].
+    /// Deletes at most [`WRITES_MAX`] entries, unless this writer is fenced.
     pub(crate) async fn delete(&self, keys: &[String]) -> Result<(), Error> {
         let deletes = keys.iter().map(|key| delete(&self.entry(key)));
         self.transact(Retry::Safe, deletes.collect()).await?;
         Ok(())
     }
 
-    /// All entries; `None` if they are no longer ours.
+    /// Returns all entries, or `None` if this writer is fenced.
     pub(crate) async fn read(&self) -> Result<Option<Vec<(String, String)>>, Error> {
         let range = Operation::RequestRange(under(&self.entry("")));
         let Some(found) = self.transact(Retry::Safe, vec![range]).await? else {

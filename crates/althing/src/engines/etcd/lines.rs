@@ -1,4 +1,4 @@
-//! Lines: places are keys on leases, in the order of the revisions that created them.
+//! Implements [`WaitQueues`]: members are keys with leases, ordered by their create revision.
 
 use std::num::NonZeroU32;
 use std::time::Duration;
@@ -25,26 +25,26 @@ use super::store::{by_age, created_at, mention, none_since, one, put, under, wri
 use crate::engine::{Claim, Lease, Member, QueuePosition, Resource, Token, WaitQueues};
 use crate::{Error, ErrorKind};
 
-/// How many places at the front of a line are read beside those that a claim may wait for. Whoever
-/// is woken is among them, and then knows with one answer whether it is admitted.
+/// The number of keys to read at the front of a queue in addition to the permits. A woken waiter is
+/// among them, so one response shows whether it is admitted.
 const FRONT: u32 = 16;
-/// How many keys are read at once at most, where more must be.
+/// Maximum number of keys per range request.
 const PAGE_MAX: i64 = 1000;
-/// How many leases are asked for their keys at once.
+/// Maximum number of concurrent requests for the keys of leases.
 const AT_ONCE: usize = 16;
 
-/// The claim's own key, and the keys among which it is.
+/// A claim with its own key and the key range of its queue.
 struct Seat<'a> {
     claim: &'a Claim,
     home: Home,
     key: String,
 }
 
-/// What a read found of a line.
+/// The members that one range request returned.
 struct Part {
-    /// Each with its key.
+    /// Each member with its key.
     places: Vec<(Seen, String)>,
-    /// Whether there are no others.
+    /// Whether the response covers the whole queue.
     is_whole: bool,
 }
 
@@ -57,7 +57,7 @@ impl Seat<'_> {
         by_age(SortOrder::Descend, self.few())
     }
 
-    /// As many keys of the line as decide, as a rule.
+    /// Returns a request for as many keys as usually decide admission.
     fn few(&self) -> RangeRequest {
         let permits = self.claim.access.permits().map_or(0, NonZeroU32::get);
         let limit = i64::from(permits.saturating_add(FRONT)).min(PAGE_MAX);
@@ -77,7 +77,8 @@ impl Etcd {
         Seat { claim, home, key }
     }
 
-    /// Where a claim stands whose line begins like this; `None` where its place is gone.
+    /// Returns the position of a claim, given the `front` of its queue. Returns `None` if its key
+    /// is gone.
     async fn standing(
         &self,
         seat: &Seat<'_>,
@@ -102,12 +103,12 @@ impl Etcd {
         Ok(ahead.map(|ahead| QueuePosition { token, ahead }))
     }
 
-    /// The places in the claim's way among those created before a revision, the nearest first.
-    /// Where the claim `has_place`, that must be there still, or else the answer is `None`. What
-    /// was read of the line's `back` is not read again.
+    /// Returns the members created before the revision `before` that block the claim, nearest
+    /// first. If `is_queued`, returns `None` when the claim's key is gone. `back` is the last page
+    /// of the queue, if that was already read.
     ///
-    /// Pages are read one after the other, and that is safe: nobody can come in before a place that
-    /// is there, so that whoever is before us at the end was seen.
+    /// Reading page by page is safe, because no member can be inserted before an existing one.
+    /// Every member that is still ahead at the end has been seen.
     async fn ahead(
         &self,
         seat: &Seat<'_>,
@@ -143,7 +144,7 @@ impl Etcd {
         }
     }
 
-    /// What a read finds; `None` where the condition does not hold.
+    /// Reads a range. Returns `None` if the condition does not hold.
     async fn read_if(
         &self,
         condition: Option<Compare>,
@@ -154,7 +155,7 @@ impl Etcd {
         Ok(outcome.found.into_iter().next().filter(|_| outcome.held))
     }
 
-    /// Keeps the place, unless it would have to wait and does not want to.
+    /// Removes a claim that is not admitted and does not wait. Otherwise returns its position.
     async fn unless_it_waits(
         &self,
         claim: &Claim,
@@ -167,7 +168,7 @@ impl Etcd {
         Ok(None)
     }
 
-    /// Whether the claim would be admitted, if it came to a line that begins like this at
+    /// Returns whether the claim would be admitted if it joined a queue with this `front` after
     /// `revision`.
     async fn would_hold(
         &self,
@@ -188,7 +189,7 @@ impl Etcd {
     }
 }
 
-/// How often a place is tried to be had only if nobody has come in between.
+/// Maximum number of attempts to enqueue on the condition that no other member has joined.
 const TRIES_MAX: u32 = 4;
 
 #[async_trait]
@@ -205,19 +206,19 @@ impl WaitQueues for Etcd {
         self.leases.revoke(number(lease)?).await
     }
 
-    /// One transaction. Who does not want to wait gets a place only if nobody has come since the
-    /// line was seen so short that there is nothing to wait for; at first that is the empty line.
+    /// Enqueues with one transaction. A claim that does not wait is enqueued only if no member has
+    /// joined since the queue was seen to have room. The first attempt assumes an empty queue.
     ///
-    /// It is sent once only: a second one could succeed, its place be given up, and the first one
-    /// arrive after that. Whoever called knows how to end what came of it.
+    /// The transaction is not resent: a retry could succeed and be released, and the first request
+    /// could arrive after that. The caller cleans up after an unknown outcome.
     async fn enter(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
         let seat = self.seat(claim);
         let lease = number(&claim.lease)?;
         let mut seen_at = 0;
         let mut tries = 0;
         loop {
-            // Where others come all the time, be it to lines whose names begin alike, a place is
-            // taken as by who waits, and given up if that would have to.
+            // Under contention, which includes resources with the same prefix, the claim is
+            // enqueued unconditionally and removed again if it would have to wait.
             let condition = match claim.waits || tries >= TRIES_MAX {
                 true => created_at(&seat.key, 0),
                 false => none_since(&seat.home.prefix, seen_at),
@@ -225,16 +226,21 @@ impl WaitQueues for Etcd {
             tries += 1;
             let then =
                 vec![put(&seat.key, &claim.payload, lease), Operation::RequestRange(seat.back())];
-            // The key is there where an earlier request was not lost after all.
+            // The key already exists if an earlier request with an unknown outcome was executed.
             let otherwise = [seat.front(), mention(&seat.key)].map(Operation::RequestRange);
             let outcome = self
                 .store
                 .transact(Retry::ByCaller, Some(condition), then, otherwise.into())
                 .await?;
-            let gone = || Error::new(ErrorKind::Lost, "the place was taken away at once");
+            let gone = || {
+                Error::new(
+                    ErrorKind::Lost,
+                    "the claim's key was deleted right after it was created",
+                )
+            };
             let mut found = outcome.found.into_iter();
             let part = found.next().ok_or_else(|| {
-                Error::new(ErrorKind::Server, "the cluster left out a part of its answer")
+                Error::new(ErrorKind::Server, "the cluster sent an incomplete transaction response")
             })?;
             if outcome.held {
                 let token = u64::try_from(outcome.revision).ok().and_then(Token::new);
@@ -255,8 +261,8 @@ impl WaitQueues for Etcd {
         }
     }
 
-    /// Whoever is before the claim can only go, and nobody else can come in there. So an answer
-    /// that is a little old names too many at worst, and the wait for them ends at once.
+    /// Uses a possibly stale read. Members ahead of the claim can only leave, so at worst the
+    /// result names too many, and the wait for those returns immediately.
     async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
         let seat = self.seat(claim);
         let front = self.store.range_nearby(seat.front()).await?;
@@ -293,7 +299,7 @@ impl WaitQueues for Etcd {
             return Ok(());
         }
         if !watching.told(|event| event.r#type == i32::from(EventType::Delete)).await {
-            // The member may stand still, and would answer the next look with what it has.
+            // The server may be partitioned, and would serve stale data to the next read.
             self.store.catch_up(&home.prefix).await?;
         }
         Ok(())
@@ -303,8 +309,8 @@ impl WaitQueues for Etcd {
         self.store.delete(&self.seat(claim).key).await
     }
 
-    /// A deleted key stays in etcd's index until somebody compacts it, which may be never, and each
-    /// look at a line goes over all that begin like it.
+    /// A deleted key stays in etcd's index until compaction, which may never run. Each read of a
+    /// queue scans all such keys under its prefix.
     fn remembers_names(&self) -> bool {
         true
     }
@@ -313,8 +319,7 @@ impl WaitQueues for Etcd {
         Some(Home::new(&self.prefix, &claim.line).key(claim))
     }
 
-    /// Writes over what it has read, and over nothing else: what was said before, and arrives late,
-    /// changes nothing any more.
+    /// Updates the payload with compare-and-swap, so that a delayed earlier update has no effect.
     async fn say(&self, claim: &Claim, payload: &[u8]) -> Result<bool, Error> {
         let (key, lease) = (self.seat(claim).key, number(&claim.lease)?);
         loop {
@@ -352,7 +357,7 @@ impl WaitQueues for Etcd {
         if !Member::are_as_known(&self.places(line).await?, known) {
             return Ok(());
         }
-        // Keys of other lines may begin alike, and have a slash more.
+        // Keys of other resources can have the same prefix, followed by another slash.
         let is_ours = |pair: &KeyValue| {
             let rest = pair.key.strip_prefix(home.prefix.as_bytes());
             rest.is_some_and(|rest| !rest.contains(&b'/'))
@@ -373,11 +378,10 @@ impl WaitQueues for Etcd {
 }
 
 impl Etcd {
-    /// Every place hangs on a lease, and a lease knows its keys: so nothing needs to be written
-    /// down about a line, and a store with millions of other keys need not be searched.
+    /// Lists resources through the keys of all leases. Every member has a lease, so this needs
+    /// neither an index nor a scan of a store that may have millions of other keys.
     async fn lines_of_leases(&self) -> Result<Vec<Resource>, Error> {
-        // A member answers for its leases from what it knows; after this it knows what happened
-        // before.
+        // A server lists leases from its local state. A linearizable read brings that up to date.
         self.store.catch_up(&self.prefix).await?;
         let list =
             async |channel| LeaseClient::new(channel).lease_leases(LeaseLeasesRequest {}).await;
@@ -408,8 +412,8 @@ impl Etcd {
         }
     }
 
-    /// The keys that are these places, of those that a read finds. What has happened since is told
-    /// by a watch that had begun before.
+    /// Returns the keys of `members` that exist in the range `among`. The read may be stale: a
+    /// watch that started earlier reports later deletions.
     async fn keys_of(&self, places: &[Token], among: RangeRequest) -> Result<Vec<String>, Error> {
         let is_one = |pair: &&KeyValue| {
             places.iter().any(|place| signed(place.number()) == pair.create_revision)
@@ -419,7 +423,7 @@ impl Etcd {
         Ok(keys.map(text).collect())
     }
 
-    /// Remembers which keys these places are, whoever will wait for one of them.
+    /// Caches the keys of the blocking members, which a wait for their deletion needs.
     fn note(&self, ahead: &[Token], seen: &[(Seen, String)]) {
         for (place, key) in seen.iter().filter(|(place, _)| ahead.contains(&place.token)) {
             self.names.note(place.token, key);
@@ -427,16 +431,16 @@ impl Etcd {
     }
 }
 
-/// A place's key, which is text.
+/// Returns the key of a member, which is always UTF-8.
 fn text(pair: &KeyValue) -> String {
     String::from_utf8_lossy(&pair.key).into_owned()
 }
 
-/// Revisions are signed on the wire. No token is greater than they can be.
+/// Converts a token to a revision, which is signed on the wire. Tokens never exceed that range.
 fn signed(revision: u64) -> i64 {
     i64::try_from(revision).unwrap_or(i64::MAX)
 }
 
 fn past_counting() -> Error {
-    Error::new(ErrorKind::Server, "the cluster's revisions are no numbers above zero")
+    Error::new(ErrorKind::Server, "the cluster reported a revision that is not positive")
 }

@@ -1,17 +1,18 @@
-//! The engines `etcd://` and, under TLS, `etcds://`: a cluster of etcd, or one of Althing.
+//! The engines `etcd://` and, with TLS, `etcds://`, for an etcd or Althing cluster.
 //!
-//! A place is a key on a lease of the cluster, and its token the revision that created the key. The
-//! cluster orders all writes, so that tokens are in the order of admission whatever happens to a
-//! member. A claim gets in with one transaction, waits for the deletion of the places in its way
-//! and of no others, and looks for its own key again afterwards: its lease may have ended while it
-//! waited.
+//! A queue member is a key with a lease, and its fencing token is the key's create revision. The
+//! cluster orders all writes, so tokens follow the order of admission even if servers fail. A claim
+//! enqueues with one transaction, and watches only the keys that block it. Then it reads its own
+//! key again, because its lease may have expired during the wait.
 //!
-//! Locks and elections have the keys that `etcdctl lock`, `etcdctl elect` and etcd's own services
-//! expect (see [`keys`]), so that all of them exclude each other. These do not tell a lock from an
-//! election of the same name, and take those named `a/b` for a part of `a`; ours do.
+//! Locks and elections use the key layout of `etcdctl lock`, `etcdctl elect` and etcd's own
+//! services (see [`keys`]), so all of them exclude each other. Unlike this engine, those clients do
+//! not distinguish a lock from an election of the same name, and treat `a/b` as part of `a`.
 //!
-//! Options of the URL: `prefix` stands before every key; `timeout_ms` is how long a call may take,
-//! over all members, 5000 if not given; for `etcds:`, the files `cacert`, `cert` and `key`.
+//! URL options:
+//! - `prefix`: prepended to every key.
+//! - `timeout_ms`: the timeout of a request over all endpoints, 5000 by default.
+//! - `cacert`, `cert`, `key`: the PEM files for `etcds:`.
 
 #[cfg(feature = "transactions")]
 pub(crate) mod changes;
@@ -44,12 +45,12 @@ use errors::if_permitted;
 use leases::{Leases, SECONDS_MAX};
 use store::Store;
 
-/// The oldest version that has all we need and is tried.
+/// The oldest supported etcd version, as major and minor.
 const VERSION_MIN: (u32, u32) = (3, 4);
 
-/// A cluster.
+/// The engine for one cluster.
 struct Etcd {
-    /// What all keys begin with.
+    /// Prepended to every key.
     prefix: String,
     store: Store,
     leases: Leases,
@@ -95,8 +96,8 @@ async fn connect(url: &mut EngineUrl) -> Result<Etcd, Error> {
     let prefix = keys::prefix(url);
     let client = client_from_url(url)?;
     if !url.path().is_empty() {
-        let message = format!("a URL of `{}:` has nothing after its hosts", url.scheme());
-        let hint = "name what all keys begin with in `?prefix=`";
+        let message = format!("`{}:` URLs have no path", url.scheme());
+        let hint = "set a key prefix with `?prefix=`";
         return Err(Error::new(ErrorKind::Input, message).hint(hint));
     }
     let store = Store::new(&client);
@@ -114,9 +115,10 @@ async fn connect(url: &mut EngineUrl) -> Result<Etcd, Error> {
     })
 }
 
-/// Asks a member what the cluster is, and how it is.
+/// Derives the guarantees from the cluster's version, alarms and number of voters.
 ///
-/// etcd 3.5.28 to 3.5.31 and early 3.6 answer only root. Other users get the weakest guarantees.
+/// etcd 3.5.28 to 3.5.31 and early 3.6 show these only to root. Other users get the weakest
+/// guarantees.
 async fn ask(store: &Store, client: &Client) -> Result<Guarantees, Error> {
     let status = async |channel| MaintenanceClient::new(channel).status(StatusRequest {}).await;
     let status = if_permitted(store.calls.call(Retry::Safe, status).await)?.unwrap_or_default();
@@ -126,7 +128,7 @@ async fn ask(store: &Store, client: &Client) -> Result<Guarantees, Error> {
     if version(&status.version).is_some_and(|version| version < VERSION_MIN) {
         let (major, minor) = VERSION_MIN;
         let message = format!("{engine} is too old");
-        let hint = format!("it takes etcd {major}.{minor} or a newer one");
+        let hint = format!("upgrade to etcd {major}.{minor} or later");
         return Err(Error::new(ErrorKind::Unsupported, message).hint(hint));
     }
     let list = MemberListRequest { linearizable: true };
@@ -139,7 +141,7 @@ async fn ask(store: &Store, client: &Client) -> Result<Guarantees, Error> {
         durability: if voters >= 3 { Durability::Minority } else { Durability::Restart },
         is_fair: true,
         wakes: Wakes::Told,
-        // What a cluster has as its shortest follows from the time in which it elects a leader.
+        // The cluster derives its minimum TTL from its election timeout.
         lease: (Duration::from_secs(2), Duration::from_secs(SECONDS_MAX)),
         has_expiring_entries: true,
         ends_with_connection: false,
@@ -153,19 +155,18 @@ fn version(text: &str) -> Option<(u32, u32)> {
     Some((parts.next()?.ok()?, parts.next()?.ok()?))
 }
 
-/// What the alarms of a cluster mean for us.
+/// Converts the cluster's active alarms to weaknesses.
 fn weaknesses(status: &StatusResponse) -> Vec<Weakness> {
     let is_raised = |alarm: &str| status.errors.iter().any(|error| error.contains(alarm));
     let corrupt = is_raised("CORRUPT").then(|| Weakness {
         word: "corrupt",
-        found: "its members hold different data, so that two can be told that they hold a lock"
-            .to_owned(),
+        found: "its members hold different data, so two clients can hold the same lock".to_owned(),
         remedy: "replace the member that `etcdctl alarm list` names".to_owned(),
         is_grave: true,
     });
     let full = is_raised("NOSPACE").then(|| Weakness {
         word: "nospace",
-        found: "its store is full, so that it takes no more claims".to_owned(),
+        found: "its storage quota is exceeded, so it rejects new claims".to_owned(),
         remedy: errors::FREE_SPACE.to_owned(),
         is_grave: false,
     });

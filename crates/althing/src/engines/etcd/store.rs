@@ -1,4 +1,4 @@
-//! The requests that lines and entries are made of.
+//! Builds and sends the KV requests for wait queues and entries.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -19,7 +19,7 @@ use super::keys::{end_of, start_of};
 use super::watches::Watches;
 use crate::Error;
 
-/// The keys of a cluster.
+/// A client for the KV and Watch services.
 #[derive(Debug)]
 pub(super) struct Store {
     pub(super) calls: Connection,
@@ -27,7 +27,7 @@ pub(super) struct Store {
     heard: Arc<Heard>,
 }
 
-/// The latest revision that any member has told us of.
+/// The highest revision in any response so far.
 #[derive(Debug, Default)]
 pub(super) struct Heard(AtomicI64);
 
@@ -41,14 +41,14 @@ impl Heard {
     }
 }
 
-/// What a transaction came to.
+/// The result of a transaction.
 #[derive(Debug)]
 pub(super) struct Outcome {
-    /// Whether its conditions held.
+    /// Whether all conditions held.
     pub(super) held: bool,
-    /// The store's revision: that of what it has written, if it wrote.
+    /// The revision of the store, which is that of the transaction's writes if it had any.
     pub(super) revision: i64,
-    /// What its reads found, in order.
+    /// The responses to the range operations, in order.
     pub(super) found: Vec<RangeResponse>,
 }
 
@@ -68,8 +68,8 @@ impl Store {
         Ok(answer)
     }
 
-    /// A read of what one member has, which is no older than anything that we have heard of. It
-    /// need not be the latest, and so the others need not be asked.
+    /// Reads from one server's local state, which needs no quorum. Falls back to a linearizable
+    /// read if that state is older than a revision already seen.
     pub(super) async fn range_nearby(&self, range: RangeRequest) -> Result<RangeResponse, Error> {
         let heard = self.heard.revision();
         let nearby = self.range(RangeRequest { serializable: true, ..range.clone() }).await?;
@@ -79,13 +79,13 @@ impl Store {
         self.range(range).await
     }
 
-    /// Finds out how far the cluster has come, from a member that is still a part of it.
-    /// The user must be permitted to read under `prefix`.
+    /// Raises the latest seen revision to the cluster's with a linearizable read. The user must be
+    /// permitted to read under `prefix`.
     pub(super) async fn catch_up(&self, prefix: &str) -> Result<(), Error> {
         self.range(mention(&format!("{prefix}\0"))).await.map(|_| ())
     }
 
-    /// Deletes a key; whether it was there.
+    /// Deletes a key. Returns whether it existed.
     pub(super) async fn delete(&self, key: &str) -> Result<bool, Error> {
         let request =
             DeleteRangeRequest { key: key.as_bytes().to_vec().into(), ..Default::default() };
@@ -96,7 +96,7 @@ impl Store {
         Ok(self.calls.call(Retry::Never, send).await?.deleted > 0)
     }
 
-    /// Does what `then` says if all conditions hold, and what `otherwise` says if not, all at once.
+    /// Atomically executes `then` if all conditions hold, and `otherwise` if not.
     pub(super) async fn transact(
         &self,
         retry: Retry,
@@ -138,53 +138,52 @@ pub(super) fn revision(header: Option<&ResponseHeader>) -> i64 {
     header.map_or(0, |header| header.revision)
 }
 
-/// A read of one key.
+/// Returns a request for one key.
 pub(super) fn one(key: &str) -> RangeRequest {
     RangeRequest { key: key.as_bytes().to_vec().into(), ..Default::default() }
 }
 
-/// The same without its value.
+/// Returns a request for one key, without its value.
 pub(super) fn mention(key: &str) -> RangeRequest {
     RangeRequest { keys_only: true, ..one(key) }
 }
 
-/// A read of all keys that begin with `prefix`.
+/// Returns a request for all keys that start with `prefix`.
 pub(super) fn under(prefix: &str) -> RangeRequest {
     let (key, range_end) = (start_of(prefix).into(), end_of(prefix).into());
     RangeRequest { key, range_end, ..Default::default() }
 }
 
-/// The same in the order in which the keys came to be.
+/// Sorts a range request by create revision.
 pub(super) fn by_age(order: SortOrder, range: RangeRequest) -> RangeRequest {
     let (sort_order, sort_target) = (order.into(), SortTarget::Create.into());
     RangeRequest { sort_order, sort_target, ..range }
 }
 
-/// A write that hangs on a lease, or on none where that is zero.
+/// Returns a put that attaches the key to `lease`, or to no lease if that is zero.
 pub(super) fn put(key: &str, value: &[u8], lease: i64) -> Operation {
     let (key, value) = (key.as_bytes().to_vec().into(), value.to_vec().into());
     Operation::RequestPut(PutRequest { key, value, lease, ..Default::default() })
 }
 
-/// The end of a key.
 pub(super) fn delete(key: &str) -> Operation {
     let key = key.as_bytes().to_vec().into();
     Operation::RequestDeleteRange(DeleteRangeRequest { key, ..Default::default() })
 }
 
-/// That a key was created at this revision; at zero where it must not be there.
+/// Returns the condition that a key has this create revision. Zero means that it is absent.
 pub(super) fn created_at(key: &str, revision: i64) -> Compare {
     let target = TargetUnion::CreateRevision(revision);
     compare(CompareTarget::Create, CompareResult::Equal, key.as_bytes().to_vec(), target)
 }
 
-/// That a key was written last at this revision.
+/// Returns the condition that a key has this mod revision.
 pub(super) fn written_at(key: &str, revision: i64) -> Compare {
     let target = TargetUnion::ModRevision(revision);
     compare(CompareTarget::Mod, CompareResult::Equal, key.as_bytes().to_vec(), target)
 }
 
-/// That no key which begins with `prefix` was created after this revision.
+/// Returns the condition that no key under `prefix` was created after `revision`.
 pub(super) fn none_since(prefix: &str, revision: i64) -> Compare {
     let target = TargetUnion::CreateRevision(revision + 1);
     let range_end = end_of(prefix).into();

@@ -1,4 +1,4 @@
-//! Watches: as many as there is something to wait for, over one stream.
+//! Multiplexes any number of watches over one gRPC stream.
 
 use std::collections::{HashMap, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -21,18 +21,17 @@ use super::connection::Connection;
 use super::store::Heard;
 use crate::Error;
 
-/// A wait ends after so long even where nothing was told: whoever waits looks again, in case a word
-/// was lost.
+/// Maximum wait for an event. The caller then reads again, in case an event was lost.
 const WAIT_MAX: Duration = Duration::from_secs(60);
-/// The pause after a watch that was cut off, so that nobody begins them in a tight loop.
+/// The pause after a cancelled watch. It keeps callers from recreating watches in a tight loop.
 const PAUSE: Duration = Duration::from_millis(50);
-/// More answers than this are not kept for who does not read them: that watch is cut off.
+/// Maximum number of unread responses per subscription. A subscription that exceeds it is closed.
 const ANSWERS_MAX: usize = 64;
 
-/// Begins watches, all on one stream while that goes well.
+/// Creates watches on one shared stream, and replaces that stream when it fails.
 #[derive(Debug)]
 pub(super) struct Watches {
-    /// Apart from the calls, so that what is told does not wait behind a large answer.
+    /// A dedicated connection, so that events do not queue behind large responses.
     connection: Connection,
     heard: Arc<Heard>,
     feed: Mutex<Option<Arc<Feed>>>,
@@ -44,10 +43,10 @@ impl Watches {
         Self { connection, heard: heard.clone(), feed: Mutex::default() }
     }
 
-    /// Begins to watch. What happens after this is told, so that a look comes next.
+    /// Creates watches that report all later events. The caller reads the current state afterwards.
     ///
-    /// Never from a revision on that is known already: etcd lets watches that have something to
-    /// catch up on wait for up to a tenth of a second.
+    /// Watches never start at a past revision, because etcd delays a watch that has to catch up by
+    /// up to 100 ms.
     pub(super) async fn begin(&self, watched: &[WatchCreateRequest]) -> Result<Watching, Error> {
         let begin = async |channel| self.begin_on(channel, watched).await.map(Response::new);
         self.connection.call(Retry::Safe, begin).await
@@ -61,14 +60,14 @@ impl Watches {
         loop {
             let (feed, is_new) = self.feed(&channel);
             let begun = Watching::begin(feed, watched).await;
-            // One that was there may have been cut off, or have been let in with an old token.
+            // A reused stream may have been closed, or opened with a token that has since expired.
             if is_new || begun.is_ok() {
                 return begun;
             }
         }
     }
 
-    /// The stream, and whether it was opened for this.
+    /// Returns the shared stream, and whether this call opened it.
     fn feed(&self, channel: &Channel) -> (Arc<Feed>, bool) {
         let mut current = lock(&self.feed);
         if let Some(feed) = current.as_ref().filter(|feed| feed.is_open()) {
@@ -80,32 +79,32 @@ impl Watches {
     }
 }
 
-/// A stream that carries watches, until it is dropped.
+/// A gRPC watch stream. Dropping it closes the stream.
 #[derive(Debug)]
 struct Feed {
-    /// Not bounded: a watch puts two requests there at most, and none begins where one before it
-    /// was not answered in time.
+    /// Unbounded, because a watch sends at most two requests, and no watch is added after one has
+    /// timed out.
     requests: mpsc::UnboundedSender<WatchRequest>,
     routes: Arc<Mutex<Routes>>,
     reader: AbortHandle,
 }
 
-/// To whom the answers go.
+/// Routes the responses of a stream to subscriptions.
 #[derive(Debug, Default)]
 struct Routes {
-    /// Whether more watches may begin.
+    /// Whether new watches may use the stream.
     is_open: bool,
     last_id: i64,
     ends: HashMap<i64, mpsc::Sender<WatchResponse>>,
-    /// Those that have not begun yet. They begin in this order, and one that is refused is answered
-    /// without its number.
+    /// The watches that the server has not confirmed yet. It confirms them in this order, and omits
+    /// the ID when it rejects one.
     asked: VecDeque<i64>,
-    /// Why there are no more answers, where the member said so.
+    /// The status that ended the stream, if any.
     failure: Option<Status>,
 }
 
 impl Feed {
-    /// Does not wait for the member, which may say nothing before it is asked for a watch.
+    /// Opens the stream in a task, because the server may not respond before the first request.
     fn open(channel: Channel, heard: Arc<Heard>) -> Self {
         let (requests, mut taken) = mpsc::unbounded_channel();
         let request = require_leader(stream::poll_fn(move |context| taken.poll_recv(context)));
@@ -118,13 +117,13 @@ impl Feed {
         Self { requests, routes, reader: reader.abort_handle() }
     }
 
-    /// Whether more watches may begin.
+    /// Returns whether new watches may use the stream.
     fn is_open(&self) -> bool {
         lock(&self.routes).is_open
     }
 
-    /// Asks for watches, whose answers go to this end; their numbers. Where none may begin any
-    /// more, the end is dropped.
+    /// Requests watches whose responses go to `sender`, and returns their IDs. Does nothing if the
+    /// stream is closed.
     fn create(
         &self,
         watched: &[WatchCreateRequest],
@@ -143,7 +142,7 @@ impl Feed {
         watched.iter().map(create).collect()
     }
 
-    /// Where nobody takes it any more, the reader ends too and tells everybody.
+    /// Ignores a closed channel, because the reader task then ends and notifies all subscriptions.
     fn ask(&self, request: RequestUnion) {
         let _ = self.requests.send(WatchRequest { request_union: Some(request) });
     }
@@ -155,8 +154,7 @@ impl Drop for Feed {
     }
 }
 
-/// Those who are told for as long as this lives: also where the reader ends with its runtime they
-/// learn that nothing comes any more.
+/// Closes all subscriptions when dropped, even if the reader task is cancelled with its runtime.
 struct Served(Arc<Mutex<Routes>>);
 
 impl Drop for Served {
@@ -166,7 +164,7 @@ impl Drop for Served {
     }
 }
 
-/// Hands out the answers until there are no more.
+/// Dispatches responses until the stream ends.
 async fn read(
     channel: Channel,
     requests: Request<impl Stream<Item = WatchRequest> + Send + 'static>,
@@ -183,7 +181,7 @@ async fn read(
 }
 
 impl Routes {
-    /// A number for a watch that is asked for now.
+    /// Allocates the ID of a new watch, and routes its responses to `sender`.
     fn expect(&mut self, end: mpsc::Sender<WatchResponse>) -> i64 {
         self.last_id += 1;
         self.ends.insert(self.last_id, end);
@@ -206,15 +204,16 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Watches that have begun, until they are dropped.
+/// A set of active watches. Dropping it cancels them.
 #[derive(Debug)]
 pub(super) struct Watching {
     feed: Arc<Feed>,
     ids: Vec<i64>,
     answers: mpsc::Receiver<WatchResponse>,
-    /// How many have begun.
+    /// The number of watches that the server has confirmed.
     begun: usize,
-    /// What was told while some of them had not begun yet.
+    /// Responses that are not examined yet, including those that arrived before the last
+    /// confirmation.
     told: Vec<WatchResponse>,
 }
 
@@ -238,8 +237,8 @@ impl Watching {
         Ok(watching)
     }
 
-    /// Waits for an event that `concerns` us; whether there was one. It comes back without where
-    /// the watch was cut off, or told nothing for long, since only a new look can tell then.
+    /// Waits for an event that `is_relevant` accepts. Returns `false` if the watch was cancelled or
+    /// [`WAIT_MAX`] has passed; the caller must then read the state again.
     pub(super) async fn told(mut self, concerns: impl Fn(&Event) -> bool + Send + Sync) -> bool {
         let told = async {
             loop {
@@ -262,11 +261,11 @@ impl Watching {
 impl Drop for Watching {
     fn drop(&mut self) {
         let mut routes = lock(&self.feed.routes);
-        // Nobody else is to wait for a member that did not answer, or refused.
+        // New watches must not wait on a server that did not confirm these.
         routes.is_open &= self.begun == self.ids.len();
         for watch_id in &self.ids {
             routes.ends.remove(watch_id);
-            // Also one that is not told any more: the member still tells it.
+            // The server needs the cancellation even if the route was already removed.
             let cancel = WatchCancelRequest { watch_id: *watch_id };
             self.feed.ask(RequestUnion::CancelRequest(cancel));
         }
