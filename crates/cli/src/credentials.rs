@@ -47,17 +47,17 @@ impl Credentials {
                 .cause("other users of this machine can read the command line")
                 .hint("put the password into ALTHING_PASSWORD or --password-file FILE"));
         }
-        let said = arguments.user.clone().or_else(|| variable("USER"));
-        let Some(said) = said else { return Ok(Self::default()) };
+        let login = arguments.user.clone().or_else(|| env_variable("USER"));
+        let Some(login) = login else { return Ok(Self::default()) };
         // `ETCDCTL_USER` can be `name:password`.
-        let (name, following) = match said.split_once(':') {
+        let (name, inline_password) = match login.split_once(':') {
             Some((name, password)) => (name.to_owned(), Some(password.to_owned())),
-            None => (said, None),
+            None => (login, None),
         };
         let name = input::trim(&name).to_owned();
         let password = match &arguments.password_file {
             Some(path) => Some(first_line(path)?),
-            None => following.or_else(|| variable("PASSWORD")).map(Zeroizing::new),
+            None => inline_password.or_else(|| env_variable("PASSWORD")).map(Zeroizing::new),
         };
         let password = match password {
             Some(password) => password,
@@ -67,7 +67,7 @@ impl Credentials {
     }
 }
 
-fn variable(name: &str) -> Option<String> {
+fn env_variable(name: &str) -> Option<String> {
     let find = |prefix| input::variable(&format!("{prefix}_{name}"));
     find("ALTHING").or_else(|| find("ETCDCTL"))
 }
@@ -81,14 +81,14 @@ pub(crate) fn first_line(path: &Path) -> Result<Zeroizing<String>, Failure> {
 }
 
 /// Prompts for a password. Without a terminal, fails with a hint that names `alternative`.
-pub(crate) fn ask(question: &str, instead: &str) -> Result<Zeroizing<String>, Failure> {
+pub(crate) fn ask(prompt: &str, alternative: &str) -> Result<Zeroizing<String>, Failure> {
     if !std::io::stdin().is_terminal() {
         let cause = "cannot prompt for it without a terminal";
         return Err(Failure::usage("a password is missing")
             .cause(cause)
-            .hint(format!("pass it with {instead}")));
+            .hint(format!("pass it with {alternative}")));
     }
-    let typed = rpassword::prompt_password(printable(question.as_bytes()));
+    let typed = rpassword::prompt_password(printable(prompt.as_bytes()));
     let unreadable = |error| Failure::new(Kind::Other, "cannot read the password").cause(error);
     typed.map(Zeroizing::new).map_err(unreadable)
 }

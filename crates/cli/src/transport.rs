@@ -63,18 +63,19 @@ impl Transport {
         credentials: Credentials,
         is_secure: bool,
     ) -> Result<Self, Failure> {
-        let authorities = arguments.authorities.clone().or_else(|| variable("CACERT"));
-        let certificate = arguments.certificate.clone().or_else(|| variable("CERT"));
-        let key = arguments.key.clone().or_else(|| variable("KEY"));
+        let authorities = arguments.authorities.clone().or_else(|| env_path("CACERT"));
+        let certificate = arguments.certificate.clone().or_else(|| env_path("CERT"));
+        let key = arguments.key.clone().or_else(|| env_path("KEY"));
         let files = [("cacert", &authorities), ("cert", &certificate), ("key", &key)];
         let files = files.into_iter().filter_map(|(name, file)| Some((name, file.clone()?)));
         let files = files.collect();
         let identity = match (certificate, key) {
             (Some(certificate), Some(key)) => {
-                let (certificate, key) = (read(&certificate, "--cert")?, read(&key, "--key")?);
-                check(PrivateKeyDer::from_pem_slice(&key).is_ok(), "--key", "private key")
+                let (certificate, key) =
+                    (read_pem_file(&certificate, "--cert")?, read_pem_file(&key, "--key")?);
+                require_pem(PrivateKeyDer::from_pem_slice(&key).is_ok(), "--key", "private key")
                     .map_err(|failure| failure.cause(key_fault(&String::from_utf8_lossy(&key))))?;
-                check(is_certificate(&certificate), "--cert", "certificate")?;
+                require_pem(is_certificate(&certificate), "--cert", "certificate")?;
                 Some((certificate, key))
             }
             (None, None) => None,
@@ -84,8 +85,8 @@ impl Transport {
                     .cause("a client certificate needs both --cert and --key"));
             }
         };
-        let ca = authorities.map(|path| read(&path, "--cacert")).transpose()?;
-        check(ca.as_deref().is_none_or(is_certificate), "--cacert", "certificate")?;
+        let ca = authorities.map(|path| read_pem_file(&path, "--cacert")).transpose()?;
+        require_pem(ca.as_deref().is_none_or(is_certificate), "--cacert", "certificate")?;
         let uses_tls = is_secure || identity.is_some() || ca.is_some();
         let connector = Connector::new(uses_tls.then_some(Tls { ca, identity }), credentials.0);
         Ok(Self { connector, files })
@@ -117,7 +118,7 @@ pub(crate) fn key_fault(pem: &str) -> &'static str {
     }
 }
 
-fn variable(name: &str) -> Option<PathBuf> {
+fn env_path(name: &str) -> Option<PathBuf> {
     let find = |prefix| {
         let value = std::env::var_os(format!("{prefix}_{name}"))?;
         let path = value.to_str().map_or(&*value, |text| input::trim(text).as_ref());
@@ -126,7 +127,7 @@ fn variable(name: &str) -> Option<PathBuf> {
     find("ALTHING").or_else(|| find("ETCDCTL"))
 }
 
-fn read(path: &Path, flag: &str) -> Result<Vec<u8>, Failure> {
+fn read_pem_file(path: &Path, flag: &str) -> Result<Vec<u8>, Failure> {
     input::read_pem(path).map(String::into_bytes).map_err(|error| {
         Failure::usage(format!("cannot read {} of {flag}", path.display())).cause(error)
     })
@@ -136,8 +137,8 @@ fn is_certificate(pem: &[u8]) -> bool {
     CertificateDer::pem_slice_iter(pem).next().is_some_and(|first| first.is_ok())
 }
 
-fn check(is_right: bool, flag: &str, expected: &str) -> Result<(), Failure> {
-    if is_right {
+fn require_pem(is_valid: bool, flag: &str, expected: &str) -> Result<(), Failure> {
+    if is_valid {
         return Ok(());
     }
     Err(Failure::usage(format!("the file of {flag} holds no {expected} in PEM")))

@@ -35,11 +35,11 @@ use crate::{Error, ErrorKind, clock};
 use super::etcd;
 
 /// Maximum wait for a quorum at startup.
-const FOUNDING_MAX: Duration = Duration::from_secs(60);
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(60);
 /// Maximum wait for a node of this process to stop. A stopping node gives its clients five seconds.
-const CLOSING_MAX: Duration = Duration::from_secs(10);
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
 /// The polling interval while waiting for a quorum, a port or the data folder.
-const PAUSE: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Starts the node that a URL describes, and connects to the cluster through it.
 pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
@@ -49,7 +49,7 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
         return Err(Error::new(ErrorKind::Input, message).hint(hint));
     }
     let mut member = start(url).await?;
-    member.find_others().await?;
+    member.wait_for_quorum().await?;
     let host: Host = member.node().client_address().to_string().parse()?;
     etcd::open_embedded(&mut EngineUrl::new("etcd", vec![host]), member).await
 }
@@ -62,11 +62,11 @@ pub(super) struct EmbeddedNode {
 }
 
 /// The number of embedded nodes in this process that are running or stopping.
-static RESIDENTS: AtomicUsize = AtomicUsize::new(0);
+static RUNNING_NODES: AtomicUsize = AtomicUsize::new(0);
 
 impl EmbeddedNode {
     fn new(node: Node) -> Self {
-        RESIDENTS.fetch_add(1, Ordering::Relaxed);
+        RUNNING_NODES.fetch_add(1, Ordering::Relaxed);
         Self { node: Some(node), running: watch::Sender::default() }
     }
 
@@ -75,11 +75,11 @@ impl EmbeddedNode {
     }
 
     /// Waits until a linearizable read succeeds, which requires a quorum.
-    async fn find_others(&mut self) -> Result<(), Error> {
+    async fn wait_for_quorum(&mut self) -> Result<(), Error> {
         let handle = self.node().handle().clone();
         let found = async {
             while handle.linearizable().await.is_err() {
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
         };
         tokio::select! {
@@ -91,7 +91,7 @@ impl EmbeddedNode {
                     Err(error) => failed.caused_by(error),
                 })
             }
-            found = timeout(FOUNDING_MAX, found) => found.map_err(|_| {
+            found = timeout(QUORUM_TIMEOUT, found) => found.map_err(|_| {
                 let message = "timed out waiting for a majority of the members";
                 let hint = "start the other members, and check that they can reach each other";
                 Error::new(ErrorKind::Unreachable, message).hint(hint)
@@ -99,11 +99,11 @@ impl EmbeddedNode {
         }
     }
 
-    /// Returns a future that completes when the node has stopped, or after [`CLOSING_MAX`].
+    /// Returns a future that completes when the node has stopped, or after [`STOP_TIMEOUT`].
     pub(super) fn stopped(&self) -> BoxFuture<'static, ()> {
         let mut running = self.running.subscribe();
         // No value is ever sent, so `changed` returns when the sender is dropped.
-        async move { drop(timeout(CLOSING_MAX, running.changed()).await) }.boxed()
+        async move { drop(timeout(STOP_TIMEOUT, running.changed()).await) }.boxed()
     }
 }
 
@@ -114,7 +114,7 @@ impl Drop for EmbeddedNode {
         let (node, running) = (self.node.take(), std::mem::take(&mut self.running));
         let stop = move || {
             drop(node);
-            RESIDENTS.fetch_sub(1, Ordering::Relaxed);
+            RUNNING_NODES.fetch_sub(1, Ordering::Relaxed);
             drop(running);
         };
         // If spawning fails, the closure and its node are dropped on this thread.
@@ -126,19 +126,19 @@ impl Drop for EmbeddedNode {
 /// folder or the ports.
 async fn start(url: &mut EngineUrl) -> Result<EmbeddedNode, Error> {
     let start = clock::now();
-    let may_wait = || clock::since(start) < CLOSING_MAX;
+    let may_wait = || clock::since(start) < STOP_TIMEOUT;
     loop {
-        let mut asked = url.clone();
-        let (settings, listeners) = match plan(&mut asked) {
+        let mut options = url.clone();
+        let (settings, listeners) = match configure(&mut options) {
             Err(error)
-                if is_in_use(&error) && RESIDENTS.load(Ordering::Relaxed) > 0 && may_wait() =>
+                if is_in_use(&error) && RUNNING_NODES.load(Ordering::Relaxed) > 0 && may_wait() =>
             {
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
                 continue;
             }
-            planned => planned?,
+            configured => configured?,
         };
-        asked.finish()?;
+        options.finish()?;
         // Recovery does blocking I/O, and takes long with a large log.
         let starting = tokio::task::spawn_blocking(|| Node::start(settings, listeners));
         match starting.await.expect("`Node::start` does not panic") {
@@ -146,7 +146,7 @@ async fn start(url: &mut EngineUrl) -> Result<EmbeddedNode, Error> {
             Err(NodeError::Open(OpenError::InUse { process, .. }))
                 if process == Some(std::process::id()) && may_wait() =>
             {
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(POLL_INTERVAL).await;
             }
             Err(error) => {
                 let message = "the embedded member cannot start";
@@ -156,11 +156,11 @@ async fn start(url: &mut EngineUrl) -> Result<EmbeddedNode, Error> {
     }
 }
 
-fn plan(url: &mut EngineUrl) -> Result<(Settings, Listeners), Error> {
-    let wrong = |message: String| Error::new(ErrorKind::Input, message);
+fn configure(url: &mut EngineUrl) -> Result<(Settings, Listeners), Error> {
+    let invalid = |message: String| Error::new(ErrorKind::Input, message);
     let Some(data) = url.take("data").filter(|data| !data.is_empty()) else {
         let hint = "for example `althing://embedded?data=/var/lib/app/althing`";
-        return Err(wrong(
+        return Err(invalid(
             "the option `data` is missing: an embedded member needs a data folder".to_owned(),
         )
         .hint(hint));
@@ -169,10 +169,10 @@ fn plan(url: &mut EngineUrl) -> Result<(Settings, Listeners), Error> {
     let (members, name, peer) = match url.take("members") {
         Some(members) => {
             let members = members.split(',').filter(|member| !member.trim().is_empty());
-            let members = members.map(member).collect::<Result<Vec<_>, _>>()?;
+            let members = members.map(parse_member).collect::<Result<Vec<_>, _>>()?;
             let name = url.take("name").unwrap_or_default();
             let Some(own) = members.iter().find(|member| member.name == name) else {
-                return Err(wrong(format!(
+                return Err(invalid(format!(
                     "`{name}` is not in `members`; set `name` to one of them"
                 )));
             };
@@ -188,11 +188,11 @@ fn plan(url: &mut EngineUrl) -> Result<(Settings, Listeners), Error> {
     };
     let tls = tls(url)?;
     let is_trusted = url.take_parsed("insecure")?.unwrap_or(false);
-    if let Some(far) = members.iter().find(|member| !is_near(&member.peer))
+    if let Some(remote) = members.iter().find(|member| !is_loopback(&member.peer))
         && tls.is_none()
         && !is_trusted
     {
-        let message = format!("the connection to the member at {} would not use TLS", far.peer);
+        let message = format!("the connection to the member at {} would not use TLS", remote.peer);
         let hint = "set `cert`, `key` and `ca`, or trust the network with `insecure=true`";
         return Err(Error::new(ErrorKind::Unsafe, message).hint(hint));
     }
@@ -219,7 +219,7 @@ fn tls(url: &mut EngineUrl) -> Result<Option<TlsFiles>, Error> {
     }
 }
 
-fn member(text: &str) -> Result<MemberAddress, Error> {
+fn parse_member(text: &str) -> Result<MemberAddress, Error> {
     let parts = text.split_once('=').filter(|(name, peer)| !name.is_empty() && peer.contains(':'));
     let Some((name, peer)) = parts else {
         let message = format!("invalid member `{text}`; write `name=host:port`");
@@ -246,7 +246,7 @@ fn cannot_listen(error: io::Error) -> Error {
 }
 
 /// Returns whether an address is `localhost` or a loopback IP address. Does not resolve names.
-fn is_near(address: &str) -> bool {
+fn is_loopback(address: &str) -> bool {
     let host = address.parse::<Host>().map(|host| host.name).unwrap_or_default();
     host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
 }
@@ -257,14 +257,14 @@ mod tests {
     use crate::Althing;
 
     #[tokio::test]
-    async fn a_member_that_was_closed_has_stopped() {
+    async fn close_waits_for_the_node_to_stop() {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let url = format!("althing://embedded?data={}", folder.path().display());
         let althing = Althing::connect(&url).await.expect("the node starts");
         let guard = althing.lock("job").acquire().await.expect("the lock is free");
-        assert_eq!(RESIDENTS.load(Ordering::Relaxed), 1);
+        assert_eq!(RUNNING_NODES.load(Ordering::Relaxed), 1);
         guard.release().await.expect("the lock was held");
         althing.close().await;
-        assert_eq!(RESIDENTS.load(Ordering::Relaxed), 0);
+        assert_eq!(RUNNING_NODES.load(Ordering::Relaxed), 0);
     }
 }

@@ -19,10 +19,10 @@ impl FromStr for Address {
     /// Parses `host:port`, with an optional `http://` or `https://` prefix.
     fn from_str(text: &str) -> Result<Self, String> {
         let text = input::trim(text);
-        refuse_credentials(text)?;
+        reject_credentials(text)?;
         let bare = without_scheme(text);
-        let wrong = || format!("invalid address `{text}`; write host:port, as in 127.0.0.1:2379");
-        let (host, port) = bare.rsplit_once(':').ok_or_else(wrong)?;
+        let invalid = || format!("invalid address `{text}`; write host:port, as in 127.0.0.1:2379");
+        let (host, port) = bare.rsplit_once(':').ok_or_else(invalid)?;
         let is_bracketed = host.starts_with('[') && host.ends_with(']');
         let is_host = !host.is_empty() && (is_bracketed || !host.contains([':', '[', ']']));
         let is_clean =
@@ -30,7 +30,7 @@ impl FromStr for Address {
         let is_numeric = host.bytes().all(|byte| byte.is_ascii_digit() || byte == b'.');
         let is_bad_ip = is_numeric && host.split('.').any(|part| part.parse::<u8>().is_err());
         if !is_host || !is_clean || is_bad_ip || port.parse::<u16>().is_err() {
-            return Err(wrong());
+            return Err(invalid());
         }
         Ok(Self(bare.to_owned()))
     }
@@ -43,7 +43,7 @@ impl Address {
             return Err("an endpoint is host:port; for another engine use --engine URL".to_owned());
         }
         // A password can contain a comma, so the check covers the whole list.
-        refuse_credentials(list)?;
+        reject_credentials(list)?;
         let parse = |item: &str| {
             let with_port = format!("{}:2379", without_scheme(item));
             item.parse().or_else(|error| with_port.parse().map_err(|_| error))
@@ -91,7 +91,7 @@ impl fmt::Display for Address {
 }
 
 /// Rejects the parts of a URL that can hold a password, without quoting them.
-fn refuse_credentials(text: &str) -> Result<(), String> {
+fn reject_credentials(text: &str) -> Result<(), String> {
     if text.contains(['@', '?']) {
         return Err("an address has no user, password or options; write host:port".to_owned());
     }

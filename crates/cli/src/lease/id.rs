@@ -31,7 +31,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbers_of_leases_are_hex() {
+    fn lease_ids_are_hex() {
         for (text, id) in [("1", 1), ("0x1f", 31), ("694D5765FC71500B", 0x694d_5765_fc71_500b)] {
             assert_eq!(parse(text), Ok(id), "{text}");
             assert_eq!(parse(&show(id)), Ok(id));

@@ -6,8 +6,8 @@ use althing::clock;
 use althing::term::Term;
 use clap::Args;
 
-use super::keeper::{Keeper, Renewal};
-use super::{id, missing, show, time_to_live};
+use super::renewer::{Renewal, Renewer};
+use super::{id, not_found, show, time_to_live};
 use crate::Outcome;
 use crate::client::Client;
 use crate::failure::{Failure, Kind};
@@ -38,32 +38,32 @@ pub(crate) async fn run(
     format: Format,
 ) -> Result<Outcome, Failure> {
     let id = arguments.id;
-    let mut keeper = Keeper::new(client, id);
-    let term = first(client, &mut keeper, id).await;
-    let mut term = told_apart(client, id, term).await?;
-    print(&show::kept(id, term.ttl(), format))?;
+    let mut renewer = Renewer::new(client, id);
+    let term = renew_first(client, &mut renewer, id).await;
+    let mut term = detect_denial(client, id, term).await?;
+    print(&show::kept_alive(id, term.ttl(), format))?;
     if arguments.once {
         return Ok(Outcome::Done);
     }
     // A thread prints later lines, so that a full or closed pipe cannot let the lease expire.
-    let (lines, read) = sync_channel(LINES_MAX);
+    let (lines, read) = sync_channel(PENDING_LINES_MAX);
     std::thread::spawn(move || {
         read.iter().take_while(|line: &Vec<u8>| print(line).is_ok()).count()
     });
     loop {
         clock::wait_until(term.renew_at()).await;
-        let renewed = next(&mut keeper, term, id).await;
-        term = told_apart(client, id, renewed).await?;
-        let _ = lines.try_send(show::kept(id, term.ttl(), format));
+        let renewed = renew_again(&mut renewer, term, id).await;
+        term = detect_denial(client, id, renewed).await?;
+        let _ = lines.try_send(show::kept_alive(id, term.ttl(), format));
     }
 }
 
 /// Maximum number of lines that wait to be printed. Further lines are dropped.
-const LINES_MAX: usize = 16;
+const PENDING_LINES_MAX: usize = 16;
 
 /// Turns "not found" into a denial if the lease exists. A keep-alive reports both cases alike, but
 /// a TTL request does not.
-async fn told_apart(
+async fn detect_denial(
     client: &Client,
     id: i64,
     renewed: Result<Term, Failure>,
@@ -83,14 +83,14 @@ async fn told_apart(
 }
 
 /// Renews the lease for the first time. Tries each endpoint once.
-async fn first(client: &Client, keeper: &mut Keeper, id: i64) -> Result<Term, Failure> {
+async fn renew_first(client: &Client, renewer: &mut Renewer, id: i64) -> Result<Term, Failure> {
     let count = client.endpoints().len();
     let share = client.timeout() / u32::try_from(count).unwrap_or(u32::MAX);
     let mut last = None;
     for _ in 0..count {
-        match keeper.renew(share).await {
-            Ok(Renewal::Kept { sent, ttl }) => return Ok(Term::new(sent, ttl)),
-            Ok(Renewal::Gone) => return Err(missing(id)),
+        match renewer.renew(share).await {
+            Ok(Renewal::Renewed { sent, ttl }) => return Ok(Term::new(sent, ttl)),
+            Ok(Renewal::Gone) => return Err(not_found(id)),
             Err(failure) => last = Some(failure),
         }
     }
@@ -98,11 +98,11 @@ async fn first(client: &Client, keeper: &mut Keeper, id: i64) -> Result<Term, Fa
 }
 
 /// Renews the lease. Retries until the current `term` has ended.
-async fn next(keeper: &mut Keeper, term: Term, id: i64) -> Result<Term, Failure> {
+async fn renew_again(renewer: &mut Renewer, term: Term, id: i64) -> Result<Term, Failure> {
     loop {
-        match keeper.renew(term.answer_max()).await {
-            Ok(Renewal::Kept { sent, ttl }) => return Ok(Term::new(sent, ttl)),
-            Ok(Renewal::Gone) => return Err(missing(id)),
+        match renewer.renew(term.answer_max()).await {
+            Ok(Renewal::Renewed { sent, ttl }) => return Ok(Term::new(sent, ttl)),
+            Ok(Renewal::Gone) => return Err(not_found(id)),
             Err(failure) if clock::now() >= term.ends_at() => return Err(failure),
             Err(_) => tokio::time::sleep(term.pause()).await,
         }

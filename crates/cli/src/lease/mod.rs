@@ -2,7 +2,7 @@
 
 pub(crate) mod id;
 mod keep_alive;
-mod keeper;
+mod renewer;
 mod show;
 
 use std::time::Duration;
@@ -125,11 +125,7 @@ pub(crate) async fn run(
 
 /// Grants a lease, with `ttl` rounded up to whole seconds. The cluster chooses the ID if `id` is
 /// zero.
-async fn grant(
-    client: &Client,
-    ttl: Duration,
-    id: i64,
-) -> Result<LeaseGrantResponse, Failure> {
+async fn grant(client: &Client, ttl: Duration, id: i64) -> Result<LeaseGrantResponse, Failure> {
     let seconds = ttl.as_millis().div_ceil(1000);
     let ttl = i64::try_from(seconds).map_err(|_| Failure::usage("the lease TTL is too large"))?;
     let send =
@@ -141,13 +137,10 @@ async fn grant(
 }
 
 /// Revokes a lease, which deletes its keys.
-async fn revoke(
-    client: &Client,
-    id: i64,
-) -> Result<LeaseRevokeResponse, Failure> {
+async fn revoke(client: &Client, id: i64) -> Result<LeaseRevokeResponse, Failure> {
     let send = |channel| async move { stub(channel).lease_revoke(LeaseRevokeRequest { id }).await };
     client.call(Effect::Write, send).await.map_err(|failure| match failure.kind {
-        Kind::NotFound => missing(id),
+        Kind::NotFound => not_found(id),
         Kind::Unknown => failure.hint("revoke it again; exit code 3 means that the lease is gone"),
         _ => failure,
     })
@@ -164,12 +157,12 @@ async fn time_to_live(
     let response = client
         .call(Effect::Read, send)
         .await
-        .map_err(|failure| if failure.kind == Kind::NotFound { missing(id) } else { failure })?;
-    if response.ttl < 0 { Err(missing(id)) } else { Ok(response) }
+        .map_err(|failure| if failure.kind == Kind::NotFound { not_found(id) } else { failure })?;
+    if response.ttl < 0 { Err(not_found(id)) } else { Ok(response) }
 }
 
 /// Returns the failure for a lease that does not exist.
-pub(crate) fn missing(id: i64) -> Failure {
+pub(crate) fn not_found(id: i64) -> Failure {
     Failure::new(Kind::NotFound, format!("there is no lease {}", id::show(id)))
         .hint("`althing lease list` shows all leases")
 }

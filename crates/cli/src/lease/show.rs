@@ -36,7 +36,7 @@ pub(crate) fn revoked(lease: i64, header: Option<&ResponseHeader>, format: Forma
 }
 
 /// Formats a successful keep-alive.
-pub(crate) fn kept(lease: i64, ttl: Duration, format: Format) -> Vec<u8> {
+pub(crate) fn kept_alive(lease: i64, ttl: Duration, format: Format) -> Vec<u8> {
     let (number, ttl) = (id::show(lease), ttl.as_secs());
     match format {
         Format::Json => line(json!({ "id": number, "ttl": ttl })),
@@ -52,12 +52,13 @@ pub(crate) fn time_to_live(
     format: Format,
 ) -> Vec<u8> {
     let number = id::show(response.id);
-    let (left, whole) = (response.ttl, response.granted_ttl);
+    let (left, granted_ttl) = (response.ttl, response.granted_ttl);
     match format {
         Format::Json => {
             let keys: Vec<Value> = response.keys.iter().map(|key| json_bytes(key)).collect();
             let keys = if with_keys { json!(keys) } else { Value::Null };
-            let lease = json!({ "id": number, "ttl": left, "granted_ttl": whole, "keys": keys });
+            let lease =
+                json!({ "id": number, "ttl": left, "granted_ttl": granted_ttl, "keys": keys });
             line(json_text(lease))
         }
         Format::Raw => {
@@ -69,7 +70,8 @@ pub(crate) fn time_to_live(
             out
         }
         Format::Table => {
-            let mut out = line(format!("lease {number} granted for {whole}s, {left}s are left"));
+            let mut out =
+                line(format!("lease {number} granted for {granted_ttl}s, {left}s are left"));
             for key in &response.keys {
                 out.extend(line(format!("  {}", printable_cut(key, KEY_COLUMNS_MAX))));
             }

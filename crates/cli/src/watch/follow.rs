@@ -19,8 +19,8 @@ use crate::kv::show::revision;
 use crate::output::printable;
 
 /// The bounds of the exponential backoff between reconnection attempts.
-const PAUSE_MIN: Duration = Duration::from_millis(50);
-const PAUSE_MAX: Duration = Duration::from_secs(2);
+const BACKOFF_MIN: Duration = Duration::from_millis(50);
+const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
 /// A watch with endpoint failover.
 #[derive(Debug)]
@@ -29,10 +29,10 @@ pub(crate) struct Following {
     /// The request for the next connection. Its start revision is the first undelivered one, or
     /// zero until a server has reported the current revision.
     create: WatchCreateRequest,
-    answers: Option<Streaming<WatchResponse>>,
-    answer_time_max: Duration,
-    pause: Duration,
-    is_announced: bool,
+    responses: Option<Streaming<WatchResponse>>,
+    timeout: Duration,
+    backoff: Duration,
+    logs_reconnects: bool,
 }
 
 /// One delivery of a watch.
@@ -67,16 +67,16 @@ impl Following {
         Self {
             rotation: client.rotation(),
             create,
-            answers: None,
-            answer_time_max: client.timeout(),
-            pause: PAUSE_MIN,
-            is_announced: false,
+            responses: None,
+            timeout: client.timeout(),
+            backoff: BACKOFF_MIN,
+            logs_reconnects: false,
         }
     }
 
     /// Reports lost and restored connections on standard error.
     pub(crate) fn announced(self) -> Self {
-        Self { is_announced: true, ..self }
+        Self { logs_reconnects: true, ..self }
     }
 
     /// Starts the watch on the first endpoint that accepts it. Tries each endpoint once.
@@ -84,10 +84,10 @@ impl Following {
         let mut causes = Vec::new();
         let mut kind = Kind::Unreachable;
         for _ in 0..self.rotation.client().endpoints().len() {
-            match self.begin().await {
+            match self.start().await {
                 Ok(()) => return Ok(()),
-                Err(Obstacle::End(end)) => return Err(end),
-                Err(Obstacle::Lost(lost, cause)) => {
+                Err(StartError::Permanent(end)) => return Err(end),
+                Err(StartError::Transient(lost, cause)) => {
                     kind = lost;
                     causes.push(format!("{}: {cause}", self.rotation.endpoint()));
                     self.rotation.fail_over();
@@ -103,28 +103,28 @@ impl Following {
     /// skipped.
     pub(crate) async fn next(&mut self) -> Result<Told, End> {
         loop {
-            let Some(answers) = &mut self.answers else {
+            let Some(responses) = &mut self.responses else {
                 self.resume().await?;
                 continue;
             };
-            let answer = match answers.message().await {
-                Ok(Some(answer)) => answer,
+            let response = match responses.message().await {
+                Ok(Some(response)) => response,
                 Ok(None) => {
-                    self.lose("the server closed the stream");
+                    self.on_disconnect("the server closed the stream");
                     continue;
                 }
                 Err(status) if is_permanent(&status) => return Err(self.refused(&status)),
                 Err(status) => {
-                    self.lose(&status_cause(&status));
+                    self.on_disconnect(&status_cause(&status));
                     continue;
                 }
             };
-            if answer.canceled && self.has_no_token(&answer.cancel_reason) {
-                self.lose("the auth token is missing or has expired");
+            if response.canceled && self.can_reauthenticate(&response.cancel_reason) {
+                self.on_disconnect("the auth token is missing or has expired");
                 continue;
             }
-            if let Some(told) = self.take(answer)? {
-                return Ok(told);
+            if let Some(delivered) = self.handle_response(response)? {
+                return Ok(delivered);
             }
         }
     }
@@ -132,30 +132,30 @@ impl Following {
     /// Tries the endpoints in turn, with backoff, until one accepts the watch.
     async fn resume(&mut self) -> Result<(), End> {
         loop {
-            match self.begin().await {
+            match self.start().await {
                 Ok(()) => {
                     let (address, from) = (self.rotation.endpoint(), self.create.start_revision);
-                    self.announce(&format!("watches on at {address} from revision {from}"));
+                    self.log(&format!("watches on at {address} from revision {from}"));
                     return Ok(());
                 }
-                Err(Obstacle::End(end)) => return Err(end),
-                Err(Obstacle::Lost(..)) => {
+                Err(StartError::Permanent(end)) => return Err(end),
+                Err(StartError::Transient(..)) => {
                     self.rotation.fail_over();
-                    sleep(self.pause).await;
-                    self.pause = (self.pause * 2).min(PAUSE_MAX);
+                    sleep(self.backoff).await;
+                    self.backoff = (self.backoff * 2).min(BACKOFF_MAX);
                 }
             }
         }
     }
 
     /// Starts the watch on the current endpoint.
-    async fn begin(&mut self) -> Result<(), Obstacle> {
-        let deadline = Instant::now() + self.answer_time_max;
+    async fn start(&mut self) -> Result<(), StartError> {
+        let deadline = Instant::now() + self.timeout;
         let channel = self.rotation.channel().await;
         let channel = channel.map_err(|error| rotation_failure(&error, &self.rotation));
         let channel = channel.map_err(|failure| match failure.kind {
-            Kind::Denied => Obstacle::End(End::Refused(failure)),
-            kind => Obstacle::Lost(kind, failure.cause.unwrap_or(failure.message)),
+            Kind::Denied => StartError::Permanent(End::Refused(failure)),
+            kind => StartError::Transient(kind, failure.cause.unwrap_or(failure.message)),
         })?;
         let create = RequestUnion::CreateRequest(self.create.clone());
         let create = WatchRequest { request_union: Some(create) };
@@ -163,29 +163,29 @@ impl Following {
         let requests = tokio_stream::once(create).chain(tokio_stream::pending());
         let request = require_leader(requests);
         let mut stub = WatchClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
-        let answers = timeout_at(deadline, async {
-            let mut answers = stub.watch(request).await?.into_inner();
-            let first = answers.message().await?;
-            Ok((answers, first.ok_or_else(|| Status::unavailable("the stream was closed"))?))
+        let responses = timeout_at(deadline, async {
+            let mut responses = stub.watch(request).await?.into_inner();
+            let first = responses.message().await?;
+            Ok((responses, first.ok_or_else(|| Status::unavailable("the stream was closed"))?))
         });
-        let (answers, first) = match answers.await {
-            Ok(Ok(answers)) => answers,
+        let (responses, first) = match responses.await {
+            Ok(Ok(responses)) => responses,
             Ok(Err(status)) if is_permanent(&status) => {
-                return Err(Obstacle::End(self.refused(&status)));
+                return Err(StartError::Permanent(self.refused(&status)));
             }
             Ok(Err(status)) => {
                 let failure = status_failure(&status, self.rotation.endpoint());
-                return Err(Obstacle::Lost(failure.kind, status_cause(&status)));
+                return Err(StartError::Transient(failure.kind, status_cause(&status)));
             }
             Err(_) => {
-                return Err(Obstacle::Lost(
+                return Err(StartError::Transient(
                     Kind::Unknown,
                     "timed out waiting for a response".to_owned(),
                 ));
             }
         };
         if !first.created && !first.canceled {
-            return Err(Obstacle::Lost(
+            return Err(StartError::Transient(
                 Kind::Other,
                 "the first response does not confirm the watch".to_owned(),
             ));
@@ -193,21 +193,21 @@ impl Following {
         if self.create.start_revision == 0 {
             self.create.start_revision = revision(first.header.as_ref()) + 1;
         }
-        self.take(first).map_err(Obstacle::End)?;
-        self.answers = Some(answers);
+        self.handle_response(first).map_err(StartError::Permanent)?;
+        self.responses = Some(responses);
         Ok(())
     }
 
     /// Converts a response and advances the resume revision. Returns `None` for the creation
     /// response.
-    fn take(&mut self, answer: WatchResponse) -> Result<Option<Told>, End> {
-        if answer.compact_revision > 0 {
+    fn handle_response(&mut self, response: WatchResponse) -> Result<Option<Told>, End> {
+        if response.compact_revision > 0 {
             let wanted = self.create.start_revision;
-            return Err(End::Compacted { wanted, compacted: answer.compact_revision });
+            return Err(End::Compacted { wanted, compacted: response.compact_revision });
         }
-        if answer.canceled {
+        if response.canceled {
             let address = self.rotation.endpoint();
-            let cause = answer.cancel_reason;
+            let cause = response.cancel_reason;
             let status = Status::aborted(&cause);
             if Reason::of(&status).is_denial() {
                 return Err(self.refused(&status));
@@ -216,27 +216,32 @@ impl Following {
             let failure = if cause.is_empty() { failure } else { failure.cause(cause) };
             return Err(End::Refused(failure));
         }
-        if answer.created {
+        if response.created {
             return Ok(None);
         }
-        self.pause = PAUSE_MIN;
-        let last = answer.events.last().and_then(|event| event.kv.as_ref());
-        let told = last.map_or_else(|| revision(answer.header.as_ref()), |pair| pair.mod_revision);
-        self.create.start_revision = self.create.start_revision.max(told + 1);
-        let is_progress = answer.events.is_empty();
-        Ok(Some(if is_progress { Told::Progress(told) } else { Told::Events(answer.events) }))
+        self.backoff = BACKOFF_MIN;
+        let last = response.events.last().and_then(|event| event.kv.as_ref());
+        let delivered =
+            last.map_or_else(|| revision(response.header.as_ref()), |pair| pair.mod_revision);
+        self.create.start_revision = self.create.start_revision.max(delivered + 1);
+        let is_progress = response.events.is_empty();
+        Ok(Some(if is_progress {
+            Told::Progress(delivered)
+        } else {
+            Told::Events(response.events)
+        }))
     }
 
     /// Returns whether authenticating again can restore a watch that was cancelled with `cause`.
-    fn has_no_token(&self, cause: &str) -> bool {
+    fn can_reauthenticate(&self, cause: &str) -> bool {
         let has_user = self.rotation.client().connector().user().is_some();
         has_user && Reason::of(&Status::aborted(cause)).needs_new_token()
     }
 
-    fn lose(&mut self, cause: &str) {
+    fn on_disconnect(&mut self, cause: &str) {
         let (address, from) = (self.rotation.endpoint(), self.create.start_revision);
-        self.announce(&format!("lost {address} ({cause}); goes on from revision {from}"));
-        self.answers = None;
+        self.log(&format!("lost {address} ({cause}); goes on from revision {from}"));
+        self.responses = None;
         self.rotation.fail_over();
     }
 
@@ -244,8 +249,8 @@ impl Following {
         End::Refused(status_failure(status, self.rotation.endpoint()))
     }
 
-    fn announce(&self, text: &str) {
-        if self.is_announced {
+    fn log(&self, text: &str) {
+        if self.logs_reconnects {
             // A write error on standard error cannot be reported anywhere.
             let _ = writeln!(std::io::stderr(), "{}", printable(text.as_bytes()));
         }
@@ -253,9 +258,9 @@ impl Following {
 }
 
 /// Why a watch did not start.
-enum Obstacle {
+enum StartError {
     /// Another endpoint, or a later attempt, may succeed.
-    Lost(Kind, String),
+    Transient(Kind, String),
     /// Retrying cannot help.
-    End(End),
+    Permanent(End),
 }

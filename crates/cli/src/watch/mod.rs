@@ -100,7 +100,7 @@ pub(crate) async fn run(
     }
     let mut left = arguments.events.unwrap_or(u64::MAX);
     loop {
-        let is_read = match following.next().await.map_err(failure)? {
+        let is_output_open = match following.next().await.map_err(failure)? {
             Told::Progress(revision) if arguments.progress => {
                 print_part(show::progress(revision, format).as_bytes())?
             }
@@ -108,33 +108,41 @@ pub(crate) async fn run(
             Told::Events(events) => {
                 let wanted = usize::try_from(left).unwrap_or(usize::MAX).min(events.len());
                 left -= wanted as u64;
-                tell(&events[..wanted], &arguments.command, format).await?
+                handle_events(&events[..wanted], &arguments.command, format).await?
             }
         };
-        if left == 0 || !is_read {
+        if left == 0 || !is_output_open {
             return Ok(Outcome::Done);
         }
     }
 }
 
 /// Prints the events, or runs the command for each. Returns `false` if standard output is closed.
-async fn tell(events: &[Event], command: &[OsString], format: Format) -> Result<bool, Failure> {
+async fn handle_events(
+    events: &[Event],
+    command: &[OsString],
+    format: Format,
+) -> Result<bool, Failure> {
     for event in events {
-        let is_read = match command {
+        let is_output_open = match command {
             [] => print_part(&show::event(event, format))?,
             [program, arguments @ ..] => {
-                run_for(event, program, arguments).await?;
+                run_command(event, program, arguments).await?;
                 true
             }
         };
-        if !is_read {
+        if !is_output_open {
             return Ok(false);
         }
     }
     Ok(true)
 }
 
-async fn run_for(event: &Event, program: &OsString, arguments: &[OsString]) -> Result<(), Failure> {
+async fn run_command(
+    event: &Event,
+    program: &OsString,
+    arguments: &[OsString],
+) -> Result<(), Failure> {
     /// Maximum size of a key or value in the environment, below Linux's limit for one variable.
     const VARIABLE_BYTES_MAX: usize = 120 << 10;
     let pair = event.kv.clone().unwrap_or_default();
@@ -156,12 +164,12 @@ async fn run_for(event: &Event, program: &OsString, arguments: &[OsString]) -> R
     let status = command.status().await;
     let failed = |message: String| {
         let revision = pair.mod_revision;
-        let again = format!(
+        let hint = format!(
             "--revision {revision} resumes with all changes of this revision; --revision {} \
              skips them",
             revision + 1
         );
-        Failure::new(Kind::Other, message).hint(again)
+        Failure::new(Kind::Other, message).hint(hint)
     };
     match status {
         Ok(status) if status.success() => Ok(()),

@@ -13,8 +13,10 @@ use althing_etcd_api::etcdserverpb::{Compare, RangeRequest};
 use althing_etcd_client::Retry;
 
 use super::connection::client_from_url;
-use super::leases::{grant, number};
-use super::store::{Store, by_age, created_at, delete, one, put, under, written_at};
+use super::leases::{grant, lease_id};
+use super::store::{
+    Store, created_at, delete, get_key, get_prefix, modified_at, put, sort_by_creation,
+};
 use super::{errors, keys};
 use crate::Error;
 use crate::url::EngineUrl;
@@ -52,7 +54,7 @@ impl Keys {
 
     /// Returns the value and the mod revision of a key. The revision is zero if the key is absent.
     pub(crate) async fn get(&self, key: &str) -> Result<(Option<Vec<u8>>, i64), Error> {
-        let found = self.store.range(one(&self.key(key))).await?;
+        let found = self.store.range(get_key(&self.key(key))).await?;
         let found = found.kvs.into_iter().next();
         Ok(found.map_or((None, 0), |found| (Some(found.value.to_vec()), found.mod_revision)))
     }
@@ -60,33 +62,33 @@ impl Keys {
     /// Returns whether every key of the read set still has its recorded revision.
     pub(crate) async fn are_unchanged(&self, changes: &Changes) -> Result<bool, Error> {
         let unchanged = self.unchanged(changes);
-        Ok(self.store.transact(Retry::Safe, unchanged, vec![], vec![]).await?.held)
+        Ok(self.store.transact(Retry::Safe, unchanged, vec![], vec![]).await?.succeeded)
     }
 
     /// Applies the write set unless the read set has changed, and returns whether it did. After
     /// `false` or an error, a delayed request can still commit until [`Self::has_committed`] is
     /// called.
     pub(crate) async fn commit(&self, name: &str, changes: &Changes) -> Result<bool, Error> {
-        let witness = self.witness(name);
-        let conditions = self.unchanged(changes).chain([created_at(&witness, 0)]);
+        let marker = self.marker(name);
+        let conditions = self.unchanged(changes).chain([created_at(&marker, 0)]);
         let write = |(key, value): (&String, &Option<Vec<u8>>)| match value {
             Some(value) => put(&self.key(key), value, 0),
             None => delete(&self.key(key)),
         };
-        let writes = changes.written.iter().map(write).chain([put(&witness, COMMITTED, 0)]);
+        let writes = changes.written.iter().map(write).chain([put(&marker, COMMITTED, 0)]);
         let done = self.store.transact(Retry::Safe, conditions, writes.collect(), vec![]);
-        Ok(done.await?.held)
+        Ok(done.await?.succeeded)
     }
 
     /// Returns whether the named transaction has committed. If not, prevents it from ever
     /// committing.
     pub(crate) async fn has_committed(&self, name: &str) -> Result<bool, Error> {
-        let witness = self.witness(name);
-        let is_absent = [created_at(&witness, 0)];
-        let forbid = vec![put(&witness, FORBIDDEN, 0)];
-        let look = vec![Operation::RequestRange(one(&witness))];
-        let done = self.store.transact(Retry::Safe, is_absent, forbid, look).await?;
-        let mut found = done.found.iter().flat_map(|range| &range.kvs);
+        let marker = self.marker(name);
+        let is_absent = [created_at(&marker, 0)];
+        let forbid = vec![put(&marker, FORBIDDEN, 0)];
+        let read = vec![Operation::RequestRange(get_key(&marker))];
+        let done = self.store.transact(Retry::Safe, is_absent, forbid, read).await?;
+        let mut found = done.ranges.iter().flat_map(|range| &range.kvs);
         Ok(found.any(|found| found.value.starts_with(COMMITTED)))
     }
 
@@ -100,32 +102,33 @@ impl Keys {
     /// every TTL when the leader changes.
     pub(crate) async fn forget(&self, hours: u32) -> Result<bool, Error> {
         /// Maximum number of deletions per transaction, within etcd's limit of operations.
-        const AT_ONCE: i64 = 100;
+        const BATCH_MAX: i64 = 100;
         const HOUR: Duration = Duration::from_secs(60 * 60);
-        let (hourglass, milestone) = (self.witness("hourglass"), self.witness("milestone"));
-        let has_run_out = || Some(created_at(&hourglass, 0));
-        let look = vec![Operation::RequestRange(one(&milestone))];
-        let seen = self.store.transact(Retry::Safe, has_run_out(), look, vec![]).await?;
-        if !seen.held {
+        let (hourglass, milestone) = (self.marker("hourglass"), self.marker("milestone"));
+        let hour_has_passed = || Some(created_at(&hourglass, 0));
+        let read = vec![Operation::RequestRange(get_key(&milestone))];
+        let seen = self.store.transact(Retry::Safe, hour_has_passed(), read, vec![]).await?;
+        if !seen.succeeded {
             return Ok(false);
         }
-        let set_up = seen.found.iter().flat_map(|range| &range.kvs).next();
-        let passed = set_up.map_or(0, |milestone| 1 + count(&milestone.value));
-        let is_as_seen =
-            written_at(&milestone, set_up.map_or(0, |milestone| milestone.mod_revision));
-        let Some(set_up) = set_up.filter(|_| passed >= hours) else {
-            let lease = number(&grant(&self.store.calls, HOUR, 0).await?)?;
-            let passed = passed.to_string();
-            let turn = vec![put(&hourglass, b"", lease), put(&milestone, passed.as_bytes(), 0)];
-            let conditions = has_run_out().into_iter().chain([is_as_seen]);
-            self.store.transact(Retry::Safe, conditions, turn, vec![]).await?;
+        let started = seen.ranges.iter().flat_map(|range| &range.kvs).next();
+        let elapsed_hours = started.map_or(0, |milestone| 1 + parse_hours(&milestone.value));
+        let is_unchanged =
+            modified_at(&milestone, started.map_or(0, |milestone| milestone.mod_revision));
+        let Some(started) = started.filter(|_| elapsed_hours >= hours) else {
+            let lease = lease_id(&grant(&self.store.connection, HOUR, 0).await?)?;
+            let elapsed_hours = elapsed_hours.to_string();
+            let next_hour =
+                vec![put(&hourglass, b"", lease), put(&milestone, elapsed_hours.as_bytes(), 0)];
+            let conditions = hour_has_passed().into_iter().chain([is_unchanged]);
+            self.store.transact(Retry::Safe, conditions, next_hour, vec![]).await?;
             return Ok(false);
         };
         let old = RangeRequest {
-            limit: AT_ONCE,
+            limit: BATCH_MAX,
             keys_only: true,
-            max_create_revision: set_up.create_revision,
-            ..by_age(SortOrder::Ascend, under(&self.witness("")))
+            max_create_revision: started.create_revision,
+            ..sort_by_creation(SortOrder::Ascend, get_prefix(&self.marker("")))
         };
         let old = self.store.range(old).await?;
         let deletes = old.kvs.iter().map(|found| delete(&String::from_utf8_lossy(&found.key)));
@@ -134,18 +137,18 @@ impl Keys {
     }
 
     fn unchanged(&self, changes: &Changes) -> impl Iterator<Item = Compare> {
-        changes.read.iter().map(|(key, revision)| written_at(&self.key(key), *revision))
+        changes.read.iter().map(|(key, revision)| modified_at(&self.key(key), *revision))
     }
 
     fn key(&self, key: &str) -> String {
         format!("{}{key}", self.prefix)
     }
 
-    fn witness(&self, name: &str) -> String {
+    fn marker(&self, name: &str) -> String {
         format!("{}althing/transactions/{name}", self.prefix)
     }
 }
 
-fn count(value: &[u8]) -> u32 {
+fn parse_hours(value: &[u8]) -> u32 {
     str::from_utf8(value).ok().and_then(|value| value.parse().ok()).unwrap_or(0)
 }

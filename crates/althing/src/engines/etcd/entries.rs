@@ -9,9 +9,9 @@ use althing_etcd_client::Retry;
 use async_trait::async_trait;
 
 use super::Etcd;
-use super::keys::{self, end_of, start_of};
-use super::leases::number;
-use super::store::{created_at, delete, mention, put, under, written_at};
+use super::keys::{self, prefix_end, prefix_start};
+use super::leases::lease_id;
+use super::store::{created_at, delete, get_key_only, get_prefix, modified_at, put};
 use crate::Error;
 use crate::engine::{Condition, Entries, Entry, Write, Written};
 
@@ -19,13 +19,13 @@ use crate::engine::{Condition, Entries, Entry, Write, Written};
 impl Entries for Etcd {
     async fn read(&self, key: &str) -> Result<Option<Entry>, Error> {
         let key = format!("{}{key}", self.prefix);
-        let range = RangeRequest { keys_only: false, ..mention(&key) };
+        let range = RangeRequest { keys_only: false, ..get_key_only(&key) };
         let range = self.store.range(range).await?;
         Ok(range.kvs.first().and_then(|pair| self.entry(pair)))
     }
 
     async fn list(&self, prefix: &str) -> Result<Vec<Entry>, Error> {
-        let range = self.store.range(under(&format!("{}{prefix}", self.prefix))).await?;
+        let range = self.store.range(get_prefix(&format!("{}{prefix}", self.prefix))).await?;
         Ok(range.kvs.iter().filter_map(|pair| self.entry(pair)).collect())
     }
 
@@ -35,28 +35,28 @@ impl Entries for Etcd {
             Condition::Any => None,
             Condition::Absent => Some(created_at(&key, 0)),
             Condition::Revision(revision) => {
-                Some(written_at(&key, i64::try_from(revision).unwrap_or(i64::MAX)))
+                Some(modified_at(&key, i64::try_from(revision).unwrap_or(i64::MAX)))
             }
         };
         let lease = match write.ttl.filter(|_| write.value.is_some()) {
-            Some(ttl) => self.lease_of(&key, ttl).await?,
+            Some(ttl) => self.grant_entry_lease(&key, ttl).await?,
             None => 0,
         };
         let change = match &write.value {
             Some(value) => put(&key, value, lease),
             None => delete(&key),
         };
-        let before = Operation::RequestRange(mention(&key));
+        let before = Operation::RequestRange(get_key_only(&key));
         let written =
             self.store.transact(Retry::Never, condition, vec![before, change], Vec::new()).await?;
-        if !written.held {
-            self.end(lease).await;
+        if !written.succeeded {
+            self.revoke_unused(lease).await;
             return Ok(Written::Refused);
         }
-        let before = written.found.first().and_then(|range| range.kvs.first());
+        let before = written.ranges.first().and_then(|range| range.kvs.first());
         let old = before.map_or(0, |pair| pair.lease);
         if old != lease && is_lease_of(old, &key) {
-            self.end(old).await;
+            self.revoke_unused(old).await;
         }
         Ok(Written::Done(u64::try_from(written.revision).unwrap_or(0)))
     }
@@ -64,19 +64,20 @@ impl Entries for Etcd {
     async fn altered(&self, prefix: &str, known: &[Entry]) -> Result<(), Error> {
         let prefix = format!("{}{prefix}", self.prefix);
         let watched = WatchCreateRequest {
-            key: start_of(&prefix).into(),
-            range_end: end_of(&prefix).into(),
+            key: prefix_start(&prefix).into(),
+            range_end: prefix_end(&prefix).into(),
             ..Default::default()
         };
-        let watching = self.store.watches.begin(&[watched]).await?;
-        let range = self.store.range(RangeRequest { keys_only: true, ..under(&prefix) }).await?;
+        let subscription = self.store.watches.subscribe(&[watched]).await?;
+        let range =
+            self.store.range(RangeRequest { keys_only: true, ..get_prefix(&prefix) }).await?;
         let now = range.kvs.iter().filter_map(|pair| self.entry(pair));
         let now = now.map(|entry| (entry.key, entry.revision));
         if !now.eq(known.iter().map(|entry| (entry.key.clone(), entry.revision))) {
             return Ok(());
         }
         let is_entry = |pair: &KeyValue| self.entry(pair).is_some();
-        watching.told(|event| event.kv.as_ref().is_some_and(is_entry)).await;
+        subscription.wait_for(|event| event.kv.as_ref().is_some_and(is_entry)).await;
         Ok(())
     }
 }
@@ -87,26 +88,26 @@ impl Etcd {
     fn entry(&self, pair: &KeyValue) -> Option<Entry> {
         let key = std::str::from_utf8(&pair.key).ok()?.strip_prefix(&*self.prefix)?;
         let revision = u64::try_from(pair.mod_revision).ok()?;
-        let is_place = keys::line(&self.prefix, &pair.key, pair.lease).is_some();
-        let is_entry = !is_place && !key.chars().any(char::is_control);
+        let is_member = keys::resource_of(&self.prefix, &pair.key, pair.lease).is_some();
+        let is_entry = !is_member && !key.chars().any(char::is_control);
         is_entry.then(|| Entry { key: key.to_owned(), value: pair.value.to_vec(), revision })
     }
 
     /// Grants a lease for a single entry. The lease ID contains the hash of the key.
-    async fn lease_of(&self, key: &str, ttl: Duration) -> Result<i64, Error> {
+    async fn grant_entry_lease(&self, key: &str, ttl: Duration) -> Result<i64, Error> {
         loop {
             let id = i64::from(rand::random::<u32>() >> 12) << HASH_BITS | hash(key);
             match self.leases.grant(ttl, id).await {
                 // With a chance of one in a million, the ID is that of the entry's previous lease.
                 Err(error) if error.message().contains("lease already exists") => {}
-                granted => return number(&granted?),
+                granted => return lease_id(&granted?),
             }
         }
     }
 
     /// Revokes a lease that has no keys left. A failure is harmless, because the lease expires
     /// later.
-    async fn end(&self, lease: i64) {
+    async fn revoke_unused(&self, lease: i64) {
         if lease != 0
             && let Err(error) = self.leases.revoke(lease).await
         {
@@ -138,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_lease_tells_for_which_entry_it_is() {
+    fn a_lease_id_identifies_its_entry() {
         let lease = 5 << HASH_BITS | hash("a");
         assert!(is_lease_of(lease, "a"));
         assert!(!is_lease_of(lease, "b"));

@@ -1,9 +1,9 @@
 //! The key layout of wait queues.
 //!
 //! A member of a lock or an election has the key `NAME/LEASE.KIND.CLAIM`. `etcdctl lock`, `etcdctl
-//! elect` and etcd's own services write `NAME/LEASE` and wait for all older keys under `NAME/`, so
-//! both share one queue. Other kinds use the same layout under `\u{1}KIND/NAME/`. These keys cannot
-//! collide, because resource names and entry keys contain no control characters.
+//! elect` and etcd's own services write `NAME/LEASE` and wait for all older keys get_prefix
+//! `NAME/`, so both share one queue. Other kinds use the same layout under `\u{1}KIND/NAME/`. These
+//! keys cannot collide, because resource names and entry keys contain no control characters.
 
 use althing_etcd_api::mvccpb::KeyValue;
 
@@ -12,9 +12,9 @@ use crate::engine::{Claim, Kind, Resource, Token};
 use crate::url::EngineUrl;
 
 /// The first character of the keys of all kinds except locks and elections.
-const HIDDEN: char = '\u{1}';
+const HIDDEN_PREFIX: char = '\u{1}';
 /// Replaces the kind in the key of a member with shared access.
-const SHARED: &str = "shared";
+const SHARED_LABEL: &str = "shared";
 
 /// Takes the URL option `prefix`, which precedes every key. Appends a slash so that `app` does not
 /// include the keys of `app2`.
@@ -28,7 +28,7 @@ pub(super) fn prefix(url: &mut EngineUrl) -> String {
 
 /// The key range of one resource's wait queue.
 #[derive(Clone, Debug)]
-pub(super) struct Home {
+pub(super) struct QueueKeys {
     kind: Kind,
     /// The common prefix of the queue's keys. Keys of other resources can have it too, because
     /// names may contain a slash.
@@ -37,70 +37,70 @@ pub(super) struct Home {
 
 /// The data of a member that is available without reading its value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Seen {
+pub(super) struct MemberKey {
     pub(super) token: Token,
     pub(super) is_shared: bool,
 }
 
-impl Home {
+impl QueueKeys {
     /// Creates the key range of `resource` under the engine's `prefix`.
-    pub(super) fn new(prefix: &str, line: &Resource) -> Self {
-        let (kind, name) = (line.kind(), line.name());
+    pub(super) fn new(prefix: &str, resource: &Resource) -> Self {
+        let (kind, name) = (resource.kind(), resource.name());
         let prefix = match kind {
             Kind::Lock | Kind::Election => format!("{prefix}{name}/"),
-            _ => format!("{prefix}{HIDDEN}{kind}/{name}/"),
+            _ => format!("{prefix}{HIDDEN_PREFIX}{kind}/{name}/"),
         };
         Self { kind, prefix }
     }
 
     /// Returns the key that represents a claim in the queue.
     pub(super) fn key(&self, claim: &Claim) -> String {
-        let mark = if claim.access.is_shared() { SHARED } else { self.kind.word() };
-        format!("{}{}.{mark}.{}", self.prefix, claim.lease.id, claim.id)
+        let label = if claim.access.is_shared() { SHARED_LABEL } else { self.kind.word() };
+        format!("{}{}.{label}.{}", self.prefix, claim.lease.id, claim.id)
     }
 
     /// Parses a key. Returns `None` if it has the prefix but is not a member of this queue.
-    pub(super) fn place(&self, pair: &KeyValue) -> Option<Seen> {
+    pub(super) fn member(&self, pair: &KeyValue) -> Option<MemberKey> {
         let key = std::str::from_utf8(&pair.key).ok()?;
-        let mark = mark(key.strip_prefix(&self.prefix)?, pair.lease)?;
-        let is_shared = mark == Some(SHARED);
-        let is_ours = is_shared || mark.is_none_or(|mark| mark == self.kind.word());
+        let label = kind_label(key.strip_prefix(&self.prefix)?, pair.lease)?;
+        let is_shared = label == Some(SHARED_LABEL);
+        let is_in_queue = is_shared || label.is_none_or(|label| label == self.kind.word());
         let token = u64::try_from(pair.create_revision).ok().and_then(Token::new)?;
-        is_ours.then_some(Seen { token, is_shared })
+        is_in_queue.then_some(MemberKey { token, is_shared })
     }
 }
 
 /// Returns the resource of which `key` is a member, given the engine's prefix and the key's lease.
 ///
 /// Keys of etcd's own clients do not distinguish locks from elections, and count as locks.
-pub(super) fn line(prefix: &str, key: &[u8], lease: i64) -> Option<Resource> {
+pub(super) fn resource_of(prefix: &str, key: &[u8], lease: i64) -> Option<Resource> {
     let key = std::str::from_utf8(key).ok()?.strip_prefix(prefix)?;
-    let (home, place) = key.rsplit_once('/')?;
-    let mark = mark(place, lease)?;
-    let line: Result<Resource, Error> = match home.strip_prefix(HIDDEN) {
+    let (path, segment) = key.rsplit_once('/')?;
+    let label = kind_label(segment, lease)?;
+    let resource: Result<Resource, Error> = match path.strip_prefix(HIDDEN_PREFIX) {
         Some(hidden) => {
             let (kind, name) = hidden.split_once('/')?;
             kind.parse().and_then(|kind| Resource::new(kind, name))
         }
         None => {
-            mark.unwrap_or(Kind::Lock.word()).parse().and_then(|kind| Resource::new(kind, home))
+            label.unwrap_or(Kind::Lock.word()).parse().and_then(|kind| Resource::new(kind, path))
         }
     };
-    line.ok()
+    resource.ok()
 }
 
 /// Extracts `KIND` from the last segment of a member's key, `LEASE.KIND.CLAIM`. Returns
 /// `Some(None)` for a bare `LEASE`, and `None` if the segment is not a member's.
-fn mark(place: &str, lease: i64) -> Option<Option<&str>> {
-    let (id, mark) = match place.split_once('.') {
-        None => (place, None),
+fn kind_label(segment: &str, lease: i64) -> Option<Option<&str>> {
+    let (id, label) = match segment.split_once('.') {
+        None => (segment, None),
         Some((id, rest)) => (id, Some(rest.split_once('.')?.0)),
     };
-    (lease != 0 && id == format!("{lease:x}")).then_some(mark)
+    (lease != 0 && id == format!("{lease:x}")).then_some(label)
 }
 
 /// Returns the exclusive end of the range of keys that start with `prefix`.
-pub(super) fn end_of(prefix: &str) -> Vec<u8> {
+pub(super) fn prefix_end(prefix: &str) -> Vec<u8> {
     let mut end = prefix.as_bytes().to_vec();
     match end.last_mut() {
         // This cannot overflow, because UTF-8 never contains 0xff.
@@ -111,7 +111,7 @@ pub(super) fn end_of(prefix: &str) -> Vec<u8> {
 }
 
 /// Returns the first key of the range of keys that start with `prefix`.
-pub(super) fn start_of(prefix: &str) -> Vec<u8> {
+pub(super) fn prefix_start(prefix: &str) -> Vec<u8> {
     if prefix.is_empty() { vec![0] } else { prefix.as_bytes().to_vec() }
 }
 
@@ -128,56 +128,56 @@ mod tests {
         KeyValue { key, lease: 0xa1, create_revision: 7, ..KeyValue::default() }
     }
 
-    fn claim(line: &Resource, access: Access) -> Claim {
+    fn claim(resource: &Resource, access: Access) -> Claim {
         let lease = Lease { id: "a1".into(), ttl: Duration::from_secs(1) };
         let id = ClaimId::new(3);
-        Claim { line: line.clone(), id, lease, access, waits: true, payload: Arc::default() }
+        Claim { line: resource.clone(), id, lease, access, waits: true, payload: Arc::default() }
     }
 
     #[test]
-    fn a_place_is_found_again_in_its_own_line_only() {
+    fn a_key_belongs_to_its_own_resource_only() {
         let names = ["a", "a/b", "a/", "a.lock", "/"];
-        let lines: Vec<Resource> = Kind::ALL
+        let resources: Vec<Resource> = Kind::ALL
             .iter()
             .flat_map(|kind| names.map(|name| Resource::new(*kind, name).expect(name)))
             .collect();
-        for own in &lines {
-            let key = Home::new("p", own).key(&claim(own, Access::Exclusive));
-            assert_eq!(line("p", key.as_bytes(), 0xa1).as_ref(), Some(own), "{key}");
-            for other in &lines {
-                let place = Home::new("p", other).place(&pair(&key));
-                assert_eq!(place.is_some(), own == other, "{key} in {other}");
+        for own in &resources {
+            let key = QueueKeys::new("p", own).key(&claim(own, Access::Exclusive));
+            assert_eq!(resource_of("p", key.as_bytes(), 0xa1).as_ref(), Some(own), "{key}");
+            for other in &resources {
+                let member = QueueKeys::new("p", other).member(&pair(&key));
+                assert_eq!(member.is_some(), own == other, "{key} in {other}");
             }
         }
     }
 
     #[test]
-    fn no_prefix_has_anything_of_another() {
-        for (option, begins) in [("", ""), ("?prefix=app", "app/"), ("?prefix=/app/", "/app/")] {
+    fn a_prefix_ends_with_a_slash() {
+        for (option, expected) in [("", ""), ("?prefix=app", "app/"), ("?prefix=/app/", "/app/")] {
             let mut url = format!("etcd://host{option}").parse().expect(option);
-            assert_eq!(prefix(&mut url), begins);
+            assert_eq!(prefix(&mut url), expected);
         }
     }
 
     #[test]
-    fn what_etcds_clients_write_counts_in_locks_and_elections() {
+    fn keys_of_etcd_clients_are_members_of_locks_and_elections() {
         for kind in Kind::ALL {
-            let line = Resource::new(kind, "a").expect("a valid name");
-            let place = Home::new("", &line).place(&pair("a/a1"));
-            assert_eq!(place.is_some(), matches!(kind, Kind::Lock | Kind::Election));
+            let resource = Resource::new(kind, "a").expect("a valid name");
+            let member = QueueKeys::new("", &resource).member(&pair("a/a1"));
+            assert_eq!(member.is_some(), matches!(kind, Kind::Lock | Kind::Election));
         }
         for entry in ["a/a2", "a/config", "a/a1.lock", "a/a1/b"] {
-            let line = Resource::new(Kind::Lock, "a").expect("a valid name");
-            assert_eq!(Home::new("", &line).place(&pair(entry)), None, "{entry}");
+            let resource = Resource::new(Kind::Lock, "a").expect("a valid name");
+            assert_eq!(QueueKeys::new("", &resource).member(&pair(entry)), None, "{entry}");
         }
     }
 
     #[test]
-    fn a_reader_is_known_by_its_key() {
-        let line = Resource::new(Kind::ReadWriteLock, "a").expect("a valid name");
-        let home = Home::new("", &line);
+    fn the_key_shows_shared_access() {
+        let resource = Resource::new(Kind::ReadWriteLock, "a").expect("a valid name");
+        let queue = QueueKeys::new("", &resource);
         for access in [Access::Shared, Access::Exclusive] {
-            let seen = home.place(&pair(&home.key(&claim(&line, access))));
+            let seen = queue.member(&pair(&queue.key(&claim(&resource, access))));
             assert_eq!(seen.map(|seen| seen.is_shared), Some(access.is_shared()));
         }
     }

@@ -4,7 +4,7 @@ use althing_etcd_api::etcdserverpb::request_op::Request as Operation;
 use althing_etcd_client::Retry;
 
 use super::connection::client_from_url;
-use super::store::{Store, created_at, delete, one, put, under, written_at};
+use super::store::{Store, created_at, delete, get_key, get_prefix, modified_at, put};
 use super::{errors, keys};
 use crate::url::EngineUrl;
 use crate::{Error, ErrorKind};
@@ -15,7 +15,7 @@ pub(crate) struct Ledger {
     store: Store,
     prefix: String,
     /// The revision at which this writer took over. Every request is conditional on it.
-    since: i64,
+    takeover_revision: i64,
     /// The value of the writer key. The first writer sets it, and it never changes.
     title: String,
 }
@@ -37,14 +37,15 @@ impl Ledger {
             );
         }
         let prefix = format!("{prefix}althing/decisions/{name}/");
-        let mut ledger = Self { store, prefix, since: 0, title: title.to_owned() };
-        let key = ledger.title_key();
+        let mut ledger = Self { store, prefix, takeover_revision: 0, title: title.to_owned() };
+        let key = ledger.writer_key();
         loop {
-            let found = ledger.store.range(one(&key)).await.map_err(errors::while_connecting)?;
+            let found =
+                ledger.store.range(get_key(&key)).await.map_err(errors::while_connecting)?;
             let condition = match found.kvs.first() {
                 Some(found) => {
                     ledger.title = String::from_utf8_lossy(&found.value).into_owned();
-                    written_at(&key, found.mod_revision)
+                    modified_at(&key, found.mod_revision)
                 }
                 None => created_at(&key, 0),
             };
@@ -52,8 +53,8 @@ impl Ledger {
             // A retried request may fail against its own first attempt. The loop then repeats.
             let done = ledger.store.transact(Retry::Safe, Some(condition), write, vec![]);
             let done = done.await?;
-            if done.held {
-                ledger.since = done.revision;
+            if done.succeeded {
+                ledger.takeover_revision = done.revision;
                 return Ok(ledger);
             }
         }
@@ -79,7 +80,7 @@ impl Ledger {
 
     /// Returns all entries, or `None` if this writer is fenced.
     pub(crate) async fn read(&self) -> Result<Option<Vec<(String, String)>>, Error> {
-        let range = Operation::RequestRange(under(&self.entry("")));
+        let range = Operation::RequestRange(get_prefix(&self.entry("")));
         let Some(found) = self.transact(Retry::Safe, vec![range]).await? else {
             return Ok(None);
         };
@@ -96,12 +97,12 @@ impl Ledger {
         retry: Retry,
         operations: Vec<Operation>,
     ) -> Result<Option<Vec<althing_etcd_api::etcdserverpb::RangeResponse>>, Error> {
-        let ours = written_at(&self.title_key(), self.since);
-        let done = self.store.transact(retry, Some(ours), operations, vec![]).await?;
-        Ok(done.held.then_some(done.found))
+        let is_writer = modified_at(&self.writer_key(), self.takeover_revision);
+        let done = self.store.transact(retry, Some(is_writer), operations, vec![]).await?;
+        Ok(done.succeeded.then_some(done.ranges))
     }
 
-    fn title_key(&self) -> String {
+    fn writer_key(&self) -> String {
         format!("{}writer", self.prefix)
     }
 

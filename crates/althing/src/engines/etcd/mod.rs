@@ -23,7 +23,7 @@ mod keys;
 mod leases;
 #[cfg(feature = "transactions")]
 pub(crate) mod ledger;
-mod lines;
+mod queues;
 mod store;
 mod watches;
 
@@ -42,7 +42,7 @@ use crate::url::EngineUrl;
 use crate::{Error, ErrorKind};
 use connection::client_from_url;
 use errors::if_permitted;
-use leases::{Leases, SECONDS_MAX};
+use leases::{Leases, TTL_SECONDS_MAX};
 use store::Store;
 
 /// The oldest supported etcd version, as major and minor.
@@ -101,7 +101,7 @@ async fn connect(url: &mut EngineUrl) -> Result<Etcd, Error> {
         return Err(Error::new(ErrorKind::Input, message).hint(hint));
     }
     let store = Store::new(&client);
-    let guarantees = ask(&store, &client).await.map_err(errors::while_connecting)?;
+    let guarantees = query_guarantees(&store, &client).await.map_err(errors::while_connecting)?;
     let leases = Leases::new(&client);
     let names = MemberNames::default();
     Ok(Etcd {
@@ -119,9 +119,10 @@ async fn connect(url: &mut EngineUrl) -> Result<Etcd, Error> {
 ///
 /// etcd 3.5.28 to 3.5.31 and early 3.6 show these only to root. Other users get the weakest
 /// guarantees.
-async fn ask(store: &Store, client: &Client) -> Result<Guarantees, Error> {
+async fn query_guarantees(store: &Store, client: &Client) -> Result<Guarantees, Error> {
     let status = async |channel| MaintenanceClient::new(channel).status(StatusRequest {}).await;
-    let status = if_permitted(store.calls.call(Retry::Safe, status).await)?.unwrap_or_default();
+    let status =
+        if_permitted(store.connection.call(Retry::Safe, status).await)?.unwrap_or_default();
     let addresses = client.endpoints().join(", ");
     let api = format!("etcd {}", status.version);
     let engine = format!("the cluster with the API of {} at {addresses}", api.trim_end());
@@ -133,7 +134,7 @@ async fn ask(store: &Store, client: &Client) -> Result<Guarantees, Error> {
     }
     let list = MemberListRequest { linearizable: true };
     let list = async |channel| ClusterClient::new(channel).member_list(list).await;
-    let list = if_permitted(store.calls.call(Retry::Safe, list).await)?.unwrap_or_default();
+    let list = if_permitted(store.connection.call(Retry::Safe, list).await)?.unwrap_or_default();
     let voters = list.members.iter().filter(|member| !member.is_learner).count();
     Ok(Guarantees {
         engine,
@@ -142,7 +143,7 @@ async fn ask(store: &Store, client: &Client) -> Result<Guarantees, Error> {
         is_fair: true,
         wakes: Wakes::Told,
         // The cluster derives its minimum TTL from its election timeout.
-        lease: (Duration::from_secs(2), Duration::from_secs(SECONDS_MAX)),
+        lease: (Duration::from_secs(2), Duration::from_secs(TTL_SECONDS_MAX)),
         has_expiring_entries: true,
         ends_with_connection: false,
         refused: Vec::new(),

@@ -7,7 +7,7 @@ use althing_etcd_api::etcdserverpb::compare::{CompareResult, CompareTarget, Targ
 use althing_etcd_api::etcdserverpb::kv_client::KvClient;
 use althing_etcd_api::etcdserverpb::range_request::{SortOrder, SortTarget};
 use althing_etcd_api::etcdserverpb::request_op::Request as Operation;
-use althing_etcd_api::etcdserverpb::response_op::Response as Answer;
+use althing_etcd_api::etcdserverpb::response_op::Response as OperationResponse;
 use althing_etcd_api::etcdserverpb::{
     Compare, DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, RequestOp,
     ResponseHeader, TxnRequest,
@@ -15,24 +15,24 @@ use althing_etcd_api::etcdserverpb::{
 use althing_etcd_client::{Channel, Client, RESPONSE_BYTES_MAX, Retry};
 
 use super::connection::Connection;
-use super::keys::{end_of, start_of};
+use super::keys::{prefix_end, prefix_start};
 use super::watches::Watches;
 use crate::Error;
 
 /// A client for the KV and Watch services.
 #[derive(Debug)]
 pub(super) struct Store {
-    pub(super) calls: Connection,
+    pub(super) connection: Connection,
     pub(super) watches: Watches,
-    heard: Arc<Heard>,
+    latest: Arc<LatestRevision>,
 }
 
 /// The highest revision in any response so far.
 #[derive(Debug, Default)]
-pub(super) struct Heard(AtomicI64);
+pub(super) struct LatestRevision(AtomicI64);
 
-impl Heard {
-    pub(super) fn note(&self, header: Option<&ResponseHeader>) {
+impl LatestRevision {
+    pub(super) fn observe(&self, header: Option<&ResponseHeader>) {
         self.0.fetch_max(revision(header), Ordering::Relaxed);
     }
 
@@ -43,19 +43,19 @@ impl Heard {
 
 /// The result of a transaction.
 #[derive(Debug)]
-pub(super) struct Outcome {
+pub(super) struct TxnResult {
     /// Whether all conditions held.
-    pub(super) held: bool,
+    pub(super) succeeded: bool,
     /// The revision of the store, which is that of the transaction's writes if it had any.
     pub(super) revision: i64,
     /// The responses to the range operations, in order.
-    pub(super) found: Vec<RangeResponse>,
+    pub(super) ranges: Vec<RangeResponse>,
 }
 
 impl Store {
     pub(super) fn new(client: &Client) -> Self {
-        let (calls, heard) = (Connection::new(client, 0), Arc::default());
-        Self { calls, watches: Watches::new(client, &heard), heard }
+        let (connection, latest) = (Connection::new(client, 0), Arc::default());
+        Self { connection, watches: Watches::new(client, &latest), latest }
     }
 
     pub(super) async fn range(&self, range: RangeRequest) -> Result<RangeResponse, Error> {
@@ -63,18 +63,18 @@ impl Store {
             let range = range.clone();
             async move { stub(channel).range(range).await }
         };
-        let answer = self.calls.call(Retry::Safe, send).await?;
-        self.heard.note(answer.header.as_ref());
-        Ok(answer)
+        let response = self.connection.call(Retry::Safe, send).await?;
+        self.latest.observe(response.header.as_ref());
+        Ok(response)
     }
 
     /// Reads from one server's local state, which needs no quorum. Falls back to a linearizable
     /// read if that state is older than a revision already seen.
-    pub(super) async fn range_nearby(&self, range: RangeRequest) -> Result<RangeResponse, Error> {
-        let heard = self.heard.revision();
-        let nearby = self.range(RangeRequest { serializable: true, ..range.clone() }).await?;
-        if revision(nearby.header.as_ref()) >= heard {
-            return Ok(nearby);
+    pub(super) async fn range_local(&self, range: RangeRequest) -> Result<RangeResponse, Error> {
+        let latest = self.latest.revision();
+        let local = self.range(RangeRequest { serializable: true, ..range.clone() }).await?;
+        if revision(local.header.as_ref()) >= latest {
+            return Ok(local);
         }
         self.range(range).await
     }
@@ -82,7 +82,7 @@ impl Store {
     /// Raises the latest seen revision to the cluster's with a linearizable read. The user must be
     /// permitted to read under `prefix`.
     pub(super) async fn catch_up(&self, prefix: &str) -> Result<(), Error> {
-        self.range(mention(&format!("{prefix}\0"))).await.map(|_| ())
+        self.range(get_key_only(&format!("{prefix}\0"))).await.map(|_| ())
     }
 
     /// Deletes a key. Returns whether it existed.
@@ -93,7 +93,7 @@ impl Store {
             let request = request.clone();
             async move { stub(channel).delete_range(request).await }
         };
-        Ok(self.calls.call(Retry::Never, send).await?.deleted > 0)
+        Ok(self.connection.call(Retry::Never, send).await?.deleted > 0)
     }
 
     /// Atomically executes `then` if all conditions hold, and `otherwise` if not.
@@ -103,7 +103,7 @@ impl Store {
         conditions: impl IntoIterator<Item = Compare>,
         then: Vec<Operation>,
         otherwise: Vec<Operation>,
-    ) -> Result<Outcome, Error> {
+    ) -> Result<TxnResult, Error> {
         let operations = |operations: Vec<Operation>| {
             operations.into_iter().map(|operation| RequestOp { request: Some(operation) }).collect()
         };
@@ -116,16 +116,16 @@ impl Store {
             let request = request.clone();
             async move { stub(channel).txn(request).await }
         };
-        let answer = self.calls.call(retry, send).await?;
-        self.heard.note(answer.header.as_ref());
-        let found = answer.responses.into_iter().filter_map(|one| match one.response {
-            Some(Answer::ResponseRange(range)) => Some(range),
+        let response = self.connection.call(retry, send).await?;
+        self.latest.observe(response.header.as_ref());
+        let found = response.responses.into_iter().filter_map(|one| match one.response {
+            Some(OperationResponse::ResponseRange(range)) => Some(range),
             _ => None,
         });
-        Ok(Outcome {
-            held: answer.succeeded,
-            revision: revision(answer.header.as_ref()),
-            found: found.collect(),
+        Ok(TxnResult {
+            succeeded: response.succeeded,
+            revision: revision(response.header.as_ref()),
+            ranges: found.collect(),
         })
     }
 }
@@ -139,23 +139,23 @@ pub(super) fn revision(header: Option<&ResponseHeader>) -> i64 {
 }
 
 /// Returns a request for one key.
-pub(super) fn one(key: &str) -> RangeRequest {
+pub(super) fn get_key(key: &str) -> RangeRequest {
     RangeRequest { key: key.as_bytes().to_vec().into(), ..Default::default() }
 }
 
 /// Returns a request for one key, without its value.
-pub(super) fn mention(key: &str) -> RangeRequest {
-    RangeRequest { keys_only: true, ..one(key) }
+pub(super) fn get_key_only(key: &str) -> RangeRequest {
+    RangeRequest { keys_only: true, ..get_key(key) }
 }
 
 /// Returns a request for all keys that start with `prefix`.
-pub(super) fn under(prefix: &str) -> RangeRequest {
-    let (key, range_end) = (start_of(prefix).into(), end_of(prefix).into());
+pub(super) fn get_prefix(prefix: &str) -> RangeRequest {
+    let (key, range_end) = (prefix_start(prefix).into(), prefix_end(prefix).into());
     RangeRequest { key, range_end, ..Default::default() }
 }
 
 /// Sorts a range request by create revision.
-pub(super) fn by_age(order: SortOrder, range: RangeRequest) -> RangeRequest {
+pub(super) fn sort_by_creation(order: SortOrder, range: RangeRequest) -> RangeRequest {
     let (sort_order, sort_target) = (order.into(), SortTarget::Create.into());
     RangeRequest { sort_order, sort_target, ..range }
 }
@@ -178,16 +178,16 @@ pub(super) fn created_at(key: &str, revision: i64) -> Compare {
 }
 
 /// Returns the condition that a key has this mod revision.
-pub(super) fn written_at(key: &str, revision: i64) -> Compare {
+pub(super) fn modified_at(key: &str, revision: i64) -> Compare {
     let target = TargetUnion::ModRevision(revision);
     compare(CompareTarget::Mod, CompareResult::Equal, key.as_bytes().to_vec(), target)
 }
 
 /// Returns the condition that no key under `prefix` was created after `revision`.
-pub(super) fn none_since(prefix: &str, revision: i64) -> Compare {
+pub(super) fn none_created_since(prefix: &str, revision: i64) -> Compare {
     let target = TargetUnion::CreateRevision(revision + 1);
-    let range_end = end_of(prefix).into();
-    let less = compare(CompareTarget::Create, CompareResult::Less, start_of(prefix), target);
+    let range_end = prefix_end(prefix).into();
+    let less = compare(CompareTarget::Create, CompareResult::Less, prefix_start(prefix), target);
     Compare { range_end, ..less }
 }
 
@@ -195,13 +195,13 @@ fn compare(
     target: CompareTarget,
     result: CompareResult,
     key: Vec<u8>,
-    than: TargetUnion,
+    operand: TargetUnion,
 ) -> Compare {
     Compare {
         result: result.into(),
         target: target.into(),
         key: key.into(),
-        target_union: Some(than),
+        target_union: Some(operand),
         ..Default::default()
     }
 }

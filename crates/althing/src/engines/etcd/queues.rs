@@ -19,87 +19,91 @@ use futures_util::stream::{self, StreamExt as _, TryStreamExt as _};
 
 use super::Etcd;
 use super::errors::if_permitted;
-use super::keys::{self, Home, Seen, end_of, start_of};
-use super::leases::number;
-use super::store::{by_age, created_at, mention, none_since, one, put, under, written_at};
+use super::keys::{self, MemberKey, QueueKeys, prefix_end, prefix_start};
+use super::leases::lease_id;
+use super::store::{
+    created_at, get_key, get_key_only, get_prefix, modified_at, none_created_since, put,
+    sort_by_creation,
+};
 use crate::engine::{Claim, Lease, Member, QueuePosition, Resource, Token, WaitQueues};
 use crate::{Error, ErrorKind};
 
 /// The number of keys to read at the front of a queue in addition to the permits. A woken waiter is
 /// among them, so one response shows whether it is admitted.
-const FRONT: u32 = 16;
+const EXTRA_FRONT_KEYS: u32 = 16;
 /// Maximum number of keys per range request.
-const PAGE_MAX: i64 = 1000;
+const PAGE_KEYS_MAX: i64 = 1000;
 /// Maximum number of concurrent requests for the keys of leases.
-const AT_ONCE: usize = 16;
+const CONCURRENT_REQUESTS_MAX: usize = 16;
 
 /// A claim with its own key and the key range of its queue.
-struct Seat<'a> {
+struct ClaimKeys<'a> {
     claim: &'a Claim,
-    home: Home,
+    queue: QueueKeys,
     key: String,
 }
 
 /// The members that one range request returned.
-struct Part {
+struct QueuePage {
     /// Each member with its key.
-    places: Vec<(Seen, String)>,
+    members: Vec<(MemberKey, String)>,
     /// Whether the response covers the whole queue.
-    is_whole: bool,
+    is_complete: bool,
 }
 
-impl Seat<'_> {
+impl ClaimKeys<'_> {
     fn front(&self) -> RangeRequest {
-        by_age(SortOrder::Ascend, self.few())
+        sort_by_creation(SortOrder::Ascend, self.page())
     }
 
     fn back(&self) -> RangeRequest {
-        by_age(SortOrder::Descend, self.few())
+        sort_by_creation(SortOrder::Descend, self.page())
     }
 
     /// Returns a request for as many keys as usually decide admission.
-    fn few(&self) -> RangeRequest {
+    fn page(&self) -> RangeRequest {
         let permits = self.claim.access.permits().map_or(0, NonZeroU32::get);
-        let limit = i64::from(permits.saturating_add(FRONT)).min(PAGE_MAX);
-        RangeRequest { limit, keys_only: true, ..under(&self.home.prefix) }
+        let limit = i64::from(permits.saturating_add(EXTRA_FRONT_KEYS)).min(PAGE_KEYS_MAX);
+        RangeRequest { limit, keys_only: true, ..get_prefix(&self.queue.prefix) }
     }
 
-    fn see(&self, range: &RangeResponse) -> Part {
-        let places = range.kvs.iter().filter_map(|pair| Some((self.home.place(pair)?, text(pair))));
-        Part { places: places.collect(), is_whole: !range.more }
+    fn parse_page(&self, range: &RangeResponse) -> QueuePage {
+        let members =
+            range.kvs.iter().filter_map(|pair| Some((self.queue.member(pair)?, key_text(pair))));
+        QueuePage { members: members.collect(), is_complete: !range.more }
     }
 }
 
 impl Etcd {
-    fn seat<'a>(&self, claim: &'a Claim) -> Seat<'a> {
-        let home = Home::new(&self.prefix, &claim.line);
-        let key = home.key(claim);
-        Seat { claim, home, key }
+    fn locate<'a>(&self, claim: &'a Claim) -> ClaimKeys<'a> {
+        let queue = QueueKeys::new(&self.prefix, &claim.line);
+        let key = queue.key(claim);
+        ClaimKeys { claim, queue, key }
     }
 
     /// Returns the position of a claim, given the `front` of its queue. Returns `None` if its key
     /// is gone.
-    async fn standing(
+    async fn position(
         &self,
-        seat: &Seat<'_>,
-        front: &Part,
+        claim_keys: &ClaimKeys<'_>,
+        front: &QueuePage,
     ) -> Result<Option<QueuePosition>, Error> {
-        let own = front.places.iter().position(|(_, key)| *key == seat.key);
-        if let Some(position) = own {
-            let token = front.places[position].0.token;
-            let before = &front.places[..position];
+        let own = front.members.iter().position(|(_, key)| *key == claim_keys.key);
+        if let Some(index) = own {
+            let token = front.members[index].0.token;
+            let before = &front.members[..index];
             let nearest = before.iter().rev().map(|(seen, _)| (seen.token, seen.is_shared));
-            let ahead = seat.claim.access.ahead(nearest);
-            self.note(&ahead, before);
+            let ahead = claim_keys.claim.access.ahead(nearest);
+            self.cache_keys(&ahead, before);
             return Ok(Some(QueuePosition { token, ahead }));
         }
-        if front.is_whole {
+        if front.is_complete {
             return Ok(None);
         }
-        let own = self.store.range(mention(&seat.key)).await?;
-        let own = own.kvs.first().and_then(|pair| seat.home.place(pair));
-        let Some(Seen { token, .. }) = own else { return Ok(None) };
-        let ahead = self.ahead(seat, token.number(), true, None).await?;
+        let own = self.store.range(get_key_only(&claim_keys.key)).await?;
+        let own = own.kvs.first().and_then(|pair| claim_keys.queue.member(pair));
+        let Some(MemberKey { token, .. }) = own else { return Ok(None) };
+        let ahead = self.blockers(claim_keys, token.number(), true, None).await?;
         Ok(ahead.map(|ahead| QueuePosition { token, ahead }))
     }
 
@@ -109,17 +113,17 @@ impl Etcd {
     ///
     /// Reading page by page is safe, because no member can be inserted before an existing one.
     /// Every member that is still ahead at the end has been seen.
-    async fn ahead(
+    async fn blockers(
         &self,
-        seat: &Seat<'_>,
+        claim_keys: &ClaimKeys<'_>,
         before: u64,
-        has_place: bool,
+        is_queued: bool,
         mut back: Option<RangeResponse>,
     ) -> Result<Option<Vec<Token>>, Error> {
-        let access = seat.claim.access;
-        let own = has_place.then(|| created_at(&seat.key, signed(before)));
-        let mut page = seat.back();
-        let (mut seen, mut last) = (Vec::new(), signed(before));
+        let access = claim_keys.claim.access;
+        let own = is_queued.then(|| created_at(&claim_keys.key, to_revision(before)));
+        let mut page = claim_keys.back();
+        let (mut seen, mut last) = (Vec::new(), to_revision(before));
         loop {
             let found = match back.take() {
                 None => {
@@ -129,18 +133,18 @@ impl Etcd {
                 known => known,
             };
             let Some(found) = found else { return Ok(None) };
-            let mut places = seat.see(&found).places;
-            places.retain(|(place, _)| place.token.number() < before);
-            seen.extend(places.iter().map(|(place, _)| (place.token, place.is_shared)));
+            let mut members = claim_keys.parse_page(&found).members;
+            members.retain(|(member, _)| member.token.number() < before);
+            seen.extend(members.iter().map(|(member, _)| (member.token, member.is_shared)));
             let ahead = access.ahead(seen.iter().copied());
-            self.note(&ahead, &places);
+            self.cache_keys(&ahead, &members);
             let is_enough =
                 access.permits().is_none_or(|permits| ahead.len() >= permits.get() as usize);
             last = found.kvs.last().map_or(0, |pair| pair.create_revision);
             if is_enough || !found.more || last <= 1 {
                 return Ok(Some(ahead));
             }
-            page.limit = PAGE_MAX;
+            page.limit = PAGE_KEYS_MAX;
         }
     }
 
@@ -152,17 +156,17 @@ impl Etcd {
     ) -> Result<Option<RangeResponse>, Error> {
         let read = vec![Operation::RequestRange(range)];
         let outcome = self.store.transact(Retry::Safe, condition, read, Vec::new()).await?;
-        Ok(outcome.found.into_iter().next().filter(|_| outcome.held))
+        Ok(outcome.ranges.into_iter().next().filter(|_| outcome.succeeded))
     }
 
     /// Removes a claim that is not admitted and does not wait. Otherwise returns its position.
-    async fn unless_it_waits(
+    async fn leave_unless_waiting(
         &self,
         claim: &Claim,
-        standing: QueuePosition,
+        position: QueuePosition,
     ) -> Result<Option<QueuePosition>, Error> {
-        if claim.waits || standing.is_admitted(claim.access) {
-            return Ok(Some(standing));
+        if claim.waits || position.is_admitted(claim.access) {
+            return Ok(Some(position));
         }
         self.leave(claim).await?;
         Ok(None)
@@ -170,27 +174,27 @@ impl Etcd {
 
     /// Returns whether the claim would be admitted if it joined a queue with this `front` after
     /// `revision`.
-    async fn would_hold(
+    async fn would_be_admitted(
         &self,
-        seat: &Seat<'_>,
-        front: &Part,
+        claim_keys: &ClaimKeys<'_>,
+        front: &QueuePage,
         revision: i64,
     ) -> Result<bool, Error> {
-        let access = seat.claim.access;
+        let access = claim_keys.claim.access;
         let last = u64::try_from(revision).unwrap_or(0).saturating_add(1);
-        let ahead = if front.is_whole {
-            let before = front.places.iter().rev();
+        let ahead = if front.is_complete {
+            let before = front.members.iter().rev();
             access.ahead(before.map(|(seen, _)| (seen.token, seen.is_shared)))
         } else {
-            self.ahead(seat, last, false, None).await?.unwrap_or_default()
+            self.blockers(claim_keys, last, false, None).await?.unwrap_or_default()
         };
-        let token = Token::new(last).ok_or_else(past_counting)?;
+        let token = Token::new(last).ok_or_else(invalid_revision)?;
         Ok(QueuePosition { token, ahead }.is_admitted(access))
     }
 }
 
 /// Maximum number of attempts to enqueue on the condition that no other member has joined.
-const TRIES_MAX: u32 = 4;
+const CONDITIONAL_ATTEMPTS_MAX: u32 = 4;
 
 #[async_trait]
 impl WaitQueues for Etcd {
@@ -199,11 +203,11 @@ impl WaitQueues for Etcd {
     }
 
     async fn renew(&self, lease: &Lease) -> Result<bool, Error> {
-        self.leases.renew(number(lease)?).await
+        self.leases.renew(lease_id(lease)?).await
     }
 
     async fn revoke(&self, lease: &Lease) -> Result<(), Error> {
-        self.leases.revoke(number(lease)?).await
+        self.leases.revoke(lease_id(lease)?).await
     }
 
     /// Enqueues with one transaction. A claim that does not wait is enqueued only if no member has
@@ -212,22 +216,25 @@ impl WaitQueues for Etcd {
     /// The transaction is not resent: a retry could succeed and be released, and the first request
     /// could arrive after that. The caller cleans up after an unknown outcome.
     async fn enter(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
-        let seat = self.seat(claim);
-        let lease = number(&claim.lease)?;
+        let claim_keys = self.locate(claim);
+        let lease = lease_id(&claim.lease)?;
         let mut seen_at = 0;
         let mut tries = 0;
         loop {
             // Under contention, which includes resources with the same prefix, the claim is
             // enqueued unconditionally and removed again if it would have to wait.
-            let condition = match claim.waits || tries >= TRIES_MAX {
-                true => created_at(&seat.key, 0),
-                false => none_since(&seat.home.prefix, seen_at),
+            let condition = match claim.waits || tries >= CONDITIONAL_ATTEMPTS_MAX {
+                true => created_at(&claim_keys.key, 0),
+                false => none_created_since(&claim_keys.queue.prefix, seen_at),
             };
             tries += 1;
-            let then =
-                vec![put(&seat.key, &claim.payload, lease), Operation::RequestRange(seat.back())];
+            let then = vec![
+                put(&claim_keys.key, &claim.payload, lease),
+                Operation::RequestRange(claim_keys.back()),
+            ];
             // The key already exists if an earlier request with an unknown outcome was executed.
-            let otherwise = [seat.front(), mention(&seat.key)].map(Operation::RequestRange);
+            let otherwise =
+                [claim_keys.front(), get_key_only(&claim_keys.key)].map(Operation::RequestRange);
             let outcome = self
                 .store
                 .transact(Retry::ByCaller, Some(condition), then, otherwise.into())
@@ -238,23 +245,24 @@ impl WaitQueues for Etcd {
                     "the claim's key was deleted right after it was created",
                 )
             };
-            let mut found = outcome.found.into_iter();
-            let part = found.next().ok_or_else(|| {
+            let mut found = outcome.ranges.into_iter();
+            let first_range = found.next().ok_or_else(|| {
                 Error::new(ErrorKind::Server, "the cluster sent an incomplete transaction response")
             })?;
-            if outcome.held {
+            if outcome.succeeded {
                 let token = u64::try_from(outcome.revision).ok().and_then(Token::new);
-                let token = token.ok_or_else(past_counting)?;
-                let ahead = self.ahead(&seat, token.number(), true, Some(part)).await?;
-                let standing = QueuePosition { token, ahead: ahead.ok_or_else(gone)? };
-                return self.unless_it_waits(claim, standing).await;
+                let token = token.ok_or_else(invalid_revision)?;
+                let ahead =
+                    self.blockers(&claim_keys, token.number(), true, Some(first_range)).await?;
+                let position = QueuePosition { token, ahead: ahead.ok_or_else(gone)? };
+                return self.leave_unless_waiting(claim, position).await;
             }
-            let front = seat.see(&part);
+            let front = claim_keys.parse_page(&first_range);
             if found.next().is_some_and(|own| !own.kvs.is_empty()) {
-                let standing = self.standing(&seat, &front).await?.ok_or_else(gone)?;
-                return self.unless_it_waits(claim, standing).await;
+                let position = self.position(&claim_keys, &front).await?.ok_or_else(gone)?;
+                return self.leave_unless_waiting(claim, position).await;
             }
-            if !self.would_hold(&seat, &front, outcome.revision).await? {
+            if !self.would_be_admitted(&claim_keys, &front, outcome.revision).await? {
                 return Ok(None);
             }
             seen_at = outcome.revision;
@@ -264,28 +272,28 @@ impl WaitQueues for Etcd {
     /// Uses a possibly stale read. Members ahead of the claim can only leave, so at worst the
     /// result names too many, and the wait for those returns immediately.
     async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
-        let seat = self.seat(claim);
-        let front = self.store.range_nearby(seat.front()).await?;
-        self.standing(&seat, &seat.see(&front)).await
+        let claim_keys = self.locate(claim);
+        let front = self.store.range_local(claim_keys.front()).await?;
+        self.position(&claim_keys, &claim_keys.parse_page(&front)).await
     }
 
-    async fn gone(&self, line: &Resource, places: &[Token]) -> Result<(), Error> {
-        let (Some(first), Some(last)) = (places.iter().min(), places.iter().max()) else {
+    async fn gone(&self, resource: &Resource, members: &[Token]) -> Result<(), Error> {
+        let (Some(first), Some(last)) = (members.iter().min(), members.iter().max()) else {
             return Ok(());
         };
-        let home = Home::new(&self.prefix, line);
+        let queue = QueueKeys::new(&self.prefix, resource);
         let among = RangeRequest {
             keys_only: true,
-            min_create_revision: signed(first.number()),
-            max_create_revision: signed(last.number()),
-            ..under(&home.prefix)
+            min_create_revision: to_revision(first.number()),
+            max_create_revision: to_revision(last.number()),
+            ..get_prefix(&queue.prefix)
         };
-        let known: Option<Vec<String>> = places.iter().map(|it| self.names.of(*it)).collect();
+        let known: Option<Vec<String>> = members.iter().map(|it| self.names.of(*it)).collect();
         let keys = match known {
             Some(keys) => keys,
-            None => self.keys_of(places, among.clone()).await?,
+            None => self.keys_of(members, among.clone()).await?,
         };
-        if keys.len() < places.len() {
+        if keys.len() < members.len() {
             return Ok(());
         }
         let watched = keys.iter().map(|key| WatchCreateRequest {
@@ -293,20 +301,20 @@ impl WaitQueues for Etcd {
             filters: vec![FilterType::Noput.into()],
             ..Default::default()
         });
-        let watching = self.store.watches.begin(&watched.collect::<Vec<_>>()).await?;
-        let among = if let [only] = &keys[..] { mention(only) } else { among };
-        if self.keys_of(places, among).await?.len() < places.len() {
+        let subscription = self.store.watches.subscribe(&watched.collect::<Vec<_>>()).await?;
+        let among = if let [only] = &keys[..] { get_key_only(only) } else { among };
+        if self.keys_of(members, among).await?.len() < members.len() {
             return Ok(());
         }
-        if !watching.told(|event| event.r#type == i32::from(EventType::Delete)).await {
+        if !subscription.wait_for(|event| event.r#type == i32::from(EventType::Delete)).await {
             // The server may be partitioned, and would serve stale data to the next read.
-            self.store.catch_up(&home.prefix).await?;
+            self.store.catch_up(&queue.prefix).await?;
         }
         Ok(())
     }
 
     async fn leave(&self, claim: &Claim) -> Result<bool, Error> {
-        self.store.delete(&self.seat(claim).key).await
+        self.store.delete(&self.locate(claim).key).await
     }
 
     /// A deleted key stays in etcd's index until compaction, which may never run. Each read of a
@@ -316,131 +324,136 @@ impl WaitQueues for Etcd {
     }
 
     fn key(&self, claim: &Claim) -> Option<String> {
-        Some(Home::new(&self.prefix, &claim.line).key(claim))
+        Some(QueueKeys::new(&self.prefix, &claim.line).key(claim))
     }
 
     /// Updates the payload with compare-and-swap, so that a delayed earlier update has no effect.
     async fn say(&self, claim: &Claim, payload: &[u8]) -> Result<bool, Error> {
-        let (key, lease) = (self.seat(claim).key, number(&claim.lease)?);
+        let (key, lease) = (self.locate(claim).key, lease_id(&claim.lease)?);
         loop {
-            let range = self.store.range(one(&key)).await?;
-            let Some(said) = range.kvs.first() else { return Ok(false) };
-            if *said.value == *payload {
+            let range = self.store.range(get_key(&key)).await?;
+            let Some(current) = range.kvs.first() else { return Ok(false) };
+            if *current.value == *payload {
                 return Ok(true);
             }
-            let same = Some(written_at(&key, said.mod_revision));
+            let same = Some(modified_at(&key, current.mod_revision));
             let write = vec![put(&key, payload, lease)];
-            if self.store.transact(Retry::Safe, same, write, Vec::new()).await?.held {
+            if self.store.transact(Retry::Safe, same, write, Vec::new()).await?.succeeded {
                 return Ok(true);
             }
         }
     }
 
-    async fn places(&self, line: &Resource) -> Result<Vec<Member>, Error> {
-        let home = Home::new(&self.prefix, line);
-        let range = self.store.range(by_age(SortOrder::Ascend, under(&home.prefix))).await?;
-        let places = range.kvs.iter().filter_map(|pair| {
-            let Seen { token, is_shared } = home.place(pair)?;
+    async fn places(&self, resource: &Resource) -> Result<Vec<Member>, Error> {
+        let queue = QueueKeys::new(&self.prefix, resource);
+        let range = self
+            .store
+            .range(sort_by_creation(SortOrder::Ascend, get_prefix(&queue.prefix)))
+            .await?;
+        let members = range.kvs.iter().filter_map(|pair| {
+            let MemberKey { token, is_shared } = queue.member(pair)?;
             Some(Member { token, is_shared, payload: pair.value.to_vec(), age: None })
         });
-        Ok(places.collect())
+        Ok(members.collect())
     }
 
-    async fn changed(&self, line: &Resource, known: &[Member]) -> Result<(), Error> {
-        let home = Home::new(&self.prefix, line);
+    async fn changed(&self, resource: &Resource, known: &[Member]) -> Result<(), Error> {
+        let queue = QueueKeys::new(&self.prefix, resource);
         let watched = WatchCreateRequest {
-            key: start_of(&home.prefix).into(),
-            range_end: end_of(&home.prefix).into(),
+            key: prefix_start(&queue.prefix).into(),
+            range_end: prefix_end(&queue.prefix).into(),
             ..Default::default()
         };
-        let watching = self.store.watches.begin(&[watched]).await?;
-        if !Member::are_as_known(&self.places(line).await?, known) {
+        let subscription = self.store.watches.subscribe(&[watched]).await?;
+        if !Member::are_as_known(&self.places(resource).await?, known) {
             return Ok(());
         }
         // Keys of other resources can have the same prefix, followed by another slash.
-        let is_ours = |pair: &KeyValue| {
-            let rest = pair.key.strip_prefix(home.prefix.as_bytes());
+        let is_in_queue = |pair: &KeyValue| {
+            let rest = pair.key.strip_prefix(queue.prefix.as_bytes());
             rest.is_some_and(|rest| !rest.contains(&b'/'))
         };
-        watching.told(|event| event.kv.as_ref().is_some_and(is_ours)).await;
+        subscription.wait_for(|event| event.kv.as_ref().is_some_and(is_in_queue)).await;
         Ok(())
     }
 
     async fn lines(&self) -> Result<Vec<Resource>, Error> {
-        let mut lines = match if_permitted(self.lines_of_leases().await)? {
-            Some(lines) => lines,
-            None => self.lines_under_prefix().await?,
+        let mut resources = match if_permitted(self.resources_from_leases().await)? {
+            Some(resources) => resources,
+            None => self.resources_from_scan().await?,
         };
-        lines.sort();
-        lines.dedup();
-        Ok(lines)
+        resources.sort();
+        resources.dedup();
+        Ok(resources)
     }
 }
 
 impl Etcd {
     /// Lists resources through the keys of all leases. Every member has a lease, so this needs
     /// neither an index nor a scan of a store that may have millions of other keys.
-    async fn lines_of_leases(&self) -> Result<Vec<Resource>, Error> {
+    async fn resources_from_leases(&self) -> Result<Vec<Resource>, Error> {
         // A server lists leases from its local state. A linearizable read brings that up to date.
         self.store.catch_up(&self.prefix).await?;
         let list =
             async |channel| LeaseClient::new(channel).lease_leases(LeaseLeasesRequest {}).await;
-        let leases = self.store.calls.call(Retry::Safe, list).await?.leases;
-        let lines = stream::iter(leases)
+        let leases = self.store.connection.call(Retry::Safe, list).await?.leases;
+        let resources = stream::iter(leases)
             .map(|lease| async move {
                 let request = LeaseTimeToLiveRequest { id: lease.id, keys: true };
-                let ask =
+                let send =
                     async |channel| LeaseClient::new(channel).lease_time_to_live(request).await;
-                let keys = self.store.calls.call(Retry::Safe, ask).await?.keys;
-                let lines = keys.iter().filter_map(|key| keys::line(&self.prefix, key, lease.id));
-                Ok::<Vec<Resource>, Error>(lines.collect())
+                let keys = self.store.connection.call(Retry::Safe, send).await?.keys;
+                let resources =
+                    keys.iter().filter_map(|key| keys::resource_of(&self.prefix, key, lease.id));
+                Ok::<Vec<Resource>, Error>(resources.collect())
             })
-            .buffer_unordered(AT_ONCE);
-        lines.try_concat().await
+            .buffer_unordered(CONCURRENT_REQUESTS_MAX);
+        resources.try_concat().await
     }
 
     /// Scans the prefix page by page, for a user who may not inspect the leases of other users.
-    async fn lines_under_prefix(&self) -> Result<Vec<Resource>, Error> {
-        let mut page = RangeRequest { limit: PAGE_MAX, keys_only: true, ..under(&self.prefix) };
-        let mut lines = Vec::new();
+    async fn resources_from_scan(&self) -> Result<Vec<Resource>, Error> {
+        let mut page =
+            RangeRequest { limit: PAGE_KEYS_MAX, keys_only: true, ..get_prefix(&self.prefix) };
+        let mut resources = Vec::new();
         loop {
             let found = self.store.range(page.clone()).await?;
-            let line = |pair: &KeyValue| keys::line(&self.prefix, &pair.key, pair.lease);
-            lines.extend(found.kvs.iter().filter_map(line));
-            let Some(last) = found.kvs.last().filter(|_| found.more) else { return Ok(lines) };
+            let resource = |pair: &KeyValue| keys::resource_of(&self.prefix, &pair.key, pair.lease);
+            resources.extend(found.kvs.iter().filter_map(resource));
+            let Some(last) = found.kvs.last().filter(|_| found.more) else { return Ok(resources) };
             page.key = [&last.key[..], &[0]].concat().into();
         }
     }
 
     /// Returns the keys of `members` that exist in the range `among`. The read may be stale: a
     /// watch that started earlier reports later deletions.
-    async fn keys_of(&self, places: &[Token], among: RangeRequest) -> Result<Vec<String>, Error> {
+    async fn keys_of(&self, members: &[Token], among: RangeRequest) -> Result<Vec<String>, Error> {
         let is_one = |pair: &&KeyValue| {
-            places.iter().any(|place| signed(place.number()) == pair.create_revision)
+            members.iter().any(|member| to_revision(member.number()) == pair.create_revision)
         };
-        let range = self.store.range_nearby(among).await?;
+        let range = self.store.range_local(among).await?;
         let keys = range.kvs.iter().filter(is_one);
-        Ok(keys.map(text).collect())
+        Ok(keys.map(key_text).collect())
     }
 
     /// Caches the keys of the blocking members, which a wait for their deletion needs.
-    fn note(&self, ahead: &[Token], seen: &[(Seen, String)]) {
-        for (place, key) in seen.iter().filter(|(place, _)| ahead.contains(&place.token)) {
-            self.names.note(place.token, key);
+    fn cache_keys(&self, ahead: &[Token], seen: &[(MemberKey, String)]) {
+        for (member, key) in seen.iter().filter(|(member, _)| ahead.contains(&member.token)) {
+            self.names.note(member.token, key);
         }
     }
 }
 
 /// Returns the key of a member, which is always UTF-8.
-fn text(pair: &KeyValue) -> String {
+fn key_text(pair: &KeyValue) -> String {
     String::from_utf8_lossy(&pair.key).into_owned()
 }
 
 /// Converts a token to a revision, which is signed on the wire. Tokens never exceed that range.
-fn signed(revision: u64) -> i64 {
+fn to_revision(revision: u64) -> i64 {
     i64::try_from(revision).unwrap_or(i64::MAX)
 }
 
-fn past_counting() -> Error {
+fn invalid_revision() -> Error {
     Error::new(ErrorKind::Server, "the cluster reported a revision that is not positive")
 }

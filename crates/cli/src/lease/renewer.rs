@@ -12,7 +12,7 @@ use crate::failure::{Failure, Kind};
 
 /// Sends the keep-alives of one lease.
 #[derive(Debug)]
-pub(crate) struct Keeper {
+pub(crate) struct Renewer {
     rotation: Rotation,
     lease: i64,
 }
@@ -21,7 +21,7 @@ pub(crate) struct Keeper {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Renewal {
     /// The TTL of the lease has restarted.
-    Kept {
+    Renewed {
         /// When the keep-alive was sent, by [`clock::now`]. The lease lasts at least `ttl` from
         /// then, however late the response arrived.
         sent: Duration,
@@ -32,7 +32,7 @@ pub(crate) enum Renewal {
     Gone,
 }
 
-impl Keeper {
+impl Renewer {
     /// Creates a sender for `lease`. Does not connect.
     pub(crate) fn new(client: &Client, lease: i64) -> Self {
         Self { rotation: client.rotation(), lease }
@@ -40,13 +40,13 @@ impl Keeper {
 
     /// Sends one keep-alive to the current endpoint and waits up to `limit`. Fails over after an
     /// error.
-    pub(crate) async fn renew(&mut self, time_max: Duration) -> Result<Renewal, Failure> {
-        let renewed = match timeout(time_max, self.ask()).await {
+    pub(crate) async fn renew(&mut self, limit: Duration) -> Result<Renewal, Failure> {
+        let renewed = match timeout(limit, self.send()).await {
             Ok(renewed) => renewed,
             Err(_) => {
                 let address = self.rotation.endpoint();
                 let message =
-                    format!("timed out waiting for {address} after {} ms", time_max.as_millis());
+                    format!("timed out waiting for {address} after {} ms", limit.as_millis());
                 Err(Failure::new(Kind::Unknown, message))
             }
         };
@@ -56,13 +56,13 @@ impl Keeper {
         renewed
     }
 
-    async fn ask(&mut self) -> Result<Renewal, Failure> {
+    async fn send(&mut self) -> Result<Renewal, Failure> {
         let channel = self.rotation.channel().await;
         let channel = channel.map_err(|error| rotation_failure(&error, &self.rotation))?;
         let sent = clock::now();
         match keep_alive(channel, self.lease).await.map(Response::into_inner) {
-            Ok(answer) if answer.ttl > 0 => {
-                Ok(Renewal::Kept { sent, ttl: Duration::from_secs(answer.ttl.unsigned_abs()) })
+            Ok(response) if response.ttl > 0 => {
+                Ok(Renewal::Renewed { sent, ttl: Duration::from_secs(response.ttl.unsigned_abs()) })
             }
             Ok(_) => Ok(Renewal::Gone),
             Err(status) if status.code() == Code::NotFound => Ok(Renewal::Gone),
