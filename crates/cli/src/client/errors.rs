@@ -29,7 +29,8 @@ pub(super) fn failure(error: &Error, effect: Effect, timeout: Duration) -> Failu
                 Effect::Read => "`althing status` shows the leader; --timeout waits longer",
                 Effect::Write => UNKNOWN_WRITE,
             };
-            Failure::new(Kind::Unknown, format!("{endpoint} did not answer in {time}")).hint(hint)
+            Failure::new(Kind::Unknown, format!("timed out waiting for {endpoint} after {time}"))
+                .hint(hint)
         }
         Error::Unresponsive { endpoint } => {
             Failure::new(Kind::Unknown, format!("timed out authenticating with {endpoint}"))
@@ -88,7 +89,7 @@ const fn tls_hint(fault: TlsFault) -> &'static str {
             "pass a client certificate with --cert FILE and --key FILE"
         }
         TlsFault::ClientCertificateRejected => {
-            "show a certificate of an authority that the server trusts"
+            "pass a certificate from a CA that the server trusts with --cert FILE and --key FILE"
         }
         TlsFault::PlaintextServer => "the server does not use TLS: use http:// and no --cacert",
     }

@@ -135,7 +135,7 @@ impl Following {
             match self.start().await {
                 Ok(()) => {
                     let (address, from) = (self.rotation.endpoint(), self.create.start_revision);
-                    self.log(&format!("watches on at {address} from revision {from}"));
+                    self.log(&format!("resumed on {address} from revision {from}"));
                     return Ok(());
                 }
                 Err(StartError::Permanent(end)) => return Err(end),
@@ -240,7 +240,7 @@ impl Following {
 
     fn on_disconnect(&mut self, cause: &str) {
         let (address, from) = (self.rotation.endpoint(), self.create.start_revision);
-        self.log(&format!("lost {address} ({cause}); goes on from revision {from}"));
+        self.log(&format!("lost {address} ({cause}); resuming from revision {from}"));
         self.responses = None;
         self.rotation.fail_over();
     }

@@ -173,7 +173,7 @@ async fn run_command(
     };
     match status {
         Ok(status) if status.success() => Ok(()),
-        Ok(status) => Err(failed(format!("`{name}` ended with {}", ending_code(status)))),
+        Ok(status) => Err(failed(format!("`{name}` exited with code {}", ending_code(status)))),
         Err(error) => Err(failed(format!("cannot run `{name}`")).cause(error)),
     }
 }
