@@ -1,5 +1,5 @@
-//! Compiles the protocol files without `protoc`: protox reads them, tonic and prost make the types
-//! and stubs, pbjson makes the JSON mapping.
+//! Compiles the `.proto` files without `protoc`: protox parses them, tonic and prost generate the
+//! types and stubs, and pbjson generates the JSON mapping.
 
 use std::error::Error;
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut compiler = protox::Compiler::new(["proto"])?;
     compiler.include_imports(true).open_files(["rpc.proto", "lock.proto", "election.proto"])?;
     let descriptors = compiler.file_descriptor_set();
-    // For clients that ask a server what it serves.
+    // The descriptor set for gRPC reflection.
     let described = PathBuf::from(env::var("OUT_DIR")?).join("descriptors.bin");
     fs::write(described, compiler.encode_file_descriptor_set())?;
 
@@ -18,8 +18,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     for file in &descriptors.file {
         json.register_file_descriptor(file.clone());
     }
-    // etcd's gateway writes the names of the protocol file, not camel case; it reads both.
-    // It also passes over names it does not know, so that newer clients can talk to older servers.
+    // etcd's gateway writes the field names of the `.proto` file and also reads camel case. It
+    // ignores unknown fields, so that newer clients work with older servers.
     json.preserve_proto_field_names().ignore_unknown_fields().build(&[
         ".authpb",
         ".etcdserverpb",
@@ -28,10 +28,10 @@ fn main() -> Result<(), Box<dyn Error>> {
         ".v3electionpb",
     ])?;
 
-    // Keys and values are then slices of the buffer the request arrived in, not copies.
+    // With `Bytes`, keys and values are slices of the receive buffer instead of copies.
     tonic_prost_build::configure()
         .bytes(".")
-        // These are shown in `secrets.rs`, without the secrets.
+        // `secrets.rs` implements `Debug` for these without their secrets.
         .skip_debug([
             ".etcdserverpb.AuthenticateRequest",
             ".etcdserverpb.AuthenticateResponse",

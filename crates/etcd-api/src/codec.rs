@@ -1,3 +1,5 @@
+//! A protobuf codec for tonic with small initial buffers.
+
 use std::marker::PhantomData;
 
 use prost::Message;
@@ -5,15 +7,15 @@ use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, EncodeBuf, Encoder};
 use tonic_prost::ProstDecoder;
 
-/// Room for a request of common size. tonic's own default of 8 KiB, taken twice for every call,
-/// is more than the allocator keeps at hand and shows in the cost of a small put.
+/// The initial buffer size, enough for a typical request. tonic allocates two buffers per call. Its
+/// default of 8 KiB misses the allocator's fast path, which measurably slows a small put.
 const BUFFER_BYTES: usize = 512;
 
-/// A streaming call hands over what it has encoded once it is this much.
+/// A streaming call yields its encoded messages once they reach this size.
 const YIELD_BYTES: usize = 32 << 10;
 
-/// How messages become bytes: as in [`tonic_prost::ProstCodec`], with buffers that fit what is
-/// common here, which is small messages and now and then a very large one.
+/// A protobuf codec like [`tonic_prost::ProstCodec`], with buffers tuned for mostly small and
+/// occasionally very large messages.
 #[derive(Debug)]
 pub struct FittedCodec<T, U>(PhantomData<(T, U)>);
 
@@ -30,11 +32,11 @@ where
 {
     type Encode = T;
     type Decode = U;
-    type Encoder = FittedEncoder<T>;
+    type Encoder = PresizingEncoder<T>;
     type Decoder = ProstDecoder<U>;
 
     fn encoder(&mut self) -> Self::Encoder {
-        FittedEncoder(PhantomData)
+        PresizingEncoder(PhantomData)
     }
 
     fn decoder(&mut self) -> Self::Decoder {
@@ -42,16 +44,16 @@ where
     }
 }
 
-/// The half of [`FittedCodec`] that writes.
+/// The encoder of [`FittedCodec`].
 #[derive(Debug)]
-pub struct FittedEncoder<T>(PhantomData<T>);
+pub struct PresizingEncoder<T>(PhantomData<T>);
 
-impl<T: Message> Encoder for FittedEncoder<T> {
+impl<T: Message> Encoder for PresizingEncoder<T> {
     type Item = T;
     type Error = Status;
 
     fn encode(&mut self, message: T, buffer: &mut EncodeBuf<'_>) -> Result<(), Status> {
-        // All of it at once: a large answer would otherwise be copied each time the buffer grows.
+        // Reserves the full size, because each growth of the buffer would copy a large response.
         buffer.reserve(message.encoded_len());
         message.encode(buffer).map_err(|error| Status::internal(error.to_string()))
     }

@@ -1,55 +1,54 @@
 //! The etcd v3 wire types and stubs, client and server side, with the JSON mapping of etcd's
 //! gateway.
 //!
-//! Everything here is generated from `proto/`, where names and numbers are exactly etcd 3.5's: the
-//! services KV, Watch, Lease, Cluster, Maintenance, Auth, Lock and Election.
+//! The types are generated from `proto/`, whose names and field numbers match etcd 3.5. The
+//! services are KV, Watch, Lease, Cluster, Maintenance, Auth, Lock and Election.
 //!
-//! The JSON mapping (the `serde` implementations) is the gateway's: field names as in the protocol
-//! file, 64-bit integers as strings, bytes as base64, fields that hold their default left out.
-//! It reads camel case names, numbers for integers and numbers for enums as well, and passes over
-//! names it does not know.
+//! The `serde` implementations write JSON as the gateway does: field names as in the `.proto` file,
+//! 64-bit integers as strings, bytes as base64, and no fields with default values. They also read
+//! camel case names and numeric integers and enums, and ignore unknown fields.
 
 mod codec;
 mod secrets;
 
-pub use codec::{FittedCodec, FittedEncoder};
+pub use codec::{FittedCodec, PresizingEncoder};
 
-/// The protocol files, compiled: what a server that can be asked for its services answers with.
+/// The encoded file descriptor set, for gRPC reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));
 
-/// What users may do.
+/// Permissions and user options.
 #[allow(missing_docs, unused_qualifications, reason = "generated code")]
 #[allow(
     clippy::all,
     clippy::use_self,
     clippy::allow_attributes_without_reason,
-    reason = "the same"
+    reason = "generated code"
 )]
 pub mod authpb {
     include!(concat!(env!("OUT_DIR"), "/authpb.rs"));
     include!(concat!(env!("OUT_DIR"), "/authpb.serde.rs"));
 }
 
-/// A key-value pair, and what can happen to it.
+/// Key-value pairs and watch events.
 #[allow(missing_docs, unused_qualifications, reason = "generated code")]
 #[allow(
     clippy::all,
     clippy::use_self,
     clippy::allow_attributes_without_reason,
-    reason = "the same"
+    reason = "generated code"
 )]
 pub mod mvccpb {
     include!(concat!(env!("OUT_DIR"), "/mvccpb.rs"));
     include!(concat!(env!("OUT_DIR"), "/mvccpb.serde.rs"));
 }
 
-/// The services and their messages.
+/// The KV, Watch, Lease, Cluster, Maintenance and Auth services and their messages.
 #[allow(missing_docs, unused_qualifications, reason = "generated code")]
 #[allow(
     clippy::all,
     clippy::use_self,
     clippy::allow_attributes_without_reason,
-    reason = "the same"
+    reason = "generated code"
 )]
 pub mod etcdserverpb {
     include!(concat!(env!("OUT_DIR"), "/etcdserverpb.rs"));
@@ -57,7 +56,8 @@ pub mod etcdserverpb {
 }
 
 impl etcdserverpb::Member {
-    /// Where it answers itself: a witness too, which clients of keys do not find.
+    /// Returns the URLs at which this member serves the API. A witness has no client URLs, and
+    /// lists them separately.
     pub fn own_urls(&self) -> &[String] {
         if self.is_witness { &self.witness_ur_ls } else { &self.client_ur_ls }
     }
@@ -69,7 +69,7 @@ impl etcdserverpb::Member {
     clippy::all,
     clippy::use_self,
     clippy::allow_attributes_without_reason,
-    reason = "the same"
+    reason = "generated code"
 )]
 pub mod v3lockpb {
     include!(concat!(env!("OUT_DIR"), "/v3lockpb.rs"));
@@ -82,7 +82,7 @@ pub mod v3lockpb {
     clippy::all,
     clippy::use_self,
     clippy::allow_attributes_without_reason,
-    reason = "the same"
+    reason = "generated code"
 )]
 pub mod v3electionpb {
     include!(concat!(env!("OUT_DIR"), "/v3electionpb.rs"));

@@ -1,4 +1,4 @@
-//! Messages that carry a password or a token say who, and no more, when they are shown.
+//! `Debug` implementations that omit passwords and auth tokens.
 
 use std::fmt;
 

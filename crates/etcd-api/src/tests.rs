@@ -1,4 +1,4 @@
-//! The JSON shapes, as etcd's gateway reads and writes them.
+//! Tests that the JSON mapping matches that of etcd's gateway.
 
 use bytes::Bytes;
 use serde_json::{Value, from_value, json, to_value};
@@ -14,12 +14,12 @@ use crate::etcdserverpb::{
 };
 use crate::mvccpb::KeyValue;
 
-fn written(message: &impl serde::Serialize) -> Value {
+fn to_json(message: &impl serde::Serialize) -> Value {
     to_value(message).expect("every message has a JSON form")
 }
 
 #[test]
-fn answers_are_written_as_the_gateway_writes_them() {
+fn responses_serialize_as_in_the_gateway() {
     let header =
         ResponseHeader { cluster_id: u64::MAX, member_id: 7, revision: i64::MAX, raft_term: 2 };
     let pair = KeyValue {
@@ -30,9 +30,9 @@ fn answers_are_written_as_the_gateway_writes_them() {
         version: 1,
         lease: 0,
     };
-    let answer = RangeResponse { header: Some(header), kvs: vec![pair], more: true, count: 9 };
+    let response = RangeResponse { header: Some(header), kvs: vec![pair], more: true, count: 9 };
     assert_eq!(
-        written(&answer),
+        to_json(&response),
         json!({
             "header": {
                 "cluster_id": "18446744073709551615",
@@ -54,19 +54,19 @@ fn answers_are_written_as_the_gateway_writes_them() {
 }
 
 #[test]
-fn defaults_are_left_out_and_a_chosen_alternative_is_not() {
-    assert_eq!(written(&RangeResponse::default()), json!({}));
-    assert_eq!(written(&Compare::default()), json!({}));
+fn defaults_are_omitted_except_in_a_oneof() {
+    assert_eq!(to_json(&RangeResponse::default()), json!({}));
+    assert_eq!(to_json(&Compare::default()), json!({}));
     let compare =
         Compare { target_union: Some(TargetUnion::CreateRevision(0)), ..Compare::default() };
-    assert_eq!(written(&compare), json!({ "create_revision": "0" }));
-    let answer = TxnResponse {
+    assert_eq!(to_json(&compare), json!({ "create_revision": "0" }));
+    let response = TxnResponse {
         responses: vec![ResponseOp {
             response: Some(response_op::Response::ResponseRange(RangeResponse::default())),
         }],
         ..TxnResponse::default()
     };
-    assert_eq!(written(&answer), json!({ "responses": [{ "response_range": {} }] }));
+    assert_eq!(to_json(&response), json!({ "responses": [{ "response_range": {} }] }));
 }
 
 #[test]
@@ -80,7 +80,7 @@ fn names_keep_the_capitals_of_the_protocol_file() {
         ..Member::default()
     };
     assert_eq!(
-        written(&member),
+        to_json(&member),
         json!({
             "ID": "5",
             "name": "a",
@@ -92,7 +92,7 @@ fn names_keep_the_capitals_of_the_protocol_file() {
     let status =
         StatusResponse { db_size: 1, raft_applied_index: 2, raft_term: 3, ..Default::default() };
     assert_eq!(
-        written(&status),
+        to_json(&status),
         json!({ "dbSize": "1", "raftAppliedIndex": "2", "raftTerm": "3" })
     );
 }
@@ -137,7 +137,7 @@ fn enums_are_read_from_names_and_from_numbers_and_written_as_names() {
     }
     assert!(from_value::<Compare>(json!({ "target": "COLOUR" })).is_err());
     let alarm = AlarmMember { member_id: 1, alarm: AlarmType::Nospace.into() };
-    assert_eq!(written(&alarm), json!({ "memberID": "1", "alarm": "NOSPACE" }));
+    assert_eq!(to_json(&alarm), json!({ "memberID": "1", "alarm": "NOSPACE" }));
 }
 
 #[test]
@@ -175,7 +175,7 @@ fn base64_is_read_in_both_alphabets_and_without_padding() {
 }
 
 #[test]
-fn an_unknown_name_is_passed_over() {
+fn unknown_fields_are_ignored() {
     let request: PutRequest =
         from_value(json!({ "key": "YQ==", "colour": { "of": ["the", "sky"] } }))
             .expect("etcd's gateway reads this too");
@@ -183,11 +183,11 @@ fn an_unknown_name_is_passed_over() {
 }
 
 #[test]
-fn the_first_kind_of_a_right_is_left_out_as_other_defaults() {
+fn the_default_permission_type_is_omitted() {
     let right = |perm_type| Permission { perm_type, key: "a".into(), range_end: "b".into() };
-    let answer = AuthRoleGetResponse { header: None, perm: vec![right(0), right(2)] };
+    let response = AuthRoleGetResponse { header: None, perm: vec![right(0), right(2)] };
     assert_eq!(
-        written(&answer),
+        to_json(&response),
         json!({ "perm": [
             { "key": "YQ==", "range_end": "Yg==" },
             { "permType": "READWRITE", "key": "YQ==", "range_end": "Yg==" },
@@ -196,11 +196,11 @@ fn the_first_kind_of_a_right_is_left_out_as_other_defaults() {
 }
 
 #[test]
-fn what_is_secret_is_not_shown() {
+fn debug_output_omits_secrets() {
     let (name, password) = ("ann".to_owned(), "open sesame".to_owned());
-    let asked = AuthenticateRequest { name: name.clone(), password: password.clone() };
+    let login = AuthenticateRequest { name: name.clone(), password: password.clone() };
     let added = AuthUserAddRequest { name, password, ..Default::default() };
-    let answer = AuthenticateResponse { header: None, token: "open sesame".to_owned() };
-    let shown = format!("{asked:?} {added:?} {answer:?}");
+    let response = AuthenticateResponse { header: None, token: "open sesame".to_owned() };
+    let shown = format!("{login:?} {added:?} {response:?}");
     assert!(shown.contains("ann") && !shown.contains("sesame"), "{shown}");
 }
