@@ -1,21 +1,20 @@
 //! Three nodes of one system on loopback, with their data in a temporary folder.
 
-use std::fs::File;
-use std::net::TcpListener;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::{Duration, Instant};
 
 use althing_etcd_api::etcdserverpb::kv_client::KvClient;
 use althing_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use althing_etcd_api::etcdserverpb::{PutRequest, StatusRequest};
+use althing_testbed::{Member, Node};
 use anyhow::{Context as _, Result, bail};
 use tempfile::TempDir;
 use tokio::time::{sleep, timeout};
 use tonic::transport::{Channel, Endpoint};
 
 use crate::metrics;
-use crate::process::Server;
-use crate::system::{Member, System};
+use crate::process::cpu_seconds_of;
+use crate::system::System;
 
 /// A cluster that is not ready by then never will be.
 const READY_IN: Duration = Duration::from_secs(30);
@@ -26,9 +25,8 @@ const ANSWER_IN: Duration = Duration::from_secs(5);
 #[derive(Debug)]
 pub(crate) struct Cluster {
     // Before the folder, so that the processes are gone when their data goes.
-    servers: Vec<Server>,
-    members: Vec<Member>,
-    folder: TempDir,
+    nodes: Vec<Node>,
+    _folder: TempDir,
 }
 
 /// What the servers have used since they started.
@@ -46,20 +44,11 @@ impl Cluster {
             .prefix("althing-bench-")
             .tempdir_in(place)
             .with_context(|| format!("cannot make a folder in {}", place.display()))?;
-        let members = members()?;
-        let mut cluster = Self { servers: Vec::new(), members, folder };
-        for member in &cluster.members {
-            let log = cluster.log(member);
-            let log = File::create(&log).with_context(|| format!("no {}", log.display()))?;
-            let data = cluster.folder.path().join(&member.name);
-            let child = system
-                .command(member, &cluster.members, &data)
-                .stdin(std::process::Stdio::null())
-                .stdout(log.try_clone()?)
-                .stderr(log)
-                .spawn()
-                .with_context(|| format!("cannot start {}", system.name.text()))?;
-            cluster.servers.push(Server::new(child));
+        let members = Member::numbered(3, folder.path());
+        let nodes = members.iter().map(|member| member.node(system.command(member, &members)));
+        let mut cluster = Self { nodes: nodes.collect(), _folder: folder };
+        for node in &mut cluster.nodes {
+            node.try_start().with_context(|| format!("cannot start {}", system.name.text()))?;
         }
         cluster.wait().await.with_context(|| format!("{} is not ready", system.name.text()))?;
         Ok(cluster)
@@ -71,23 +60,23 @@ impl Cluster {
         let leader = self.leader().await?;
         let mut channels = Vec::with_capacity(count);
         for position in 0..count {
-            let member = &self.members[(leader + position) % self.members.len()];
-            channels.push(connect(member).await?);
+            let node = &self.nodes[(leader + position) % self.nodes.len()];
+            channels.push(connect(node).await?);
         }
         Ok(channels)
     }
 
     /// What the servers have used so far.
     pub(crate) fn usage(&self) -> Result<Usage> {
-        let cpu = self.servers.iter().map(Server::cpu_seconds).sum::<Result<f64>>()?;
-        let syncs = self.members.iter().map(|member| metrics::log_syncs(&member.client));
-        Ok(Usage { cpu_seconds: cpu, log_syncs: syncs.sum() })
+        let cpu = self.nodes.iter().map(|node| cpu_seconds_of(node.process().id()));
+        let syncs = self.nodes.iter().map(|node| metrics::log_syncs(node.address()));
+        Ok(Usage { cpu_seconds: cpu.sum::<Result<f64>>()?, log_syncs: syncs.sum() })
     }
 
     /// The position of the member that leads.
     async fn leader(&self) -> Result<usize> {
-        for (position, member) in self.members.iter().enumerate() {
-            let mut client = MaintenanceClient::new(connect(member).await?);
+        for (position, node) in self.nodes.iter().enumerate() {
+            let mut client = MaintenanceClient::new(connect(node).await?);
             let status = timeout(ANSWER_IN, client.status(StatusRequest {})).await??.into_inner();
             let id = status.header.map_or(0, |header| header.member_id);
             if id != 0 && id == status.leader {
@@ -99,50 +88,28 @@ impl Cluster {
 
     async fn wait(&mut self) -> Result<()> {
         let start = Instant::now();
-        for position in 0..self.members.len() {
-            while let Err(error) = probe(&self.members[position]).await {
-                let is_late = start.elapsed() > READY_IN;
-                if is_late || !self.servers[position].is_running() {
-                    let log = std::fs::read_to_string(self.log(&self.members[position]));
-                    let log = log.unwrap_or_default();
-                    let lines: Vec<&str> = log.lines().rev().take(5).collect();
-                    let last = lines.into_iter().rev().collect::<Vec<_>>().join("\n  ");
-                    bail!("{error:#}; its last lines:\n  {last}");
+        for node in &mut self.nodes {
+            while let Err(error) = probe(node).await {
+                let has_exited = !matches!(node.process_mut().try_wait(), Ok(None));
+                if has_exited || start.elapsed() > READY_IN {
+                    bail!("{error:#}; end of its log:\n{}", node.log_tail(5).trim_end());
                 }
                 sleep(Duration::from_millis(50)).await;
             }
         }
         self.leader().await.map(|_| ())
     }
-
-    fn log(&self, member: &Member) -> PathBuf {
-        self.folder.path().join(format!("{}.log", member.name))
-    }
 }
 
-fn members() -> Result<Vec<Member>> {
-    // All are held until all are chosen, so that no port is chosen twice.
-    let held = (0..6).map(|_| TcpListener::bind("127.0.0.1:0")).collect::<Result<Vec<_>, _>>();
-    let held = held.context("no free ports")?;
-    let addresses = held.iter().map(|listener| Ok(listener.local_addr()?.to_string()));
-    let addresses = addresses.collect::<std::io::Result<Vec<_>>>()?;
-    let members = addresses.chunks(2).zip(1..).map(|(pair, number)| Member {
-        name: format!("n{number}"),
-        client: pair[0].clone(),
-        peer: pair[1].clone(),
-    });
-    Ok(members.collect())
-}
-
-async fn connect(member: &Member) -> Result<Channel> {
-    let endpoint = Endpoint::from_shared(format!("http://{}", member.client))?;
+async fn connect(node: &Node) -> Result<Channel> {
+    let endpoint = Endpoint::from_shared(format!("http://{}", node.address()))?;
     let endpoint = endpoint.tcp_nodelay(true).connect_timeout(ANSWER_IN);
-    endpoint.connect().await.with_context(|| format!("cannot reach {}", member.client))
+    endpoint.connect().await.with_context(|| format!("cannot reach {}", node.address()))
 }
 
 /// Writes a key through this member.
-async fn probe(member: &Member) -> Result<()> {
-    let mut client = KvClient::new(connect(member).await?);
+async fn probe(node: &Node) -> Result<()> {
+    let mut client = KvClient::new(connect(node).await?);
     let request = PutRequest { key: "ready".into(), ..PutRequest::default() };
     timeout(ANSWER_IN, client.put(request)).await??;
     Ok(())

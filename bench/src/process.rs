@@ -1,38 +1,13 @@
 //! Processes: the CPU they used, and their end.
 
-use std::process::Child;
-
 use anyhow::{Context as _, Result};
 
 /// Linux shows CPU time in hundredths of a second to programs, whatever its own clock is.
 const TICKS_PER_SECOND: f64 = 100.0;
 
-/// A child process that ends when this is dropped, also when the run fails or is interrupted.
-#[derive(Debug)]
-pub(crate) struct Server(Child);
-
-impl Server {
-    pub(crate) fn new(child: Child) -> Self {
-        Self(child)
-    }
-
-    /// Whether it has not ended on its own.
-    pub(crate) fn is_running(&mut self) -> bool {
-        matches!(self.0.try_wait(), Ok(None))
-    }
-
-    /// Seconds of CPU since it started, in all its threads, in itself and in the kernel for it.
-    pub(crate) fn cpu_seconds(&self) -> Result<f64> {
-        cpu_seconds(&self.0.id().to_string())
-    }
-}
-
-impl Drop for Server {
-    fn drop(&mut self) {
-        // It may have ended already; its data is thrown away, so that it need not end well.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+/// Returns the user and system CPU seconds of all threads of the process `pid`.
+pub(crate) fn cpu_seconds_of(pid: u32) -> Result<f64> {
+    cpu_seconds(&pid.to_string())
 }
 
 /// Seconds of CPU that this program has used.

@@ -1,8 +1,9 @@
 //! The systems under test: how one node of each is started.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::Command;
 
+use althing_testbed::Member;
 use anyhow::{Context as _, Result, ensure};
 use clap::ValueEnum;
 
@@ -32,16 +33,6 @@ pub(crate) struct System {
     pub(crate) name: Name,
     program: PathBuf,
     pub(crate) version: String,
-}
-
-/// One node of a cluster.
-#[derive(Clone, Debug)]
-pub(crate) struct Member {
-    pub(crate) name: String,
-    /// `host:port` for clients.
-    pub(crate) client: String,
-    /// `host:port` for the other nodes.
-    pub(crate) peer: String,
 }
 
 /// So much may be stored before writes are refused: more than any run writes.
@@ -74,38 +65,22 @@ impl System {
     ///
     /// Both get the same: an fsync for every acknowledgement, elections after a second, heartbeats
     /// every 100 ms. All of these are also their defaults, and so is when either takes snapshots.
-    pub(crate) fn command(&self, member: &Member, members: &[Member], folder: &Path) -> Command {
-        let mut command = Command::new(&self.program);
+    pub(crate) fn command(&self, member: &Member, members: &[Member]) -> Command {
+        let quota = QUOTA_BYTES.to_string();
         match self.name {
             Name::Althing => {
-                let peers = members.iter().map(|peer| format!("{}={}", peer.name, peer.peer));
+                let mut command = Command::new(&self.program);
+                command.args(member.bootstrap_arguments(members)).args(["--quota", &quota]);
+                command.args(["--election-timeout", "1s", "--heartbeat-interval", "100ms"]);
                 command
-                    .args(["serve", "--name", &member.name])
-                    .args(["--listen-client", &member.client, "--listen-peer", &member.peer])
-                    .args(["--initial-cluster", &peers.collect::<Vec<_>>().join(",")])
-                    .args(["--quota", &QUOTA_BYTES.to_string()])
-                    .args(["--election-timeout", "1s", "--heartbeat-interval", "100ms"])
-                    .arg("--data")
-                    .arg(folder);
             }
             Name::Etcd => {
-                let peers =
-                    members.iter().map(|peer| format!("{}=http://{}", peer.name, peer.peer));
-                let (client, peer) =
-                    (format!("http://{}", member.client), format!("http://{}", member.peer));
+                let mut command = member.etcd_command(&self.program, members, "http");
+                command.args(["--quota-backend-bytes", &quota]);
+                command.args(["--election-timeout", "1000", "--heartbeat-interval", "100"]);
                 command
-                    .args(["--name", &member.name, "--logger", "zap"])
-                    .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-                    .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
-                    .args(["--initial-cluster", &peers.collect::<Vec<_>>().join(",")])
-                    .args(["--quota-backend-bytes", &QUOTA_BYTES.to_string()])
-                    .args(["--election-timeout", "1000", "--heartbeat-interval", "100"])
-                    .arg("--data-dir")
-                    .arg(folder)
-                    .env("ETCD_UNSUPPORTED_ARCH", std::env::consts::ARCH);
             }
         }
-        command
     }
 }
 

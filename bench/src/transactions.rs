@@ -10,7 +10,7 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use althing::transaction::{Postgres, Protocol, Transactions};
-use althing_conformance::{Deployment, PATIENCE, servers};
+use althing_conformance::{Deployment, TEST_TIMEOUT, servers};
 use anyhow::{Context as _, Result};
 use clap::Args;
 use comfy_table::{CellAlignment, Table};
@@ -194,7 +194,7 @@ impl Site {
         }
         let elapsed = start.elapsed();
         // What goes on in the background belongs to this run, not to the next one.
-        ours.transactions.settle(PATIENCE).await;
+        ours.transactions.settle(TEST_TIMEOUT).await;
         drop(ours);
         tokio::time::sleep(Duration::from_millis(300)).await;
         Ok((Figures::new(times, elapsed), count))
@@ -241,7 +241,7 @@ async fn dial(server: &Deployment) -> Result<Client> {
                 tokio::spawn(connection);
                 return Ok(client);
             }
-            Err(error) if began.elapsed() > PATIENCE => return Err(error.into()),
+            Err(error) if began.elapsed() > TEST_TIMEOUT => return Err(error.into()),
             Err(_) => tokio::time::sleep(Duration::from_millis(50)).await,
         }
     }

@@ -35,7 +35,7 @@ const ORDER: &[(&[&str], &[&str])] = &[
     (&["althing-etcd-api"], &["althing-node", "althing-etcd-client"]),
     (&["althing-node", "althing-etcd-client"], &["althing"]),
     (&["althing-node", "althing", "althing-sim"], &["althing-cli"]),
-    (&["althing", "althing-ring"], &["althing-conformance"]),
+    (&["althing", "althing-ring", "althing-testbed"], &["althing-conformance"]),
     // The command's tests and examples use the conformance crate's servers.
     (&["althing-conformance"], &["althing-cli"]),
 ];

@@ -10,7 +10,7 @@ use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
 use althing_conformance::bank::{Bank, Decider, Teller, serve_if_asked};
-use althing_conformance::{Deployment, PATIENCE};
+use althing_conformance::{Deployment, TEST_TIMEOUT};
 use clap::Parser;
 
 /// Transfers money between two databases, optionally under crashes.
@@ -88,8 +88,8 @@ async fn run(arguments: &Arguments) -> ExitCode {
         // Transfers must resume after any crash.
         let killed = Instant::now();
         while transfers(&bank).await == before {
-            if killed.elapsed() > PATIENCE {
-                println!("FAILED: no transfer committed for {PATIENCE:?}");
+            if killed.elapsed() > TEST_TIMEOUT {
+                println!("FAILED: no transfer committed for {TEST_TIMEOUT:?}");
                 return ExitCode::FAILURE;
             }
             tokio::time::sleep(Duration::from_millis(100)).await;

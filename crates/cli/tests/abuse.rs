@@ -11,7 +11,7 @@ use althing_etcd_api::{FittedCodec, etcdserverpb as pb};
 use pb::watch_client::WatchClient;
 use pb::watch_request::RequestUnion;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
-use support::{Cluster, PATIENCE, Server, http, skip};
+use support::{Cluster, Server, TEST_TIMEOUT, http, skip};
 use tokio_stream::StreamExt as _;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Endpoint;
@@ -91,7 +91,7 @@ fn a_crowd_that_takes_every_place_keeps_nobody_out() {
     // Those who came last keep their place for a second.
     let start = std::time::Instant::now();
     while http(server.client, "GET", "/version", "").is_none_or(|(status, _)| status != 200) {
-        assert!(start.elapsed() < PATIENCE, "the crowd keeps the others out");
+        assert!(start.elapsed() < TEST_TIMEOUT, "the crowd keeps the others out");
         std::thread::sleep(Duration::from_millis(100));
     }
     assert_bounded(server, "with every place taken");
@@ -110,7 +110,7 @@ fn bodies_that_never_end_are_bounded_together() {
     let mut crowd = Vec::new();
     for _ in 0..COUNT {
         let mut stream = connect(server, head.as_bytes());
-        stream.set_write_timeout(Some(PATIENCE)).expect("a limit");
+        stream.set_write_timeout(Some(TEST_TIMEOUT)).expect("a limit");
         // Whoever is refused is hung up on in the middle.
         let _ = stream.write_all(&body);
         crowd.push(stream);
@@ -129,7 +129,7 @@ fn bodies_that_never_end_are_bounded_together() {
     while http(server.client, "POST", "/v3/kv/put", r#"{"key": "YQ=="}"#)
         .is_none_or(|(status, _)| status != 200)
     {
-        assert!(start.elapsed() < PATIENCE, "the room is not given back");
+        assert!(start.elapsed() < TEST_TIMEOUT, "the room is not given back");
         std::thread::sleep(Duration::from_millis(10));
     }
 }
@@ -174,7 +174,7 @@ async fn answers_that_nobody_reads_are_bounded_together() {
     drop(answers);
     let start = std::time::Instant::now();
     while ask().await.is_err() {
-        assert!(start.elapsed() < PATIENCE, "the room is not given back");
+        assert!(start.elapsed() < TEST_TIMEOUT, "the room is not given back");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }

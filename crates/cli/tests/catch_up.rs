@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use althing_etcd_api::etcdserverpb as pb;
 use pb::auth_client::AuthClient;
-use support::{Cluster, PATIENCE, Server};
+use support::{Cluster, Server, TEST_TIMEOUT};
 
 const LARGE: usize = 120;
 const SMALL: usize = 400;
@@ -58,7 +58,7 @@ async fn a_node_that_was_away_too_long_goes_on_from_the_leaders_snapshot() {
     assert_eq!(expected.len(), LARGE + SMALL);
     let start = Instant::now();
     while held(&cluster.servers[away]).await != expected {
-        assert!(start.elapsed() < PATIENCE, "it does not catch up");
+        assert!(start.elapsed() < TEST_TIMEOUT, "it does not catch up");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let log = cluster.servers[away].log();

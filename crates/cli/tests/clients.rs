@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 use std::time::Instant;
 
-use support::{PATIENCE, skip, systems};
+use support::{TEST_TIMEOUT, skip, systems};
 
 /// Where `cargo xtask test` puts what it takes from PyPI and npm.
 fn installed() -> PathBuf {
@@ -37,7 +37,7 @@ fn works(test: &str, interpreter: &Path, script: &str, words: &[&str]) {
             .expect("it is installed");
         let start = Instant::now();
         while program.try_wait().expect("it was started here").is_none() {
-            if start.elapsed() > PATIENCE {
+            if start.elapsed() > TEST_TIMEOUT {
                 program.kill().expect("it runs");
                 break;
             }

@@ -19,8 +19,8 @@ use pb::kv_client::KvClient;
 use pb::lease_client::LeaseClient;
 use pb::watch_client::WatchClient;
 use pb::watch_request::RequestUnion;
-use rustix::process::{Pid, Signal, kill_process};
-use support::{Cluster, Link, PATIENCE, Server};
+use rustix::process::Signal;
+use support::{Cluster, Link, Server, TEST_TIMEOUT};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
@@ -284,11 +284,6 @@ async fn hold(turn: usize, ways: &Ways, shared: &Shared, lease: i64, until: &Mut
     let _ = in_time(client.unlock(UnlockRequest { key })).await;
 }
 
-fn signal(server: &mut Server, signal: Signal) {
-    let pid = Pid::from_child(server.process());
-    kill_process(pid, signal).expect("it runs");
-}
-
 /// Waits until it is seen that the cluster works: keys are written, and the lock goes from hand to
 /// hand, also from those that forgot it.
 async fn wait_for_work(shared: &Shared) {
@@ -300,7 +295,7 @@ async fn wait_for_work(shared: &Shared) {
     };
     let start = Instant::now();
     while !works() {
-        assert!(start.elapsed() < PATIENCE, "nothing is written or locked any more");
+        assert!(start.elapsed() < TEST_TIMEOUT, "nothing is written or locked any more");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
@@ -326,9 +321,9 @@ async fn disturb(cluster: &mut Cluster, links: &[Link], shared: &Shared) {
         cluster.servers[leader].wait_until_ready();
 
         let leader = cluster.wait_for_leader().await;
-        signal(&mut cluster.servers[leader], Signal::STOP);
+        cluster.servers[leader].signal(Signal::STOP);
         tokio::time::sleep(PAUSE).await;
-        signal(&mut cluster.servers[leader], Signal::CONT);
+        cluster.servers[leader].signal(Signal::CONT);
         wait_for_work(shared).await;
 
         let leader = cluster.wait_for_leader().await;
@@ -357,7 +352,7 @@ async fn wait_for_the_ends(ways: &Ways) {
         .count
         > 0
     {
-        assert!(start.elapsed() < PATIENCE, "leases that nobody keeps alive do not end");
+        assert!(start.elapsed() < TEST_TIMEOUT, "leases that nobody keeps alive do not end");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }

@@ -3,15 +3,16 @@
 mod support;
 
 use std::io::{BufRead as _, BufReader};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
 
+use rustix::process::Signal;
 use serde_json::Value;
-use support::{PATIENCE, althing, http, http_get, tool};
+use support::{Process, TEST_TIMEOUT, althing, http, http_get, tool};
 
 /// An `althing dev` with what it said about itself.
 struct Dev {
-    process: Child,
+    process: Process,
     about: Value,
     /// From the start of the process to its first word.
     ready: Duration,
@@ -20,12 +21,12 @@ struct Dev {
 impl Dev {
     fn start(arguments: &[&str]) -> Self {
         let started = Instant::now();
-        let mut process = althing()
-            .args(["dev", "--ports", "random", "-o", "json"])
-            .args(arguments)
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("the program was built");
+        let mut process = Process::spawn(
+            althing()
+                .args(["dev", "--ports", "random", "-o", "json"])
+                .args(arguments)
+                .stdout(Stdio::piped()),
+        );
         let mut line = String::new();
         let out = process.stdout.take().expect("it was asked for");
         BufReader::new(out).read_line(&mut line).expect("it says where it is");
@@ -49,25 +50,15 @@ impl Dev {
 
     /// Ctrl-C; the exit code.
     fn interrupt(mut self) -> Option<i32> {
-        let id = self.process.id().to_string();
-        let sent = Command::new("kill").args(["-INT", &id]).status().expect("kill runs");
-        assert!(sent.success());
+        self.process.signal(Signal::INT);
         let start = Instant::now();
         loop {
             if let Some(status) = self.process.try_wait().expect("it was started here") {
                 return status.code();
             }
-            assert!(start.elapsed() < PATIENCE, "it does not end");
+            assert!(start.elapsed() < TEST_TIMEOUT, "it does not end");
             std::thread::sleep(Duration::from_millis(10));
         }
-    }
-}
-
-impl Drop for Dev {
-    fn drop(&mut self) {
-        // It may be gone already; that is as good.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 
@@ -180,7 +171,7 @@ fn operators_pages_answer_on_every_node() {
                 if status == 200 && body.contains(expected) {
                     break;
                 }
-                assert!(start.elapsed() < PATIENCE, "{path}: {status} {body}");
+                assert!(start.elapsed() < TEST_TIMEOUT, "{path}: {status} {body}");
                 std::thread::sleep(Duration::from_millis(50));
             }
         }

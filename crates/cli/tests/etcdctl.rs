@@ -2,7 +2,7 @@
 
 mod support;
 
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 
 use serde_json::Value;
 use support::{Cluster, Server, tool, wait_until};
@@ -215,7 +215,7 @@ fn etcdctl_adds_promotes_moves_and_removes_members() {
     cluster.servers[newcomer].wait_until_ready();
     let start = std::time::Instant::now();
     while !first.run(&["member", "promote", &id], "").status.success() {
-        assert!(start.elapsed() < support::PATIENCE, "it is not promoted");
+        assert!(start.elapsed() < support::TEST_TIMEOUT, "it is not promoted");
     }
     let told = first.run(&["move-leader", &id], "");
     let told = String::from_utf8_lossy(&told.stdout).into_owned();
@@ -237,12 +237,12 @@ fn etcdctl_mirrors_what_is_there_and_what_comes() {
         .map(|cluster| Etcdctl { program: &program, endpoint: cluster.servers[0].endpoint() });
     source.prints(&["put", "a/1", "one"], "OK");
     source.prints(&["put", "a/2", "two"], "OK");
-    let mirroring = Command::new(&program)
+    let mut mirror = Command::new(&program);
+    mirror
         .env("ETCDCTL_API", "3")
         .args(["--endpoints", &source.endpoint, "make-mirror", "--prefix", "a/", &copy.endpoint])
-        .stdout(Stdio::null())
-        .spawn();
-    let _mirror = Mirror(mirroring.expect("etcdctl starts"));
+        .stdout(Stdio::null());
+    let _mirror = support::Process::spawn(&mut mirror);
     let shows = |expected: &str| {
         wait_until(expected, || {
             let output = copy.run(&["get", "a/", "--prefix"], "");
@@ -253,17 +253,6 @@ fn etcdctl_mirrors_what_is_there_and_what_comes() {
     source.prints(&["del", "a/1"], "1");
     source.prints(&["put", "a/3", "three"], "OK");
     shows("a/2\ntwo\na/3\nthree");
-}
-
-/// A client that goes on until the test ends.
-struct Mirror(Child);
-
-impl Drop for Mirror {
-    fn drop(&mut self) {
-        // It may be gone already; that is as good.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
 }
 
 /// etcdctl 3.4 sends the whole URL as `:authority` in maintenance calls.

@@ -40,7 +40,7 @@ fn wait_for_word(server: &Server, word: &str) {
 /// Waits until the node ends, which it must do by itself.
 fn wait_for_end(server: &mut Server) {
     wait_until("it ends", || server.process().try_wait().expect("a child").is_some());
-    server.kill_if_running();
+    server.kill();
 }
 
 #[test]
@@ -138,7 +138,7 @@ fn a_member_whose_old_folder_was_put_back_is_told_so_and_takes_no_part() {
     for part in ["has forgotten", "once held the log up to", "member remove", "--join"] {
         assert!(told.contains(part), "{part} is missing: {told}");
     }
-    cluster.servers[2].kill_if_running();
+    cluster.servers[2].kill();
 
     assert!(prints(&cluster, &["kv", "get", "key"]).contains("new"));
 }

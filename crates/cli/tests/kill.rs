@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 
 use althing_etcd_api::etcdserverpb as pb;
 use pb::kv_client::KvClient;
-use support::{Cluster, PATIENCE};
+use support::{Cluster, TEST_TIMEOUT};
 use tonic::transport::Channel;
 
 /// How often the leader, and then a follower, is killed.
@@ -85,7 +85,7 @@ async fn wait_for_a_write(ledger: &Ledger) {
     let before = ledger.acknowledged.lock().expect("no panic").len();
     let start = Instant::now();
     while ledger.acknowledged.lock().expect("no panic").len() <= before {
-        assert!(start.elapsed() < PATIENCE, "nothing is written any more");
+        assert!(start.elapsed() < TEST_TIMEOUT, "nothing is written any more");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }

@@ -158,5 +158,5 @@ async fn an_abandoned_lease_ends_while_the_leader_keeps_changing() {
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
     };
-    tokio::time::timeout(support::PATIENCE, rotate).await.expect("the lease ends");
+    tokio::time::timeout(support::TEST_TIMEOUT, rotate).await.expect("the lease ends");
 }

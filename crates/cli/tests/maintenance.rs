@@ -142,7 +142,8 @@ async fn a_node_without_a_leader_rejects_every_request_that_requires_one() {
     cluster.servers[1].kill();
 
     let streams = async { [renewals.message().await.err(), leaders.message().await.err()] };
-    let streams = tokio::time::timeout(support::PATIENCE, streams).await.expect("both streams end");
+    let streams =
+        tokio::time::timeout(support::TEST_TIMEOUT, streams).await.expect("both streams end");
     let read = pb::RangeRequest { key: "k".into(), serializable: true, ..Default::default() };
     kv.range(read.clone()).await.expect("a serializable read needs no leader");
     let mut maintenance = pb::maintenance_client::MaintenanceClient::new(channel);
@@ -181,7 +182,7 @@ async fn a_large_delete_is_atomic_for_readers_and_watchers() {
     fill(leader, count).await;
     let term = leader.status().await.expect("a status").raft_term;
     let endpoint = tonic::transport::Endpoint::from_shared(format!("http://{}", leader.endpoint()));
-    let channel = endpoint.expect("an address").timeout(support::PATIENCE).connect_lazy();
+    let channel = endpoint.expect("an address").timeout(support::TEST_TIMEOUT).connect_lazy();
     let create =
         pb::WatchCreateRequest { key: "k/".into(), range_end: "k0".into(), ..Default::default() };
     let request_union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
@@ -190,7 +191,7 @@ async fn a_large_delete_is_atomic_for_readers_and_watchers() {
     let watch = watches.watch(tokio_stream::once(pb::WatchRequest { request_union })).await;
     let mut watch = watch.expect("a stream").into_inner();
     let mut next_events = async || {
-        let message = tokio::time::timeout(support::PATIENCE, watch.message()).await;
+        let message = tokio::time::timeout(support::TEST_TIMEOUT, watch.message()).await;
         message.expect("in time").expect("no error").expect("a response").events.len()
     };
     assert_eq!(next_events().await, 0, "the watch is created");
@@ -204,7 +205,7 @@ async fn a_large_delete_is_atomic_for_readers_and_watchers() {
         serializable: true,
         ..Default::default()
     };
-    let read = tokio::time::timeout(support::PATIENCE, async {
+    let read = tokio::time::timeout(support::TEST_TIMEOUT, async {
         for server in &cluster.servers {
             while let left @ 1.. =
                 server.kv().range(range.clone()).await.expect("a count").get_ref().count

@@ -15,8 +15,8 @@ use pb::lease_client::LeaseClient;
 use pb::maintenance_client::MaintenanceClient;
 use pb::watch_client::WatchClient;
 use pb::watch_request::RequestUnion;
-use rustix::process::{Pid, Signal, kill_process};
-use support::{Cluster, Link, PATIENCE, Server, althing, http};
+use rustix::process::Signal;
+use support::{Cluster, Link, Server, TEST_TIMEOUT, althing, http};
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio_stream::wrappers::ReceiverStream;
@@ -68,7 +68,7 @@ impl Clients {
     async fn wait_for_work(&self) {
         let (written, start) = (self.written(), Instant::now());
         while self.written() < written + 20 {
-            assert!(start.elapsed() < PATIENCE, "nothing is written any more");
+            assert!(start.elapsed() < TEST_TIMEOUT, "nothing is written any more");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
@@ -213,7 +213,7 @@ async fn list(server: &Server) -> Vec<pb::Member> {
         if let Some(answer) = in_time(cluster_of(server).member_list(request)).await {
             return answer.into_inner().members;
         }
-        assert!(start.elapsed() < PATIENCE, "{} does not say who the members are", server.name);
+        assert!(start.elapsed() < TEST_TIMEOUT, "{} does not say who the members are", server.name);
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -241,7 +241,7 @@ async fn add(via: &Server, newcomer: &Server, is_learner: bool) -> u64 {
         if let Some(member) = members.iter().find(|member| member.peer_ur_ls.contains(&url)) {
             return member.id;
         }
-        assert!(start.elapsed() < PATIENCE, "{} is not added", newcomer.name);
+        assert!(start.elapsed() < TEST_TIMEOUT, "{} is not added", newcomer.name);
     }
 }
 
@@ -251,7 +251,7 @@ async fn remove(via: &Server, id: u64) {
     while list(via).await.iter().any(|member| member.id == id) {
         // Whether it was done is seen above.
         let _ = in_time(cluster_of(via).member_remove(pb::MemberRemoveRequest { id })).await;
-        assert!(start.elapsed() < PATIENCE, "the member is not removed");
+        assert!(start.elapsed() < TEST_TIMEOUT, "the member is not removed");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -263,7 +263,7 @@ async fn id_of(via: &Server, name: &str) -> u64 {
         if let Some(member) = list(via).await.iter().find(|member| member.name == name) {
             return member.id;
         }
-        assert!(start.elapsed() < PATIENCE, "{name} does not say its name");
+        assert!(start.elapsed() < TEST_TIMEOUT, "{name} does not say its name");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -271,7 +271,7 @@ async fn id_of(via: &Server, name: &str) -> u64 {
 async fn wait_for_vote(via: &Server, id: u64) {
     let start = Instant::now();
     while !list(via).await.iter().any(|member| member.id == id && !member.is_learner) {
-        assert!(start.elapsed() < PATIENCE, "{id:x} gets no vote");
+        assert!(start.elapsed() < TEST_TIMEOUT, "{id:x} gets no vote");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -292,27 +292,12 @@ async fn wait_for_the_end(server: &mut Server) {
         if let Some(status) = server.process().try_wait().expect("it was started here") {
             break status;
         }
-        assert!(start.elapsed() < PATIENCE, "{} goes on after its removal", server.name);
+        assert!(start.elapsed() < TEST_TIMEOUT, "{} goes on after its removal", server.name);
         tokio::time::sleep(Duration::from_millis(20)).await;
     };
     assert_eq!(status.code(), Some(11), "{}", server.log());
     let log = server.log();
     assert!(log.contains("the cluster removed this node, for good"), "{log}");
-}
-
-/// A process that ends with the test.
-struct Ended(std::process::Child);
-
-impl Drop for Ended {
-    fn drop(&mut self) {
-        // It may be gone already; that is as good.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
-fn signal(server: &mut Server, signal: Signal) {
-    kill_process(Pid::from_child(server.process()), signal).expect("it runs");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -355,7 +340,7 @@ async fn a_cluster_grows_to_five_and_every_member_is_replaced_while_clients_work
         clients.go_to(others.iter().map(|other| &cluster.servers[*other]));
         remove(&cluster.servers[others[0]], id).await;
         wait_for_the_end(&mut cluster.servers[position]).await;
-        cluster.servers[position].kill_if_running();
+        cluster.servers[position].kill();
         clients.wait_for_work().await;
         let next = cluster.wait_for_leader().await;
         let name = cluster.servers[next].name.clone();
@@ -381,11 +366,11 @@ async fn a_change_is_made_or_not_whoever_dies_or_sleeps_in_the_middle_of_it() {
         // The leader is struck while the change is on its way.
         let id = {
             let (one, other) = (&cluster.servers[via], &cluster.servers[newcomer]);
-            let leader = Pid::from_raw(cluster.servers[leader].pid()).expect("it runs");
+            let leader = &cluster.servers[leader];
             let strike = async {
                 tokio::time::sleep(Duration::from_millis(round * 3)).await;
                 let how = if round % 2 == 0 { Signal::KILL } else { Signal::STOP };
-                kill_process(leader, how).expect("it runs");
+                leader.signal(how);
                 tokio::time::sleep(PAUSE).await;
             };
             tokio::join!(add(one, other, false), strike).0
@@ -398,14 +383,14 @@ async fn a_change_is_made_or_not_whoever_dies_or_sleeps_in_the_middle_of_it() {
         let via = (0..3).find(|position| *position != leader).expect("of three");
         let strike = async {
             tokio::time::sleep(Duration::from_millis(round * 3)).await;
-            let leader = Pid::from_raw(cluster.servers[leader].pid()).expect("it runs");
-            kill_process(leader, Signal::STOP).expect("it runs");
+            let leader = &cluster.servers[leader];
+            leader.signal(Signal::STOP);
             tokio::time::sleep(PAUSE).await;
-            kill_process(leader, Signal::CONT).expect("it runs");
+            leader.signal(Signal::CONT);
         };
         tokio::join!(remove(&cluster.servers[via], id), strike);
         wait_for_the_end(&mut cluster.servers[newcomer]).await;
-        cluster.servers[newcomer].kill_if_running();
+        cluster.servers[newcomer].kill();
         clients.wait_for_work().await;
     }
     let members = list(&cluster.servers[0]).await;
@@ -437,7 +422,7 @@ async fn a_change_is_made_or_not_though_the_leader_is_cut_off_in_the_middle_of_i
         let via = &cluster.servers[(struck + 1) % 3];
         tokio::join!(remove(via, id), cut_off(struck, &links, round * 3));
         wait_for_the_end(&mut cluster.servers[newcomer]).await;
-        cluster.servers[newcomer].kill_if_running();
+        cluster.servers[newcomer].kill();
         clients.wait_for_work().await;
     }
     let members = list(&cluster.servers[0]).await;
@@ -457,10 +442,10 @@ async fn cut_off(node: usize, links: &[Link], milliseconds: u64) {
 /// Brings a node back that was killed, or that sleeps.
 fn wake(server: &mut Server, was_killed: bool) {
     if was_killed {
-        server.kill_if_running();
+        server.kill();
         server.start();
     } else {
-        signal(server, Signal::CONT);
+        server.signal(Signal::CONT);
     }
 }
 
@@ -526,7 +511,7 @@ async fn who_was_removed_stays_so_and_a_machine_that_lost_its_data_cannot_preten
     let start = Instant::now();
     // One of two is not enough to be asked anything.
     while !cluster.servers[newcomer].log().contains("finds no leader") {
-        assert!(start.elapsed() < PATIENCE, "{}", cluster.servers[newcomer].log());
+        assert!(start.elapsed() < TEST_TIMEOUT, "{}", cluster.servers[newcomer].log());
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     cluster.servers[newcomer].kill();
@@ -569,7 +554,7 @@ async fn who_missed_a_change_and_who_came_by_it_make_a_majority_after_a_restart(
     let start = Instant::now();
     while in_time(cluster.servers[newcomer].kv().put(request.clone())).await.is_none() {
         let logs = [2, newcomer].map(|node| cluster.servers[node].log());
-        assert!(start.elapsed() < PATIENCE, "{}", logs.join("\n---\n"));
+        assert!(start.elapsed() < TEST_TIMEOUT, "{}", logs.join("\n---\n"));
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -606,17 +591,13 @@ async fn the_command_that_adds_a_member_prints_the_one_that_starts_it() {
     assert!(code == 0 && text.contains("not started"), "{text}");
 
     let data = tempfile::tempdir().expect("a temporary folder");
-    let server = althing()
-        .args(&words[1..])
-        .current_dir(data.path())
-        .stderr(std::process::Stdio::null())
-        .spawn()
-        .expect("the program was built");
-    let _server = Ended(server);
+    let _server = support::Process::spawn(
+        althing().args(&words[1..]).current_dir(data.path()).stderr(std::process::Stdio::null()),
+    );
     let start = Instant::now();
     let (code, text, told) = loop {
         let promoted = run(&["member", "promote", "n2", "-o", "json"]);
-        if promoted.0 == 0 || start.elapsed() > PATIENCE {
+        if promoted.0 == 0 || start.elapsed() > TEST_TIMEOUT {
             break promoted;
         }
         assert!([1, 3].contains(&promoted.0), "{promoted:?}");
@@ -672,9 +653,9 @@ async fn a_leader_that_is_told_to_stop_names_the_next_one() {
     let mut cluster = Cluster::start(3, &["--election-timeout", "3s"]);
     let leader = cluster.wait_for_leader().await;
     let server = &mut cluster.servers[leader];
-    signal(server, Signal::TERM);
+    server.signal(Signal::TERM);
     support::wait_until("it ends", || server.process().try_wait().expect("a child").is_some());
-    server.kill_if_running();
+    server.kill();
     let log = server.log();
     let (_, after) = log.rsplit_once("stops").expect("it was told to");
     assert!(after.contains("follows"), "{log}");

@@ -5,11 +5,11 @@ mod support;
 use std::io::ErrorKind::{TimedOut, WouldBlock};
 use std::io::{Error, Read as _, Write as _};
 use std::net::{TcpListener, TcpStream};
-use std::process::Command;
 use std::time::{Duration, Instant};
 
 use althing_etcd_api::etcdserverpb as pb;
-use support::{Cluster, PATIENCE, Server, althing, code, http, run, skip};
+use althing_testbed::SmallDisk;
+use support::{Cluster, Server, TEST_TIMEOUT, althing, code, http, run};
 use tonic::Code;
 
 fn put(key: &str, bytes: usize) -> pb::PutRequest {
@@ -115,7 +115,7 @@ async fn a_garbage_peer_and_half_open_connections_harm_nobody() {
             let mut stream = TcpStream::connect(("127.0.0.1", server.peer)).expect("it listens");
             // The node may close the door before all of it is through.
             let _ = stream.write_all(garbage);
-            stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
+            stream.set_read_timeout(Some(TEST_TIMEOUT)).expect("a socket");
             let mut answer = Vec::new();
             let ended = stream.read_to_end(&mut answer);
             let lasts = |error: &Error| [WouldBlock, TimedOut].contains(&error.kind());
@@ -209,37 +209,11 @@ fn damage_in_the_log_stops_the_node_and_names_the_place() {
     assert!(told.contains("at byte 12288"), "nor the offset: {told}");
 }
 
-/// A small file system that goes away with the test.
-struct SmallDisk(tempfile::TempDir);
-
-impl SmallDisk {
-    fn mount(test: &str, size: &str) -> Option<Self> {
-        let folder = tempfile::tempdir().expect("a temporary folder");
-        let mounted = Command::new("mount")
-            .args(["-t", "tmpfs", "-o", &format!("size={size}"), "tmpfs"])
-            .arg(folder.path())
-            .output();
-        if mounted.is_ok_and(|output| output.status.success()) {
-            return Some(Self(folder));
-        }
-        skip(test, "mounting a tmpfs takes root");
-        None
-    }
-}
-
-impl Drop for SmallDisk {
-    fn drop(&mut self) {
-        // A lazy unmount cannot fail for being busy; what is left goes with the machine.
-        let _ = Command::new("umount").arg("-l").arg(self.0.path()).status();
-    }
-}
-
 #[tokio::test]
 async fn a_full_disk_stops_one_node_and_loses_nothing() {
-    let test = "a_full_disk_stops_one_node_and_loses_nothing";
-    let Some(disk) = SmallDisk::mount(test, "48m") else { return };
+    let Some(disk) = SmallDisk::mount(48) else { return };
     let mut cluster = Cluster::plan(3, &[]);
-    let data = disk.0.path().join("n3");
+    let data = disk.path().join("n3");
     cluster.servers[2].move_data(data);
     for server in &mut cluster.servers {
         server.start();
@@ -252,7 +226,7 @@ async fn a_full_disk_stops_one_node_and_loses_nothing() {
     let start = Instant::now();
     let mut written = 0;
     while cluster.servers[2].is_alive() {
-        assert!(start.elapsed() < PATIENCE * 2, "the disk does not fill up");
+        assert!(start.elapsed() < TEST_TIMEOUT * 2, "the disk does not fill up");
         if kv.put(put(&format!("fill/{written:06}"), 256 << 10)).await.is_ok() {
             written += 1;
         }

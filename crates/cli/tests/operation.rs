@@ -9,7 +9,7 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use althing_conformance::{Node, free_port};
+use althing_testbed::{Node, free_port};
 use serde_json::Value;
 use support::{Cluster, althing, http_get, tool, wait_until};
 

@@ -7,11 +7,11 @@ mod support;
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Duration;
 
 use serde_json::Value;
-use support::{Cluster, free_port, http_get, tool, wait_until};
+use support::{Cluster, Process, free_port, http_get, tool, wait_until};
 use tempfile::TempDir;
 
 /// One PostgreSQL server and the Patroni that looks after it; both killed when dropped.
@@ -20,7 +20,7 @@ struct Postgres {
     api: u16,
     port: u16,
     folder: PathBuf,
-    patroni: Option<Child>,
+    patroni: Option<Process>,
 }
 
 impl Postgres {
@@ -64,7 +64,7 @@ postgresql:
         let mut command = as_postgres("patroni");
         command.arg(self.folder.join(format!("{}.yml", self.name)));
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log);
-        self.patroni = Some(command.spawn().expect("it starts"));
+        self.patroni = Some(Process::spawn(&mut command));
     }
 
     fn log_file(&self) -> PathBuf {
@@ -73,11 +73,7 @@ postgresql:
 
     /// Kills the server and its Patroni, as the loss of their machine would.
     fn kill(&mut self) {
-        if let Some(mut patroni) = self.patroni.take() {
-            // It may be gone already; that is as good.
-            let _ = patroni.kill();
-            let _ = patroni.wait();
-        }
+        self.patroni = None;
         let file = self.folder.join(self.name).join("postmaster.pid");
         let pid = fs::read_to_string(file).unwrap_or_default();
         if let Some(pid) = pid.lines().next() {

@@ -11,8 +11,8 @@ use althing_etcd_api::etcdserverpb as pb;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
 use pb::kv_client::KvClient;
 use pb::request_op::Request;
-use rustix::process::{Pid, Signal, kill_process};
-use support::{Cluster, Link, PATIENCE, Server};
+use rustix::process::Signal;
+use support::{Cluster, Link, Server, TEST_TIMEOUT};
 use tokio::task::JoinSet;
 use tonic::transport::Channel;
 
@@ -87,7 +87,7 @@ async fn wait_for_writes(shared: &Shared) {
     let before = shared.written.load(Ordering::SeqCst);
     let start = Instant::now();
     while shared.written.load(Ordering::SeqCst) <= before + 10 {
-        assert!(start.elapsed() < PATIENCE, "nothing is written any more");
+        assert!(start.elapsed() < TEST_TIMEOUT, "nothing is written any more");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
@@ -106,21 +106,17 @@ async fn cut_off(cluster: &Cluster, links: &[Link], shared: &Shared) -> bool {
     read_alone
 }
 
-async fn pause(cluster: &mut Cluster, shared: &Shared) {
+async fn pause(cluster: &Cluster, shared: &Shared) {
     let leader = cluster.wait_for_leader().await;
-    let mut signal = |signal| {
-        let pid = Pid::from_child(cluster.servers[leader].process());
-        kill_process(pid, signal).expect("it runs");
-    };
-    signal(Signal::STOP);
+    cluster.servers[leader].signal(Signal::STOP);
     tokio::time::sleep(PAUSE).await;
-    signal(Signal::CONT);
+    cluster.servers[leader].signal(Signal::CONT);
     wait_for_writes(shared).await;
 }
 
 async fn survive(consensus: &str) {
     let arguments = ["--consensus", consensus, "--read-lease", "on"];
-    let (mut cluster, links) = Cluster::start_linked(3, &arguments).await;
+    let (cluster, links) = Cluster::start_linked(3, &arguments).await;
     let shared = Arc::new(Shared::default());
     let clients: Vec<_> = cluster.servers.iter().map(Server::kv).collect();
     let first = pb::PutRequest { key: KEY.into(), value: "0".into(), ..Default::default() };
@@ -134,9 +130,9 @@ async fn survive(consensus: &str) {
     let start = Instant::now();
     let (mut rounds, mut read_alone) = (0, 0);
     while rounds < ROUNDS || read_alone == 0 {
-        assert!(start.elapsed() < PATIENCE, "no leader that was cut off read by its lease");
+        assert!(start.elapsed() < TEST_TIMEOUT, "no leader that was cut off read by its lease");
         read_alone += usize::from(cut_off(&cluster, &links, &shared).await);
-        pause(&mut cluster, &shared).await;
+        pause(&cluster, &shared).await;
         rounds += 1;
     }
     shared.is_over.store(true, Ordering::Relaxed);

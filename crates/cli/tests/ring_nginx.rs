@@ -5,27 +5,19 @@ mod support;
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::net::{Ipv6Addr, TcpListener, TcpStream};
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::{Command, Stdio};
 use std::time::Instant;
 
 use althing_ring::formats::{Continuum, Format, Server};
-use support::{PATIENCE, althing, free_port, skip, tool};
+use support::{Process, TEST_TIMEOUT, althing, free_port, skip, tool};
 
 /// A server of an upstream: where it listens, its weight, and whether it is marked as down.
 type Member = (String, u32, bool);
 
 /// An nginx that answers for all servers of its upstreams itself; killed when dropped.
 struct Nginx {
-    process: Child,
+    process: Process,
     port: u16,
-}
-
-impl Drop for Nginx {
-    fn drop(&mut self) {
-        // It may be gone already; that is as good.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
-    }
 }
 
 impl Nginx {
@@ -35,25 +27,25 @@ impl Nginx {
         let configuration = configuration(folder, port, upstreams);
         let file = folder.join("nginx.conf");
         std::fs::write(&file, configuration).expect("a temporary file");
-        let process = Command::new(program)
-            .arg("-p")
-            .arg(folder)
-            .arg("-e")
-            .arg(folder.join("error.log"))
-            .arg("-c")
-            .arg(&file)
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .spawn()
-            .expect("nginx starts");
+        let process = Process::spawn(
+            Command::new(program)
+                .arg("-p")
+                .arg(folder)
+                .arg("-e")
+                .arg(folder.join("error.log"))
+                .arg("-c")
+                .arg(&file)
+                .stdin(Stdio::null())
+                .stdout(Stdio::null())
+                .stderr(Stdio::null()),
+        );
         let mut nginx = Self { process, port };
         let start = Instant::now();
         while TcpStream::connect(("127.0.0.1", port)).is_err() {
             let ended = nginx.process.try_wait().expect("a child");
             let log = || std::fs::read_to_string(folder.join("error.log")).unwrap_or_default();
             assert!(ended.is_none(), "nginx ended: {}", log());
-            assert!(start.elapsed() < PATIENCE, "nginx does not listen: {}", log());
+            assert!(start.elapsed() < TEST_TIMEOUT, "nginx does not listen: {}", log());
             std::thread::sleep(std::time::Duration::from_millis(20));
         }
         nginx
@@ -62,7 +54,7 @@ impl Nginx {
     /// The server that each key is sent to, in the words of the configuration.
     fn owners(&self, upstream: usize, keys: &[Vec<u8>]) -> Vec<String> {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port)).expect("it listens");
-        stream.set_read_timeout(Some(PATIENCE)).expect("a socket");
+        stream.set_read_timeout(Some(TEST_TIMEOUT)).expect("a socket");
         stream.set_nodelay(true).expect("a socket");
         let mut answers = BufReader::new(stream.try_clone().expect("a socket"));
         let mut owners = Vec::new();

@@ -8,11 +8,11 @@ use std::net::TcpStream;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 
-use althing_conformance::free_port;
 use althing_etcd_api::etcdserverpb as pb;
 use althing_etcd_api::etcdserverpb::kv_client::KvClient;
+use althing_testbed::free_port;
 use serde_json::json;
-use support::{Cluster, PATIENCE, althing, code, http, http_get, tool, wait_until};
+use support::{Cluster, TEST_TIMEOUT, althing, code, http, http_get, tool, wait_until};
 use tempfile::TempDir;
 
 /// A folder of certificates.
@@ -332,7 +332,7 @@ fn half_open_handshakes_end_and_harm_nobody() {
     let mut strangers: Vec<TcpStream> = (0..STRANGERS)
         .map(|position| {
             let mut stream = TcpStream::connect(&endpoint).expect("it listens");
-            stream.set_read_timeout(Some(PATIENCE)).expect("a limit");
+            stream.set_read_timeout(Some(TEST_TIMEOUT)).expect("a limit");
             // The head of a record that promises more than ever comes, or nothing at all.
             if position.is_multiple_of(2) {
                 stream.write_all(&[22, 3, 1, 2, 0, 1]).expect("it takes bytes");

@@ -4,7 +4,7 @@ mod support;
 
 use std::collections::HashMap;
 use std::net::TcpListener;
-use std::process::{Child, Stdio};
+use std::process::Stdio;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use opentelemetry_proto::tonic::collector::trace::v1::trace_service_server::{
@@ -14,7 +14,7 @@ use opentelemetry_proto::tonic::collector::trace::v1::{
     ExportTraceServiceRequest, ExportTraceServiceResponse,
 };
 use opentelemetry_proto::tonic::trace::v1::Span;
-use rustix::process::{Pid, Signal, kill_process};
+use rustix::process::Signal;
 use support::{Cluster, althing, code, run, wait_until};
 use tonic::{Request, Response, Status};
 
@@ -60,17 +60,6 @@ impl Collector {
     }
 }
 
-/// A process that does not outlive the test.
-struct Killed(Child);
-
-impl Drop for Killed {
-    fn drop(&mut self) {
-        // It may have ended.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
-
 #[test]
 fn each_request_is_a_span_within_the_clients_and_what_it_waits_for_is_one_within_it() {
     let collector = Collector::default();
@@ -80,7 +69,7 @@ fn each_request_is_a_span_within_the_clients_and_what_it_waits_for_is_one_within
     command.env("OTEL_EXPORTER_OTLP_ENDPOINT", collector.serve());
     command.env("OTEL_BSP_SCHEDULE_DELAY", "50");
     command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    let mut server = Killed(command.spawn().expect("the program was built"));
+    let mut server = support::Process::spawn(&mut command);
     cluster.servers[0].wait_until_ready();
     let endpoint = cluster.servers[0].endpoint();
     assert_eq!(code(&run(&endpoint, &["kv", "put", "a", "1"], b"")), Some(0));
@@ -115,6 +104,6 @@ fn each_request_is_a_span_within_the_clients_and_what_it_waits_for_is_one_within
         range.attributes.iter().map(|it| (it.key.clone(), format!("{:?}", it.value))).collect();
     assert!(attributes["rpc.grpc.status_code"].contains('3'), "{attributes:?}");
 
-    kill_process(Pid::from_child(&server.0), Signal::TERM).expect("it runs");
-    assert_eq!(server.0.wait().expect("it is ours").code(), Some(0));
+    server.signal(Signal::TERM);
+    assert_eq!(server.wait().expect("it is ours").code(), Some(0));
 }

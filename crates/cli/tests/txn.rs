@@ -9,7 +9,7 @@ use std::process::{Command, Output};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use althing_conformance::{Node, PATIENCE, free_port, servers};
+use althing_conformance::{Node, TEST_TIMEOUT, free_port, servers};
 use axum::Router;
 use axum::extract::State;
 use axum::http::{HeaderMap, StatusCode, Uri};
@@ -129,7 +129,7 @@ async fn sagas_end_whole_though_answers_are_lost_and_coordinators_die() {
     }
     let began = Instant::now();
     while states(&engine).values().any(|state| state == "running") {
-        assert!(began.elapsed() < PATIENCE, "{:?}", states(&engine));
+        assert!(began.elapsed() < TEST_TIMEOUT, "{:?}", states(&engine));
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let states = states(&engine);
@@ -168,7 +168,7 @@ async fn a_service_that_is_away_is_named_until_it_is_back() {
     let shows = async |part: &str| {
         let began = Instant::now();
         while !shown().contains(part) {
-            assert!(began.elapsed() < PATIENCE, "{}", shown());
+            assert!(began.elapsed() < TEST_TIMEOUT, "{}", shown());
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
@@ -176,7 +176,7 @@ async fn a_service_that_is_away_is_named_until_it_is_back() {
         let began = Instant::now();
         let page = || probe(&coordinator, "/metrics").map(|(_, page)| page).unwrap_or_default();
         while !page().lines().any(|line| line == count) {
-            assert!(began.elapsed() < PATIENCE, "{}", page());
+            assert!(began.elapsed() < TEST_TIMEOUT, "{}", page());
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
@@ -206,7 +206,7 @@ async fn a_coordinator_is_not_ready_while_its_engine_is_away() {
         let began = Instant::now();
         let ready = || probe(&coordinator, "/readyz");
         while ready().is_none_or(|(it, _)| it != status) {
-            assert!(began.elapsed() < PATIENCE, "{:?}", ready());
+            assert!(began.elapsed() < TEST_TIMEOUT, "{:?}", ready());
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     };
@@ -263,7 +263,7 @@ async fn reservations_are_confirmed_or_cancelled_over_http() {
                     let status = answer.status().as_u16();
                     return (status, answer.json::<Value>().await.expect("JSON"));
                 }
-                Err(error) => assert!(began.elapsed() < PATIENCE, "{error}"),
+                Err(error) => assert!(began.elapsed() < TEST_TIMEOUT, "{error}"),
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
@@ -281,7 +281,7 @@ async fn reservations_are_confirmed_or_cancelled_over_http() {
         let wanted = if decision == "confirm" { "done" } else { "undone" };
         let began = Instant::now();
         while states(&engine)[name] != wanted {
-            assert!(began.elapsed() < PATIENCE, "{:?}", states(&engine));
+            assert!(began.elapsed() < TEST_TIMEOUT, "{:?}", states(&engine));
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
@@ -319,7 +319,7 @@ async fn the_same_is_said_over_grpc() {
         let address = format!("http://{}", coordinator.address());
         match protocol::transactions_client::TransactionsClient::connect(address).await {
             Ok(client) => break client,
-            Err(error) => assert!(began.elapsed() < PATIENCE, "{error}"),
+            Err(error) => assert!(began.elapsed() < TEST_TIMEOUT, "{error}"),
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     };
@@ -358,7 +358,7 @@ async fn the_same_is_said_over_grpc() {
         if all.iter().all(|one| one.state == "done") {
             break;
         }
-        assert!(began.elapsed() < PATIENCE, "{all:?}");
+        assert!(began.elapsed() < TEST_TIMEOUT, "{all:?}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     assert_eq!(ledger.lock().expect("no panic").done.len(), 4);
@@ -374,7 +374,7 @@ async fn what_others_left_prepared_is_found_and_resolved() {
     let (client, connection) = loop {
         match tokio_postgres::connect(&server.url(), tokio_postgres::NoTls).await {
             Ok(connected) => break connected,
-            Err(error) => assert!(began.elapsed() < PATIENCE, "{error}"),
+            Err(error) => assert!(began.elapsed() < TEST_TIMEOUT, "{error}"),
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     };

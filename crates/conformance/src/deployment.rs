@@ -1,10 +1,6 @@
 use std::fmt;
-use std::net::TcpListener;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::sync::atomic::{AtomicU32, Ordering};
 
-use rustix::process::{Pid, Signal, kill_process};
+use althing_testbed::Node;
 use tempfile::TempDir;
 
 /// The servers of one engine, started for the suite and gone with it; or none, where the engine is
@@ -18,15 +14,6 @@ pub struct Deployment {
 
 /// The URL for servers at these addresses, each as `host:port`.
 type UrlOf = dyn Fn(&[String]) -> String + Send + Sync;
-
-/// One server: a process that can be killed and started again on the data it has left.
-#[derive(Debug)]
-pub struct Node {
-    address: String,
-    command: Command,
-    process: Option<Child>,
-    log: PathBuf,
-}
 
 impl Deployment {
     /// An engine without a server.
@@ -63,7 +50,7 @@ impl Deployment {
 
     /// Where each server listens, as `host:port`.
     pub fn addresses(&self) -> Vec<String> {
-        self.nodes.iter().map(|node| node.address.clone()).collect()
+        self.nodes.iter().map(|node| node.address().to_owned()).collect()
     }
 
     /// The servers.
@@ -75,92 +62,5 @@ impl Deployment {
 impl fmt::Debug for Deployment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Deployment").field("nodes", &self.nodes).finish_non_exhaustive()
-    }
-}
-
-impl Node {
-    /// A server that listens at `address` once `command` runs. What it prints goes to `NAME.log` in
-    /// `folder`.
-    pub fn new(folder: &Path, name: &str, address: String, mut command: Command) -> Self {
-        command.stdin(Stdio::null());
-        Self { address, command, process: None, log: folder.join(name).with_extension("log") }
-    }
-
-    /// Where it listens, as `host:port`.
-    pub fn address(&self) -> &str {
-        &self.address
-    }
-
-    /// Starts it, or starts it again.
-    ///
-    /// # Panics
-    /// It cannot be started, or runs.
-    pub fn start(&mut self) {
-        assert!(self.process.is_none(), "it runs");
-        let log = || {
-            let mut options = std::fs::OpenOptions::new();
-            options.create(true).append(true).open(&self.log).expect("a log")
-        };
-        let process = self.command.stdout(log()).stderr(log()).spawn();
-        self.process = Some(process.unwrap_or_else(|error| panic!("{:?}: {error}", self.command)));
-    }
-
-    /// Kills it, as the end of its machine would.
-    pub fn kill(&mut self) {
-        if let Some(mut process) = self.process.take() {
-            // It may be gone already; that is as good.
-            let _ = process.kill();
-            let _ = process.wait();
-        }
-    }
-
-    /// Stops it where it stands, until [`Node::resume`].
-    pub fn pause(&self) {
-        self.signal(Signal::STOP);
-    }
-
-    /// Lets it go on.
-    pub fn resume(&self) {
-        self.signal(Signal::CONT);
-    }
-
-    /// What it has printed so far.
-    pub fn log(&self) -> String {
-        std::fs::read_to_string(&self.log).unwrap_or_default()
-    }
-
-    fn signal(&self, signal: Signal) {
-        let id = self.process.as_ref().expect("it runs").id();
-        let id = id.try_into().ok().and_then(Pid::from_raw).expect("a number of a process");
-        kill_process(id, signal).expect("a child of ours");
-    }
-}
-
-impl Drop for Node {
-    fn drop(&mut self) {
-        self.kill();
-        // Its folder goes with it, and with that what it had to say about a failure.
-        if std::thread::panicking() {
-            let log = self.log();
-            let lines: Vec<&str> = log.lines().rev().take(20).collect();
-            eprintln!("{} said last:", self.address);
-            lines.iter().rev().for_each(|line| eprintln!("  {line}"));
-        }
-    }
-}
-
-/// A port on loopback that nobody listens at. Those that the system hands out to connections are
-/// left alone, since one of these could come first.
-pub fn free_port() -> u16 {
-    const FIRST: u32 = 10_000;
-    const COUNT: u32 = 20_000;
-    static NEXT: AtomicU32 = AtomicU32::new(0);
-    loop {
-        let start = std::process::id().wrapping_mul(7_919);
-        let offset = start.wrapping_add(NEXT.fetch_add(1, Ordering::Relaxed));
-        let port = (FIRST + offset % COUNT) as u16;
-        if TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            return port;
-        }
     }
 }

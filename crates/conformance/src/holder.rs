@@ -2,15 +2,16 @@
 //! once more with a word in its environment.
 
 use std::io::{BufRead as _, BufReader, Write as _};
-use std::process::{Child, ChildStdin, Command, ExitCode, Stdio};
+use std::process::{ChildStdin, Command, ExitCode, Stdio};
 use std::time::Duration;
 
 use althing::{Althing, Token};
-use rustix::process::{Pid, Signal, kill_process};
+use althing_testbed::Process;
+use rustix::process::Signal;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::timeout;
 
-use crate::PATIENCE;
+use crate::TEST_TIMEOUT;
 
 const URL: &str = "ALTHING_HOLDER_URL";
 const NAME: &str = "ALTHING_HOLDER_NAME";
@@ -19,7 +20,7 @@ const LEASE: &str = "ALTHING_HOLDER_LEASE_MS";
 /// Another process that wants a lock.
 #[derive(Debug)]
 pub(crate) struct Holder {
-    process: Child,
+    process: Process,
     /// It ends when this closes, so that none is left behind where the suite dies.
     stdin: Option<ChildStdin>,
     lines: UnboundedReceiver<String>,
@@ -29,12 +30,12 @@ impl Holder {
     /// Starts it.
     pub(crate) fn start(url: &str, lock: &str, lease: Duration) -> Self {
         let program = std::env::current_exe().expect("it runs");
-        let mut process = Command::new(program)
-            .envs([(URL, url), (NAME, lock), (LEASE, &lease.as_millis().to_string())])
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("the same program");
+        let mut process = Process::spawn(
+            Command::new(program)
+                .envs([(URL, url), (NAME, lock), (LEASE, &lease.as_millis().to_string())])
+                .stdin(Stdio::piped())
+                .stdout(Stdio::piped()),
+        );
         let stdin = process.stdin.take();
         let output = BufReader::new(process.stdout.take().expect("it was asked for"));
         let (sender, lines) = unbounded_channel();
@@ -54,7 +55,8 @@ impl Holder {
 
     /// The next line that it prints.
     pub(crate) async fn says(&mut self) -> String {
-        let line = timeout(PATIENCE, self.lines.recv()).await.expect("it says something in time");
+        let line =
+            timeout(TEST_TIMEOUT, self.lines.recv()).await.expect("it says something in time");
         line.expect("it lives")
     }
 
@@ -66,16 +68,7 @@ impl Holder {
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
-        let id = self.process.id().try_into().ok().and_then(Pid::from_raw);
-        kill_process(id.expect("a number of a process"), signal).expect("a child of ours");
-    }
-}
-
-impl Drop for Holder {
-    fn drop(&mut self) {
-        // It may be gone already; that is as good.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        self.process.signal(signal);
     }
 }
 

@@ -26,16 +26,18 @@ pub mod servers;
 mod site;
 mod table;
 
+pub use althing_testbed::{Node, TEST_TIMEOUT, free_port};
 pub use cases::outlast_connections_that_hang;
-pub use deployment::{Deployment, Node, free_port};
+pub use deployment::Deployment;
 pub use proxy::Proxy;
 pub use runner::run;
 pub use site::{Site, connect};
 
 use std::time::Duration;
 
-/// Far longer than anything takes that works, on the slowest machine.
-pub const PATIENCE: Duration = Duration::from_secs(60);
+/// The former name of [`TEST_TIMEOUT`].
+#[deprecated(since = "0.1.0", note = "use `TEST_TIMEOUT`")]
+pub const PATIENCE: Duration = TEST_TIMEOUT;
 
 /// The programs in the README of the whole project.
 #[cfg(doctest)]

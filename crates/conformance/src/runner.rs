@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use crate::cases::{CASES, FAULTS, Fault};
 use crate::site::{Site, connect};
-use crate::{Deployment, PATIENCE, holder, servers, table};
+use crate::{Deployment, TEST_TIMEOUT, holder, table};
 
 /// The test of the documentation.
 const PAGE: &str = "docs::the_table_of_engines_is_true";
@@ -57,7 +57,7 @@ pub fn run(start: impl Fn() -> Option<Deployment> + Send + Sync + 'static) -> Ex
     });
     let promised = guarantees.clone();
     let page = Trial::test(PAGE, move || {
-        table::check(&servers::program(), &promised);
+        table::check(&althing_testbed::test_binary_name(), &promised);
         Ok(())
     });
     let trials = cases.chain(faults).chain([page]).collect();
@@ -71,14 +71,14 @@ fn harm(fault: &Fault, deployment: &mut Deployment) {
     runtime().block_on(async {
         let guarantees = connect(&url).await.guarantees().clone();
         let site = Site::new(&url, fault.name, guarantees);
-        timeout(3 * PATIENCE, (fault.run)(site, deployment)).await.expect("it ends in time");
+        timeout(3 * TEST_TIMEOUT, (fault.run)(site, deployment)).await.expect("it ends in time");
     });
 }
 
 /// Runs a case to its end, with a runtime of its own, as a program has.
 fn in_time(case: impl Future<Output = ()> + Send + 'static) {
     let runtime = runtime();
-    let ended = runtime.block_on(async { timeout(2 * PATIENCE, runtime.spawn(case)).await });
+    let ended = runtime.block_on(async { timeout(2 * TEST_TIMEOUT, runtime.spawn(case)).await });
     if let Err(error) = ended.expect("it ends in time") {
         resume_unwind(error.into_panic());
     }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use althing::engine::{Guarantees, Kind, Reach, Resource};
 use althing::{Althing, Error, ErrorKind};
 
-use crate::PATIENCE;
+use crate::TEST_TIMEOUT;
 use crate::holder::Holder;
 
 /// Where one case of the suite takes place: an engine, and names that no other case uses.
@@ -85,7 +85,11 @@ impl Site {
             if places.len() == count {
                 return;
             }
-            assert!(start.elapsed() < PATIENCE, "{line} has {} places, not {count}", places.len());
+            assert!(
+                start.elapsed() < TEST_TIMEOUT,
+                "{line} has {} places, not {count}",
+                places.len()
+            );
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     }
@@ -94,13 +98,13 @@ impl Site {
 /// A client of an engine that may still be starting.
 ///
 /// # Panics
-/// It does not start in [`PATIENCE`], or refuses for good.
+/// It does not start in [`TEST_TIMEOUT`], or refuses for good.
 pub async fn connect(url: &str) -> Althing {
     let start = Instant::now();
     loop {
         match Althing::connect(url).await {
             Ok(althing) => return althing,
-            Err(error) if start.elapsed() < PATIENCE && may_pass(&error) => {
+            Err(error) if start.elapsed() < TEST_TIMEOUT && may_pass(&error) => {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
             Err(error) => panic!("{error}: {:?}", error.source()),

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::time::Duration;
 
 use althing::{Althing, ErrorKind};
-use althing_conformance::{PATIENCE, free_port, servers};
+use althing_conformance::{TEST_TIMEOUT, free_port, servers};
 use futures_util::future::try_join_all;
 use tokio::time::timeout;
 
@@ -17,7 +17,7 @@ async fn a_cluster_of_one_remembers() {
     let mut last = None;
     for round in 0..3 {
         let althing = Althing::connect(&url).await.expect("it starts");
-        let guard = althing.lock("job").acquire().within(PATIENCE).await.expect("it is free");
+        let guard = althing.lock("job").acquire().within(TEST_TIMEOUT).await.expect("it is free");
         assert!(Some(guard.token()) > last, "{} after {last:?}", guard.token());
         last = Some(guard.token());
         let seen = althing.kv().get("round").await.expect("an answer").map(|entry| entry.value);
@@ -49,7 +49,7 @@ async fn three_members_survive_the_loss_of_one() {
     guard.check().expect("two of three are enough");
     let token = guard.token();
     guard.release().await.expect("it was held");
-    let next = b.lock("job").acquire().within(PATIENCE).await.expect("it is free");
+    let next = b.lock("job").acquire().within(TEST_TIMEOUT).await.expect("it is free");
     assert!(next.token() > token);
     next.release().await.expect("it was held");
 }
@@ -81,7 +81,7 @@ async fn a_member_that_was_removed_says_so() {
     };
     third.close().await;
     run(&["member", "remove", &id]);
-    let refused = timeout(PATIENCE, Althing::connect(&c)).await.expect("an answer");
+    let refused = timeout(TEST_TIMEOUT, Althing::connect(&c)).await.expect("an answer");
     let refused = refused.expect_err("it was removed");
     let cause = refused.source().expect("a reason").to_string();
     assert!(cause.contains("for good"), "{refused}: {cause}");

@@ -4,12 +4,13 @@ use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::net::TcpStream;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::time::{Duration, Instant};
 
 use althing::{Althing, ErrorKind, Write};
-use althing_conformance::{Deployment, Node, PATIENCE, free_port, servers};
-use rustix::process::{Pid, Signal, kill_process};
+use althing_conformance::{Deployment, TEST_TIMEOUT, servers};
+use althing_testbed::{Member, Process};
+use rustix::process::Signal;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
@@ -33,7 +34,7 @@ impl Etcd {
         loop {
             match Althing::connect(&self.deployment.url()).await {
                 Ok(althing) => return althing,
-                Err(error) => assert!(start.elapsed() < PATIENCE, "{error}"),
+                Err(error) => assert!(start.elapsed() < TEST_TIMEOUT, "{error}"),
             }
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
@@ -71,14 +72,13 @@ impl Etcd {
 
 /// `etcdctl lock` or `etcdctl elect`, which hold what they get until they are told to end.
 struct Theirs {
-    process: Child,
+    process: Process,
     lines: UnboundedReceiver<String>,
 }
 
 impl Theirs {
     fn start(etcd: &Etcd, arguments: &[&str]) -> Self {
-        let mut process =
-            etcd.command(arguments).stdout(Stdio::piped()).spawn().expect("it can be started");
+        let mut process = Process::spawn(etcd.command(arguments).stdout(Stdio::piped()));
         let output = BufReader::new(process.stdout.take().expect("it was asked for"));
         let (sender, lines) = unbounded_channel();
         std::thread::spawn(move || {
@@ -90,22 +90,13 @@ impl Theirs {
 
     /// Waits until it holds what it wants; the key that it tells.
     async fn holds(&mut self) -> String {
-        let line = timeout(PATIENCE, self.lines.recv()).await.expect("its turn comes");
+        let line = timeout(TEST_TIMEOUT, self.lines.recv()).await.expect("its turn comes");
         line.expect("it tells its key")
     }
 
     /// Tells it to give that back, and to end.
     fn end(&self) {
-        let id = self.process.id().try_into().ok().and_then(Pid::from_raw);
-        kill_process(id.expect("a number of a process"), Signal::INT).expect("a child of ours");
-    }
-}
-
-impl Drop for Theirs {
-    fn drop(&mut self) {
-        // It may be gone already; that is as good.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        self.process.signal(Signal::INT);
     }
 }
 
@@ -135,7 +126,7 @@ async fn etcdctl_and_we_exclude_each_other() {
         let lines = althing.lines().await.expect("an answer");
         assert!(lines.iter().any(|line| line.name() == "job"), "{lines:?}");
         first.end();
-        let next = timeout(PATIENCE, next).await.expect("our turn comes").expect("no panic");
+        let next = timeout(TEST_TIMEOUT, next).await.expect("our turn comes").expect("no panic");
         next.expect("it is free").release().await.expect("it was held");
     }
 }
@@ -193,7 +184,7 @@ async fn a_free_lock_is_had_at_once_beside_names_that_begin_alike() {
     }
     let lock = etcd.connect().await.lock("job");
     for _ in 0..10 {
-        let taken = timeout(PATIENCE / 4, lock.try_acquire()).await.expect("an answer");
+        let taken = timeout(TEST_TIMEOUT / 4, lock.try_acquire()).await.expect("an answer");
         taken.expect("an answer").expect("nobody has it").release().await.expect("it was held");
     }
     others.shutdown().await;
@@ -215,12 +206,12 @@ async fn however_many_wait_there_is_one_stream_of_watches() {
     }
     let start = Instant::now();
     while etcd.metric("etcd_debugging_mvcc_watcher_total") < WAITING {
-        assert!(start.elapsed() < PATIENCE, "not all of them wait");
+        assert!(start.elapsed() < TEST_TIMEOUT, "not all of them wait");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     assert_eq!(etcd.metric("etcd_debugging_mvcc_watch_stream_total"), 1);
     guard.release().await.expect("it was held");
-    let all = timeout(PATIENCE, waiting.join_all()).await.expect("their turn comes");
+    let all = timeout(TEST_TIMEOUT, waiting.join_all()).await.expect("their turn comes");
     assert!(all.iter().all(Result::is_ok), "{all:?}");
 }
 
@@ -246,7 +237,7 @@ async fn a_user_needs_the_right_password() {
     let next = tokio::spawn(althing.lock("job").acquire().into_future());
     tokio::time::sleep(Duration::from_millis(300)).await;
     guard.release().await.expect("it was held");
-    let next = timeout(PATIENCE, next).await.expect("its turn comes").expect("no panic");
+    let next = timeout(TEST_TIMEOUT, next).await.expect("its turn comes").expect("no panic");
     next.expect("it is free").release().await.expect("it was held");
 
     // Every token that was given out is no good any more, and many learn of it at once.
@@ -284,26 +275,22 @@ async fn certificates_are_shown_and_looked_at() {
     let Some(program) = servers::tool("etcd", "etcd-server") else { return };
     let folder = tempfile::tempdir().expect("a temporary folder");
     let Some((certificate, key)) = certificate(folder.path()) else { return };
-    let (client, peer) = (free_port(), free_port());
-    let (clients, peers) =
-        (format!("https://127.0.0.1:{client}"), format!("http://127.0.0.1:{peer}"));
-    let mut command = Command::new(program);
-    command
-        .args(["--name", "n1", "--data-dir"])
-        .arg(folder.path().join("n1"))
-        .args(["--listen-client-urls", &clients, "--advertise-client-urls", &clients])
-        .args(["--listen-peer-urls", &peers, "--initial-advertise-peer-urls", &peers])
-        .args(["--initial-cluster", &format!("n1={peers}")])
-        .args(["--cert-file", &certificate, "--key-file", &key])
-        .args(["--client-cert-auth", "--trusted-ca-file", &certificate]);
-    let node = Node::new(folder.path(), "n1", format!("127.0.0.1:{client}"), command);
+    let members = Member::numbered(1, folder.path());
+    let client = members[0].client;
+    let mut command = members[0].etcd_command(&program, &members, "https");
+    command.args(["--cert-file", &certificate, "--key-file", &key]).args([
+        "--client-cert-auth",
+        "--trusted-ca-file",
+        &certificate,
+    ]);
+    let node = members[0].node(command);
     let _deployment = Deployment::start(folder, vec![node], |_| String::new());
     let trusting = format!("etcds://127.0.0.1:{client}?cacert={certificate}");
     let start = Instant::now();
     let althing = loop {
         match Althing::connect(&format!("{trusting}&cert={certificate}&key={key}")).await {
             Ok(althing) => break althing,
-            Err(error) => assert!(start.elapsed() < PATIENCE, "{error}: {error:?}"),
+            Err(error) => assert!(start.elapsed() < TEST_TIMEOUT, "{error}: {error:?}"),
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     };

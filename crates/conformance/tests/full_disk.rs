@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use althing::{Althing, ErrorKind};
 use althing_conformance::servers::{self, SmallDisk};
-use althing_conformance::{Deployment, PATIENCE, connect};
+use althing_conformance::{Deployment, TEST_TIMEOUT, connect};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn postgres_tells_of_a_full_disk_and_goes_on_after_it() {
@@ -31,7 +31,7 @@ async fn goes_on_after_it(megabytes: u32, start: impl FnOnce(&Path) -> Option<De
     let Some(disk) = SmallDisk::mount(megabytes) else { return };
     let Some(deployment) = start(disk.path()) else { return };
     let (one, other) = (connect(&deployment.url()).await, connect(&deployment.url()).await);
-    let wish = |althing: &Althing| althing.lock("held").acquire().lease(2 * PATIENCE);
+    let wish = |althing: &Althing| althing.lock("held").acquire().lease(2 * TEST_TIMEOUT);
     let held = wish(&one).await.expect("it is free");
     one.kv().put("small", "1").await.expect("there is room");
     disk.fill();
@@ -53,7 +53,7 @@ async fn goes_on_after_it(megabytes: u32, start: impl FnOnce(&Path) -> Option<De
     disk.clear();
     let start = Instant::now();
     while let Err(error) = one.kv().put(&last.to_string(), value).await {
-        assert!(start.elapsed() < PATIENCE, "{error}");
+        assert!(start.elapsed() < TEST_TIMEOUT, "{error}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let small = one.kv().get("small").await.expect("an answer").expect("nothing is lost");
@@ -62,7 +62,7 @@ async fn goes_on_after_it(megabytes: u32, start: impl FnOnce(&Path) -> Option<De
     assert!(taken.is_none(), "a full disk forgot who holds");
     let token = held.token();
     held.release().await.expect("it was held all the time");
-    let next = wish(&other).within(PATIENCE).await.expect("it is free");
+    let next = wish(&other).within(TEST_TIMEOUT).await.expect("it is free");
     assert!(next.token() > token);
     next.release().await.expect("it was held");
     drop((one, other, deployment));

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use althing::engine::Kind;
 use althing::{Althing, ErrorKind};
-use althing_conformance::{Deployment, PATIENCE, outlast_connections_that_hang, servers};
+use althing_conformance::{Deployment, TEST_TIMEOUT, outlast_connections_that_hang, servers};
 use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Opts};
 use tokio::time::timeout;
@@ -18,7 +18,7 @@ async fn start(options: &[&str]) -> Option<(Deployment, Conn)> {
         let options = Opts::from_url(&deployment.url()).expect("a URL");
         match Conn::new(options).await {
             Ok(administrator) => return Some((deployment, administrator)),
-            Err(error) => assert!(start.elapsed() < PATIENCE, "it does not start: {error}"),
+            Err(error) => assert!(start.elapsed() < TEST_TIMEOUT, "it does not start: {error}"),
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -78,13 +78,13 @@ async fn a_clock_that_goes_back_keeps_no_dead_holder_alive() {
     let waiting = tokio::spawn(althing.lock("lock").acquire().into_future());
     let start = Instant::now();
     while althing.places(Kind::Lock, "lock").await.expect("an answer").len() < 2 {
-        assert!(start.elapsed() < PATIENCE, "nobody waits");
+        assert!(start.elapsed() < TEST_TIMEOUT, "nobody waits");
     }
     // To move all times is the same as to move the clock the other way.
     let back = "UPDATE althing_leases SET begins = DATE_ADD(begins, INTERVAL 1 HOUR),
                                           ends = DATE_ADD(ends, INTERVAL 1 HOUR)";
     administrator.query_drop(back).await.expect("it may");
-    let next = timeout(PATIENCE, waiting).await.expect("an hour is not waited for");
+    let next = timeout(TEST_TIMEOUT, waiting).await.expect("an hour is not waited for");
     next.expect("no panic").expect("it is free").release().await.expect("it was held");
     let taken = althing.lock("held").try_acquire().await.expect("an answer");
     assert!(taken.is_none(), "who lives has lost nothing");
@@ -112,7 +112,7 @@ async fn what_an_older_version_has_made_is_replaced() {
     let waiting = tokio::spawn(althing.lock("lock").acquire().into_future());
     tokio::time::sleep(Duration::from_millis(100)).await;
     guard.release().await.expect("it was held");
-    let next = timeout(PATIENCE, waiting).await.expect("its turn comes").expect("no panic");
+    let next = timeout(TEST_TIMEOUT, waiting).await.expect("its turn comes").expect("no panic");
     next.expect("its turn comes").release().await.expect("it was held");
     held.release().await.expect("it was held all the time");
 }
@@ -153,13 +153,13 @@ async fn a_request_that_hangs_holds_up_no_other() {
     administrator.query_drop(block).await.expect("it may");
     let hanging = tokio::spawn(althing.lock("blocked").acquire().into_future());
     for _ in 0..10 {
-        let guard = timeout(PATIENCE, althing.lock("free").acquire()).await;
+        let guard = timeout(TEST_TIMEOUT, althing.lock("free").acquire()).await;
         let guard = guard.expect("nobody is in the way").expect("it is free");
         guard.release().await.expect("it was held");
     }
     assert!(!hanging.is_finished(), "it was not held up at all");
     administrator.query_drop("COMMIT").await.expect("it may");
-    let guard = timeout(PATIENCE, hanging).await.expect("it goes on").expect("no panic");
+    let guard = timeout(TEST_TIMEOUT, hanging).await.expect("it goes on").expect("no panic");
     guard.expect("its turn comes").release().await.expect("it was held");
 }
 

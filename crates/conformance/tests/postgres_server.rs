@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use althing::engine::{Kind, Wakes};
 use althing::{Althing, ErrorKind};
-use althing_conformance::{Deployment, PATIENCE, outlast_connections_that_hang, servers};
+use althing_conformance::{Deployment, TEST_TIMEOUT, outlast_connections_that_hang, servers};
 use futures_util::future::{join_all, select_all};
 use tokio::runtime::Builder;
 use tokio::time::timeout;
@@ -23,7 +23,7 @@ async fn administrator(address: &str) -> tokio_postgres::Client {
                 tokio::spawn(connection);
                 return client;
             }
-            Err(error) => assert!(start.elapsed() < PATIENCE, "it does not start: {error}"),
+            Err(error) => assert!(start.elapsed() < TEST_TIMEOUT, "it does not start: {error}"),
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -50,7 +50,7 @@ fn signal(process: i32, name: &str) {
 async fn line_up(althing: &Althing, lock: &str, count: usize) {
     let start = Instant::now();
     while althing.places(Kind::Lock, lock).await.expect("an answer").len() < count {
-        assert!(start.elapsed() < PATIENCE, "there are never {count} in the line");
+        assert!(start.elapsed() < TEST_TIMEOUT, "there are never {count} in the line");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
@@ -64,7 +64,7 @@ async fn hands_over(url: &str, lock: &str) {
     line_up(&one, lock, 2).await;
     let token = guard.token();
     guard.release().await.expect("it was held");
-    let next = timeout(PATIENCE, waiting).await.expect("its turn comes").expect("no panic");
+    let next = timeout(TEST_TIMEOUT, waiting).await.expect("its turn comes").expect("no panic");
     let next = next.expect("its turn comes");
     assert!(next.token() > token);
     next.release().await.expect("it was held");
@@ -178,7 +178,7 @@ async fn a_clock_that_goes_back_keeps_no_dead_holder_alive() {
     let back = "UPDATE althing_leases SET begins = begins + interval '1 hour',
                                           ends = ends + interval '1 hour'";
     administrator.batch_execute(back).await.expect("it may");
-    let next = timeout(PATIENCE, waiting).await.expect("an hour is not waited for");
+    let next = timeout(TEST_TIMEOUT, waiting).await.expect("an hour is not waited for");
     next.expect("no panic").expect("it is free").release().await.expect("it was held");
     let taken = althing.lock("held").try_acquire().await.expect("an answer");
     assert!(taken.is_none(), "who lives has lost nothing");
@@ -191,7 +191,7 @@ async fn a_clock_that_goes_back_keeps_no_dead_holder_alive() {
 async fn a_release_that_a_crash_has_forgotten_is_made_again() {
     let Some((mut deployment, _)) = start(&["wal_writer_delay=10s"]).await else { return };
     let (one, other) = (connect(&deployment.url()).await, connect(&deployment.url()).await);
-    let wish = |name| one.lock(name).acquire().lease(10 * PATIENCE);
+    let wish = |name| one.lock(name).acquire().lease(10 * TEST_TIMEOUT);
     let held = wish("held").await.expect("it is free");
     let guard = wish("lock").await.expect("it is free");
     let token = guard.token();
@@ -199,7 +199,7 @@ async fn a_release_that_a_crash_has_forgotten_is_made_again() {
     deployment.nodes()[0].kill();
     deployment.nodes()[0].start();
     administrator(&deployment.addresses()[0]).await;
-    let next = other.lock("lock").acquire().within(PATIENCE).await.expect("it was given back");
+    let next = other.lock("lock").acquire().within(TEST_TIMEOUT).await.expect("it was given back");
     assert!(next.token() > token);
     held.check().expect("a lease outlives a crash");
     assert!(other.lock("held").try_acquire().await.expect("an answer").is_none());
@@ -218,7 +218,7 @@ async fn tokens_of_advisory_locks_grow_over_a_crash() {
         assert!(token > last + (1 << 30), "{token} after {last}");
         last = token;
         deployment.nodes()[0].kill();
-        let lost = timeout(PATIENCE, guard.lost()).await.expect("its connection is gone");
+        let lost = timeout(TEST_TIMEOUT, guard.lost()).await.expect("its connection is gone");
         assert!(guard.check().is_err(), "{lost}");
         deployment.nodes()[0].start();
         administrator(&deployment.addresses()[0]).await;
@@ -237,7 +237,7 @@ async fn a_wait_that_is_given_up_leaves_no_session_in_the_line() {
     let wait_until = async |count: usize| {
         let start = Instant::now();
         while administrator.query(waiting, &[]).await.expect("an answer").len() != count {
-            assert!(start.elapsed() < PATIENCE, "there are never {count} who wait");
+            assert!(start.elapsed() < TEST_TIMEOUT, "there are never {count} who wait");
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
@@ -270,7 +270,7 @@ async fn a_crowd_of_one_process_takes_two_connections() {
     let wish = |number| {
         let (lock, served) = (other.lock("lock"), served.clone());
         async move {
-            let guard = lock.acquire().within(PATIENCE).await.expect("its turn comes");
+            let guard = lock.acquire().within(TEST_TIMEOUT).await.expect("its turn comes");
             served.lock().expect("no panic").push(number);
             guard.release().await.expect("it was held");
         }
@@ -302,7 +302,7 @@ async fn what_a_lost_holder_said_is_not_called_said() {
     tokio::time::sleep(Duration::from_millis(100)).await;
     signal(holder, "-TERM");
     signal(holder, "-CONT");
-    let said = timeout(PATIENCE, saying).await.expect("it learns of it").expect("no panic");
+    let said = timeout(TEST_TIMEOUT, saying).await.expect("it learns of it").expect("no panic");
     assert!(said.is_err(), "nobody can see it");
 }
 
@@ -314,7 +314,7 @@ async fn a_session_that_answers_no_more_is_replaced() {
     let idle = holder(&administrator).await;
     guard.release().await.expect("it was held");
     signal(idle, "-STOP");
-    let next = timeout(PATIENCE, althing.lock("lock").try_acquire()).await;
+    let next = timeout(TEST_TIMEOUT, althing.lock("lock").try_acquire()).await;
     signal(idle, "-CONT");
     let next = next.expect("an answer").expect("another session").expect("it is free");
     next.release().await.expect("it was held");
@@ -333,7 +333,7 @@ fn a_lock_is_given_back_on_another_runtime() {
     let taken = home.block_on(lock.acquire().lease(Duration::from_secs(600)).into_future());
     let released = here.block_on(taken.expect("it is free").release());
     released.expect("it was held");
-    let next = here.block_on(lock.acquire().within(PATIENCE).into_future());
+    let next = here.block_on(lock.acquire().within(TEST_TIMEOUT).into_future());
     here.block_on(next.expect("nobody has it").release()).expect("it was held");
 }
 
@@ -361,7 +361,7 @@ async fn a_session_that_answers_no_more_holds_up_no_line() {
     // The last one has asked by then.
     tokio::time::sleep(Duration::from_millis(100)).await;
     next.release().await.expect("it was held");
-    let last = timeout(PATIENCE, last).await;
+    let last = timeout(TEST_TIMEOUT, last).await;
     signal(process, "-CONT");
     let last = last.expect("its turn comes").expect("no panic").expect("another session");
     last.release().await.expect("it was held");
@@ -376,7 +376,7 @@ async fn whoever_waits_for_an_advisory_lock_outlives_the_connection() {
     let guard = one.lock("lock").acquire().await.expect("it is free");
     let wish = || {
         let lock = other.lock("lock");
-        async move { lock.acquire().within(PATIENCE).await?.release().await }
+        async move { lock.acquire().within(TEST_TIMEOUT).await?.release().await }
     };
     let waiting = [tokio::spawn(wish()), tokio::spawn(wish())];
     for ends in ["pg_terminate_backend", "pg_cancel_backend"] {
@@ -388,7 +388,7 @@ async fn whoever_waits_for_an_advisory_lock_outlives_the_connection() {
             if !administrator.query(&end, &[]).await.expect("it may").is_empty() {
                 break;
             }
-            assert!(start.elapsed() < PATIENCE, "nobody waits on the server");
+            assert!(start.elapsed() < TEST_TIMEOUT, "nobody waits on the server");
         }
     }
     guard.release().await.expect("it was held");
@@ -412,7 +412,7 @@ async fn whoever_waits_hears_again_after_a_cut() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     guard.release().await.expect("it was held");
-    let next = timeout(PATIENCE, waiting).await.expect("its turn comes").expect("no panic");
+    let next = timeout(TEST_TIMEOUT, waiting).await.expect("its turn comes").expect("no panic");
     next.expect("its turn comes").release().await.expect("it was held");
 }
 
@@ -431,7 +431,8 @@ async fn a_request_that_hangs_holds_up_no_other() {
         std::iter::repeat_with(wish).take(count).collect::<Vec<_>>()
     };
     let mut hanging = hang(1);
-    let guard = timeout(PATIENCE, one.lock("free").acquire()).await.expect("nobody is in the way");
+    let guard =
+        timeout(TEST_TIMEOUT, one.lock("free").acquire()).await.expect("nobody is in the way");
     guard.expect("it is free").release().await.expect("it was held");
     // More than there are connections: renewals have some of their own.
     hanging.extend(hang(20));
@@ -444,7 +445,7 @@ async fn a_request_that_hangs_holds_up_no_other() {
     assert!(hanging.iter().all(|wish| !wish.is_finished()), "they were not held up at all");
     held.check().expect("it was renewed all the time");
     administrator.batch_execute("COMMIT").await.expect("it may");
-    let (first, ..) = timeout(PATIENCE, select_all(hanging)).await.expect("it goes on");
+    let (first, ..) = timeout(TEST_TIMEOUT, select_all(hanging)).await.expect("it goes on");
     first.expect("no panic").expect("its turn comes").release().await.expect("it was held");
 }
 
@@ -531,7 +532,7 @@ async fn roles_with_different_search_paths_share_their_locks() {
     hands_over(&deployment.url(), "other").await;
     let function = "CREATE FUNCTION althing_grant() RETURNS void LANGUAGE sql AS 'SELECT'";
     administrator.batch_execute(function).await.expect("it may");
-    timeout(PATIENCE, guard.lost()).await.expect("the next renewal notices");
+    timeout(TEST_TIMEOUT, guard.lost()).await.expect("the next renewal notices");
     for refused in [lock.acquire().await.err(), Althing::connect(&deployment.url()).await.err()] {
         let refused = refused.expect("two sets are refused");
         assert!(refused.message().contains(r#""Ann's; x" and public"#), "{refused}");

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use althing::engine::{Durability, Weakness};
 use althing::{Althing, Error, ErrorKind, Loss, Token, Write};
-use althing_conformance::{Deployment, PATIENCE, Proxy, servers};
+use althing_conformance::{Deployment, Proxy, TEST_TIMEOUT, servers};
 use tokio::runtime::Runtime;
 use tokio::time::{sleep, timeout};
 
@@ -16,7 +16,7 @@ const LEASE: Duration = Duration::from_secs(2);
 fn on_redis(settings: &[&str], test: impl AsyncFnOnce(&Deployment)) {
     let Some(deployment) = servers::redis_with(settings) else { return };
     runtime().block_on(async {
-        timeout(2 * PATIENCE, test(&deployment)).await.expect("it ends in time");
+        timeout(2 * TEST_TIMEOUT, test(&deployment)).await.expect("it ends in time");
     });
 }
 
@@ -29,7 +29,7 @@ async fn try_open(url: &str) -> Result<Althing, Error> {
     let start = Instant::now();
     loop {
         match Althing::connect(url).await {
-            Err(error) if error.is_transient() && start.elapsed() < PATIENCE => {
+            Err(error) if error.is_transient() && start.elapsed() < TEST_TIMEOUT => {
                 sleep(Duration::from_millis(20)).await;
             }
             opened => return opened,
@@ -166,7 +166,7 @@ fn a_release_that_a_failover_has_forgotten_is_made_again() {
         assert!(other.lock("lock").try_acquire().await.expect("an answer").is_none());
         deployment.nodes()[0].kill();
         deployment.nodes()[0].start();
-        let next = other.lock("lock").acquire().within(PATIENCE).await;
+        let next = other.lock("lock").acquire().within(TEST_TIMEOUT).await;
         next.expect("nobody has it").release().await.expect("it was held");
         held.check().expect("its lease was renewed");
     });
@@ -246,7 +246,7 @@ fn a_clock_that_goes_back_keeps_no_dead_holder_alive() {
         let dead = std::thread::spawn(|| hold_and_die(url, "lock")).join();
         move_clock_back(deployment, 3600);
         let althing = open(deployment).await;
-        let wish = althing.lock("lock").acquire().within(PATIENCE);
+        let wish = althing.lock("lock").acquire().within(TEST_TIMEOUT);
         let guard = wish.await.expect("an hour is not waited for");
         assert!(guard.token() > dead.expect("no panic"));
         guard.release().await.expect("it was held");
@@ -261,7 +261,7 @@ fn a_holder_learns_that_the_clock_has_jumped_ahead() {
         move_clock_back(deployment, -3600);
         let next = other.lock("lock").acquire().await.expect("its lease has ended");
         assert!(next.token() > guard.token());
-        let loss = timeout(PATIENCE, guard.lost()).await.expect("it learns of it");
+        let loss = timeout(TEST_TIMEOUT, guard.lost()).await.expect("it learns of it");
         assert!(matches!(loss, Loss::LeaseEnded | Loss::Removed), "{loss:?}");
         next.check().expect("this one holds it");
     });
@@ -275,10 +275,11 @@ fn tokens_grow_though_the_server_forgets_everything() {
         let revision = one.kv().put("key", "").await.expect("it is written");
         command(deployment, &["FLUSHALL"]);
         command(deployment, &["SCRIPT", "FLUSH"]);
-        let next = other.lock("lock").acquire().within(PATIENCE).await.expect("it is free again");
+        let next =
+            other.lock("lock").acquire().within(TEST_TIMEOUT).await.expect("it is free again");
         assert!(next.token() > guard.token());
         assert!(other.kv().put("key", "").await.expect("it is written") > revision);
-        timeout(PATIENCE, guard.lost()).await.expect("the first holder learns of it");
+        timeout(TEST_TIMEOUT, guard.lost()).await.expect("the first holder learns of it");
     });
 }
 
@@ -376,7 +377,7 @@ fn a_connection_that_hangs_loses_no_lock() {
         sleep(lease + LEASE).await;
         guard.check().expect("it was renewed by another way");
         other.release().await.expect("it was held");
-        let next = timeout(PATIENCE, waiting).await.expect("it is told by another way");
+        let next = timeout(TEST_TIMEOUT, waiting).await.expect("it is told by another way");
         next.expect("no panic").expect("its turn comes").release().await.expect("it was held");
         guard.release().await.expect("it was held");
     });
@@ -391,10 +392,12 @@ fn a_release_whose_answer_is_lost_is_a_release() {
         let guard = far.expect("it serves").lock("lock").acquire().await.expect("it is free");
         proxy.mute();
         let releasing = tokio::spawn(guard.release());
-        let next = near.lock("lock").acquire().within(PATIENCE).await.expect("it is given back");
+        let next =
+            near.lock("lock").acquire().within(TEST_TIMEOUT).await.expect("it is given back");
         proxy.cut();
         proxy.mend();
-        let released = timeout(PATIENCE, releasing).await.expect("it gets an answer in the end");
+        let released =
+            timeout(TEST_TIMEOUT, releasing).await.expect("it gets an answer in the end");
         released.expect("no panic").expect("it was held until then");
         next.release().await.expect("it was held");
     });

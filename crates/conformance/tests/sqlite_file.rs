@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use althing::{Althing, ErrorKind};
-use althing_conformance::PATIENCE;
+use althing_conformance::TEST_TIMEOUT;
 use tokio::time::timeout;
 
 #[tokio::test]
@@ -37,7 +37,7 @@ async fn a_restart_of_the_machine_frees_everything() {
     let other = Althing::connect(&url).await.expect("a file");
     assert!(other.lock("lock").try_acquire().await.expect("an answer").is_none());
     let connection = rusqlite::Connection::open(&file).expect("a file");
-    connection.busy_timeout(PATIENCE).expect("a time");
+    connection.busy_timeout(TEST_TIMEOUT).expect("a time");
     let day = "UPDATE althing_leases SET begins = begins + 86400000000, ends = ends + 86400000000";
     connection.execute(day, []).expect("it is a table");
     let next = other.lock("lock").try_acquire().await.expect("an answer").expect("it is free");
@@ -56,7 +56,7 @@ async fn a_deleted_or_replaced_file_ends_the_lease() {
         if is_replaced {
             std::fs::copy(moved, file).expect(name);
         }
-        timeout(PATIENCE, guard.lost()).await.expect("the holder notices");
+        timeout(TEST_TIMEOUT, guard.lost()).await.expect("the holder notices");
         let refused = lock.acquire().await.expect_err("the old file excludes no other process");
         assert!(refused.message().contains("deleted or replaced"), "{refused}");
     }

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use serde::Serialize;
 use serde_json::Value;
-use support::{PATIENCE, System};
+use support::{System, TEST_TIMEOUT};
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
@@ -162,7 +162,7 @@ async fn everything(system: &System) -> Vec<Note> {
         servers::note(&mut notes).await;
         users::note(&mut notes).await;
     };
-    let ended = tokio::time::timeout(PATIENCE, noting).await;
+    let ended = tokio::time::timeout(TEST_TIMEOUT, noting).await;
     assert!(ended.is_ok(), "{system:?} never answered what follows {:?}", notes.notes.last());
     notes.notes
 }

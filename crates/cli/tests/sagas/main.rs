@@ -32,7 +32,7 @@ impl Service {
     async fn receives(&self, body: &str) {
         let began = Instant::now();
         while !self.bodies.lock().expect("no panic").iter().any(|it| it == body) {
-            assert!(began.elapsed() < support::PATIENCE, "no {body} in {:?}", self.bodies);
+            assert!(began.elapsed() < support::TEST_TIMEOUT, "no {body} in {:?}", self.bodies);
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }

@@ -1,62 +1,33 @@
-//! Links between nodes that can be cut: a proxy for each direction of each pair.
+//! Network links between cluster members that a test can cut.
 
 use std::net::SocketAddr;
-use std::sync::Arc;
 
-use tokio::io::copy_bidirectional;
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
-use tokio::task::JoinSet;
+use althing_conformance::Proxy;
 
-/// What leads from one node to another. A node dials where this listens.
+/// A proxy for the connections that node `from` opens to node `to`.
 #[derive(Debug)]
 pub struct Link {
     pub from: usize,
     pub to: usize,
+    /// The address that node `from` connects to.
     pub address: SocketAddr,
-    is_whole: watch::Sender<bool>,
-    _tasks: JoinSet<()>,
+    proxy: Proxy,
 }
 
 impl Link {
-    /// A link to whoever listens at `target`.
+    /// Opens a link to the peer address `target`.
     pub async fn open(from: usize, to: usize, target: String) -> Self {
-        let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback has a free port");
-        let address = listener.local_addr().expect("it is bound");
-        let (is_whole, seen) = watch::channel(true);
-        let mut tasks = JoinSet::new();
-        tasks.spawn(accept(listener, Arc::from(target), seen));
-        Self { from, to, address, is_whole, _tasks: tasks }
+        let proxy = Proxy::open(&target).await;
+        Self { from, to, address: proxy.address(), proxy }
     }
 
-    /// Cuts it: what is on its way is lost, and nobody gets through.
+    /// Closes open connections and rejects new ones. Data in flight is lost.
     pub fn cut(&self) {
-        self.is_whole.send_replace(false);
+        self.proxy.cut();
     }
 
-    /// Makes it whole again.
+    /// Accepts connections again.
     pub fn mend(&self) {
-        self.is_whole.send_replace(true);
-    }
-}
-
-async fn accept(listener: TcpListener, target: Arc<str>, is_whole: watch::Receiver<bool>) {
-    let mut connections = JoinSet::new();
-    loop {
-        while connections.try_join_next().is_some() {}
-        let Ok((stream, _)) = listener.accept().await else { continue };
-        connections.spawn(carry(stream, Arc::clone(&target), is_whole.clone()));
-    }
-}
-
-async fn carry(mut from: TcpStream, target: Arc<str>, mut is_whole: watch::Receiver<bool>) {
-    if !*is_whole.borrow() {
-        return;
-    }
-    let Ok(mut to) = TcpStream::connect(&*target).await else { return };
-    tokio::select! {
-        // How a connection ends is the nodes' affair.
-        _ = copy_bidirectional(&mut from, &mut to) => {}
-        _ = is_whole.wait_for(|is_whole| !is_whole) => {}
+        self.proxy.mend();
     }
 }

@@ -10,41 +10,45 @@
 mod link;
 mod system;
 
-pub use althing_conformance::free_port;
+pub use althing_testbed::{Process, TEST_TIMEOUT, free_port, skip, tool};
 pub use link::Link;
 pub use system::{Background, System, code, feed, run, systems, wait_until};
 
 use std::io::Write as _;
-use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Output, Stdio};
+use std::ops::Deref;
+use std::path::PathBuf;
+use std::process::{Command, Output};
 use std::time::{Duration, Instant};
 
 use althing_etcd_api::etcdserverpb as pb;
+use althing_testbed::{Member, Node, althing_command};
 use pb::kv_client::KvClient;
 use pb::maintenance_client::MaintenanceClient;
+use rustix::process::Signal;
 use tempfile::TempDir;
 use tonic::transport::{Channel, Endpoint};
 
-/// Far longer than anything takes that works, on the slowest machine.
-pub const PATIENCE: Duration = Duration::from_secs(60);
-
-/// One `althing serve` process; killed when dropped.
+/// One `althing serve` process, killed on drop. Dereferences to its name, ports and data folder.
 #[derive(Debug)]
 pub struct Server {
-    pub name: String,
-    pub client: u16,
-    pub peer: u16,
-    pub data: PathBuf,
-    log: PathBuf,
+    member: Member,
     arguments: Vec<String>,
-    process: Option<Child>,
+    node: Node,
+}
+
+impl Deref for Server {
+    type Target = Member;
+
+    fn deref(&self) -> &Member {
+        &self.member
+    }
 }
 
 /// Several of them, and the folder of their data.
 #[derive(Debug)]
 pub struct Cluster {
     pub servers: Vec<Server>,
-    _folder: TempDir,
+    folder: TempDir,
 }
 
 impl Cluster {
@@ -63,30 +67,12 @@ impl Cluster {
     /// Lays out the nodes without starting them.
     pub fn plan(count: usize, arguments: &[&str]) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder");
-        let ports: Vec<(u16, u16)> = (0..count).map(|_| (free_port(), free_port())).collect();
-        let members: Vec<String> = ports
-            .iter()
-            .enumerate()
-            .map(|(position, (_, peer))| format!("n{}=127.0.0.1:{peer}", position + 1))
-            .collect();
-        let servers = ports
-            .into_iter()
-            .enumerate()
-            .map(|(position, (client, peer))| {
-                let name = format!("n{}", position + 1);
-                let data = folder.path().join(&name);
-                let mut all: Vec<String> =
-                    ["serve", "--name", &name, "--data"].into_iter().map(str::to_owned).collect();
-                all.push(data.display().to_string());
-                all.extend(["--listen-client".to_owned(), format!("127.0.0.1:{client}")]);
-                all.extend(["--listen-peer".to_owned(), format!("127.0.0.1:{peer}")]);
-                all.extend(["--initial-cluster".to_owned(), members.join(",")]);
-                all.extend(arguments.iter().map(|argument| (*argument).to_owned()));
-                let log = data.with_extension("log");
-                Server { name, client, peer, data, log, arguments: all, process: None }
-            })
-            .collect();
-        Self { servers, _folder: folder }
+        let members = Member::numbered(count, folder.path());
+        let server = |member: &Member| {
+            Server::new(member.clone(), member.bootstrap_arguments(&members), arguments)
+        };
+        let servers = members.iter().map(server).collect();
+        Self { servers, folder }
     }
 
     /// As [`Self::start`], with links between the nodes that can be cut.
@@ -121,26 +107,17 @@ impl Cluster {
 
     /// Lays out a node that is to join, with further arguments, without starting it; its position.
     pub fn plan_newcomer(&mut self, name: &str, arguments: &[&str]) -> usize {
-        let join: Vec<String> =
-            self.servers.iter().map(|server| format!("127.0.0.1:{}", server.peer)).collect();
-        let (client, peer) = (free_port(), free_port());
-        let data = self._folder.path().join(format!("{name}-{peer}"));
-        let mut all: Vec<String> =
-            ["serve", "--name", name, "--data"].into_iter().map(str::to_owned).collect();
-        all.push(data.display().to_string());
-        all.extend(["--listen-client".to_owned(), format!("127.0.0.1:{client}")]);
-        all.extend(["--listen-peer".to_owned(), format!("127.0.0.1:{peer}")]);
-        all.extend(["--join".to_owned(), join.join(",")]);
-        all.extend(arguments.iter().map(|argument| (*argument).to_owned()));
-        let log = data.with_extension("log");
-        let name = name.to_owned();
-        self.servers.push(Server { name, client, peer, data, log, arguments: all, process: None });
+        let members: Vec<Member> =
+            self.servers.iter().map(|server| server.member.clone()).collect();
+        let member = Member::new(name, self.folder.path());
+        let join = member.join_arguments(&members);
+        self.servers.push(Server::new(member, join, arguments));
         self.servers.len() - 1
     }
 
     /// Every node's client address, with commas between.
     pub fn endpoints(&self) -> String {
-        self.servers.iter().map(Server::endpoint).collect::<Vec<_>>().join(",")
+        self.servers.iter().map(|server| server.endpoint()).collect::<Vec<_>>().join(",")
     }
 
     /// The position of the node that leads, as the nodes that run agree; `None` while they do not.
@@ -172,49 +149,42 @@ impl Cluster {
             if let Some(leader) = self.leader().await {
                 return leader;
             }
-            assert!(start.elapsed() < PATIENCE, "nobody leads");
+            assert!(start.elapsed() < TEST_TIMEOUT, "nobody leads");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 }
 
 impl Server {
-    /// Starts the process; its log goes to a file of its own.
+    fn new(member: Member, arguments: Vec<String>, extra: &[&str]) -> Self {
+        let mut server = Self { node: member.node(althing()), member, arguments };
+        server.also(extra);
+        server
+    }
+
+    /// Starts the process with the current arguments. Does not wait until it is ready.
     pub fn start(&mut self) {
-        let log = std::fs::OpenOptions::new()
-            .create(true)
-            .append(true)
-            .open(&self.log)
-            .expect("a log file");
-        let process = althing()
-            .args(&self.arguments)
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(log)
-            .spawn()
-            .expect("the program was built");
-        self.process = Some(process);
+        self.start_with(althing());
+    }
+
+    fn start_with(&mut self, mut command: Command) {
+        command.args(&self.arguments);
+        self.node.set_command(command);
+        self.node.start();
     }
 
     /// As [`Self::start`], in a process that may open only so many files.
     pub fn start_limited(&mut self, files: u64) {
-        let program = althing().get_program().to_string_lossy().into_owned();
-        let log = std::fs::File::create(&self.log).expect("a log file");
-        let process = Command::new("sh")
-            .args(["-c", &format!("ulimit -n {files} && exec \"$0\" \"$@\""), &program])
-            .args(&self.arguments)
-            .stdin(Stdio::null())
-            .stdout(Stdio::null())
-            .stderr(log)
-            .spawn()
-            .expect("there is a shell");
-        self.process = Some(process);
+        let mut shell = althing_command("sh");
+        shell.args(["-c", &format!("ulimit -n {files} && exec \"$0\" \"$@\"")]);
+        shell.arg(althing().get_program());
+        self.start_with(shell);
     }
 
     /// Puts its data elsewhere; before it is started.
     pub fn move_data(&mut self, data: PathBuf) {
         self.set("--data", data.display().to_string());
-        self.data = data;
+        self.member.data = data;
     }
 
     /// Changes an argument that it has; before it is started.
@@ -230,7 +200,7 @@ impl Server {
 
     /// What it logged.
     pub fn log(&self) -> String {
-        std::fs::read_to_string(&self.log).unwrap_or_default()
+        self.node.log()
     }
 
     /// Runs it to its end, for a start that must fail.
@@ -238,27 +208,13 @@ impl Server {
         althing().args(&self.arguments).output().expect("the program was built")
     }
 
-    /// Kills it, as the machine would: no signal handler runs.
+    /// Kills the process with SIGKILL, unless it has already exited.
     pub fn kill(&mut self) {
-        if let Some(mut process) = self.process.take() {
-            process.kill().expect("it runs");
-            process.wait().expect("it was started here");
-        }
+        self.node.kill();
     }
 
-    /// As [`Self::kill`], of one that may have ended by itself.
-    pub fn kill_if_running(&mut self) {
-        if let Some(mut process) = self.process.take() {
-            // It may be gone already; that is as good.
-            let _ = process.kill();
-            let _ = process.wait();
-        }
-    }
-
-    /// The process's number.
-    pub fn pid(&self) -> i32 {
-        let process = self.process.as_ref().expect("it was started");
-        i32::try_from(process.id()).expect("the system's numbers are small")
+    pub fn signal(&self, signal: Signal) {
+        self.node.process().signal(signal);
     }
 
     /// Adds arguments; before it is started.
@@ -279,30 +235,25 @@ impl Server {
             if members.iter().any(is_started) {
                 return;
             }
-            assert!(start.elapsed() < PATIENCE, "{} does not say where it is", self.name);
+            assert!(start.elapsed() < TEST_TIMEOUT, "{} does not say where it is", self.name);
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
 
     pub fn is_running(&self) -> bool {
-        self.process.is_some()
+        self.node.is_started()
     }
 
     /// The process, to look at or to wait for.
-    pub fn process(&mut self) -> &mut Child {
-        self.process.as_mut().expect("it was started")
-    }
-
-    /// Where it serves clients.
-    pub fn endpoint(&self) -> String {
-        format!("127.0.0.1:{}", self.client)
+    pub fn process(&mut self) -> &mut Process {
+        self.node.process_mut()
     }
 
     /// Waits until it answers a linearizable read.
     pub fn wait_until_ready(&self) {
         let start = Instant::now();
         while http_get(self.client, "/readyz").is_none_or(|(status, _)| status != 200) {
-            assert!(start.elapsed() < PATIENCE, "{} is not ready:\n{}", self.name, self.log());
+            assert!(start.elapsed() < TEST_TIMEOUT, "{} is not ready:\n{}", self.name, self.log());
             std::thread::sleep(Duration::from_millis(10));
         }
     }
@@ -326,28 +277,9 @@ impl Server {
     }
 }
 
-impl Drop for Server {
-    fn drop(&mut self) {
-        if let Some(mut process) = self.process.take() {
-            // It may be gone already; that is as good.
-            let _ = process.kill();
-            let _ = process.wait();
-        }
-        if std::thread::panicking() {
-            eprintln!("--- log of {}\n{}", self.name, self.log());
-        }
-    }
-}
-
-/// The program, without what the environment of the tests might tell it, but for the protocol that
-/// all of them are to run on.
+/// Returns a command for the `althing` binary under test, with a clean environment.
 pub fn althing() -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_althing"));
-    let is_ours = |name: &str| name.starts_with("ALTHING_") && name != "ALTHING_CONSENSUS";
-    for (variable, _) in std::env::vars().filter(|(name, _)| is_ours(name)) {
-        command.env_remove(variable);
-    }
-    command
+    althing_command(env!("CARGO_BIN_EXE_althing"))
 }
 
 /// One HTTP/1.1 request with an empty body; the status and the body, if anything answers.
@@ -359,7 +291,7 @@ pub fn http_get(port: u16, path: &str) -> Option<(u16, String)> {
 pub fn http(port: u16, method: &str, path: &str, body: &str) -> Option<(u16, String)> {
     use std::io::Read as _;
     let mut stream = std::net::TcpStream::connect(("127.0.0.1", port)).ok()?;
-    stream.set_read_timeout(Some(PATIENCE)).ok()?;
+    stream.set_read_timeout(Some(TEST_TIMEOUT)).ok()?;
     let head = format!(
         "{method} {path} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\n\
          content-type: application/json\r\ncontent-length: {}\r\n\r\n{body}",
@@ -371,27 +303,4 @@ pub fn http(port: u16, method: &str, path: &str, body: &str) -> Option<(u16, Str
     let (head, body) = answer.split_once("\r\n\r\n")?;
     let status = head.split(' ').nth(1)?.parse().ok()?;
     Some((status, body.to_owned()))
-}
-
-/// A tool that a test needs, or a note that the test is skipped.
-pub fn tool(test: &str, name: &str, package: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let found = std::env::split_paths(&path)
-        .chain(["/usr/sbin".into()])
-        .map(|folder| folder.join(name))
-        .find(|file| file.is_file());
-    if found.is_none() {
-        skip(test, &format!("{name} is not installed (Debian: apt-get install {package})"));
-    }
-    found
-}
-
-/// Says to whom it may concern that a test is skipped.
-pub fn skip(test: &str, why: &str) {
-    let line = format!("SKIPPED: {test}: {why}\n");
-    eprint!("{line}");
-    if let Some(path) = std::env::var_os("ALTHING_SKIPPED") {
-        let file = std::fs::OpenOptions::new().append(true).create(true).open(Path::new(&path));
-        file.and_then(|mut file| file.write_all(line.as_bytes())).expect("writable");
-    }
 }

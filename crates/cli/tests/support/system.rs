@@ -3,16 +3,17 @@
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::process::CommandExt as _;
-use std::process::{Child, Command, Output, Stdio};
+use std::process::{Command, Output, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::{Duration, Instant};
 
-use rustix::process::{Pid, Signal, kill_process};
+use althing_testbed::{Member, Node, Process};
+use rustix::process::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 use tonic::transport::{Channel, Endpoint};
 
-use super::{Cluster, PATIENCE, althing, free_port, tool};
+use super::{Cluster, TEST_TIMEOUT, althing, tool};
 
 /// One server of each kind, for tests that must see no difference between them; where etcd is not
 /// installed the test is skipped for that half.
@@ -24,63 +25,50 @@ pub fn systems(test: &str) -> Vec<System> {
 #[derive(Debug)]
 pub struct System {
     pub endpoint: String,
-    process: Process,
+    backend: Backend,
 }
 
 #[derive(Debug)]
-enum Process {
+enum Backend {
     Althing(Cluster),
-    Etcd { command: Box<Command>, process: Option<Child>, _data: TempDir },
+    Etcd { node: Box<Node>, _data: TempDir },
 }
 
 impl System {
     /// Althing.
     pub fn althing() -> Self {
         let cluster = Cluster::start(1, &[]);
-        Self { endpoint: cluster.servers[0].endpoint(), process: Process::Althing(cluster) }
+        Self { endpoint: cluster.servers[0].endpoint(), backend: Backend::Althing(cluster) }
     }
 
     /// etcd; where it is not installed, a note that says so.
     pub fn etcd(test: &str) -> Option<Self> {
         let etcd = tool(test, "etcd", "etcd-server")?;
         let data = tempfile::tempdir().expect("a temporary folder");
-        let endpoint = format!("127.0.0.1:{}", free_port());
-        let (client, peer) =
-            (format!("http://{endpoint}"), format!("http://127.0.0.1:{}", free_port()));
-        let mut command = Command::new(etcd);
-        command
-            .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
-            .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
-            .args(["--name", "n1", "--initial-cluster", &format!("n1={peer}")])
-            .arg("--data-dir")
-            .arg(data.path())
-            .env("ETCD_UNSUPPORTED_ARCH", std::env::consts::ARCH)
-            .stdout(Stdio::null())
-            .stderr(Stdio::null());
-        let process = Process::Etcd { command: command.into(), process: None, _data: data };
-        let mut system = Self { endpoint, process };
+        let members = Member::numbered(1, data.path());
+        let node = Box::new(members[0].node(members[0].etcd_command(&etcd, &members, "http")));
+        let mut system =
+            Self { endpoint: members[0].endpoint(), backend: Backend::Etcd { node, _data: data } };
         system.start_again();
         Some(system)
     }
 
     /// Kills the server, as the machine would.
     pub fn kill(&mut self) {
-        match &mut self.process {
-            Process::Althing(cluster) => cluster.servers[0].kill(),
-            Process::Etcd { process, .. } => end(process),
+        match &mut self.backend {
+            Backend::Althing(cluster) => cluster.servers[0].kill(),
+            Backend::Etcd { node, .. } => node.kill(),
         }
     }
 
     /// Starts the server on the data that it has left behind, and waits until it serves.
     pub fn start_again(&mut self) {
-        match &mut self.process {
-            Process::Althing(cluster) => {
+        match &mut self.backend {
+            Backend::Althing(cluster) => {
                 cluster.servers[0].start();
                 cluster.servers[0].wait_until_ready();
             }
-            Process::Etcd { command, process, .. } => {
-                *process = Some(command.spawn().expect("etcd starts"));
-            }
+            Backend::Etcd { node, .. } => node.start(),
         }
         wait_until("it becomes ready", || code(&self.run(&["status"])) == Some(0));
     }
@@ -132,29 +120,13 @@ impl System {
     }
 }
 
-impl Drop for Process {
-    fn drop(&mut self) {
-        if let Self::Etcd { process, .. } = self {
-            end(process);
-        }
-    }
-}
-
-fn end(process: &mut Option<Child>) {
-    if let Some(mut process) = process.take() {
-        // It may be gone already; that is as good.
-        let _ = process.kill();
-        let _ = process.wait();
-    }
-}
-
 /// How long the last words of a command that has ended are waited for.
 const LAST_WORDS: Duration = Duration::from_secs(3);
 
 /// A command that runs beside the test; killed when dropped.
 #[derive(Debug)]
 pub struct Background {
-    process: Child,
+    process: Process,
     lines: Receiver<String>,
     errors: Receiver<String>,
 }
@@ -167,14 +139,13 @@ impl Background {
 
     /// Starts any command.
     pub fn of(mut command: Command) -> Self {
-        let mut process = command
+        command
             // As where there is no terminal, also for who runs the tests on one.
             .process_group(0)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
-            .stderr(Stdio::piped())
-            .spawn()
-            .expect("the command was built");
+            .stderr(Stdio::piped());
+        let mut process = Process::spawn(&mut command);
         let lines = lines_of(process.stdout.take().expect("it was asked for"));
         let errors = lines_of(process.stderr.take().expect("it was asked for"));
         Self { process, lines, errors }
@@ -182,7 +153,7 @@ impl Background {
 
     /// The next line that it prints.
     pub fn line(&self) -> String {
-        self.lines.recv_timeout(PATIENCE).expect("it prints another line")
+        self.lines.recv_timeout(TEST_TIMEOUT).expect("it prints another line")
     }
 
     /// The next line that it prints, as JSON.
@@ -198,7 +169,7 @@ impl Background {
     /// Waits for a line on the standard error that has this in it.
     pub fn wait_for_error(&self, part: &str) -> String {
         loop {
-            let line = self.errors.recv_timeout(PATIENCE).expect("it says so");
+            let line = self.errors.recv_timeout(TEST_TIMEOUT).expect("it says so");
             if line.contains(part) {
                 return line;
             }
@@ -218,8 +189,7 @@ impl Background {
 
     /// Sends it, and nobody else, a signal.
     pub fn signal(&self, signal: Signal) {
-        let id = self.process.id().try_into().expect("a number of a process");
-        kill_process(Pid::from_raw(id).expect("not zero"), signal).expect("it runs");
+        self.process.signal(signal);
     }
 
     /// Waits for its end; the exit code, and what it said on the standard error since it was last
@@ -234,14 +204,6 @@ impl Background {
             rest.push(line);
         }
         (code, rest.join("\n"))
-    }
-}
-
-impl Drop for Background {
-    fn drop(&mut self) {
-        // It may be gone already; that is as good.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
     }
 }
 
@@ -262,7 +224,7 @@ fn lines_of(stream: impl std::io::Read + Send + 'static) -> Receiver<String> {
 pub fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
     let start = Instant::now();
     while !is_so() {
-        assert!(start.elapsed() < PATIENCE, "waited in vain until {what}");
+        assert!(start.elapsed() < TEST_TIMEOUT, "waited in vain until {what}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }

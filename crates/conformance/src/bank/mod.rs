@@ -13,7 +13,7 @@ use tokio_postgres::NoTls;
 
 pub use teller::{Teller, serve_if_asked};
 
-use crate::{Deployment, PATIENCE, servers};
+use crate::{Deployment, TEST_TIMEOUT, servers};
 
 /// In how many accounts each database keeps its money.
 pub const ACCOUNTS: u32 = 100;
@@ -86,7 +86,7 @@ impl Bank {
             if findings.doubts.is_empty() && prepared.is_empty() {
                 return findings;
             }
-            assert!(began.elapsed() < PATIENCE, "{prepared:?} stay prepared: {findings:?}");
+            assert!(began.elapsed() < TEST_TIMEOUT, "{prepared:?} stay prepared: {findings:?}");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
@@ -181,7 +181,7 @@ pub async fn insist<T, E: std::fmt::Display>(work: impl AsyncFn() -> Result<T, E
     loop {
         match work().await {
             Ok(done) => return done,
-            Err(error) => assert!(began.elapsed() < PATIENCE, "it does not come back: {error}"),
+            Err(error) => assert!(began.elapsed() < TEST_TIMEOUT, "it does not come back: {error}"),
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }

@@ -2,13 +2,14 @@
 //! started once more with a word in its environment.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
-use std::process::{Child, Command, ExitCode, Stdio};
+use std::process::{Command, ExitCode, Stdio};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 use std::time::Duration;
 
 use althing::transaction::{MySql, Postgres};
-use rustix::process::{Pid, Signal, WaitOptions, getpid, kill_process, waitpid};
+use althing_testbed::Process;
+use rustix::process::{Signal, WaitOptions, getpid, kill_process, waitpid};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::timeout;
 use tracing::field::{Field, Visit};
@@ -16,7 +17,7 @@ use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Metadata, Subscriber};
 
 use super::{Bank, Decider, insist, opening, transfer};
-use crate::PATIENCE;
+use crate::TEST_TIMEOUT;
 
 /// The databases, the log, who decides, how many clients, and where to halt, with lines between.
 const ORDERS: &str = "ALTHING_TELLER";
@@ -24,7 +25,7 @@ const ORDERS: &str = "ALTHING_TELLER";
 /// Another process that moves money.
 #[derive(Debug)]
 pub struct Teller {
-    process: Child,
+    process: Process,
     lines: UnboundedReceiver<String>,
 }
 
@@ -46,12 +47,12 @@ impl Teller {
             clients.to_string(),
             halts_at.unwrap_or_default().to_owned(),
         ];
-        let mut process = Command::new(std::env::current_exe().expect("it runs"))
-            .env(ORDERS, orders.join("\n"))
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped())
-            .spawn()
-            .expect("the same program");
+        let mut process = Process::spawn(
+            Command::new(std::env::current_exe().expect("it runs"))
+                .env(ORDERS, orders.join("\n"))
+                .stdin(Stdio::piped())
+                .stdout(Stdio::piped()),
+        );
         let output = BufReader::new(process.stdout.take().expect("it was asked for"));
         let (sender, lines) = unbounded_channel();
         std::thread::spawn(move || {
@@ -65,7 +66,7 @@ impl Teller {
     pub async fn halts(&mut self) -> String {
         let line = self.says("halted ").await;
         // It says so a moment before it stops.
-        let id = self.id();
+        let id = self.process.pid();
         let stopped = move || waitpid(Some(id), WaitOptions::UNTRACED);
         let stopped = tokio::task::spawn_blocking(stopped).await.expect("no panic");
         assert!(stopped.expect("a child of ours").is_some_and(|(_, status)| status.stopped()));
@@ -82,45 +83,28 @@ impl Teller {
                 }
             }
         };
-        timeout(PATIENCE, said).await.unwrap_or_else(|_| panic!("it never says `{beginning}`"))
+        timeout(TEST_TIMEOUT, said).await.unwrap_or_else(|_| panic!("it never says `{beginning}`"))
     }
 
     /// Kills it, as the end of its machine would.
     pub fn kill(&mut self) {
-        // It may be gone already; that is as good.
-        let _ = self.process.kill();
-        let _ = self.process.wait();
+        self.process.kill();
     }
 
     /// Lets it go on after it has stopped.
     pub fn resume(&self) {
-        self.signal(Signal::CONT);
+        self.process.signal(Signal::CONT);
     }
 
     /// Stops it where it stands.
     pub fn pause(&self) {
-        self.signal(Signal::STOP);
+        self.process.signal(Signal::STOP);
     }
 
     /// Lets it finish what it has begun, and waits until it has ended; what it said last.
     pub async fn finish(mut self) -> String {
         drop(self.process.stdin.take());
         self.says("ended").await
-    }
-
-    fn signal(&self, signal: Signal) {
-        kill_process(self.id(), signal).expect("a child of ours");
-    }
-
-    fn id(&self) -> Pid {
-        let id = self.process.id().try_into().ok().and_then(Pid::from_raw);
-        id.expect("a number of a process")
-    }
-}
-
-impl Drop for Teller {
-    fn drop(&mut self) {
-        self.kill();
     }
 }
 
@@ -177,7 +161,7 @@ async fn serve(postgres: &str, mysql: &str, log: &str, decider: Decider, clients
     input.await.expect("no panic").expect("it can be read");
     is_over.store(true, Ordering::Relaxed);
     while tasks.join_next().await.is_some() {}
-    transactions.settle(PATIENCE).await;
+    transactions.settle(TEST_TIMEOUT).await;
     let [committed, aborted, unknown] =
         [0, 1, 2].map(|place| counts[place].load(Ordering::Relaxed));
     say(&format!("ended {committed} committed, {aborted} aborted, {unknown} unknown"));

@@ -7,7 +7,7 @@ use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use crate::site::connect;
-use crate::{Deployment, PATIENCE, Proxy, Site};
+use crate::{Deployment, Proxy, Site, TEST_TIMEOUT};
 
 /// Proxies before every server, and the URL through them.
 async fn proxies(deployment: &Deployment) -> (Vec<Proxy>, String) {
@@ -32,12 +32,12 @@ pub(super) async fn a_cut_connection_is_survived(site: Site, deployment: &mut De
         guard.check().expect("its lease is longer than that");
         assert!(near.lock(&site.name("lock")).try_acquire().await.expect("an answer").is_none());
     }
-    let released = timeout(PATIENCE, guard.release()).await.expect("it gets through");
+    let released = timeout(TEST_TIMEOUT, guard.release()).await.expect("it gets through");
     match released {
         Err(error) if site.guarantees().ends_with_connection => assert!(error.is_lost(), "{error}"),
         released => released.expect("it was held"),
     }
-    let wish = lock.acquire().within(PATIENCE).await.expect("it is free");
+    let wish = lock.acquire().within(TEST_TIMEOUT).await.expect("it is free");
     wish.release().await.expect("it was held");
 }
 
@@ -65,7 +65,7 @@ pub(super) async fn a_place_whose_answer_was_lost_is_found_again(
         async move { far.enter(&claim).await }
     });
     while near.places(&line).await.expect("an answer").is_empty() {
-        assert!(start.elapsed() < PATIENCE, "the request does not get through");
+        assert!(start.elapsed() < TEST_TIMEOUT, "the request does not get through");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     unheard.abort();
@@ -74,7 +74,7 @@ pub(super) async fn a_place_whose_answer_was_lost_is_found_again(
     proxies.iter().for_each(Proxy::mend);
     let standing = loop {
         match far.enter(&claim).await {
-            Err(error) if error.is_transient() && start.elapsed() < PATIENCE => {}
+            Err(error) if error.is_transient() && start.elapsed() < TEST_TIMEOUT => {}
             standing => break standing.expect("an answer").expect("it waits"),
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
@@ -94,13 +94,13 @@ pub(super) async fn a_silent_server_is_not_a_busy_lock(site: Site, deployment: &
     let lock = far.lock(&site.name("lock"));
     lock.acquire().await.expect("it is free").release().await.expect("it was held");
     proxies.iter().for_each(Proxy::cut);
-    let refused = timeout(PATIENCE, lock.try_acquire()).await.expect("it gives up");
+    let refused = timeout(TEST_TIMEOUT, lock.try_acquire()).await.expect("it gives up");
     let refused = refused.expect_err("nobody answers");
     assert!(refused.is_transient() || refused.is_lost(), "{refused}");
     let refused = lock.acquire().within(Duration::from_secs(2)).await.expect_err("nobody answers");
     assert!(!refused.is_busy(), "{refused}");
     proxies.iter().for_each(Proxy::mend);
-    let guard = lock.acquire().within(PATIENCE).await.expect("it works again");
+    let guard = lock.acquire().within(TEST_TIMEOUT).await.expect("it works again");
     guard.release().await.expect("it was held");
 }
 
@@ -112,7 +112,7 @@ pub(super) async fn whoever_waits_does_so_for_the_server_too(
     let (proxies, url) = proxies(deployment).await;
     let lock = connect(&url).await.lock(&site.name("lock"));
     proxies.iter().for_each(Proxy::cut);
-    let wish = tokio::spawn(lock.acquire().within(PATIENCE).into_future());
+    let wish = tokio::spawn(lock.acquire().within(TEST_TIMEOUT).into_future());
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert!(!wish.is_finished(), "it was given up: {:?}", wish.await);
     proxies.iter().for_each(Proxy::mend);
@@ -156,14 +156,14 @@ pub(super) async fn a_loss_is_noticed_before_another_holds(
         Instant::now()
     });
     proxies.iter().for_each(Proxy::stall);
-    let next = near.lock(&name).acquire().within(PATIENCE).await.expect("its lease ends");
+    let next = near.lock(&name).acquire().within(TEST_TIMEOUT).await.expect("its lease ends");
     let taken = Instant::now();
-    let noticed = timeout(PATIENCE, noticed).await.expect("it is noticed").expect("no panic");
+    let noticed = timeout(TEST_TIMEOUT, noticed).await.expect("it is noticed").expect("no panic");
     assert!(noticed < taken, "two held it for {:?}", noticed - taken);
     assert!(next.token() > token);
     proxies.iter().for_each(Proxy::mend);
     next.release().await.expect("it was held");
-    let again = far.lock(&name).acquire().within(PATIENCE).await.expect("it works again");
+    let again = far.lock(&name).acquire().within(TEST_TIMEOUT).await.expect("it works again");
     again.release().await.expect("it was held");
 }
 
@@ -191,7 +191,7 @@ pub(super) async fn a_delay_outlasts_the_return_of_who_was_cut_off(
     let taken = near.lock(&name).try_acquire().await.expect("an answer");
     assert!(taken.is_none() || began.elapsed() > lease + delay, "nobody was kept away");
     drop(taken);
-    let next = near.lock(&name).acquire().within(PATIENCE).await.expect("the delay is over");
+    let next = near.lock(&name).acquire().within(TEST_TIMEOUT).await.expect("the delay is over");
     next.release().await.expect("it was held");
 }
 
@@ -200,7 +200,7 @@ pub(super) async fn tokens_grow_over_a_restart(site: Site, deployment: &mut Depl
     let name = site.name("lock");
     let mut last = None;
     for _ in 0..2 {
-        let guard = althing.lock(&name).acquire().within(PATIENCE).await.expect("it is free");
+        let guard = althing.lock(&name).acquire().within(TEST_TIMEOUT).await.expect("it is free");
         assert!(Some(guard.token()) > last, "{} after {last:?}", guard.token());
         last = Some(guard.token());
         guard.release().await.expect("it was held");
@@ -227,11 +227,11 @@ pub(super) async fn the_loss_of_one_server_is_survived(site: Site, deployment: &
     let mut last = None;
     for position in 0..deployment.nodes().len() {
         deployment.nodes()[position].kill();
-        let wish = althing.lock(&site.name("lock")).acquire().within(PATIENCE);
+        let wish = althing.lock(&site.name("lock")).acquire().within(TEST_TIMEOUT);
         let guard = wish.await.expect("the others are enough");
         assert!(Some(guard.token()) > last, "{} after {last:?}", guard.token());
         last = Some(guard.token());
-        timeout(PATIENCE, guard.release())
+        timeout(TEST_TIMEOUT, guard.release())
             .await
             .expect("the others are enough")
             .expect("it was held");

@@ -2,7 +2,7 @@ use althing::{Change, ErrorKind, Write};
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
-use crate::{PATIENCE, Site};
+use crate::{Site, TEST_TIMEOUT};
 
 pub(super) async fn a_key_holds_what_was_written_last(site: Site) {
     let (one, other) = (site.connect().await.kv(), site.connect().await.kv());
@@ -113,7 +113,7 @@ pub(super) async fn an_entry_ends_by_itself(site: Site) {
     let mut watch = kv.watch(&key);
     kv.write(write).await.expect("it is written");
     assert_eq!(watch.next().await.expect("an answer").len(), 1);
-    let gone = timeout(PATIENCE, watch.next()).await.expect("it ends").expect("an answer");
+    let gone = timeout(TEST_TIMEOUT, watch.next()).await.expect("it ends").expect("an answer");
     assert_eq!(gone, [Change::Deleted(key.clone())]);
     assert_eq!(kv.get(&key).await.expect("an answer"), None);
 }
@@ -128,9 +128,9 @@ pub(super) async fn a_watch_tells_the_latest(site: Site) {
     assert!(matches!(&first[..], [Change::Set(entry)] if entry.value == b"1"), "{first:?}");
     one.put(&site.name("elsewhere"), "").await.expect("it is written");
     one.put(&key("a"), "2").await.expect("it is written");
-    let next = timeout(PATIENCE, watch.next()).await.expect("it is told").expect("an answer");
+    let next = timeout(TEST_TIMEOUT, watch.next()).await.expect("it is told").expect("an answer");
     assert!(matches!(&next[..], [Change::Set(entry)] if entry.value == b"2"), "{next:?}");
     one.delete(&key("a")).await.expect("it is deleted");
-    let last = timeout(PATIENCE, watch.next()).await.expect("it is told").expect("an answer");
+    let last = timeout(TEST_TIMEOUT, watch.next()).await.expect("it is told").expect("an answer");
     assert_eq!(last, [Change::Deleted(key("a"))]);
 }

@@ -7,7 +7,7 @@ use rustix::process::Signal;
 use tokio::runtime::Builder;
 
 use crate::runner::runtime;
-use crate::{PATIENCE, Site};
+use crate::{Site, TEST_TIMEOUT};
 
 pub(super) async fn a_holder_that_is_killed_is_followed(site: Site) {
     if !site.has_processes() {
@@ -19,7 +19,7 @@ pub(super) async fn a_holder_that_is_killed_is_followed(site: Site) {
     let althing = site.connect().await;
     assert!(althing.lock(&name).try_acquire().await.expect("an answer").is_none());
     holder.signal(Signal::KILL);
-    let guard = althing.lock(&name).acquire().within(PATIENCE).await.expect("its lease ends");
+    let guard = althing.lock(&name).acquire().within(TEST_TIMEOUT).await.expect("its lease ends");
     assert!(guard.token() > token);
 }
 
@@ -33,7 +33,7 @@ pub(super) async fn a_holder_that_is_paused_is_lost_before_it_goes_on(site: Site
     let token = holder.holds().await;
     holder.signal(Signal::STOP);
     let althing = site.connect().await;
-    let guard = althing.lock(&name).acquire().within(PATIENCE).await.expect("its lease ends");
+    let guard = althing.lock(&name).acquire().within(TEST_TIMEOUT).await.expect("its lease ends");
     assert!(guard.token() > token);
     holder.signal(Signal::CONT);
     let said = holder.says().await;
@@ -81,7 +81,7 @@ pub(super) async fn a_delay_keeps_others_away_after_a_death_only(site: Site) {
     let wish = |althing: &Althing| althing.lock(&name).acquire().lease(lease).delay(delay);
     hold_and_die(&site, move |althing| wish(&althing)).await;
     let death = Instant::now();
-    let guard = althing.lock(&name).acquire().within(PATIENCE).await.expect("its lease ends");
+    let guard = althing.lock(&name).acquire().within(TEST_TIMEOUT).await.expect("its lease ends");
     // The last renewal was a quarter of the lease ago at most, or a little more on a busy machine.
     assert!(death.elapsed() > delay + lease / 4, "the next one came after {:?}", death.elapsed());
     drop(guard);
@@ -102,7 +102,7 @@ pub(super) async fn a_dead_waiter_holds_nobody_up(site: Site) {
     site.wait_for(&althing, &line, 3).await;
     dead.signal(Signal::KILL);
     guard.release().await.expect("it was held");
-    let last = tokio::time::timeout(PATIENCE, last).await.expect("its turn comes");
+    let last = tokio::time::timeout(TEST_TIMEOUT, last).await.expect("its turn comes");
     last.expect("no panic").expect("it holds the lock").release().await.expect("it was held");
 }
 
@@ -148,7 +148,7 @@ pub(super) async fn a_guard_dropped_at_the_end_of_main_is_released(site: Site) {
 async fn ends_free(site: &Site, mut builder: Builder, name: String) -> bool {
     let (lock, site) = (site.connect().await.lock(&name), site.clone());
     let main = async move {
-        let guard = site.connect().await.lock(&name).acquire().lease(PATIENCE).await;
+        let guard = site.connect().await.lock(&name).acquire().lease(TEST_TIMEOUT).await;
         guard.expect("it is free").remaining()
     };
     let program = move || builder.enable_all().build().expect("a runtime").block_on(main);
@@ -178,7 +178,7 @@ pub(super) async fn a_client_outlives_the_runtime_that_it_was_opened_on(site: Si
     tokio::time::sleep(site.lease() * 2).await;
     guard.check().expect("its lease is renewed");
     drop(guard);
-    let next = lock.acquire().lease(site.lease()).within(PATIENCE).await;
+    let next = lock.acquire().lease(site.lease()).within(TEST_TIMEOUT).await;
     next.expect("what was dropped is given back").release().await.expect("it was held");
 }
 
@@ -186,7 +186,12 @@ pub(super) async fn a_client_outlives_the_runtime_that_it_was_opened_on(site: Si
 pub(super) async fn the_end_of_another_runtime_takes_nothing_away(site: Site) {
     let (althing, other) = (site.connect().await, runtime());
     let wish = |name: &str| {
-        althing.lock(&site.name(name)).acquire().lease(site.lease()).within(PATIENCE).into_future()
+        althing
+            .lock(&site.name(name))
+            .acquire()
+            .lease(site.lease())
+            .within(TEST_TIMEOUT)
+            .into_future()
     };
     // The first one opens whatever can be shared.
     let first = wish("first");
@@ -201,7 +206,7 @@ pub(super) async fn the_end_of_another_runtime_takes_nothing_away(site: Site) {
 
 /// One holds the lock while another waits for it.
 async fn hand_over(site: &Site, althing: &Althing, name: &str) {
-    let wish = || althing.lock(name).acquire().lease(site.lease()).within(PATIENCE);
+    let wish = || althing.lock(name).acquire().lease(site.lease()).within(TEST_TIMEOUT);
     let holder = wish().await.expect("it is free");
     let waiter = tokio::spawn(wish().into_future());
     site.wait_for(althing, &Resource::new(Kind::Lock, name).expect("a name"), 2).await;

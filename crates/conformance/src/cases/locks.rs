@@ -10,7 +10,7 @@ use althing::{Althing, ErrorKind};
 use futures_util::future::join_all;
 
 use crate::between::{Between, Mischief};
-use crate::{PATIENCE, Site};
+use crate::{Site, TEST_TIMEOUT};
 
 pub(super) async fn one_holds_at_a_time_and_tokens_grow(site: Site) {
     const ROUNDS: usize = 5;
@@ -52,10 +52,10 @@ pub(super) async fn a_busy_lock_is_refused_at_once_or_in_time(site: Site) {
         // A busy machine may not have said by then that another holds it.
         assert_eq!(refused.kind(), ErrorKind::Unknown, "{refused}");
         limit *= 4;
-        assert!(limit < PATIENCE, "{refused}");
+        assert!(limit < TEST_TIMEOUT, "{refused}");
     }
     guard.release().await.expect("it was held");
-    let guard = other.lock(&name).acquire().within(PATIENCE).await.expect("it is free");
+    let guard = other.lock(&name).acquire().within(TEST_TIMEOUT).await.expect("it is free");
     guard.release().await.expect("it was held");
 }
 
@@ -112,7 +112,7 @@ pub(super) async fn a_wait_that_is_cancelled_anywhere_leaves_nothing(site: Site)
             }
             let was_got = matches!(got, Ok(Some(_)));
             drop(got);
-            let free = other.lock(&name).acquire().within(PATIENCE).await;
+            let free = other.lock(&name).acquire().within(TEST_TIMEOUT).await;
             free.expect("nothing is left behind").release().await.expect("it was held");
             if was_got || is_held && steps > 12 {
                 break;
@@ -214,7 +214,7 @@ pub(super) async fn an_owner_holds_twice_and_gives_back_once(site: Site) {
     assert!(lock.acquire().owner("ben").at_once().await.is_err_and(|error| error.is_busy()));
     let token = second.token();
     second.release().await.expect("it was held");
-    let third = lock.acquire().owner("ann").within(PATIENCE).await.expect("it is free");
+    let third = lock.acquire().owner("ann").within(TEST_TIMEOUT).await.expect("it is free");
     assert!(third.token() > token, "a new holding is a new token");
 }
 
@@ -222,7 +222,7 @@ pub(super) async fn a_dropped_guard_frees_the_lock(site: Site) {
     let (one, other) = (site.connect().await, site.connect().await);
     let name = site.name("lock");
     drop(one.lock(&name).acquire().await.expect("it is free"));
-    let guard = other.lock(&name).acquire().within(PATIENCE).await.expect("it is free again");
+    let guard = other.lock(&name).acquire().within(TEST_TIMEOUT).await.expect("it is free again");
     guard.release().await.expect("it was held");
 }
 
@@ -237,7 +237,7 @@ pub(super) async fn a_release_that_is_refused_is_tried_again(site: Site) {
     let guard = wish("lock").await.expect("it is free");
     between.plan(Mischief::RefuseToLeave(2));
     assert_eq!(guard.release().await.expect_err("it is refused").kind(), ErrorKind::Server);
-    let free = other.lock(&site.name("lock")).acquire().within(PATIENCE).await;
+    let free = other.lock(&site.name("lock")).acquire().within(TEST_TIMEOUT).await;
     free.expect("it was tried again").release().await.expect("it was held");
     let start = Instant::now();
     loop {
@@ -248,7 +248,7 @@ pub(super) async fn a_release_that_is_refused_is_tried_again(site: Site) {
         if between.farewells() == farewells {
             break;
         }
-        assert!(start.elapsed() < PATIENCE, "it is given up for ever");
+        assert!(start.elapsed() < TEST_TIMEOUT, "it is given up for ever");
     }
     held.release().await.expect("its lease lived on");
 }
@@ -263,7 +263,7 @@ pub(super) async fn a_request_that_arrives_too_late_holds_nothing(site: Site) {
     let held = wish("held").await.expect("it is free");
     between.plan(Mischief::EnterLate);
     wish("lock").await.expect("it asks again").release().await.expect("it was held");
-    let free = other.lock(&site.name("lock")).acquire().within(PATIENCE).await;
+    let free = other.lock(&site.name("lock")).acquire().within(TEST_TIMEOUT).await;
     free.expect("nobody holds it").release().await.expect("it was held");
     held.release().await.expect("its lease lived on");
 }

@@ -9,7 +9,7 @@ use futures_util::future::join_all;
 use tokio::time::timeout;
 
 use super::leases::hold_and_die;
-use crate::{PATIENCE, Site};
+use crate::{Site, TEST_TIMEOUT};
 
 pub(super) async fn readers_share_and_a_writer_is_alone(site: Site) {
     if site.refuses(Kind::ReadWriteLock).await {
@@ -38,7 +38,7 @@ pub(super) async fn an_owner_who_reads_does_not_write(site: Site) {
     let refused = lock.write().owner("ann").await.expect_err("others may read too");
     assert_eq!(refused.kind(), ErrorKind::Input, "{refused}");
     reader.release().await.expect("it was held");
-    let writer = lock.write().owner("ann").within(PATIENCE).await.expect("it is free");
+    let writer = lock.write().owner("ann").within(TEST_TIMEOUT).await.expect("it is free");
     let reader = lock.read().owner("ann").await.expect("who writes may read");
     assert_eq!(reader.token(), writer.token());
 }
@@ -63,11 +63,11 @@ pub(super) async fn a_writer_gets_its_turn(site: Site) {
     });
     site.wait_for(&althing, &line, 3).await;
     reader.release().await.expect("it was held");
-    let writer = timeout(PATIENCE, writer).await.expect("its turn comes");
+    let writer = timeout(TEST_TIMEOUT, writer).await.expect("its turn comes");
     let writer = writer.expect("no panic").expect("it writes");
     assert!(!late.is_finished(), "it reads while another writes");
     writer.release().await.expect("it was held");
-    let late = timeout(PATIENCE, late).await.expect("its turn comes").expect("no panic");
+    let late = timeout(TEST_TIMEOUT, late).await.expect("its turn comes").expect("no panic");
     late.expect("it reads").release().await.expect("it was held");
 }
 
@@ -89,7 +89,7 @@ pub(super) async fn a_semaphore_has_so_many_permits(site: Site) {
                 most.fetch_max(now, Ordering::SeqCst);
                 // Until as many have come as may, and a little longer, so that one more would show.
                 let start = Instant::now();
-                while most.load(Ordering::SeqCst) < PERMITS && start.elapsed() < PATIENCE {
+                while most.load(Ordering::SeqCst) < PERMITS && start.elapsed() < TEST_TIMEOUT {
                     tokio::time::sleep(Duration::from_millis(1)).await;
                 }
                 tokio::time::sleep(Duration::from_millis(20)).await;
@@ -116,8 +116,8 @@ pub(super) async fn permits_of_a_dead_holder_come_back(site: Site) {
             .await;
     }
     let semaphore = site.connect().await.semaphore(&name, permits);
-    let first = semaphore.acquire().within(PATIENCE).await.expect("a lease ends");
-    let second = semaphore.acquire().within(PATIENCE).await.expect("the other one ends");
+    let first = semaphore.acquire().within(TEST_TIMEOUT).await.expect("a lease ends");
+    let second = semaphore.acquire().within(TEST_TIMEOUT).await.expect("the other one ends");
     assert!(semaphore.try_acquire().await.expect("an answer").is_none());
     drop((first, second));
 }
@@ -131,7 +131,8 @@ pub(super) async fn one_leads_and_all_can_see_who(site: Site) {
     let mut observer = other.observe().expect("a name");
     assert_eq!(observer.next().await.expect("an answer"), None);
     let leadership = one.campaign("ann").await.expect("nobody leads");
-    let seen = timeout(PATIENCE, observer.next()).await.expect("it is told").expect("an answer");
+    let seen =
+        timeout(TEST_TIMEOUT, observer.next()).await.expect("it is told").expect("an answer");
     let seen = seen.expect("somebody leads");
     assert_eq!((&*seen.payload, seen.token), (&b"ann"[..], leadership.token()));
     let next = tokio::spawn({
@@ -139,14 +140,15 @@ pub(super) async fn one_leads_and_all_can_see_who(site: Site) {
         async move { other.campaign("ben").await }
     });
     leadership.proclaim("ann, still").await.expect("she leads");
-    let seen = timeout(PATIENCE, observer.next()).await.expect("it is told").expect("an answer");
+    let seen =
+        timeout(TEST_TIMEOUT, observer.next()).await.expect("it is told").expect("an answer");
     assert_eq!(seen.expect("somebody leads").payload, b"ann, still");
     leadership.release().await.expect("she led");
-    let next = timeout(PATIENCE, next).await.expect("his turn comes").expect("no panic");
+    let next = timeout(TEST_TIMEOUT, next).await.expect("his turn comes").expect("no panic");
     let next = next.expect("he leads");
     loop {
         let seen =
-            timeout(PATIENCE, observer.next()).await.expect("it is told").expect("an answer");
+            timeout(TEST_TIMEOUT, observer.next()).await.expect("it is told").expect("an answer");
         if seen.is_some_and(|leader| leader.payload == b"ben" && leader.token == next.token()) {
             break;
         }
@@ -166,7 +168,7 @@ pub(super) async fn a_group_is_who_is_there(site: Site) {
     let ben = group.join("ben").await.expect("everybody may");
     loop {
         let members =
-            timeout(PATIENCE, watch.next()).await.expect("it is told").expect("an answer");
+            timeout(TEST_TIMEOUT, watch.next()).await.expect("it is told").expect("an answer");
         let said: Vec<&[u8]> = members.iter().map(|member| &*member.payload).collect();
         match said[..] {
             [b"ann", b"ben"] => break,
@@ -175,7 +177,8 @@ pub(super) async fn a_group_is_who_is_there(site: Site) {
         }
     }
     ann.release().await.expect("she was there");
-    let members = timeout(PATIENCE, watch.next()).await.expect("it is told").expect("an answer");
+    let members =
+        timeout(TEST_TIMEOUT, watch.next()).await.expect("it is told").expect("an answer");
     assert_eq!(members[0].token, ben.token());
     assert_eq!(group.members().await.expect("an answer").len(), 1);
 }
@@ -201,7 +204,7 @@ pub(super) async fn a_barrier_opens_when_all_have_come(site: Site) {
             })
             .collect();
         for task in tasks {
-            timeout(PATIENCE, task).await.expect("it opens").expect("no panic");
+            timeout(TEST_TIMEOUT, task).await.expect("it opens").expect("no panic");
         }
     }
     let alone = althing.barrier(&site.name("gate"), parties);

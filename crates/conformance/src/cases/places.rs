@@ -6,7 +6,7 @@ use althing::ErrorKind;
 use althing::engine::{Access, Claim, ClaimId, Engine, Kind, Lease, Resource, Token};
 use tokio::time::timeout;
 
-use crate::{PATIENCE, Site};
+use crate::{Site, TEST_TIMEOUT};
 
 fn claim(line: &Resource, lease: &Lease, access: Access) -> Claim {
     let id = ClaimId::new(rand::random());
@@ -68,7 +68,7 @@ pub(super) async fn a_waiter_whose_lease_has_ended_is_not_admitted(site: Site) {
     assert_eq!(ahead, before(&site, own, token));
     engine.revoke(&waiter_lease).await.expect("an answer");
     assert!(engine.leave(&holder).await.expect("an answer"));
-    timeout(PATIENCE, engine.gone(&line, &[token])).await.expect("told").expect("an answer");
+    timeout(TEST_TIMEOUT, engine.gone(&line, &[token])).await.expect("told").expect("an answer");
     assert_eq!(engine.look(&waiter).await.expect("an answer"), None);
     assert!(!engine.renew(&waiter_lease).await.expect("an answer"));
     let late = engine.enter(&waiter).await.expect_err("its lease has ended");

@@ -1,29 +1,19 @@
 use std::path::PathBuf;
 use std::process::Command;
 
-use crate::deployment::free_port;
-use crate::{Deployment, Node};
+use althing_testbed::{Member, althing_command};
+
+use crate::Deployment;
 
 /// Three nodes of Althing that agree by this protocol: `raft` or `paxos`.
 pub fn althing(consensus: &str) -> Deployment {
     let program = program();
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let ports: Vec<(u16, u16)> = (0..3).map(|_| (free_port(), free_port())).collect();
-    let members: Vec<String> =
-        ports.iter().map(|(client, peer)| format!("n{client}=127.0.0.1:{peer}")).collect();
-    let nodes = ports.iter().map(|(client, peer)| {
-        let (name, address) = (format!("n{client}"), format!("127.0.0.1:{client}"));
-        let mut command = Command::new(&program);
-        for (variable, _) in std::env::vars().filter(|(name, _)| name.starts_with("ALTHING_")) {
-            command.env_remove(variable);
-        }
-        command
-            .env("ALTHING_CONSENSUS", consensus)
-            .args(["serve", "--name", &name, "--data"])
-            .arg(folder.path().join(&name))
-            .args(["--listen-client", &address, "--listen-peer", &format!("127.0.0.1:{peer}")])
-            .args(["--initial-cluster", &members.join(",")]);
-        Node::new(folder.path(), &name, address, command)
+    let members = Member::uniquely_named(3, folder.path());
+    let nodes = members.iter().map(|member| {
+        let mut command = althing_command(&program);
+        command.env("ALTHING_CONSENSUS", consensus).args(member.bootstrap_arguments(&members));
+        member.node(command)
     });
     let nodes = nodes.collect();
     Deployment::start(folder, nodes, |addresses| format!("etcd://{}", addresses.join(",")))

@@ -2,15 +2,15 @@
 //! their data in a temporary folder.
 
 mod cluster;
-mod disk;
+
 mod etcd;
 mod mysql;
 mod postgres;
 mod redis;
 mod zookeeper;
 
+pub use althing_testbed::SmallDisk;
 pub use cluster::althing;
-pub use disk::SmallDisk;
 pub use etcd::etcd;
 pub use mysql::{mysql, mysql_on, mysql_with};
 pub use postgres::{
@@ -19,19 +19,12 @@ pub use postgres::{
 pub use redis::{redis, redis_with, redis_with_tls};
 pub use zookeeper::{zookeeper, zookeeper_with};
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-/// Where a program is; what is missing is said, and then written where `ALTHING_SKIPPED` says.
+/// Finds the program `name`. If it is missing, reports the suite as skipped, also in the file named
+/// by `ALTHING_SKIPPED`, and names the Debian `package` to install.
 pub fn tool(name: &str, package: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let found = std::env::split_paths(&path)
-        .chain(["/usr/sbin".into()])
-        .map(|folder| folder.join(name))
-        .find(|file| file.is_file());
-    if found.is_none() {
-        skip(&format!("{name} is not installed (Debian: apt-get install {package})"));
-    }
-    found
+    althing_testbed::tool(&suite_name(), name, package)
 }
 
 /// The user and the group of a server that refuses to run as root; `None` where we are not root.
@@ -46,22 +39,11 @@ pub(crate) fn account(name: &str) -> Option<(u32, u32)> {
     Some((number().expect("a user"), number().expect("a group")))
 }
 
-/// The name of this test, without what cargo appends to it.
-pub(crate) fn program() -> String {
-    let program = std::env::args().next().unwrap_or_default();
-    let stem = Path::new(&program).file_stem().unwrap_or_default().to_string_lossy();
-    stem.rsplit_once('-').map_or(&*stem, |(name, _)| name).to_owned()
+/// Reports the suite as skipped.
+fn skip(reason: &str) {
+    althing_testbed::skip(&suite_name(), reason);
 }
 
-/// Notes why the suite does not run.
-pub(crate) fn skip(why: &str) {
-    let line = format!("SKIPPED: conformance of {}: {why}\n", program());
-    print!("{line}");
-    if let Some(file) = std::env::var_os("ALTHING_SKIPPED") {
-        use std::io::Write as _;
-        let mut options = std::fs::OpenOptions::new();
-        let written =
-            options.append(true).open(file).and_then(|mut file| file.write_all(line.as_bytes()));
-        written.expect("the file for what was skipped");
-    }
+fn suite_name() -> String {
+    format!("conformance of {}", althing_testbed::test_binary_name())
 }

@@ -6,8 +6,7 @@ use std::path::Path;
 use std::process::Command;
 
 use super::{account, tool};
-use crate::deployment::free_port;
-use crate::{Deployment, Node};
+use crate::{Deployment, Node, free_port};
 
 /// One server with an empty database.
 pub fn mysql() -> Option<Deployment> {

@@ -8,8 +8,7 @@ use std::process::Command;
 use tempfile::TempDir;
 
 use super::{account, skip, tool};
-use crate::deployment::free_port;
-use crate::{Deployment, Node};
+use crate::{Deployment, Node, free_port};
 
 /// One server with an empty database.
 pub fn postgres() -> Option<Deployment> {

@@ -5,7 +5,7 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use crate::deployment::free_port;
+use crate::free_port;
 use crate::servers::tool;
 use crate::{Deployment, Node};
 

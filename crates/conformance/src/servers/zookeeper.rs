@@ -1,8 +1,7 @@
 use std::path::Path;
 use std::process::Command;
 
-use crate::deployment::free_port;
-use crate::{Deployment, Node};
+use crate::{Deployment, Node, free_port};
 
 use super::{skip, tool};
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use althing::engine::Kind;
 use althing::{Althing, Write};
 use althing_conformance::bank::insist;
-use althing_conformance::{Deployment, PATIENCE, Proxy, connect, servers};
+use althing_conformance::{Deployment, Proxy, TEST_TIMEOUT, connect, servers};
 use tokio::time::{sleep, timeout};
 use zookeeper_client::{Acl, Acls, AuthId, Client, CreateMode, Permission};
 
@@ -28,7 +28,7 @@ async fn use_everything(server: &Deployment, url: &str) {
     let near = connect(&url.replace("HOST", address)).await;
     let far = connect(&url.replace("HOST", &proxy.address().to_string())).await;
     let guard = near.lock("lock").acquire().await.expect("it is free");
-    let waiting = tokio::spawn(far.lock("lock").acquire().within(PATIENCE).into_future());
+    let waiting = tokio::spawn(far.lock("lock").acquire().within(TEST_TIMEOUT).into_future());
     let places = async || near.places(Kind::Lock, "lock").await.expect("a list");
     insist(async || places().await.into_iter().nth(1).ok_or("no waiter")).await;
     // A watch that is cut off takes the same path as a wait of more than a minute.
@@ -36,13 +36,13 @@ async fn use_everything(server: &Deployment, url: &str) {
         step(&proxy);
         sleep(Duration::from_millis(30)).await;
     }
-    let lease = near.engine().grant(PATIENCE).await.expect("a lease");
+    let lease = near.engine().grant(TEST_TIMEOUT).await.expect("a lease");
     assert!(near.engine().renew(&lease).await.expect("a renewal"));
     near.engine().revoke(&lease).await.expect("a revocation");
     if !near.guarantees().ends_with_connection {
         assert_eq!(near.lines().await.expect("a list").len(), 1);
     }
-    timeout(PATIENCE, use_other_primitives(&near)).await.expect("every watch fires");
+    timeout(TEST_TIMEOUT, use_other_primitives(&near)).await.expect("every watch fires");
     guard.release().await.expect("it was held");
     waiting.await.expect("no panic").expect("its turn").release().await.expect("it was held");
     near.close().await;
@@ -73,7 +73,7 @@ async fn use_other_primitives(althing: &Althing) {
     let (changes, ()) = tokio::try_join!(watch.next(), kv.delete("key")).expect("a change");
     assert_eq!(changes.len(), 1);
     if althing.guarantees().has_expiring_entries {
-        kv.write(Write::put("brief", "").for_only(PATIENCE)).await.expect("a write");
+        kv.write(Write::put("brief", "").for_only(TEST_TIMEOUT)).await.expect("a write");
     }
 }
 
@@ -84,7 +84,7 @@ async fn etcd_and_althing_need_readwrite_on_the_prefix() {
     for server in servers::etcd().into_iter().chain(ours) {
         // The user may not inspect this lease.
         let other = connect(&server.url()).await.lock("other");
-        let _held = other.acquire().lease(10 * PATIENCE).await.expect("it is free");
+        let _held = other.acquire().lease(10 * TEST_TIMEOUT).await.expect("it is free");
         let users = ["user add root:pw", "user grant-role root root", "user add app:pw"];
         for line in users.into_iter().chain(documented("etcdctl").lines()).chain(["auth enable"]) {
             let mut command = Command::new(&etcdctl);

@@ -7,7 +7,7 @@ use althing::transaction::{
 };
 use althing::{Error, ErrorKind};
 use althing_conformance::bank::{Bank, insist};
-use althing_conformance::{PATIENCE, Proxy, servers};
+use althing_conformance::{Proxy, TEST_TIMEOUT, servers};
 use tokio_postgres::NoTls;
 
 use crate::network::at_each_message;
@@ -121,7 +121,7 @@ async fn nobody_comes_between_a_read_and_the_decision(bank: &Bank, keyspace: &Ke
     let committing = tokio::spawn(transaction.commit());
     let began = Instant::now();
     while bank.in_postgres(WAITING).await.is_empty() {
-        assert!(began.elapsed() < PATIENCE, "it does not prepare");
+        assert!(began.elapsed() < TEST_TIMEOUT, "it does not prepare");
     }
     let mut other = transactions.begin(Protocol::LastAgent);
     let keys = other.on_keys(keyspace).expect("it is known");

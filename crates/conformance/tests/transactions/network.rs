@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use althing::transaction::{Protocol, Transactions};
 use althing::{Error, ErrorKind};
 use althing_conformance::bank::{Bank, Decider, Teller, transfer};
-use althing_conformance::{PATIENCE, Proxy, servers};
+use althing_conformance::{Proxy, TEST_TIMEOUT, servers};
 use tokio::time::timeout;
 
 /// C9 and C10 of the notes on crash points: PostgreSQL does what it is asked, and its answer is
@@ -55,7 +55,7 @@ pub(crate) async fn a_connection_that_died_unnoticed_is_replaced(mut bank: Bank)
         let id = transaction.id();
         let east = transaction.on(&postgres).await.expect("there is another connection");
         let statement = format!("INSERT INTO journal VALUES ('{id}', 0)");
-        let answered = timeout(PATIENCE, transaction[east].execute(&statement, &[])).await;
+        let answered = timeout(TEST_TIMEOUT, transaction[east].execute(&statement, &[])).await;
         answered.expect("the connection is alive").expect("there is room");
         transaction.commit().await.expect("the connection is alive");
         assert!(bank.has_transfer(&id.to_string()).await);
@@ -108,7 +108,7 @@ pub(crate) async fn at_each_message<T>(
         };
         tokio::select! {
             () = proxy.is_cut() => {}
-            _ = transactions.settle(PATIENCE) => {}
+            _ = transactions.settle(TEST_TIMEOUT) => {}
         }
         let is_over = proxy.counts();
         proxy.mend();
@@ -148,7 +148,7 @@ pub(crate) async fn a_paused_coordinator_decides_nothing_after_another_took_over
     let (postgres, mysql) = bank.databases().await;
     let moved = transfer(&second, (&postgres, &mysql), Decider::Log).await;
     moved.unwrap_or_else(|error| panic!("{error}"));
-    assert!(second.settle(PATIENCE).await);
+    assert!(second.settle(TEST_TIMEOUT).await);
     assert_eq!(bank.audit().await, 1);
 
     // The same the other way round: what the first one has decided is carried through.
@@ -171,7 +171,7 @@ pub(crate) async fn a_paused_coordinator_decides_nothing_after_another_took_over
 async fn until(is_so: impl AsyncFn() -> bool) {
     let began = Instant::now();
     while !is_so().await {
-        assert!(began.elapsed() < PATIENCE, "it never happens");
+        assert!(began.elapsed() < TEST_TIMEOUT, "it never happens");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use althing::transaction::{
     Connection, Database, Dialect, Outcome, Protocol, Refusal, Transactions,
 };
-use althing_conformance::PATIENCE;
+use althing_conformance::TEST_TIMEOUT;
 use althing_conformance::bank::{Bank, Decider, Teller, insist};
 use async_trait::async_trait;
 use futures_util::future::FutureExt as _;
@@ -66,7 +66,7 @@ pub(crate) async fn a_sweep_skips_a_transaction_that_began_during_it(bank: &Bank
     };
     let database = Database::open("gated", 4, dial).await.expect("a database");
     let opening = Transactions::with_log(bank.log("gated")).database(&database);
-    let transactions = opening.sweeps_every(100 * PATIENCE).open().await.expect("a new log");
+    let transactions = opening.sweeps_every(100 * TEST_TIMEOUT).open().await.expect("a new log");
     let pause = || tokio::time::sleep(Duration::from_millis(1));
     // Opening the database lists once, and so does the first background sweep.
     while gate.lists.load(Ordering::SeqCst) < 2 {

@@ -10,7 +10,7 @@ use althing::transaction::{
     SqliteConnection, Transaction, Transactions,
 };
 use althing::{Error, ErrorKind};
-use althing_conformance::PATIENCE;
+use althing_conformance::TEST_TIMEOUT;
 use althing_conformance::bank::{Bank, Decider, Teller, transfer};
 use mysql_async::prelude::Queryable as _;
 use sqlx::Connection as _;
@@ -199,7 +199,7 @@ pub(crate) async fn databases_of_one_server_are_told_apart(bank: &Bank) {
     owner.disconnect().await.expect("it closes");
     let began = std::time::Instant::now();
     while bank.prepared().await.iter().any(|name| name.contains(&id.to_string())) {
-        assert!(began.elapsed() < PATIENCE, "it stays");
+        assert!(began.elapsed() < TEST_TIMEOUT, "it stays");
         transactions.sweep().await.expect("the log is there");
     }
     let found = bank.in_mysql(&format!("SELECT id FROM journal WHERE id = '{id}'")).await;
@@ -334,7 +334,7 @@ pub(crate) async fn what_is_prepared_after_a_sweep_is_found_by_the_next(bank: &B
     let is_there = async || bank.prepared().await.iter().any(|name| name.contains(&id.to_string()));
     let began = std::time::Instant::now();
     while is_there().await {
-        assert!(began.elapsed() < PATIENCE, "it stays");
+        assert!(began.elapsed() < TEST_TIMEOUT, "it stays");
         transactions.sweep().await.expect("the log is there");
     }
     assert!(!bank.has_transfer(&id.to_string()).await);
@@ -356,7 +356,7 @@ pub(crate) async fn a_log_resolves_nothing_but_its_own(bank: &Bank) {
     settled(&transactions, |_| true).await;
     let began = std::time::Instant::now();
     while !bank.has_transfer(&id).await {
-        assert!(began.elapsed() < PATIENCE, "it was committed");
+        assert!(began.elapsed() < TEST_TIMEOUT, "it was committed");
         transactions.sweep().await.expect("the log is there");
     }
 }
@@ -370,7 +370,7 @@ pub(crate) async fn a_hole_in_the_log_stops_everything(bank: &Bank) {
         let moved = transfer(&transactions, (&postgres, &mysql), Decider::Log).await;
         moved.unwrap_or_else(|error| panic!("{error}"));
     }
-    assert!(transactions.settle(PATIENCE).await);
+    assert!(transactions.settle(TEST_TIMEOUT).await);
     drop(transactions);
     let segment = newest_segment(&log);
     let file = std::fs::OpenOptions::new().write(true).open(segment).expect("it can be written");
@@ -434,7 +434,7 @@ pub(crate) async fn connections_of_other_pools_take_part(bank: &Bank) {
     drop(transaction);
     let began = std::time::Instant::now();
     while Arc::strong_count(&lent) > 1 {
-        assert!(began.elapsed() < PATIENCE, "it is never given back");
+        assert!(began.elapsed() < TEST_TIMEOUT, "it is never given back");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
     let setting = "SELECT current_setting('althing.branch', true)";
@@ -536,7 +536,7 @@ async fn settled(transactions: &Transactions, is_so: impl Fn(&Findings) -> bool)
         if is_so(&findings) {
             return;
         }
-        assert!(began.elapsed() < PATIENCE, "it stays so: {findings:?}");
+        assert!(began.elapsed() < TEST_TIMEOUT, "it stays so: {findings:?}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }

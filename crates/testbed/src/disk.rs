@@ -1,4 +1,4 @@
-//! A disk that is small enough to be filled.
+//! A small file system for disk-full tests.
 
 use std::fs::{File, remove_file};
 use std::io::{ErrorKind, Write as _};
@@ -7,16 +7,16 @@ use std::process::Command;
 
 use tempfile::TempDir;
 
-use super::skip;
+use crate::{skip, test_binary_name};
 
-/// A disk of its own, in memory.
+/// A size-limited tmpfs. It is unmounted on drop.
 #[derive(Debug)]
 pub struct SmallDisk {
     folder: TempDir,
 }
 
 impl SmallDisk {
-    /// One of so many megabytes; `None` where none can be mounted, which is said.
+    /// Mounts a tmpfs of `megabytes` MiB. Reports a skipped test and returns `None` if that fails.
     pub fn mount(megabytes: u32) -> Option<Self> {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let size = format!("size={megabytes}m,mode=755");
@@ -27,20 +27,20 @@ impl SmallDisk {
         if mounted.is_ok_and(|mounted| mounted.status.success()) {
             return Some(Self { folder });
         }
-        skip("a small disk cannot be mounted, which takes root");
+        skip(&test_binary_name(), "mounting a tmpfs requires root");
         None
     }
 
-    /// Where it is.
+    /// Returns the mount point.
     pub fn path(&self) -> &Path {
         self.folder.path()
     }
 
-    /// Leaves no room on it.
+    /// Uses up all free space with a ballast file.
     pub fn fill(&self) {
-        let mut ballast = File::create(self.ballast()).expect("room for a name");
+        let mut ballast = File::create(self.ballast()).expect("the ballast file is created");
         let mut block = &[7; 1 << 20][..];
-        // Smaller and smaller blocks, until not even a byte has room.
+        // Halve the block size until not even one byte fits.
         while !block.is_empty() {
             match ballast.write_all(block) {
                 Ok(()) => {}
@@ -52,9 +52,9 @@ impl SmallDisk {
         }
     }
 
-    /// Makes room again.
+    /// Deletes the ballast file.
     pub fn clear(&self) {
-        remove_file(self.ballast()).expect("it was filled");
+        remove_file(self.ballast()).expect("the disk was filled");
     }
 
     fn ballast(&self) -> PathBuf {
@@ -64,7 +64,7 @@ impl SmallDisk {
 
 impl Drop for SmallDisk {
     fn drop(&mut self) {
-        // At once, also where a server is still ending.
+        // A lazy unmount succeeds even if a server is still exiting.
         let _ = Command::new("umount").arg("--lazy").arg(self.path()).status();
     }
 }

@@ -1,0 +1,113 @@
+//! Addresses and command lines for the members of an Althing or etcd cluster.
+
+use std::ffi::OsStr;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use crate::{Node, free_port};
+
+/// The name, loopback ports and data folder of one cluster member.
+#[derive(Clone, Debug)]
+pub struct Member {
+    /// The name in `--initial-cluster`.
+    pub name: String,
+    /// The client port.
+    pub client: u16,
+    /// The peer port.
+    pub peer: u16,
+    /// The data folder. The server creates it.
+    pub data: PathBuf,
+}
+
+impl Member {
+    /// Assigns free ports and a data folder below `folder`. Members may share a name, as a
+    /// replacement node does, and still get different data folders.
+    pub fn new(name: &str, folder: &Path) -> Self {
+        let (client, peer) = (free_port(), free_port());
+        Self { name: name.to_owned(), client, peer, data: folder.join(format!("{name}-{peer}")) }
+    }
+
+    /// Returns `count` members named `n1`, `n2` and so on.
+    pub fn numbered(count: usize, folder: &Path) -> Vec<Self> {
+        (1..=count).map(|number| Self::new(&format!("n{number}"), folder)).collect()
+    }
+
+    /// Returns `count` members named after their client ports, so that no other running cluster has
+    /// the same member names.
+    pub fn uniquely_named(count: usize, folder: &Path) -> Vec<Self> {
+        let rename = |member: Self| Self { name: format!("n{}", member.client), ..member };
+        Self::numbered(count, folder).into_iter().map(rename).collect()
+    }
+
+    /// Returns the client address as `host:port`.
+    pub fn endpoint(&self) -> String {
+        format!("127.0.0.1:{}", self.client)
+    }
+
+    /// Returns the peer address as `host:port`.
+    pub fn peer_address(&self) -> String {
+        format!("127.0.0.1:{}", self.peer)
+    }
+
+    /// Returns the `althing` arguments that bootstrap a cluster of `members`, beginning with
+    /// `serve`.
+    pub fn bootstrap_arguments(&self, members: &[Self]) -> Vec<String> {
+        let peers = list(members, |member| format!("{}={}", member.name, member.peer_address()));
+        self.serve_arguments("--initial-cluster", &peers)
+    }
+
+    /// Returns the `althing` arguments that join the running cluster of `members`, beginning with
+    /// `serve`.
+    pub fn join_arguments(&self, members: &[Self]) -> Vec<String> {
+        self.serve_arguments("--join", &list(members, Self::peer_address))
+    }
+
+    fn serve_arguments(&self, flag: &str, peers: &str) -> Vec<String> {
+        let flags = [
+            ["--name", &self.name],
+            ["--data", &self.data.to_string_lossy()],
+            ["--listen-client", &self.endpoint()],
+            ["--listen-peer", &self.peer_address()],
+            [flag, peers],
+        ];
+        ["serve"].iter().chain(flags.as_flattened()).map(|word| (*word).to_owned()).collect()
+    }
+
+    /// Returns the command that runs etcd as this member of the cluster of `members`. `scheme` is
+    /// `http` or `https` and applies to the client port.
+    pub fn etcd_command(&self, program: &Path, members: &[Self], scheme: &str) -> Command {
+        let peer_url = |member: &Self| format!("http://{}", member.peer_address());
+        let peers = list(members, |member| format!("{}={}", member.name, peer_url(member)));
+        let (client, peer) = (format!("{scheme}://{}", self.endpoint()), peer_url(self));
+        let mut command = Command::new(program);
+        command
+            .args(["--name", &self.name, "--logger", "zap", "--initial-cluster", &peers])
+            .args(["--listen-client-urls", &client, "--advertise-client-urls", &client])
+            .args(["--listen-peer-urls", &peer, "--initial-advertise-peer-urls", &peer])
+            .arg("--data-dir")
+            .arg(&self.data)
+            .env("ETCD_UNSUPPORTED_ARCH", std::env::consts::ARCH);
+        command
+    }
+
+    /// Returns an unstarted node that runs `command` and logs next to the data folder.
+    pub fn node(&self, command: Command) -> Node {
+        let folder = self.data.parent().unwrap_or(&self.data);
+        Node::new(folder, &format!("{}-{}", self.name, self.peer), self.endpoint(), command)
+    }
+}
+
+fn list(members: &[Member], entry: impl Fn(&Member) -> String) -> String {
+    members.iter().map(entry).collect::<Vec<_>>().join(",")
+}
+
+/// Returns a command for `program` without the inherited `ALTHING_*` variables. It keeps
+/// `ALTHING_CONSENSUS`, which selects the protocol for a whole test run.
+pub fn althing_command(program: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(program);
+    let is_setting = |name: &str| name.starts_with("ALTHING_") && name != "ALTHING_CONSENSUS";
+    for (variable, _) in std::env::vars().filter(|(name, _)| is_setting(name)) {
+        command.env_remove(variable);
+    }
+    command
+}
