@@ -1,4 +1,4 @@
-//! Three nodes of one system on loopback, with their data in a temporary folder.
+//! A three-node Althing or etcd cluster on loopback, with its data in a temporary folder.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -16,34 +16,34 @@ use crate::metrics;
 use crate::process::cpu_seconds_of;
 use crate::system::System;
 
-/// A cluster that is not ready by then never will be.
+/// Maximum time for a new cluster to accept writes.
 const READY_IN: Duration = Duration::from_secs(30);
-/// What one question to a server may take.
+/// Maximum time for a connect, status or probe request.
 const ANSWER_IN: Duration = Duration::from_secs(5);
 
-/// A running cluster. Dropping it ends its processes and removes its data.
+/// A running cluster. Dropping it kills its processes and deletes its data.
 #[derive(Debug)]
 pub(crate) struct Cluster {
-    // Before the folder, so that the processes are gone when their data goes.
+    // Declared before the folder, so that the processes are killed before their data is deleted.
     nodes: Vec<Node>,
     _folder: TempDir,
 }
 
-/// What the servers have used since they started.
+/// Resource usage of all servers since their start.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Usage {
     pub(crate) cpu_seconds: f64,
-    /// `None` where a server does not count them.
+    /// `None` if a server does not report its fsync count.
     pub(crate) log_syncs: Option<u64>,
 }
 
 impl Cluster {
-    /// Starts three nodes below `place` and waits until each of them takes writes.
+    /// Starts three nodes with their data below `parent`, and waits until each accepts writes.
     pub(crate) async fn start(system: &System, place: &Path) -> Result<Self> {
         let folder = tempfile::Builder::new()
             .prefix("althing-bench-")
             .tempdir_in(place)
-            .with_context(|| format!("cannot make a folder in {}", place.display()))?;
+            .with_context(|| format!("cannot create a folder in {}", place.display()))?;
         let members = Member::numbered(3, folder.path());
         let nodes = members.iter().map(|member| member.node(system.command(member, &members)));
         let mut cluster = Self { nodes: nodes.collect(), _folder: folder };
@@ -54,8 +54,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// A connection to each of `count` endpoints in turn, the leader's first, so that a single
-    /// client speaks with the leader and many are spread evenly. The same for both systems.
+    /// Opens `count` connections, assigned round-robin to the nodes. The first goes to the leader,
+    /// so a single client always uses the leader.
     pub(crate) async fn connect(&self, count: usize) -> Result<Vec<Channel>> {
         let leader = self.leader().await?;
         let mut channels = Vec::with_capacity(count);
@@ -66,14 +66,13 @@ impl Cluster {
         Ok(channels)
     }
 
-    /// What the servers have used so far.
     pub(crate) fn usage(&self) -> Result<Usage> {
         let cpu = self.nodes.iter().map(|node| cpu_seconds_of(node.process().id()));
         let syncs = self.nodes.iter().map(|node| metrics::log_syncs(node.address()));
         Ok(Usage { cpu_seconds: cpu.sum::<Result<f64>>()?, log_syncs: syncs.sum() })
     }
 
-    /// The position of the member that leads.
+    /// Returns the index of the leader.
     async fn leader(&self) -> Result<usize> {
         for (position, node) in self.nodes.iter().enumerate() {
             let mut client = MaintenanceClient::new(connect(node).await?);
@@ -83,7 +82,7 @@ impl Cluster {
                 return Ok(position);
             }
         }
-        bail!("no member says that it leads")
+        bail!("the cluster has no leader")
     }
 
     async fn wait(&mut self) -> Result<()> {
@@ -107,7 +106,7 @@ async fn connect(node: &Node) -> Result<Channel> {
     endpoint.connect().await.with_context(|| format!("cannot reach {}", node.address()))
 }
 
-/// Writes a key through this member.
+/// Writes a key through this node.
 async fn probe(node: &Node) -> Result<()> {
     let mut client = KvClient::new(connect(node).await?);
     let request = PutRequest { key: "ready".into(), ..PutRequest::default() };

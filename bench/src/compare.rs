@@ -1,4 +1,4 @@
-//! The order of things: round by round, system by system, point by point.
+//! Runs the benchmark: each round measures each system at each client count.
 
 use std::path::{Path, PathBuf};
 
@@ -11,18 +11,18 @@ use crate::figures::Figures;
 use crate::load::{self, Load};
 use crate::system::{Name, System};
 
-/// Everything that was measured, with where.
+/// All results, and the conditions under which they were measured.
 #[derive(Clone, Debug)]
 pub(crate) struct Measured {
     pub(crate) systems: Vec<System>,
     pub(crate) runs: Vec<Run>,
-    /// The file system that the servers synced to.
+    /// The type of the file system that held the servers' data.
     pub(crate) file_system: String,
-    /// How many programs wanted the processor in the minute before.
+    /// The one-minute load average before the first round.
     pub(crate) load_before: f64,
 }
 
-/// One system at one point in one round.
+/// The result for one system, client count and round.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Run {
     pub(crate) round: u32,
@@ -31,7 +31,7 @@ pub(crate) struct Run {
     pub(crate) figures: Figures,
 }
 
-/// Runs the plan, telling on the standard error how it goes.
+/// Runs the plan and prints progress to stderr.
 pub(crate) async fn run(plan: &Plan) -> Result<Measured> {
     let names = match plan.only {
         Some(only) => vec![only],
@@ -44,17 +44,15 @@ pub(crate) async fn run(plan: &Plan) -> Result<Measured> {
     };
     let file_system = file_system(&place);
     if matches!(&*file_system, "tmpfs" | "ramfs") {
-        eprintln!("warning: {} is in memory, where an fsync costs nothing", place.display());
+        eprintln!("warning: {} is in memory, so fsync costs nothing", place.display());
     }
     let load_before = load_average().unwrap_or(0.0);
     if load_before > 0.5 {
-        eprintln!(
-            "warning: the machine is busy (load {load_before}), and the figures will show it"
-        );
+        eprintln!("warning: the machine is busy (load {load_before}), which distorts the results");
     }
     let mut measured = Measured { systems, runs: Vec::new(), file_system, load_before };
     for round in 1..=plan.rounds {
-        // Who begins changes with the round, in case the first always finds another machine.
+        // Alternate the order, so that neither system benefits from always running first.
         let mut systems = measured.systems.clone();
         if round % 2 == 0 {
             systems.reverse();
@@ -68,7 +66,7 @@ pub(crate) async fn run(plan: &Plan) -> Result<Measured> {
     Ok(measured)
 }
 
-/// One system at every point, on a fresh cluster that is gone afterwards.
+/// Measures one system at every client count on a fresh cluster.
 async fn one_system(plan: &Plan, round: u32, system: &System, place: &Path) -> Result<Vec<Run>> {
     let cluster = Cluster::start(system, place).await?;
     let mut runs = Vec::new();
@@ -97,7 +95,7 @@ async fn one_system(plan: &Plan, round: u32, system: &System, place: &Path) -> R
 }
 
 fn beside_us() -> Result<PathBuf> {
-    let us = std::env::current_exe().context("cannot tell where this program lies")?;
+    let us = std::env::current_exe().context("cannot find the path of this program")?;
     Ok(us.parent().unwrap_or_else(|| Path::new(".")).to_owned())
 }
 
@@ -105,7 +103,7 @@ fn load_average() -> Option<f64> {
     std::fs::read_to_string("/proc/loadavg").ok()?.split(' ').next()?.parse().ok()
 }
 
-/// The kind of file system that holds `place`: the mount with the longest path above it.
+/// Returns the file system type of `path`, taken from the longest matching mount point.
 fn file_system(place: &Path) -> String {
     let place = place.canonicalize().unwrap_or_else(|_| place.to_owned());
     let mounts = std::fs::read_to_string("/proc/mounts").unwrap_or_default();

@@ -1,23 +1,24 @@
-//! What one run says in numbers.
+//! Throughput, latency and cost of one run.
 
 use std::time::Duration;
 
-/// The figures of one run at one point, or their medians over several.
+/// The results of one run, or their medians over several runs.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Figures {
     pub(crate) puts_per_second: f64,
     pub(crate) p50_ms: f64,
     pub(crate) p99_ms: f64,
-    /// CPU seconds of the three servers for a thousand puts.
+    /// CPU seconds of the three servers per 1,000 puts.
     pub(crate) cpu_per_1000: f64,
-    /// Syncs of the log for a thousand puts, over the three servers; `None` where one does not say.
+    /// Log fsyncs of the three servers per 1,000 puts. `None` if a server does not report them.
     pub(crate) log_syncs_per_1000: Option<f64>,
-    /// CPU seconds of the load generator for a thousand puts.
+    /// CPU seconds of the load generator per 1,000 puts.
     pub(crate) load_cpu_per_1000: f64,
 }
 
 impl Figures {
-    /// From the totals of one run; `latencies_us` are those of all `puts`, in any order.
+    /// Computes the results from a run's totals. `latencies_us` has one entry per put, in any
+    /// order.
     pub(crate) fn new(
         puts: u64,
         elapsed: Duration,
@@ -38,7 +39,7 @@ impl Figures {
         }
     }
 
-    /// Each figure's median over `runs`, of which there is at least one.
+    /// Returns the median of each field. `runs` must not be empty.
     pub(crate) fn median(runs: &[Self]) -> Self {
         let of = |figure: fn(&Self) -> f64| median(runs.iter().map(figure).collect());
         let syncs: Option<Vec<f64>> = runs.iter().map(|run| run.log_syncs_per_1000).collect();
@@ -53,14 +54,14 @@ impl Figures {
     }
 }
 
-/// The least value that at least `percent` of all are no greater than; `sorted` is not empty.
+/// Returns the nearest-rank percentile. `sorted` must not be empty.
 fn percentile(sorted: &[u32], percent: usize) -> u32 {
     let rank = (sorted.len() * percent).div_ceil(100);
     sorted[rank.saturating_sub(1)]
 }
 
 fn median(mut values: Vec<f64>) -> f64 {
-    assert!(!values.is_empty(), "a median of nothing");
+    assert!(!values.is_empty(), "the median needs at least one value");
     values.sort_unstable_by(f64::total_cmp);
     let middle = values.len() / 2;
     if values.len().is_multiple_of(2) {

@@ -1,4 +1,4 @@
-//! The load: so many clients, each with one put under way at any time.
+//! The closed-loop load generator: each client has one put in flight.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -15,15 +15,15 @@ use crate::cluster::{Cluster, Usage};
 use crate::figures::Figures;
 use crate::process::own_cpu_seconds;
 
-/// A put that takes longer than this makes the run void.
+/// Maximum duration of a put. A slower put fails the run.
 const PUT_IN: Duration = Duration::from_secs(30);
-/// The check that every write is there may take so long.
+/// Maximum duration of each read that verifies the acknowledged writes.
 const CHECK_IN: Duration = Duration::from_secs(60);
 
-/// What to load a cluster with.
+/// Parameters of one run.
 #[derive(Clone, Debug)]
 pub(crate) struct Load {
-    /// Every key begins with this; nothing else in the store does.
+    /// The prefix of all keys of this run. No other key may have it.
     pub(crate) prefix: String,
     pub(crate) clients: u32,
     pub(crate) connections: u32,
@@ -39,16 +39,16 @@ enum Phase {
     Over,
 }
 
-/// What one client saw.
+/// The counts and latencies recorded by one client.
 #[derive(Debug, Default)]
 struct Seen {
-    /// Every put that was acknowledged, also while warming up.
+    /// Number of acknowledged puts, including the warm-up.
     acknowledged: u64,
-    /// Microseconds from request to answer, of each put that began and ended while measured.
+    /// Latency in microseconds of each put that began and ended in the measured phase.
     latencies_us: Vec<u32>,
 }
 
-/// Loads the cluster, checks that it has what it acknowledged, and only then gives figures.
+/// Runs the load. Returns results only if the cluster has every acknowledged write.
 pub(crate) async fn run(cluster: &Cluster, load: &Load) -> Result<Figures> {
     let connections = load.connections.min(load.clients) as usize;
     let channels = cluster.connect(connections).await?;
@@ -67,12 +67,12 @@ pub(crate) async fn run(cluster: &Cluster, load: &Load) -> Result<Figures> {
     phase.set(Phase::Over);
     let (elapsed, after) = (start.elapsed(), Spent::now(cluster)?);
     while let Some(client) = clients.join_next().await {
-        seen.add(client.context("a client broke")??);
+        seen.add(client.context("a client panicked")??);
     }
 
     check(channels[0].clone(), load, seen.acknowledged).await?;
     let puts = seen.latencies_us.len() as u64;
-    ensure!(puts > 0, "no put was answered in {elapsed:?}");
+    ensure!(puts > 0, "no put completed in {elapsed:?}");
     let log_syncs = after.servers.log_syncs.zip(before.servers.log_syncs);
     Ok(Figures::new(
         puts,
@@ -84,7 +84,7 @@ pub(crate) async fn run(cluster: &Cluster, load: &Load) -> Result<Figures> {
     ))
 }
 
-/// What everyone had spent at one moment.
+/// Resource usage of the servers and the load generator at one moment.
 struct Spent {
     servers: Usage,
     own_cpu_seconds: f64,
@@ -103,7 +103,7 @@ impl Seen {
     }
 }
 
-/// Lets `time` pass, unless a client fails before.
+/// Sleeps for `time`, but fails immediately if a client exits.
 async fn watch(
     clients: &mut tokio::task::JoinSet<Result<Seen>>,
     time: Duration,
@@ -112,8 +112,8 @@ async fn watch(
     tokio::select! {
         () = sleep(time) => Ok(()),
         Some(client) = clients.join_next() => {
-            // None ends before it is told to, except by a failure.
-            seen.add(client.context("a client broke")??);
+            // A client exits before the last phase only on failure.
+            seen.add(client.context("a client panicked")??);
             bail!("a client ended early")
         }
     }
@@ -133,8 +133,8 @@ async fn client(
         let request = PutRequest { key, value, ..PutRequest::default() };
         let start = Instant::now();
         let answer = timeout(PUT_IN, stub.put(request)).await;
-        let answer = answer.with_context(|| format!("a put was not answered in {PUT_IN:?}"))?;
-        answer.context("a put was refused")?;
+        let answer = answer.with_context(|| format!("a put timed out after {PUT_IN:?}"))?;
+        answer.context("a put failed")?;
         let latency = start.elapsed();
         seen.acknowledged += 1;
         let ended_in = phase.get();
@@ -146,9 +146,9 @@ async fn client(
     Ok(seen)
 }
 
-/// Whether the store has every acknowledged write. All keys differ, so that their number tells.
+/// Verifies that the store has every acknowledged write. All keys differ, so a count suffices.
 async fn check(channel: Channel, load: &Load, acknowledged: u64) -> Result<()> {
-    // The byte after the slash that ends every prefix.
+    // `0` is the byte after `/`, which ends every prefix.
     let range_end = format!("{}0", load.prefix.trim_end_matches('/'));
     let request = RangeRequest {
         key: load.prefix.clone().into(),
@@ -157,16 +157,19 @@ async fn check(channel: Channel, load: &Load, acknowledged: u64) -> Result<()> {
         ..RangeRequest::default()
     };
     let answer = timeout(CHECK_IN, KvClient::new(channel.clone()).range(request.clone())).await;
-    let found = answer.context("the check was not answered")??.into_inner().count;
+    let found = answer.context("timed out counting the written keys")??.into_inner().count;
     ensure!(
         u64::try_from(found) == Ok(acknowledged),
-        "{acknowledged} writes were acknowledged and {found} are there: no figure"
+        "{acknowledged} writes were acknowledged but {found} were found; results discarded"
     );
-    // The count says nothing of the values; some of them say enough.
+    // The count does not cover the values, so check a sample of them.
     let request = RangeRequest { count_only: false, limit: 1000, ..request };
     let answer = timeout(CHECK_IN, KvClient::new(channel).range(request)).await;
-    let pairs = answer.context("the check was not answered")??.into_inner().kvs;
+    let pairs = answer.context("timed out reading the written values")??.into_inner().kvs;
     let are_right = pairs.iter().all(|pair| pair.value == load.value && pair.version == 1);
-    ensure!(are_right && !pairs.is_empty(), "a value differs from what was written: no figure");
+    ensure!(
+        are_right && !pairs.is_empty(),
+        "a stored value differs from the written one; results discarded"
+    );
     Ok(())
 }

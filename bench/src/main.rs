@@ -1,14 +1,14 @@
-//! Althing against other stores, on this machine, alternating.
+//! Benchmarks Althing against other systems on this machine.
 //!
-//! `cargo run --release -p althing-bench -- etcd` starts three nodes of the one, loads them, checks
-//! that every acknowledged write is there, stops them, does the same with three nodes of the other,
-//! and so on in turn, so that a change in the machine's mood meets both. Only one cluster exists at
-//! a time. Where a check fails there is no figure.
+//! `cargo run --release -p althing-bench -- etcd` starts three nodes of one system, loads them,
+//! verifies every acknowledged write and stops them. The systems alternate, so that changes in
+//! machine load affect both. Only one cluster runs at a time. A failed verification discards the
+//! results.
 //!
-//! `cargo run --release -p althing-bench --features ring -- ring` does the same with Althing's ring
-//! and the other crates that find the owner of a key; with `--features locks`, `locks` does so with
-//! its locks on the servers that people run, and with `--features transactions`, `transactions`
-//! with transfers between two of PostgreSQL.
+//! Three more subcommands each need the Cargo feature of the same name:
+//! - `ring` compares Althing's ring with other consistent-hashing crates.
+//! - `locks` compares its locks with the usual ones on each engine.
+//! - `transactions` measures transfers between two PostgreSQL servers.
 
 mod cluster;
 mod compare;
@@ -36,7 +36,10 @@ use clap::{Args, Parser, Subcommand, ValueEnum};
 use tokio::signal::unix::{SignalKind, signal};
 
 #[derive(Debug, Parser)]
-#[command(name = "althing-bench", about = "Althing against other stores, on this machine")]
+#[command(
+    name = "althing-bench",
+    about = "Benchmark Althing against other systems on this machine"
+)]
 struct Arguments {
     #[command(subcommand)]
     against: Against,
@@ -44,74 +47,74 @@ struct Arguments {
 
 #[derive(Debug, Subcommand)]
 enum Against {
-    /// Against etcd: puts from 1, 64 and 256 clients
+    /// Compare with etcd: puts from 1, 64 and 256 clients
     #[command(after_help = "\
 Build both first: cargo build --release -p althing-cli -p althing-bench
 Example: cargo run --release -p althing-bench -- etcd --rounds 5 -o json > figures.json")]
     Etcd(Plan),
-    /// Althing's ring against other crates: lookup, copies, building, adding, balance
+    /// Compare the ring with other crates: lookup, replicas, build, add, balance
     #[cfg(feature = "ring")]
     #[command(after_help = "\
-Example: cargo run --release -p althing-bench --features ring -- ring --plots docs/ring")]
+Example: cargo run --release -p althing-bench --features ring -- ring --plots docs/benchmarks/ring")]
     Ring(ring::Plan),
-    /// A lock on each engine against what people use on it otherwise: alone, and from hand to hand
+    /// Compare locks on each engine with the usual ones: uncontended and handover latency
     #[cfg(feature = "locks")]
     #[command(after_help = "\
 Example: cargo run --release -p althing-bench --features locks -- locks --engines redis,postgres")]
     Locks(locks::Plan),
-    /// Transfers between two PostgreSQL servers: all or nothing, beside not so, and the usual way
+    /// Compare atomic transfers between two PostgreSQL servers with plain commits and serial 2PC
     #[cfg(feature = "transactions")]
     #[command(after_help = "\
 Example: cargo run --release -p althing-bench --features transactions -- transactions")]
     Transactions(transactions::Plan),
 }
 
-/// What to run.
+/// Options of the etcd benchmark.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Plan {
-    /// Clients at a time, a point for each number
+    /// Numbers of concurrent clients, one measurement each
     #[arg(long, value_delimiter = ',', default_value = "1,64,256",
           value_parser = clap::value_parser!(u32).range(1..=10_000))]
     clients: Vec<u32>,
-    /// How often to run each system
+    /// Number of rounds; each round runs every system once
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
-    /// Seconds to measure at each point, after a fifth of that to warm up
+    /// Seconds per measurement, after a warm-up of one fifth of that
     #[arg(long, default_value_t = 6, value_parser = clap::value_parser!(u64).range(1..=3600))]
     seconds: u64,
-    /// Bytes of each value
+    /// Value size in bytes
     #[arg(
         long,
         default_value_t = 256,
         value_parser = clap::value_parser!(u32).range(1..=1_000_000)
     )]
     value_bytes: u32,
-    /// Connections over which the clients are dealt out, if there are that many clients
+    /// Maximum number of connections that the clients share
     #[arg(long, default_value_t = 12, value_parser = clap::value_parser!(u32).range(1..=1000))]
     connections: u32,
-    /// Run only one of the two, with no ratio
+    /// Run only one system, and print no ratios
     #[arg(long, value_enum)]
     only: Option<system::Name>,
-    /// The althing binary; by default the one beside this program
+    /// Path of the althing binary; by default next to this program
     #[arg(long, value_name = "FILE")]
     althing: Option<PathBuf>,
-    /// The etcd binary; by default the one in PATH
+    /// Path of the etcd binary; by default found in PATH
     #[arg(long, value_name = "FILE")]
     etcd: Option<PathBuf>,
-    /// Where the servers keep their data while they run; by default beside this program
+    /// Folder for the servers' data; by default next to this program
     #[arg(long, value_name = "FOLDER")]
     data: Option<PathBuf>,
-    /// The shape of the report
+    /// Output format
     #[arg(short, long, value_enum, default_value = "table")]
     output: Output,
 }
 
-/// The shape of the report.
+/// Output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Output {
-    /// Medians and ratios, for people
+    /// Medians and ratios
     Table,
-    /// Every round, for programs
+    /// Every round, machine-readable
     Json,
 }
 
@@ -146,23 +149,24 @@ fn main() -> ExitCode {
 
 fn warn_if_debug() {
     if cfg!(debug_assertions) {
-        eprintln!("warning: this is a debug build, so its figures mean nothing; use --release");
+        eprintln!("warning: results of a debug build are meaningless; use --release");
     }
 }
 
 fn run(plan: &Plan) -> Result<()> {
     warn_if_debug();
-    // One thread: on a small machine the load generator must leave the cores to the servers.
+    // Use one thread, so that on a small machine the load generator leaves cores to the servers.
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let local = tokio::task::LocalSet::new();
-    let mut terminate =
-        runtime.block_on(async { signal(SignalKind::terminate()) }).context("no signals")?;
+    let mut terminate = runtime
+        .block_on(async { signal(SignalKind::terminate()) })
+        .context("cannot install the SIGTERM handler")?;
     let rounds = runtime.block_on(local.run_until(async {
-        // Whichever way this ends, dropping the run drops its cluster, which ends its processes.
+        // Cancelling the run drops its cluster, which kills the server processes.
         tokio::select! {
             rounds = compare::run(plan) => rounds,
-            _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted; no figures")),
-            _ = terminate.recv() => Err(anyhow::anyhow!("told to stop; no figures")),
+            _ = tokio::signal::ctrl_c() => Err(anyhow::anyhow!("interrupted; results discarded")),
+            _ = terminate.recv() => Err(anyhow::anyhow!("terminated; results discarded")),
         }
     }))?;
     match plan.output {

@@ -1,28 +1,28 @@
-//! What a server says of itself at `/metrics`.
+//! Reads the fsync count from a server's `/metrics` page.
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
-/// How often the log was synced to disk since the server started; `None` where it does not say.
+/// Returns the number of log fsyncs since the server started, or `None` if it is not reported.
 pub(crate) fn log_syncs(address: &str) -> Option<u64> {
     count(&fetch(address).ok()?)
 }
 
-/// A page as large as this is no list of metrics.
+/// Maximum number of bytes read from the page.
 const PAGE_BYTES_MAX: u64 = 16 << 20;
 
 fn fetch(address: &str) -> std::io::Result<String> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(Duration::from_secs(5)))?;
-    // HTTP/1.0 asks for an answer in one piece that ends with the connection.
+    // With HTTP/1.0 the response is not chunked and ends when the connection closes.
     stream.write_all(format!("GET /metrics HTTP/1.0\r\nHost: {address}\r\n\r\n").as_bytes())?;
     let mut page = String::new();
     stream.take(PAGE_BYTES_MAX).read_to_string(&mut page)?;
     Ok(page)
 }
 
-/// Both systems have a histogram of this name, after their own prefix.
+/// Both systems export this histogram, each with its own prefix.
 fn count(page: &str) -> Option<u64> {
     let line = page.lines().find(|line| {
         let name = line.split([' ', '{']).next().unwrap_or_default();

@@ -1,8 +1,8 @@
-//! Processes: the CPU they used, and their end.
+//! Reads the CPU time of processes from `/proc`.
 
 use anyhow::{Context as _, Result};
 
-/// Linux shows CPU time in hundredths of a second to programs, whatever its own clock is.
+/// Linux reports CPU time to user space in hundredths of a second, whatever the kernel's tick rate.
 const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Returns the user and system CPU seconds of all threads of the process `pid`.
@@ -10,7 +10,7 @@ pub(crate) fn cpu_seconds_of(pid: u32) -> Result<f64> {
     cpu_seconds(&pid.to_string())
 }
 
-/// Seconds of CPU that this program has used.
+/// Returns the CPU seconds of this process.
 pub(crate) fn own_cpu_seconds() -> Result<f64> {
     cpu_seconds("self")
 }
@@ -18,11 +18,11 @@ pub(crate) fn own_cpu_seconds() -> Result<f64> {
 fn cpu_seconds(process: &str) -> Result<f64> {
     let path = format!("/proc/{process}/stat");
     let stat = std::fs::read_to_string(&path).with_context(|| format!("cannot read {path}"))?;
-    parse(&stat).with_context(|| format!("cannot understand {path}"))
+    parse(&stat).with_context(|| format!("cannot parse {path}"))
 }
 
-/// Adds fields 14 and 15, utime and stime (proc_pid_stat(5)). The second field is a name in
-/// parentheses that may hold anything, so that counting starts behind the last of them.
+/// Adds fields 14 and 15, utime and stime (proc_pid_stat(5)). Field 2 is a name in parentheses that
+/// may contain any character, so counting starts after the last `)`.
 fn parse(stat: &str) -> Option<f64> {
     let (_, after_name) = stat.rsplit_once(')')?;
     let mut fields = after_name.split_whitespace().skip(11);

@@ -1,4 +1,4 @@
-//! The figures, for people and for programs.
+//! Formats the results of the etcd benchmark as a table or JSON.
 
 use comfy_table::{CellAlignment, Table};
 use serde_json::{Value, json};
@@ -8,7 +8,7 @@ use crate::compare::Measured;
 use crate::figures::Figures;
 use crate::system::{Name, System};
 
-/// Medians over the rounds, and how the two compare.
+/// Formats the medians over all rounds, and the ratios between the two systems.
 pub(crate) fn table(plan: &Plan, measured: &Measured) -> String {
     let mut table = Table::new();
     table.load_style(comfy_table::presets::NOTHING);
@@ -43,7 +43,7 @@ pub(crate) fn table(plan: &Plan, measured: &Measured) -> String {
     format!("{body}\n{}", method(plan, measured))
 }
 
-/// Every run and every median.
+/// Returns every run and every median.
 pub(crate) fn json(plan: &Plan, measured: &Measured) -> Value {
     let medians = plan.clients.iter().flat_map(|clients| {
         measured.systems.iter().map(|system| {
@@ -125,7 +125,7 @@ fn ratio(ours: &Figures, theirs: &Figures) -> [String; 9] {
     ]
 }
 
-/// How the figures came about, without which they say nothing.
+/// Describes the conditions of the measurement.
 fn method(plan: &Plan, measured: &Measured) -> String {
     let systems: Vec<String> = measured
         .systems
@@ -133,10 +133,10 @@ fn method(plan: &Plan, measured: &Measured) -> String {
         .map(|system| format!("{} {}", system.name.text(), system.version))
         .collect();
     format!(
-        "{}: medians of {} rounds of {} s in turn, one cluster at a time.\n\
-         Three nodes, fsync on, on {}; puts of {} bytes in a closed loop over at most {} \
-         connections,\ndealt out over the nodes, the leader first. {} cores for servers and load \
-         together, load average\nbefore: {}. Every acknowledged write was found again.\n",
+        "{}: medians of {} alternating rounds of {} s, one cluster at a time.\nThree nodes, \
+         fsync on, on {}; puts of {} bytes in a closed loop over at most {} \
+         connections,\nround-robin over the nodes, the leader first. {} cores shared by servers \
+         and load generator,\nload average before: {}. Every acknowledged write was verified.\n",
         systems.join(" and "),
         plan.rounds,
         plan.seconds,

@@ -1,4 +1,4 @@
-//! The systems under test: how one node of each is started.
+//! The systems under test, and the command line of their nodes.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -9,12 +9,10 @@ use clap::ValueEnum;
 
 use crate::Plan;
 
-/// Which system.
+/// A system under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(crate) enum Name {
-    /// This project
     Althing,
-    /// Its measure
     Etcd,
 }
 
@@ -27,7 +25,7 @@ impl Name {
     }
 }
 
-/// A system and the program that runs it.
+/// A system and its server binary.
 #[derive(Clone, Debug)]
 pub(crate) struct System {
     pub(crate) name: Name,
@@ -35,11 +33,11 @@ pub(crate) struct System {
     pub(crate) version: String,
 }
 
-/// So much may be stored before writes are refused: more than any run writes.
+/// The storage quota. It is larger than any run writes.
 const QUOTA_BYTES: u64 = 8 << 30;
 
 impl System {
-    /// Finds the program; where there is none the error says how to get it.
+    /// Finds the binary and reads its version. If it is missing, the error says how to get it.
     pub(crate) fn find(name: Name, plan: &Plan) -> Result<Self> {
         let program = match name {
             Name::Althing => match &plan.althing {
@@ -50,21 +48,23 @@ impl System {
         };
         let hint = match name {
             Name::Althing => "build it: cargo build --release -p althing-cli",
-            Name::Etcd => "install it (Debian: apt-get install etcd-server) or name it with --etcd",
+            Name::Etcd => {
+                "install it (Debian: apt-get install etcd-server) or pass its path with --etcd"
+            }
         };
         let output = Command::new(&program).arg("--version").output();
-        let output = output.with_context(|| format!("no {}; {hint}", program.display()))?;
-        ensure!(output.status.success(), "{} does not run; {hint}", program.display());
+        let output = output.with_context(|| format!("cannot run {}; {hint}", program.display()))?;
+        ensure!(output.status.success(), "`{} --version` failed; {hint}", program.display());
         let text = String::from_utf8_lossy(&output.stdout);
         let first = text.lines().next().unwrap_or_default();
         let version = first.rsplit(' ').next().unwrap_or_default().to_owned();
         Ok(Self { name, program, version })
     }
 
-    /// The command that runs `member` of the cluster of `members`, with its data in `folder`.
+    /// Returns the command that runs `member` of the cluster of `members`.
     ///
-    /// Both get the same: an fsync for every acknowledgement, elections after a second, heartbeats
-    /// every 100 ms. All of these are also their defaults, and so is when either takes snapshots.
+    /// Both systems fsync before each acknowledgement, and get a 1 s election timeout and 100 ms
+    /// heartbeats. These are also their defaults. Each keeps its default snapshot policy.
     pub(crate) fn command(&self, member: &Member, members: &[Member]) -> Command {
         let quota = QUOTA_BYTES.to_string();
         match self.name {
@@ -85,6 +85,6 @@ impl System {
 }
 
 fn beside_us(program: &str) -> Result<PathBuf> {
-    let us = std::env::current_exe().context("cannot tell where this program lies")?;
+    let us = std::env::current_exe().context("cannot find the path of this program")?;
     Ok(us.with_file_name(program))
 }

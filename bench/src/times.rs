@@ -1,8 +1,8 @@
-//! How long things take that are done again and again.
+//! Throughput and latency percentiles of a repeated operation.
 
 use std::time::Duration;
 
-/// How many were done, and how long one took.
+/// Operations per second, and the median and 99th-percentile latency.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Figures {
     pub(crate) per_second: f64,
@@ -11,7 +11,7 @@ pub(crate) struct Figures {
 }
 
 impl Figures {
-    /// From the time of each; `None` where there was none.
+    /// Computes the results from the latencies. Returns `None` if there are none.
     pub(crate) fn new(mut times: Vec<Duration>, elapsed: Duration) -> Option<Self> {
         times.sort_unstable();
         let rank = |percent: usize| (times.len() * percent).div_ceil(100).saturating_sub(1);
@@ -20,7 +20,7 @@ impl Figures {
         Some(Self { per_second, p50_us: at(50)?, p99_us: at(99)? })
     }
 
-    /// Each figure's median over several runs.
+    /// Returns the median of each field over several runs.
     pub(crate) fn median(runs: &[Self]) -> Option<Self> {
         let of = |figure: fn(&Self) -> f64| {
             let mut values: Vec<f64> = runs.iter().map(figure).collect();

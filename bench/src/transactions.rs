@@ -1,8 +1,8 @@
-//! Transfers between two PostgreSQL servers on this machine, which share its disk and its cores.
+//! Transaction benchmark: transfers between two PostgreSQL servers that share this machine's disk
+//! and cores.
 //!
-//! Beside two commits that have nothing to do with each other, which is what atomicity is measured
-//! against; and beside two-phase commit as it is usually done, one database after the other with a
-//! log that is synced for each transaction.
+//! There are two baselines. Two independent commits show the cost of atomicity. Serial two-phase
+//! commit, with one log fsync per transaction, shows the usual implementation.
 
 use std::fs::File;
 use std::io::Write as _;
@@ -22,32 +22,31 @@ use tokio_postgres::{Client, NoTls};
 use crate::times::Figures;
 use crate::{Output, warn_if_debug};
 
-/// What to run.
+/// Options of the transaction benchmark.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Plan {
-    /// Clients at a time, a point for each number
+    /// Numbers of concurrent clients, one measurement each
     #[arg(long, value_delimiter = ',', default_value = "1,8",
           value_parser = clap::value_parser!(u32).range(1..=100))]
     clients: Vec<u32>,
-    /// How often to run each contestant at each point, in turn
+    /// Number of rounds; each round runs every method once
     #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
-    /// Seconds of each run
+    /// Seconds per run
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: u64,
-    /// The shape of the report
+    /// Output format
     #[arg(short, long, value_enum, default_value = "table")]
     output: Output,
 }
 
-/// Rows in each database: enough that clients seldom want the same one.
+/// Rows per database. There are enough that clients rarely update the same row.
 const ACCOUNTS: u32 = 10_000;
 
-/// So long each run goes on before anything is measured: until then connections are made, and the
-/// servers get to know them.
+/// Unmeasured time at the start of a run, while connections are opened and warmed up.
 const WARM_UP: Duration = Duration::from_millis(500);
 
-/// A way to move money.
+/// A way to commit a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Way {
     Apart,
@@ -71,24 +70,24 @@ impl Way {
     }
 }
 
-/// One way with so many clients.
+/// The result for one method and client count.
 struct Run {
     clients: u32,
     way: Way,
     figures: Figures,
-    /// Syncs of both servers' logs for each transfer.
+    /// WAL fsyncs of both servers per transfer.
     syncs: f64,
 }
 
-/// Both servers, and the log of the usual way.
+/// Both servers, and the decision log of the serial baseline.
 struct Site {
     servers: [Deployment; 2],
     log: Arc<Mutex<File>>,
     folder: tempfile::TempDir,
 }
 
-/// What is ours in one run. Its connections end with it, which is when the servers count what they
-/// did there.
+/// Althing's coordinator and connections for one run. Dropping it closes the connections, which
+/// makes the servers flush their statistics.
 #[derive(Clone)]
 struct Ours {
     databases: [Postgres; 2],
@@ -114,7 +113,7 @@ pub(crate) fn run(plan: &Plan) -> Result<()> {
                 }
             }
             for ((way, figures), syncs) in Way::ALL.into_iter().zip(&figures).zip(syncs) {
-                let figures = Figures::median(figures).context("nothing was measured")?;
+                let figures = Figures::median(figures).context("no transfer completed")?;
                 eprintln!("{clients} clients, {}: {figures:?}", way.name());
                 let syncs = syncs / f64::from(plan.rounds);
                 runs.push(Run { clients: *clients, way, figures, syncs });
@@ -132,7 +131,8 @@ pub(crate) fn run(plan: &Plan) -> Result<()> {
 impl Site {
     async fn open() -> Result<Self> {
         let start = || servers::postgres_with(&["max_prepared_transactions=100"]);
-        let servers = [start(), start()].map(|server| server.context("PostgreSQL is missing"));
+        let servers =
+            [start(), start()].map(|server| server.context("PostgreSQL is not installed"));
         let [one, two] = servers;
         let servers = [one?, two?];
         let accounts = format!(
@@ -162,7 +162,7 @@ impl Site {
         Ok(Ours { transactions: opening.open().await?, databases })
     }
 
-    /// Moves money in this way for a while; the figures, and how often it was moved.
+    /// Runs transfers for `seconds`. Returns the results and the total number of transfers.
     async fn load(&self, way: Way, clients: u32, seconds: u64) -> Result<(Option<Figures>, usize)> {
         let ours = self.ours().await?;
         let mut movers = Vec::new();
@@ -193,14 +193,14 @@ impl Site {
             count += moves;
         }
         let elapsed = start.elapsed();
-        // What goes on in the background belongs to this run, not to the next one.
+        // Finish this run's background commits, so that they do not slow down the next run.
         ours.transactions.settle(TEST_TIMEOUT).await;
         drop(ours);
         tokio::time::sleep(Duration::from_millis(300)).await;
         Ok((Figures::new(times, elapsed), count))
     }
 
-    /// What moves money once, each time it is called.
+    /// Returns a closure that makes one transfer per call.
     async fn mover(
         &self,
         way: Way,
@@ -221,7 +221,7 @@ impl Site {
         Ok(Box::new(move || Box::pin(atomic(ours.clone(), way))))
     }
 
-    /// How often both servers have synced their logs since they began.
+    /// Returns the total number of WAL fsyncs of both servers.
     async fn syncs(&self) -> Result<f64> {
         let mut syncs = 0.0;
         for server in &self.servers {
@@ -247,13 +247,13 @@ async fn dial(server: &Deployment) -> Result<Client> {
     }
 }
 
-/// The same statement for everybody.
+/// Returns the statement that all methods run.
 fn update(amount: i32) -> String {
     let account = rand::random_range(0..ACCOUNTS);
     format!("UPDATE accounts SET sum = sum + {amount} WHERE id = {account}")
 }
 
-/// Two commits at once. If one fails, the money is gone.
+/// Commits both updates concurrently. If one commit fails, money is lost.
 async fn apart(clients: Arc<[Client; 2]>) -> Result<()> {
     let commit = async |client: &Client, amount| {
         client.batch_execute("BEGIN").await?;
@@ -264,7 +264,7 @@ async fn apart(clients: Arc<[Client; 2]>) -> Result<()> {
     Ok(())
 }
 
-/// Each database in turn, and one sync of the log for each transaction.
+/// Runs two-phase commit on one database after the other, with one log fsync per transaction.
 async fn serial(clients: Arc<[Client; 2]>, log: Arc<Mutex<File>>) -> Result<()> {
     let id = format!("usual-{:x}", rand::random::<u128>());
     for (client, amount) in clients.iter().zip([-1, 1]) {

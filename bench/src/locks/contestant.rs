@@ -1,4 +1,4 @@
-//! Who is measured.
+//! The lock implementations under test.
 
 use std::path::{Path, PathBuf};
 
@@ -12,20 +12,20 @@ use super::measure::{self, Load};
 use super::peers;
 use crate::times::Figures;
 
-/// A way to lock on one engine.
+/// One lock implementation on one engine.
 #[derive(Debug)]
 pub(crate) enum Contestant {
-    /// Ours, with a connection for each machine.
+    /// Althing's lock, with one connection per runtime.
     Ours(Vec<Althing>),
-    /// etcd's own lock service, with a connection for each machine.
+    /// etcd's lock service, with one connection per runtime.
     LockService(Vec<Channel>),
-    /// `pg_advisory_lock`, a connection for each client: a raw lock without a lease or a token.
+    /// Plain `pg_advisory_lock`, with one connection per client. It has no lease or fencing token.
     Advisory(String),
-    /// The lock of a library for Python, which measures itself.
+    /// A Python library's lock. The script `peers.py` measures it.
     Python { python: PathBuf, word: &'static str, servers: String },
 }
 
-/// Somebody who wants the lock again and again.
+/// A client that repeatedly acquires and releases the lock.
 #[async_trait]
 pub(crate) trait Client: Send {
     async fn acquire(&mut self) -> Result<()>;
@@ -64,13 +64,13 @@ impl Contestant {
         }
     }
 
-    /// One run; `None` where this contestant has no figure at this point.
+    /// Runs the load once. Returns `None` if this implementation is not measured at this load.
     pub(crate) fn run(&self, load: Load, machines: &[Runtime]) -> Result<Option<Figures>> {
         if let Self::Python { python, word, servers } = self {
             return peers::python(python, word, servers, load);
         }
-        // The server looks for a deadlock among all who wait for a bare lock for a second, and
-        // nobody gets one while it looks.
+        // PostgreSQL runs deadlock detection for each session that has waited for a second, and
+        // grants no lock meanwhile.
         if matches!(self, Self::Advisory(_)) && load.waiters > 100 {
             return Ok(None);
         }
@@ -81,7 +81,7 @@ impl Contestant {
         measure::run(load, machines, clients).with_context(|| self.name())
     }
 
-    /// Somebody on this machine.
+    /// Creates a client for the runtime with this index.
     async fn client(&self, machine: usize) -> Result<Box<dyn Client>> {
         Ok(match self {
             Self::Ours(connections) => {
@@ -89,7 +89,7 @@ impl Contestant {
             }
             Self::LockService(channels) => Box::new(peers::lock_service(&channels[machine]).await?),
             Self::Advisory(url) => Box::new(peers::advisory(url).await?),
-            Self::Python { .. } => unreachable!("it measures itself"),
+            Self::Python { .. } => unreachable!("the Python script creates its own clients"),
         })
     }
 }
@@ -107,6 +107,6 @@ impl Client for Ours {
     }
 
     async fn release(&mut self) -> Result<()> {
-        Ok(self.guard.take().context("nothing is held")?.release().await?)
+        Ok(self.guard.take().context("the lock is not held")?.release().await?)
     }
 }

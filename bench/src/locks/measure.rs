@@ -1,4 +1,4 @@
-//! The same load for everybody: some clients that want one lock, again and again.
+//! The lock workload: several clients contend for one lock in a loop.
 
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -10,28 +10,29 @@ use tokio::runtime::{Builder, Runtime};
 use super::contestant::Client;
 use crate::times::Figures;
 
-/// How many want the lock, and for how long.
+/// Contention and duration of one run.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Load {
-    /// Those who wait while one holds; with none, one client takes and gives back by itself.
+    /// Number of clients that wait while one holds the lock. 0 measures an uncontended lock.
     pub(crate) waiters: u32,
     pub(crate) seconds: u64,
 }
 
-/// The machines that clients are spread over. Each has a thread of its own: nobody learns late that
-/// it is their turn because the one before them is still busy on the same thread.
+/// Returns the runtimes that the clients are spread over. Each has its own thread, so the previous
+/// holder does not delay the next one by occupying its thread.
 pub(crate) fn machines() -> Result<Vec<Runtime>> {
     const COUNT: usize = 4;
     let machine = || Builder::new_multi_thread().worker_threads(1).enable_all().build();
     Ok((0..COUNT).map(|_| machine()).collect::<Result<_, _>>()?)
 }
 
-/// How long clients run before anything counts: some connect only when there is something to do.
+/// Unmeasured time at the start of a run. Some clients connect only on first use.
 const WARMING: Duration = Duration::from_millis(500);
 
-/// Runs the load on clients that are connected already, each from its machine. What is measured is,
-/// with nobody waiting, to get the lock and give it back; otherwise, from the moment at which one
-/// begins to give it back to that at which the next one has it.
+/// Runs the load on connected clients, each on its own runtime.
+///
+/// Without waiters, it measures acquire plus release. With waiters, it measures the handover: from
+/// the start of a release until the next client holds the lock.
 pub(crate) fn run(
     load: Load,
     machines: &[Runtime],

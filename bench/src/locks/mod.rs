@@ -1,5 +1,5 @@
-//! What a lock costs: alone, and from hand to hand while others wait; on each engine, beside what
-//! people use on it otherwise.
+//! Lock benchmark: uncontended and handover latency on each engine, compared with the usual lock
+//! for that engine.
 
 mod contestant;
 mod measure;
@@ -19,10 +19,10 @@ use crate::{Output, warn_if_debug};
 use contestant::Contestant;
 use measure::Load;
 
-/// What to run.
+/// Options of the lock benchmark.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Plan {
-    /// The engines to try
+    /// Engines to measure
     #[arg(
         long,
         value_enum,
@@ -30,25 +30,25 @@ pub(crate) struct Plan {
         default_value = "redis,postgres,advisory,mysql,sqlite,etcd,zookeeper"
     )]
     engines: Vec<Engine>,
-    /// How many wait for the lock, a point for each number; 0 is a lock that nobody else wants
+    /// Numbers of waiters, one measurement each; 0 is an uncontended lock
     #[arg(long, value_delimiter = ',', default_value = "0,1,10,100,1000",
           value_parser = clap::value_parser!(u32).range(0..=2000))]
     waiters: Vec<u32>,
-    /// How often to run each contestant at each point, in turn
+    /// Number of rounds; each round runs every implementation once
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
-    /// Seconds of each run
+    /// Seconds per run
     #[arg(long, default_value_t = 2, value_parser = clap::value_parser!(u64).range(1..=600))]
     seconds: u64,
-    /// A Python with the packages `redis` and `kazoo`, whose locks are tried beside
+    /// Python interpreter with the packages `redis` and `kazoo`, whose locks are compared
     #[arg(long, value_name = "FILE", default_value = "python3")]
     python: PathBuf,
-    /// The shape of the report
+    /// Output format
     #[arg(short, long, value_enum, default_value = "table")]
     output: Output,
 }
 
-/// An engine to try.
+/// An engine to measure.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Engine {
     Redis,
@@ -61,7 +61,7 @@ enum Engine {
     Zookeeper,
 }
 
-/// One contestant on one engine with so many waiters.
+/// The result for one engine, implementation and number of waiters.
 #[derive(Clone, Debug)]
 struct Run {
     engine: Engine,
@@ -79,10 +79,10 @@ pub(crate) fn run(plan: &Plan) -> Result<()> {
         let contestants = engine.contestants(&deployment, plan, &machines)?;
         for waiters in &plan.waiters {
             let load = Load { waiters: *waiters, seconds: plan.seconds };
-            // In turn, so that a change in the machine's mood meets all of them.
+            // Interleave the implementations, so that changes in machine load affect all of them.
             let mut figures = vec![Vec::new(); contestants.len()];
             for round in 0..plan.rounds {
-                // And there and back, because what one leaves to be done slows down the next.
+                // Alternate the order, because background work left by one run slows down the next.
                 let mut turns: Vec<_> = contestants.iter().zip(&mut figures).collect();
                 if round % 2 == 1 {
                     turns.reverse();
@@ -112,7 +112,7 @@ impl Engine {
         match self {
             Self::Redis => servers::redis(),
             Self::Postgres => servers::postgres(),
-            // Each bare lock takes a connection, and one that was given back stays for a while.
+            // Each plain advisory lock uses a connection, and a closed connection lingers briefly.
             Self::Advisory => servers::postgres_with(&["max_connections=500"]),
             Self::Mysql => servers::mysql(),
             Self::Sqlite => Some(sqlite()),
@@ -121,7 +121,7 @@ impl Engine {
         }
     }
 
-    /// Ours first, then what people use otherwise.
+    /// Returns Althing's lock first, then the alternatives.
     fn contestants(
         self,
         deployment: &Deployment,
@@ -131,7 +131,7 @@ impl Engine {
         let url = deployment.url();
         let mode = if self == Self::Advisory { "?mode=advisory" } else { "" };
         let ours = Contestant::ours(&format!("{url}{mode}"), machines);
-        let ours = ours.context("our own client")?;
+        let ours = ours.context("cannot connect Althing's client")?;
         let python = |word| Contestant::python(&plan.python, word, &deployment.addresses());
         Ok(match self {
             Self::Redis => vec![ours, python("redis-py")],

@@ -1,5 +1,6 @@
-"""The locks of redis-py and kazoo under the load of `measure.rs`: prints locks a second, and the median
-and the 99th percentile in microseconds."""
+"""Measures the locks of redis-py and kazoo with the workload of `measure.rs`.
+
+Prints locks per second, then the median and 99th-percentile latency in microseconds."""
 
 import sys
 import threading

@@ -1,4 +1,4 @@
-//! What people use otherwise.
+//! Other lock implementations, for comparison.
 
 use std::path::Path;
 
@@ -20,7 +20,7 @@ pub(crate) async fn dial(address: &str) -> Result<Channel> {
     Ok(Endpoint::from_shared(format!("http://{address}"))?.connect().await?)
 }
 
-/// A client of etcd's lock service, with a lease of its own.
+/// Creates a client of etcd's lock service with its own lease.
 pub(crate) async fn lock_service(channel: &Channel) -> Result<impl Client + use<>> {
     let grant = LeaseGrantRequest { ttl: 600, id: 0 };
     let lease = LeaseClient::new(channel.clone()).lease_grant(grant).await?.into_inner().id;
@@ -47,8 +47,8 @@ impl Client for Service {
     }
 }
 
-/// A client that takes an advisory lock of its session, by a number as any program does that has
-/// more than one.
+/// Creates a client that takes a session-level advisory lock. The key is a statement parameter, as
+/// in any program with several locks.
 pub(crate) async fn advisory(url: &str) -> Result<impl Client + use<>> {
     let (client, connection) = tokio_postgres::connect(url, NoTls).await?;
     tokio::spawn(connection);
@@ -57,7 +57,7 @@ pub(crate) async fn advisory(url: &str) -> Result<impl Client + use<>> {
     Ok(Advisory { client, lock, unlock })
 }
 
-/// The lock of the bench.
+/// The advisory lock key.
 const NUMBER: i64 = 7;
 
 struct Advisory {
@@ -79,7 +79,8 @@ impl Client for Advisory {
     }
 }
 
-/// The lock of a library for Python. More than a hundred threads would measure Python alone.
+/// Measures a Python library's lock. Skips more than 100 waiters, because the interpreter's threads
+/// would dominate the result.
 pub(crate) fn python(
     python: &Path,
     word: &str,
@@ -96,7 +97,7 @@ pub(crate) fn python(
         .with_context(|| format!("cannot run {}", python.display()))?;
     if !output.status.success() {
         let error = String::from_utf8_lossy(&output.stderr);
-        eprintln!("{word} is left out: {}", error.lines().last().unwrap_or_default());
+        eprintln!("skipping {word}: {}", error.lines().last().unwrap_or_default());
         return Ok(None);
     }
     let text = String::from_utf8(output.stdout)?;

@@ -1,12 +1,12 @@
-//! How evenly keys are shared out: the fullest node in multiples of the mean.
+//! Measures how evenly keys are distributed over the nodes.
 
 use super::contestant::{Bound, Contestant, Key, Visitor, keys, wanted};
 use super::{Figure, Plan, peers};
 
 const KEYS: u64 = 1_000_000;
 
-/// The peak over the mean and the standard deviation in multiples of the mean, averaged over sets
-/// of nodes with other names: of one set they are mostly luck.
+/// Returns the peak load and the standard deviation, both relative to the mean. They are averaged
+/// over several node sets, because the result for one set is mostly chance.
 pub(super) fn measure(plan: &Plan, nodes: u32) -> Vec<Figure> {
     let keys = keys(KEYS);
     let mut gather = Gather { plan, nodes, keys: &keys, figures: Vec::new() };

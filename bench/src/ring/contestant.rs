@@ -1,52 +1,52 @@
-//! Whoever finds the owner of a key.
+//! The interface of a consistent-hashing implementation under test.
 
 use althing_ring::{KeyHasher as _, Placement as _, RapidHash, Ring};
 
 /// Sixteen hexadecimal digits.
 pub(super) type Key = [u8; 16];
 
-/// Points of a node, wherever there are any.
+/// Virtual nodes per node, for the algorithms that have them.
 pub(super) const POINTS: usize = 160;
 
-/// One way to find the owner of a key. Nodes are numbers, and their names are made of them. What is
-/// measured is inlined into the loop that measures it, so that nobody pays for a call that another
-/// does not.
+/// A consistent-hashing implementation. Nodes are numbers, from which their names are derived.
+/// Measured methods are inlined into the timing loop, so that no implementation pays for an extra
+/// call.
 pub(super) trait Contestant: Sized + 'static {
-    /// What to call it in the report.
+    /// The name in the report.
     const NAME: &'static str;
-    /// Above this, building it takes minutes or all the memory.
+    /// Maximum node count. Larger builds take minutes or exhaust memory.
     const NODES_MAX: u32 = u32::MAX;
 
-    /// Nodes `first..first + nodes`.
+    /// Builds the structure for the nodes `first..first + nodes`.
     fn build(first: u32, nodes: u32) -> Self;
 
-    /// The number of the node that owns `key`.
+    /// Returns the node that owns `key`.
     fn owner(&self, key: &Key) -> u32;
 
-    /// Three different nodes for `key`, for those that can say.
+    /// Returns three distinct nodes for `key`, or `None` if replicas are not supported.
     fn three(&self, _key: &Key) -> Option<[u32; 3]> {
         None
     }
 
-    /// Adds a node; `false` for those that can only be built again.
+    /// Adds a node. Returns `false` if the structure can only be rebuilt.
     fn add(&mut self, _node: u32) -> bool {
         false
     }
 }
 
-/// Something to be done with each contestant in turn, whatever its type.
+/// An operation that is applied to each implementation type.
 pub(super) trait Visitor {
     fn visit<C: Contestant>(&mut self);
 }
 
-/// Althing's ring as it comes.
+/// Althing's ring with its default settings.
 pub(super) struct Althing(pub(super) Ring<u32>);
 
 impl Contestant for Althing {
     const NAME: &'static str = "althing-ring";
 
     fn build(first: u32, nodes: u32) -> Self {
-        Self(Ring::new(first..first + nodes).expect("the numbers are different"))
+        Self(Ring::new(first..first + nodes).expect("the node numbers are distinct"))
     }
 
     #[inline(always)]
@@ -61,12 +61,12 @@ impl Contestant for Althing {
     }
 
     fn add(&mut self, node: u32) -> bool {
-        self.0.add(node).expect("the number is new");
+        self.0.add(node).expect("the node number is new");
         true
     }
 }
 
-/// The bound: what no lookup by hash can do without.
+/// The lower bound for any hash-based lookup: one hash and one memory load.
 pub(super) struct Bound(Vec<u32>);
 
 impl Contestant for Bound {
@@ -90,19 +90,19 @@ impl Bound {
     }
 }
 
-/// Keys as they come: the same in every run, in no order.
+/// Returns pseudo-random keys that are the same in every run.
 pub(super) fn keys(count: u64) -> Vec<Key> {
     let mix = |number: u64| RapidHash.hash_bytes(&number.to_le_bytes());
     let key = |number| format!("{:016x}", mix(number)).into_bytes().try_into().expect("16 digits");
     (0..count).map(key).collect()
 }
 
-/// Whether `contestant` is one that the plan wants, among `nodes` nodes.
+/// Returns whether `C` matches the `--only` filter and supports this node count.
 pub(super) fn wanted<C: Contestant>(only: &str, nodes: u32) -> bool {
     nodes <= C::NODES_MAX && C::NAME.contains(only)
 }
 
-/// The ring answers the same by hash and by key; a benchmark of anything else would be of no use.
+/// Asserts that lookup by hash and lookup by key return the same owner.
 pub(super) fn check(ring: &Althing, keys: &[Key]) {
     for key in keys.iter().take(1000) {
         assert_eq!(ring.0.owner(key), ring.0.owner_of(ring.0.hash(key)));

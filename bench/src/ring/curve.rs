@@ -1,4 +1,4 @@
-//! What more points buy: a flatter share for more memory and a somewhat longer lookup.
+//! Measures the trade-off of more points per node: better balance, more memory, slower lookups.
 
 use std::hint::black_box;
 use std::time::Instant;
@@ -8,22 +8,22 @@ use althing_ring::{RapidHash, Ring, Settings};
 use super::contestant::keys;
 use super::median;
 
-/// Nodes of each ring.
+/// Number of nodes in each ring.
 pub(super) const NODES: u32 = 100;
 const SETS: u32 = 10;
 
-/// What a number of points gives, for a hundred nodes.
+/// The results for one number of points per node.
 #[derive(Clone, Debug)]
 pub(super) struct Step {
     pub(super) points: u32,
-    /// Of exact shares, so without the noise of keys; averaged over sets of nodes.
+    /// Peak-to-mean ratio of the exact shares, without sampling noise, averaged over node sets.
     pub(super) peak: f64,
     pub(super) deviation: f64,
     pub(super) lookup_ns: f64,
     pub(super) kib_per_node: f64,
 }
 
-/// From 10 points a node to 10,240.
+/// Measures from 10 to 10,240 points per node.
 pub(super) fn measure() -> Vec<Step> {
     (0..11).map(|power| step(10 << power)).collect()
 }
@@ -32,7 +32,7 @@ fn step(points: u32) -> Step {
     let build = |set: u32| {
         let settings = Settings::default().points_per_weight(points);
         let nodes = (0..NODES).map(|node| set * 1_000_000 + node);
-        Ring::with(settings, RapidHash, nodes).expect("the numbers are different")
+        Ring::with(settings, RapidHash, nodes).expect("the node numbers are distinct")
     };
     let (mut peak, mut deviation) = (0.0, 0.0);
     for set in 1..=SETS {

@@ -1,9 +1,8 @@
-//! Althing's ring beside other crates that find the owner of a key.
+//! Ring benchmark: Althing's ring compared with other consistent-hashing crates.
 //!
-//! All are given the same keys, 160 points a node where they have points, and their turn in every
-//! round, pinned to one core. What counts are ratios to the *bound*, measured in the same rounds:
-//! hashing the key and one load, at a place the hash gives, from a table that fits the second
-//! cache.
+//! All implementations get the same keys and, if they have virtual nodes, 160 per node. Each runs
+//! once per round, pinned to one core. The main results are ratios to the *bound*, measured in the
+//! same rounds: hashing the key plus one load from a table that fits in the L2 cache.
 
 mod balance;
 mod contestant;
@@ -21,44 +20,44 @@ use std::path::PathBuf;
 use anyhow::{Context as _, Result};
 use clap::{Args, ValueEnum};
 
-/// What to run.
+/// Options of the ring benchmark.
 #[derive(Args, Clone, Debug)]
 pub(crate) struct Plan {
-    /// How many nodes, a column for each number
+    /// Node counts, one column each
     #[arg(long, value_delimiter = ',', default_value = "10,100,1000,10000",
           value_parser = clap::value_parser!(u32).range(1..=100_000))]
     nodes: Vec<u32>,
-    /// How often each contestant has its turn
+    /// Number of rounds; each round runs every implementation once
     #[arg(long, default_value_t = 15, value_parser = clap::value_parser!(u32).range(1..=1000))]
     rounds: u32,
-    /// Only the contestants whose name has this in it, and the bound
+    /// Run only the implementations whose name contains this text, and the bound
     #[arg(long, value_name = "TEXT", default_value = "")]
     only: String,
-    /// The core to run on
+    /// CPU core to pin the benchmark to
     #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u32).range(0..=1023))]
     core: u32,
-    /// Measure how fast they are, and not how evenly they share
+    /// Measure speed only, not balance
     #[arg(long)]
     speed_only: bool,
-    /// A folder to write the plots to
+    /// Folder to write the SVG plots to
     #[arg(long, value_name = "FOLDER")]
     plots: Option<PathBuf>,
-    /// The shape of the report
+    /// Output format
     #[arg(short, long, value_enum, default_value = "table")]
     output: Output,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum Output {
-    /// Medians and ratios, for people
+    /// Medians and ratios
     Table,
-    /// The same, a line for each figure
+    /// One line per result
     Csv,
-    /// The same, for programs
+    /// The same results as JSON
     Json,
 }
 
-/// One figure: what was measured of whom, among how many nodes.
+/// One result: a measure, for one implementation and node count.
 #[derive(Clone, Debug)]
 struct Figure {
     measure: &'static str,
@@ -71,7 +70,7 @@ struct Figure {
 pub(crate) fn run(plan: &Plan) -> Result<()> {
     crate::warn_if_debug();
     if !pin::to_core(plan.core) {
-        eprintln!("warning: not pinned to core {}, so the figures are less steady", plan.core);
+        eprintln!("warning: cannot pin to core {}, so the results are noisier", plan.core);
     }
     let mut figures = Vec::new();
     for &nodes in &plan.nodes {

@@ -1,4 +1,4 @@
-//! The other crates, each as its documentation shows it, with the hash it comes with.
+//! Adapters for other crates, each used as documented and with its default hash.
 
 use std::collections::hash_map::DefaultHasher;
 use std::hash::BuildHasherDefault;
@@ -8,7 +8,7 @@ use maglev::ConsistentHasher as _;
 
 use super::contestant::{Althing, Bound, Contestant, Key, POINTS, Visitor};
 
-/// Has every contestant visited: the bound first, then Althing, then the others.
+/// Visits every implementation: the bound first, then Althing, then the others.
 pub(super) fn all(visitor: &mut impl Visitor) {
     visitor.visit::<Bound>();
     visitor.visit::<Althing>();
@@ -46,7 +46,7 @@ impl Contestant for Pingora {
     }
 }
 
-/// `hashring` has no points of its own; its documentation has the user make them.
+/// `hashring` has no built-in virtual nodes. Its documentation tells the user to create them.
 struct Hashring(hashring::HashRing<(u32, u32)>);
 
 impl Contestant for Hashring {
@@ -135,7 +135,7 @@ impl Contestant for HashRings {
 
     fn build(first: u32, nodes: u32) -> Self {
         let mut ring = BorrowingRing::with_hasher(BuildHasherDefault::default());
-        // The ring borrows its nodes; a few bytes for each are left behind.
+        // The ring borrows its nodes, so a few bytes per node are leaked.
         let nodes: &'static [u32] = Vec::from_iter(first..first + nodes).leak();
         for node in nodes {
             ring.insert_node(node, POINTS);
@@ -187,7 +187,7 @@ impl Contestant for Conhash {
     }
 }
 
-/// Probes 23 times instead of having points.
+/// Multi-probe hashing: 23 probes instead of virtual nodes.
 struct Mpchash(mpchash::HashRing<u32>);
 
 impl Contestant for Mpchash {
@@ -240,7 +240,7 @@ impl Contestant for Anchorhash {
     }
 }
 
-/// A table of at least 160 entries a node.
+/// Uses a table with at least 160 entries per node.
 struct Maglev(maglev::Maglev<u32>);
 
 impl Contestant for Maglev {
@@ -258,7 +258,7 @@ impl Contestant for Maglev {
     }
 }
 
-/// Nodes are numbered from 0, and only the last can go.
+/// Nodes are numbered from 0, and only the last one can be removed.
 struct Jumphash(jumphash::JumpHasher, u32, u32);
 
 impl Contestant for Jumphash {

@@ -1,6 +1,6 @@
-//! One core for the whole run: a thread that is moved finds its caches empty.
+//! CPU pinning. A thread that migrates to another core starts with cold caches.
 
-/// Whether the calling thread is now bound to a core.
+/// Pins the calling thread to `core`. Returns whether that succeeded.
 pub(super) fn to_core(core: u32) -> bool {
     use rustix::thread::{CpuSet, sched_setaffinity};
     let mut set = CpuSet::new();

@@ -1,4 +1,4 @@
-//! The figures as pictures: SVG that needs nothing else to be read.
+//! Plots the results as self-contained SVG files.
 
 use std::fmt::Write as _;
 use std::fs;
@@ -15,7 +15,7 @@ const LEFT: f64 = 70.0;
 const RIGHT: f64 = 190.0;
 const TOP: f64 = 40.0;
 const BOTTOM: f64 = 50.0;
-/// Colours that differ for the colour-blind too, for as many series as there can be.
+/// A colour-blind-safe palette. Further series reuse it.
 const COLOURS: [&str; 6] = ["#0072b2", "#d55e00", "#009e73", "#cc79a7", "#e69f00", "#56b4e9"];
 
 /// One line of a chart.
@@ -36,9 +36,9 @@ struct Chart {
 pub(super) fn write(folder: &Path, figures: &[Figure], curve: &[Step]) -> io::Result<()> {
     fs::create_dir_all(folder)?;
     let chart = Chart {
-        title: "Finding the owner of a key, 160 points a node",
+        title: "Key lookup, 160 points per node",
         across: "nodes",
-        up: "nanoseconds a lookup",
+        up: "nanoseconds per lookup",
         series: lookups(figures),
     };
     fs::write(folder.join("lookup.svg"), chart.svg())?;
@@ -50,21 +50,21 @@ pub(super) fn write(folder: &Path, figures: &[Figure], curve: &[Step]) -> io::Re
         points: curve.iter().map(|step| (f64::from(step.points), value(step))).collect(),
     };
     let chart = Chart {
-        title: "What more points buy, a hundred nodes",
-        across: "points a node",
+        title: "Effect of points per node, 100 nodes",
+        across: "points per node",
         up: "percent; nanoseconds; KiB",
         series: vec![
             line("peak above mean, %", |step| (step.peak - 1.0) * 100.0),
             line("deviation, %", |step| step.deviation * 100.0),
             line("lookup, ns", |step| step.lookup_ns),
-            line("memory a node, KiB", |step| step.kib_per_node),
+            line("memory per node, KiB", |step| step.kib_per_node),
         ],
     };
-    assert_eq!(NODES, 100, "the title says so");
+    assert_eq!(NODES, 100, "the title names this number of nodes");
     fs::write(folder.join("balance.svg"), chart.svg())
 }
 
-/// A line for each contestant, in the order of the report.
+/// Returns one series per implementation, in the order of the report.
 fn lookups(figures: &[Figure]) -> Vec<Series> {
     let mut all: Vec<Series> = Vec::new();
     for figure in figures.iter().filter(|figure| figure.measure == "lookup") {
@@ -97,7 +97,7 @@ impl Chart {
         svg
     }
 
-    /// The lines of the powers of ten and what is written at the axes.
+    /// Draws the grid lines at powers of ten, and the axis labels.
     fn frame(&self, svg: &mut String, x: &Axis, y: &Axis) {
         let (bottom, right) = (HEIGHT - BOTTOM, WIDTH - RIGHT);
         for power in x.powers() {
@@ -132,7 +132,7 @@ impl Chart {
     }
 }
 
-/// A line, and its name at its end, moved away from the names that are there already.
+/// Draws a series and labels its end, moving the label to avoid earlier ones.
 fn draw(svg: &mut String, series: &Series, number: usize, x: &Axis, y: &Axis, ends: &mut Vec<f64>) {
     let colour = match series.name.as_str() {
         Bound::NAME => "#000",
@@ -164,7 +164,7 @@ fn draw(svg: &mut String, series: &Series, number: usize, x: &Axis, y: &Axis, en
     );
 }
 
-/// A logarithmic axis from one place of the picture to another.
+/// Maps values logarithmically to the pixel range `from..to`.
 struct Axis {
     low: f64,
     high: f64,
@@ -176,7 +176,7 @@ impl Axis {
     fn over(values: impl Iterator<Item = f64> + Clone, from: f64, to: f64) -> Self {
         let low = values.clone().fold(f64::INFINITY, f64::min).max(1e-3).log10();
         let high = values.fold(f64::NEG_INFINITY, f64::max).log10();
-        // A little room, and at least some where all values are the same.
+        // Add a margin, also if all values are equal.
         let margin = (high - low).max(0.5) * 0.03;
         Self { low: low - margin, high: high + margin, from, to }
     }

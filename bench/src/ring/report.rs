@@ -1,4 +1,4 @@
-//! The figures as a table, as lines, and as JSON.
+//! Formats the results of the ring benchmark as tables, CSV or JSON.
 
 use std::fmt::Write as _;
 
@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::curve::{NODES, Step};
 use super::{Figure, Plan};
 
-/// A table for each measure, a row for each contestant, a column for each number of nodes.
+/// Formats one table per measure, with a row per implementation and a column per node count.
 pub(super) fn table(plan: &Plan, figures: &[Figure], curve: &[Step]) -> String {
     let mut text = String::new();
     let mut measures: Vec<(&str, &str)> = Vec::new();
@@ -47,8 +47,8 @@ pub(super) fn table(plan: &Plan, figures: &[Figure], curve: &[Step]) -> String {
 
 fn curve_table(curve: &[Step]) -> Table {
     let mut table = empty();
-    let first = format!("points a node, {NODES} nodes");
-    table.set_header([&first, "peak/mean", "deviation", "lookup, ns", "KiB a node"]);
+    let first = format!("points per node, {NODES} nodes");
+    table.set_header([&first, "peak/mean", "deviation", "lookup, ns", "KiB per node"]);
     for step in curve {
         let values = [step.peak, step.deviation, step.lookup_ns, step.kib_per_node];
         table.add_row([step.points.to_string()].into_iter().chain(values.map(digits)));
@@ -62,7 +62,7 @@ fn empty() -> Table {
     table
 }
 
-/// About three digits that count.
+/// Formats a value with about three significant digits.
 fn digits(value: f64) -> String {
     match value {
         value if value >= 100.0 => format!("{value:.0}"),
@@ -72,7 +72,7 @@ fn digits(value: f64) -> String {
     }
 }
 
-/// `measure,unit,contestant,nodes,value`, a line for each figure.
+/// Formats one line per result: `measure,unit,contestant,nodes,value`.
 pub(super) fn csv(figures: &[Figure]) -> String {
     let mut text = String::from("measure,unit,contestant,nodes,value\n");
     for Figure { measure, unit, contestant, nodes, value } in figures {
@@ -81,7 +81,7 @@ pub(super) fn csv(figures: &[Figure]) -> String {
     text
 }
 
-/// All figures and the curve.
+/// Returns all results and the points-per-node curve.
 pub(super) fn json(figures: &[Figure], curve: &[Step]) -> Value {
     let figures: Vec<Value> = figures
         .iter()

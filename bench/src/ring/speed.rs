@@ -1,4 +1,4 @@
-//! How long it takes to find an owner, and three copies.
+//! Measures the time to look up one owner, and three replicas.
 
 use std::hint::black_box;
 use std::time::Instant;
@@ -6,15 +6,15 @@ use std::time::Instant;
 use super::contestant::{Bound, Contestant, Key, Visitor, keys, wanted};
 use super::{Figure, Plan, median, peers};
 
-/// How many keys there are; the slower contestants are asked for fewer in a turn.
+/// Number of keys. Slower implementations use fewer per pass.
 const KEYS: u64 = 1_000_000;
-/// How long a turn takes, about.
+/// Target duration of one timed pass, in nanoseconds.
 const TURN_NS: f64 = 40e6;
 
-/// A turn of one contestant: nanoseconds for one lookup.
+/// Runs one timed pass and returns nanoseconds per lookup.
 type Turn = Box<dyn FnMut(&[Key]) -> f64>;
 
-/// Times of all rounds, and the same in multiples of the bound of the same round.
+/// One implementation's time in each round, and its ratio to the bound in that round.
 struct Series {
     name: &'static str,
     turn: Turn,
@@ -22,7 +22,7 @@ struct Series {
     ratios: Vec<f64>,
 }
 
-/// What a lookup costs when the next does not wait for it, when it does, and what copies cost.
+/// Measures independent lookups, dependent lookups and replica lookups.
 pub(super) fn measure(plan: &Plan, nodes: u32) -> Vec<Figure> {
     let keys = keys(KEYS);
     let mut figures = Vec::new();
@@ -50,7 +50,7 @@ pub(super) fn measure(plan: &Plan, nodes: u32) -> Vec<Figure> {
     figures
 }
 
-/// Gives everybody a turn in each round, the bound, which is the first, too.
+/// Runs every series once per round. The first series must be the bound.
 fn rounds(mut all: Vec<Series>, rounds: u32, keys: &[Key]) -> Vec<Series> {
     for _ in 0..rounds {
         let mut bound = f64::NAN;
@@ -68,15 +68,15 @@ fn rounds(mut all: Vec<Series>, rounds: u32, keys: &[Key]) -> Vec<Series> {
 
 #[derive(Clone, Copy)]
 enum Turns {
-    /// Lookups that can overlap.
+    /// The CPU can overlap the lookups.
     Independent,
-    /// Each key is known only once the owner of the one before is.
+    /// Each key depends on the result of the previous lookup.
     Dependent,
-    /// Three different nodes.
+    /// Each lookup returns three distinct nodes.
     Copies,
 }
 
-/// Builds everybody and makes a turn of it.
+/// Builds each implementation and wraps it in a timed pass.
 struct Gather<'a> {
     plan: &'a Plan,
     nodes: u32,
@@ -108,8 +108,7 @@ impl Visitor for Gather<'_> {
     }
 }
 
-/// The time of one lookup of a turn, after the same turn once to bring its memory back into the
-/// caches.
+/// Returns nanoseconds per lookup, after an untimed pass that warms the caches.
 fn nanoseconds<C>(contestant: &C, turn: fn(&C, &[Key]), keys: &[Key]) -> f64 {
     turn(contestant, keys);
     let start = Instant::now();

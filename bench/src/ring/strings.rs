@@ -1,5 +1,5 @@
-//! What a lookup costs when keys are strings, each in memory of its own and of a length that the
-//! compiler does not know: as in most programs, and dearer than sixteen bytes in a row.
+//! Measures lookups of heap-allocated strings whose length is unknown at compile time. This is the
+//! usual case, and slower than contiguous 16-byte keys.
 
 use std::hint::black_box;
 use std::time::Instant;
@@ -11,7 +11,7 @@ use super::{Figure, Plan, median};
 
 const KEYS: u64 = 1_000_000;
 
-/// The bound and Althing's ring in turn, asked for the same strings.
+/// Measures the bound and Althing's ring alternately on the same strings.
 pub(super) fn measure(plan: &Plan, nodes: u32) -> [Figure; 2] {
     let strings: Vec<String> =
         keys(KEYS).iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect();
@@ -30,7 +30,7 @@ pub(super) fn measure(plan: &Plan, nodes: u32) -> [Figure; 2] {
     })
 }
 
-/// The time of one lookup, after all of them once.
+/// Returns nanoseconds per lookup, after an untimed warm-up pass.
 #[inline(always)]
 fn nanoseconds(strings: &[String], owner: impl Fn(&[u8]) -> u32) -> f64 {
     let turn = || {

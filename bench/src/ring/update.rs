@@ -1,4 +1,4 @@
-//! How long it takes to build, and to add a node.
+//! Measures the time to build a ring and to add a node.
 
 use std::hint::black_box;
 use std::time::{Duration, Instant};
@@ -6,12 +6,12 @@ use std::time::{Duration, Instant};
 use super::contestant::{Althing, Bound, Contestant, Visitor, check, keys, wanted};
 use super::{Figure, Plan, median, peers};
 
-/// How many times at most.
+/// Maximum number of repetitions.
 const TIMES: u32 = 21;
-/// After this long a slow one has been measured enough.
+/// No further build is started after this time.
 const ENOUGH: Duration = Duration::from_millis(500);
 
-/// Building from nothing, adding one node, and what a point of Althing's takes.
+/// Measures a full build, adding one node, and Althing's memory per point.
 pub(super) fn measure(plan: &Plan, nodes: u32) -> Vec<Figure> {
     let mut gather = Gather { plan, nodes, figures: Vec::new() };
     peers::all(&mut gather);

@@ -1,5 +1,4 @@
-//! Crowds and giants: what clients can do at worst leaves the node's memory under a bound, and the
-//! others served.
+//! Abusive clients: the node's memory stays bounded, and other clients are still served.
 
 mod support;
 
@@ -16,14 +15,14 @@ use tokio_stream::StreamExt as _;
 use tonic::codegen::http::uri::PathAndQuery;
 use tonic::transport::Endpoint;
 
-/// What a node may take at most through all of this, in bytes.
+/// Maximum resident memory of a node in these tests, in bytes.
 const MEMORY_MAX: u64 = 512 << 20;
 
-/// The memory that a node takes now.
+/// Returns the node's resident memory in bytes.
 fn memory(server: &mut Server) -> u64 {
     let path = format!("/proc/{}/status", server.process().id());
     let status = std::fs::read_to_string(path).expect("the process runs");
-    let line = status.lines().find(|line| line.starts_with("VmRSS:")).expect("Linux says it");
+    let line = status.lines().find(|line| line.starts_with("VmRSS:")).expect("Linux reports VmRSS");
     let kibibytes = line.split_whitespace().nth(1).expect("a number");
     kibibytes.parse::<u64>().expect("a number") << 10
 }
@@ -34,37 +33,38 @@ fn assert_bounded(server: &mut Server, when: &str) {
     assert!(memory < MEMORY_MAX, "{when}: {} MiB", memory >> 20);
 }
 
-/// A put and a read by somebody who comes now.
+/// Asserts that a put from a new client succeeds.
 fn assert_served(server: &Server, when: &str) {
     let put = http(server.client, "POST", "/v3/kv/put", r#"{"key": "YQ==", "value": "Yg=="}"#);
     assert!(matches!(put, Some((200, _))), "{when}: {put:?}");
 }
 
-/// As many connections as asked for, or the test has no room for them.
+/// Raises the open-file limit. Skips the test and returns `false` if it is too low for
+/// `connections`.
 fn room_for(test: &str, connections: u64) -> bool {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
     let has_room = setrlimit(Resource::Nofile, raised).is_ok()
         && limit.maximum.is_none_or(|files| files > connections + 500);
     if !has_room {
-        skip(test, "this process may not open so many files (ulimit -Hn)");
+        skip(test, "the open-file limit is too low (ulimit -Hn)");
     }
     has_room
 }
 
 fn connect(server: &Server, said: &[u8]) -> TcpStream {
-    let mut stream = TcpStream::connect(("127.0.0.1", server.client)).expect("it listens");
-    stream.write_all(said).expect("it takes a few bytes");
+    let mut stream = TcpStream::connect(("127.0.0.1", server.client)).expect("the server listens");
+    stream.write_all(said).expect("the write succeeds");
     stream
 }
 
-/// An HTTP/2 client that has said hello, and nothing after it.
+/// The HTTP/2 connection preface with an empty SETTINGS frame.
 const HELLO: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 #[test]
-fn ten_thousand_idle_connections_are_borne() {
+fn ten_thousand_idle_connections_are_tolerated() {
     const COUNT: usize = 10_000;
-    if !room_for("ten_thousand_idle_connections_are_borne", COUNT as u64) {
+    if !room_for("ten_thousand_idle_connections_are_tolerated", COUNT as u64) {
         return;
     }
     let mut cluster = Cluster::start(1, &[]);
@@ -77,10 +77,10 @@ fn ten_thousand_idle_connections_are_borne() {
 }
 
 #[test]
-fn a_crowd_that_takes_every_place_keeps_nobody_out() {
+fn idle_connections_at_the_limit_do_not_block_new_clients() {
     const COUNT: usize = 3000;
     let mut cluster = Cluster::plan(1, &[]);
-    // The places follow from how many files the node may open.
+    // The connection limit is derived from the open-file limit.
     cluster.servers[0].start_limited(1000);
     cluster.servers[0].wait_until_ready();
     let server = &mut cluster.servers[0];
@@ -88,17 +88,17 @@ fn a_crowd_that_takes_every_place_keeps_nobody_out() {
     for _ in 0..COUNT {
         crowd.push(connect(server, HELLO));
     }
-    // Those who came last keep their place for a second.
+    // The newest connections are protected from eviction for one second.
     let start = std::time::Instant::now();
     while http(server.client, "GET", "/version", "").is_none_or(|(status, _)| status != 200) {
-        assert!(start.elapsed() < TEST_TIMEOUT, "the crowd keeps the others out");
+        assert!(start.elapsed() < TEST_TIMEOUT, "idle connections lock out new clients");
         std::thread::sleep(Duration::from_millis(100));
     }
-    assert_bounded(server, "with every place taken");
+    assert_bounded(server, "at the connection limit");
 }
 
 #[test]
-fn bodies_that_never_end_are_bounded_together() {
+fn unfinished_bodies_share_a_memory_budget() {
     const COUNT: usize = 300;
     let mut cluster = Cluster::start(1, &[]);
     let server = &mut cluster.servers[0];
@@ -110,33 +110,33 @@ fn bodies_that_never_end_are_bounded_together() {
     let mut crowd = Vec::new();
     for _ in 0..COUNT {
         let mut stream = connect(server, head.as_bytes());
-        stream.set_write_timeout(Some(TEST_TIMEOUT)).expect("a limit");
-        // Whoever is refused is hung up on in the middle.
+        stream.set_write_timeout(Some(TEST_TIMEOUT)).expect("a valid timeout");
+        // The node closes a rejected connection in the middle of the body.
         let _ = stream.write_all(&body);
         crowd.push(stream);
     }
     assert_bounded(server, "with 900 MiB of unfinished bodies");
     let mut refused = 0;
     for stream in &mut crowd {
-        stream.set_read_timeout(Some(Duration::from_millis(1))).expect("a limit");
+        stream.set_read_timeout(Some(Duration::from_millis(1))).expect("a valid timeout");
         let mut answer = [0; 12];
         let told = stream.read(&mut answer).is_ok_and(|count| count > 0);
         refused += usize::from(told && answer.ends_with(b"429"));
     }
-    assert!(refused > 0, "some were told that there is no room");
+    assert!(refused > 0, "no request was rejected with 429");
     drop(crowd);
     let start = std::time::Instant::now();
     while http(server.client, "POST", "/v3/kv/put", r#"{"key": "YQ=="}"#)
         .is_none_or(|(status, _)| status != 200)
     {
-        assert!(start.elapsed() < TEST_TIMEOUT, "the room is not given back");
+        assert!(start.elapsed() < TEST_TIMEOUT, "the memory budget is not released");
         std::thread::sleep(Duration::from_millis(10));
     }
 }
 
-/// Clients that ask for everything and read nothing of it.
+/// Clients request large ranges and never read the responses.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn answers_that_nobody_reads_are_bounded_together() {
+async fn unread_responses_share_a_memory_budget() {
     const KEYS: usize = 16;
     const ANSWERS: usize = 128;
     let mut cluster = Cluster::start(1, &[]);
@@ -145,12 +145,12 @@ async fn answers_that_nobody_reads_are_bounded_together() {
     for key in 0..KEYS {
         let (key, value) = (format!("big-{key}").into(), vec![7; 1 << 20].into());
         let request = pb::PutRequest { key, value, ..Default::default() };
-        kv.put(request).await.expect("it is put");
+        kv.put(request).await.expect("the write succeeds");
     }
-    // As a stream an answer is there for whoever takes it, and need not be taken.
+    // Make the unary call as a streaming one, so that the response can be left unread.
     let mut client = tonic::client::Grpc::new(server.channel());
     let mut ask = async || {
-        client.ready().await.expect("it listens");
+        client.ready().await.expect("the server listens");
         let (key, range_end) = (b"big-".to_vec().into(), b"big.".to_vec().into());
         let request = pb::RangeRequest { key, range_end, ..Default::default() };
         let path = PathAndQuery::from_static("/etcdserverpb.KV/Range");
@@ -168,27 +168,27 @@ async fn answers_that_nobody_reads_are_bounded_together() {
             }
         }
     }
-    assert_bounded(server, "with 2 GiB of answers that nobody reads");
-    assert!(0 < refused && refused < ANSWERS, "{refused} were told that there is no room");
-    assert_served(server, "beside answers that nobody reads");
+    assert_bounded(server, "with 2 GiB of unread responses");
+    assert!(0 < refused && refused < ANSWERS, "{refused} requests were rejected");
+    assert_served(server, "with unread responses");
     drop(answers);
     let start = std::time::Instant::now();
     while ask().await.is_err() {
-        assert!(start.elapsed() < TEST_TIMEOUT, "the room is not given back");
+        assert!(start.elapsed() < TEST_TIMEOUT, "the memory budget is not released");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
 
 #[test]
-fn nesting_without_end_is_refused() {
+fn deep_nesting_is_rejected() {
     let mut cluster = Cluster::start(1, &[]);
     let server = &mut cluster.servers[0];
     let depth = 100_000;
     let text = "{\"success\":[{\"request_txn\":".repeat(depth) + "{}" + &"}]}".repeat(depth);
-    let (status, answer) = http(server.client, "POST", "/v3/kv/txn", &text).expect("an answer");
+    let (status, answer) = http(server.client, "POST", "/v3/kv/txn", &text).expect("a response");
     assert_eq!(status, 400, "{answer}");
 
-    // The same in protobuf: a transaction in an operation in a transaction.
+    // The same in protobuf: transactions nested through their operations.
     let mut message: Vec<u8> = Vec::new();
     for _ in 0..2000 {
         for tag in [0x22, 0x12] {
@@ -217,14 +217,14 @@ fn nesting_without_end_is_refused() {
     );
     stream.write_all(&framed).expect("it reads");
     let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("an answer");
+    stream.read_to_string(&mut answer).expect("a response");
     assert!(answer.contains("recursion%20limit"), "{answer}");
-    assert_served(server, "after bottomless requests");
+    assert_served(server, "after deeply nested requests");
 }
 
-/// Requests that are taken back as soon as they were made, which costs the client nothing.
+/// Rapid reset: the client cancels each request immediately, at no cost to itself.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn requests_that_are_taken_back_at_once_are_borne() {
+async fn rapidly_cancelled_requests_are_tolerated() {
     const CONNECTIONS: usize = 4;
     const REQUESTS: usize = 5000;
     let mut cluster = Cluster::start(1, &[]);
@@ -246,12 +246,12 @@ async fn requests_that_are_taken_back_at_once_are_borne() {
         });
     }
     let left: usize = crowd.join_all().await.into_iter().sum();
-    assert!(left > REQUESTS, "only {left} were taken back");
-    assert_bounded(server, "after requests that were taken back");
-    assert_served(server, "after requests that were taken back");
+    assert!(left > REQUESTS, "only {left} requests were cancelled");
+    assert_bounded(server, "after cancelled requests");
+    assert_served(server, "after cancelled requests");
 }
 
-/// A thousand watchers on one connection, each with a message that it does not read.
+/// A thousand watchers share one connection, each with a large unread message.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_crowd_of_watchers_that_read_nothing_is_bounded() {
     const WATCHERS: usize = 1000;
@@ -260,8 +260,8 @@ async fn a_crowd_of_watchers_that_read_nothing_is_bounded() {
     let server = &mut cluster.servers[0];
     let (key, value) = (b"big".to_vec(), vec![7; VALUE].into());
     let request = pb::PutRequest { key: key.clone().into(), value, ..Default::default() };
-    server.kv().put(request).await.expect("it is put");
-    // There is room for all on the connection, and for hardly anything on each stream.
+    server.kv().put(request).await.expect("the write succeeds");
+    // The connection window fits all messages, and each stream window almost nothing.
     let endpoint = Endpoint::from_shared(format!("http://{}", server.endpoint()));
     let endpoint = endpoint.expect("an address").initial_connection_window_size(1 << 30);
     let channel = endpoint.initial_stream_window_size(1 << 10).connect_lazy();
@@ -277,7 +277,7 @@ async fn a_crowd_of_watchers_that_read_nothing_is_bounded() {
         let mut client = WatchClient::new(channel.clone());
         streams.push(client.watch(requests).await.expect("it watches").into_inner());
     }
-    // Until all are told what there is.
+    // Wait until memory stops growing.
     let (mut last, mut quiet) = (memory(server), 0);
     while quiet < 5 {
         tokio::time::sleep(Duration::from_millis(100)).await;
@@ -289,7 +289,7 @@ async fn a_crowd_of_watchers_that_read_nothing_is_bounded() {
     assert_served(server, "beside watchers that read nothing");
 }
 
-/// Watchers that never read, and so much told to each that together it is a gibibyte.
+/// The watchers never read, and their pending events total one gibibyte.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_gibibyte_that_no_watcher_reads_costs_no_memory() {
     const WATCHERS: usize = 32;
@@ -304,7 +304,7 @@ async fn a_gibibyte_that_no_watcher_reads_costs_no_memory() {
         let requests = tokio_stream::iter([request]).chain(tokio_stream::pending());
         let mut client = WatchClient::new(server.channel()).max_decoding_message_size(64 << 20);
         let mut stream = client.watch(requests).await.expect("it watches").into_inner();
-        stream.message().await.expect("it goes on").expect("it was created");
+        stream.message().await.expect("it continues").expect("it was created");
         streams.push(stream);
     }
     let before = memory(server);
@@ -312,15 +312,19 @@ async fn a_gibibyte_that_no_watcher_reads_costs_no_memory() {
     for put in 0..PUTS {
         let value = vec![put as u8; VALUE].into();
         let request = pb::PutRequest { key: b"big".to_vec().into(), value, ..Default::default() };
-        kv.put(request).await.expect("it is put");
+        kv.put(request).await.expect("the write succeeds");
     }
     let grown = memory(server).saturating_sub(before);
-    println!("{} MiB told, {} MiB grown", (WATCHERS * PUTS * VALUE) >> 20, grown >> 20);
-    assert!(grown < MEMORY_MAX, "it grew by {} MiB", grown >> 20);
-    // The first of them reads after all, and nothing is missing.
+    println!(
+        "{} MiB of events, memory grew by {} MiB",
+        (WATCHERS * PUTS * VALUE) >> 20,
+        grown >> 20
+    );
+    assert!(grown < MEMORY_MAX, "memory grew by {} MiB", grown >> 20);
+    // The first watcher starts to read and must get every event.
     let mut seen = 0;
     while seen < PUTS {
-        let answer = streams[0].message().await.expect("it goes on").expect("an event");
+        let answer = streams[0].message().await.expect("it continues").expect("an event");
         for event in answer.events {
             let value = event.kv.expect("a put").value;
             assert!(value.len() == VALUE && value[0] as usize == seen, "event {seen}");

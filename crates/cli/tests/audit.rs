@@ -1,4 +1,4 @@
-//! What a node writes down for who looks after it, and how much of it.
+//! The audit log: its content and its rate limit.
 
 mod support;
 
@@ -9,7 +9,7 @@ use std::process::Output;
 use serde_json::Value;
 use support::{Cluster, althing, code, run, wait_until};
 
-/// The lines that were written for a call.
+/// Returns the audit records for `call`.
 fn lines(file: &Path, call: &str) -> Vec<Value> {
     let text = fs::read_to_string(file).expect("the file is there");
     let lines = text.lines().map(|line| serde_json::from_str(line).expect("a line of JSON"));
@@ -20,11 +20,11 @@ fn run_as(endpoint: &str, user: &str, password: &str, arguments: &[&str]) -> Out
     let mut command = althing();
     command.env("ALTHING_USER", user).env("ALTHING_PASSWORD", password);
     command.args(["--endpoints", endpoint]).args(arguments);
-    command.output().expect("the program was built")
+    command.output().expect("the binary starts")
 }
 
 #[test]
-fn administrative_calls_and_refusals_are_written_down_and_nothing_else() {
+fn only_administrative_calls_and_denials_are_audited() {
     use std::os::unix::fs::PermissionsExt as _;
 
     let folder = tempfile::tempdir().expect("a temporary folder");
@@ -56,21 +56,21 @@ fn administrative_calls_and_refusals_are_written_down_and_nothing_else() {
     assert_eq!(added[0]["user"], "root");
     assert_eq!((&added[0]["outcome"], &added[0]["level"]), (&"ok".into(), &"INFO".into()));
     assert_eq!((lines(&file, "Compact").len(), lines(&file, "Snapshot").len()), (1, 1));
-    assert!(lines(&file, "Put").is_empty(), "what users do every day is not written down");
+    assert!(lines(&file, "Put").is_empty(), "ordinary writes are not audited");
     let sign_ins = lines(&file, "Authenticate");
     let refused: Vec<_> = sign_ins.iter().filter(|line| line["outcome"] != "ok").collect();
     assert_eq!(refused.len(), 1, "{sign_ins:?}");
     assert_eq!((&refused[0]["user"], &refused[0]["level"]), (&"root".into(), &"WARN".into()));
-    assert_eq!(lines(&file, "Range").len(), 1, "nobody was refused to read");
+    assert_eq!(lines(&file, "Range").len(), 1, "the anonymous read was denied and audited");
     let text = fs::read_to_string(&file).expect("readable");
     assert!(!text.contains("secret"), "{text}");
     assert!(text.lines().all(|line| line.contains("\"timestamp\"")), "{text}");
-    let mode = fs::metadata(&file).expect("it is there").permissions().mode();
+    let mode = fs::metadata(&file).expect("it exists").permissions().mode();
     assert_eq!(mode & 0o777, 0o600);
 }
 
 #[test]
-fn a_crowd_of_refusals_does_not_fill_the_disk() {
+fn denials_are_rate_limited_in_the_audit_log() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let file = folder.path().join("audit.jsonl");
     let password = folder.path().join("password");
@@ -90,7 +90,7 @@ fn a_crowd_of_refusals_does_not_fill_the_disk() {
     let most = 1000 + 100 * (start.elapsed().as_secs() as usize + 1);
     let written = lines(&file, "Range").len();
     assert!(written <= most.min(count), "{written} lines of {count}, at most {most}");
-    wait_until("it is told that some were left out", || {
+    wait_until("the log reports dropped records", || {
         refused();
         fs::read_to_string(&file).expect("readable").contains("left_out")
     });

@@ -1,5 +1,4 @@
-//! A node that was away for so long that its leader no longer has the entries it missed goes on
-//! from the leader's snapshot.
+//! A follower catches up from a snapshot if the leader has compacted the entries that it missed.
 
 mod support;
 
@@ -20,7 +19,7 @@ fn put(key: String, bytes: usize) -> pb::PutRequest {
     }
 }
 
-/// What a node itself holds, without asking the others.
+/// Returns the node's local keys, using a serializable read.
 async fn held(server: &Server) -> Vec<(Vec<u8>, i64, usize)> {
     let request = pb::RangeRequest {
         key: b"k/".to_vec().into(),
@@ -34,22 +33,22 @@ async fn held(server: &Server) -> Vec<(Vec<u8>, i64, usize)> {
 }
 
 #[tokio::test]
-async fn a_node_that_was_away_too_long_goes_on_from_the_leaders_snapshot() {
+async fn a_lagging_follower_catches_up_from_a_snapshot() {
     let mut cluster = Cluster::start(3, &["--snapshot-entries", "100"]);
     let leader = cluster.wait_for_leader().await;
     let away = (leader + 1) % 3;
     cluster.servers[away].kill();
     let mut auth = AuthClient::new(cluster.servers[leader].channel());
     let user = pb::AuthUserAddRequest { name: "ann".into(), ..Default::default() };
-    auth.user_add(user).await.expect("two of three are there");
+    auth.user_add(user).await.expect("a quorum is running");
 
-    // More than a leader keeps behind a snapshot for those who are late.
+    // Write more than the leader retains behind a snapshot for slow followers.
     let mut kv = cluster.servers[leader].kv();
     for number in 0..LARGE {
-        kv.put(put(format!("k/large/{number}"), 256 << 10)).await.expect("two of three are there");
+        kv.put(put(format!("k/large/{number}"), 256 << 10)).await.expect("a quorum is running");
     }
     for number in 0..SMALL {
-        kv.put(put(format!("k/small/{number}"), 16)).await.expect("two of three are there");
+        kv.put(put(format!("k/small/{number}"), 16)).await.expect("a quorum is running");
     }
 
     cluster.servers[away].start();
@@ -58,24 +57,28 @@ async fn a_node_that_was_away_too_long_goes_on_from_the_leaders_snapshot() {
     assert_eq!(expected.len(), LARGE + SMALL);
     let start = Instant::now();
     while held(&cluster.servers[away]).await != expected {
-        assert!(start.elapsed() < TEST_TIMEOUT, "it does not catch up");
+        assert!(start.elapsed() < TEST_TIMEOUT, "the follower did not catch up");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let log = cluster.servers[away].log();
-    assert!(log.contains("continues from the leader's snapshot"), "it came another way:\n{log}");
+    assert!(
+        log.contains("continues from the leader's snapshot"),
+        "no snapshot was installed:\n{log}"
+    );
 
-    // And it is a full member again: with another one away, it is needed for every write.
+    // The follower counts towards the quorum again: with another node down, every write needs it.
     let third = (leader + 2) % 3;
     cluster.servers[third].kill();
-    kv.put(put("k/after".to_owned(), 16)).await.expect("two of three are there");
+    kv.put(put("k/after".to_owned(), 16)).await.expect("a quorum is running");
 
-    // What it received is its own now: it starts from it.
+    // The received snapshot is durable, so the node restarts from it.
     cluster.servers[away].kill();
     cluster.servers[third].start();
     cluster.servers[away].start();
     cluster.servers[away].wait_until_ready();
     assert_eq!(held(&cluster.servers[away]).await.len(), LARGE + SMALL + 1);
     let mut auth = AuthClient::new(cluster.servers[away].channel());
-    let users = auth.user_list(pb::AuthUserListRequest {}).await.expect("users don't count");
-    assert_eq!(users.into_inner().users, ["ann"], "users come with the snapshot");
+    let users =
+        auth.user_list(pb::AuthUserListRequest {}).await.expect("authentication is disabled");
+    assert_eq!(users.into_inner().users, ["ann"], "the snapshot includes users");
 }

@@ -1,5 +1,5 @@
-//! Clients of etcd in other languages, unchanged: the programs in `clients` do with each what
-//! people do with it. They run against etcd too, so that it is known who is wrong where one fails.
+//! Runs unmodified etcd clients in other languages, through the scripts in `clients`. The scripts
+//! also run against etcd, which shows whether a failure is in Althing or in the script.
 
 mod support;
 
@@ -9,19 +9,18 @@ use std::time::Instant;
 
 use support::{TEST_TIMEOUT, skip, systems};
 
-/// Where `cargo xtask test` puts what it takes from PyPI and npm.
+/// Returns the folder where `cargo xtask test` installs the PyPI and npm packages.
 fn installed() -> PathBuf {
-    let targets = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().expect("it lies in a folder");
+    let targets = Path::new(env!("CARGO_TARGET_TMPDIR")).parent().expect("a parent folder");
     targets.join("clients")
 }
 
-/// Runs one of the programs, with these words before the endpoint, against each kind of server.
+/// Runs a script against Althing and etcd. `words` are the arguments before the endpoint.
 fn works(test: &str, interpreter: &Path, script: &str, words: &[&str]) {
     if !interpreter.exists() || !installed().join("complete").exists() {
         return skip(
             test,
-            "the clients are not installed (`cargo xtask test` takes them from PyPI \
-                           and npm)",
+            "the clients are not installed (`cargo xtask test` installs them from PyPI and npm)",
         );
     }
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/clients").join(script);
@@ -36,9 +35,9 @@ fn works(test: &str, interpreter: &Path, script: &str, words: &[&str]) {
             .spawn()
             .expect("it is installed");
         let start = Instant::now();
-        while program.try_wait().expect("it was started here").is_none() {
+        while program.try_wait().expect("the child's status").is_none() {
             if start.elapsed() > TEST_TIMEOUT {
-                program.kill().expect("it runs");
+                program.kill().expect("the process runs");
                 break;
             }
             std::thread::sleep(std::time::Duration::from_millis(10));

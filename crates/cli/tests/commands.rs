@@ -1,5 +1,4 @@
-//! The commands against a real server of the API on loopback: Althing, and Debian's etcd, from
-//! which they must see no difference.
+//! Runs the commands against Althing and against etcd. They must behave the same on both.
 
 mod support;
 
@@ -9,7 +8,7 @@ use std::process::Stdio;
 use serde_json::{Value, json};
 use support::{althing, code, free_port, run, systems, wait_until};
 
-/// Where nobody listens.
+/// Returns an address where no server listens.
 fn dead_address() -> String {
     format!("127.0.0.1:{}", free_port())
 }
@@ -23,7 +22,7 @@ fn keys_are_written_read_and_deleted() {
         assert_eq!(second["prev_kv"]["value"], json!("one"));
         assert_eq!(second["revision"].as_i64(), first["revision"].as_i64().map(|r| r + 1));
 
-        // Raw is the value, byte for byte.
+        // Raw output is the exact value.
         assert_eq!(server.run(&["kv", "get", "a/1"]).stdout, b"two\n\xff");
         let pair = &server.json(0, &["kv", "get", "a/1"], b"")["kvs"][0];
         assert_eq!(pair["value"], json!({"b64": "dHdvCv8="}));
@@ -127,8 +126,8 @@ fn a_transaction_takes_one_branch_and_says_which() {
 }
 
 #[test]
-fn dead_endpoints_are_passed_over_until_none_is_left() {
-    for server in systems("dead_endpoints_are_passed_over_until_none_is_left") {
+fn dead_endpoints_are_skipped_until_none_is_left() {
+    for server in systems("dead_endpoints_are_skipped_until_none_is_left") {
         let (dead, other) = (dead_address(), dead_address());
         let both = format!("{dead},http://{}", server.endpoint);
         assert_eq!(code(&run(&both, &["kv", "put", "a", "b"], b"")), Some(0));
@@ -143,9 +142,9 @@ fn dead_endpoints_are_passed_over_until_none_is_left() {
 
 #[test]
 fn a_server_that_does_not_answer_leaves_the_outcome_unknown() {
-    // It takes the connection and never says a word.
+    // The listener accepts connections and never responds.
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let address = listener.local_addr().expect("it is bound").to_string();
+    let address = listener.local_addr().expect("a local address").to_string();
     for arguments in [&["kv", "put", "a", "b"][..], &["kv", "get", "a"]] {
         let output = run(&address, &[arguments, &["--timeout", "300ms"]].concat(), b"");
         assert_eq!(code(&output), Some(6), "{output:?}");
@@ -153,10 +152,10 @@ fn a_server_that_does_not_answer_leaves_the_outcome_unknown() {
 }
 
 #[test]
-fn a_server_that_hangs_is_passed_over_by_who_writes_too() {
-    for server in systems("a_server_that_hangs_is_passed_over_by_who_writes_too") {
+fn writes_skip_an_unresponsive_endpoint() {
+    for server in systems("writes_skip_an_unresponsive_endpoint") {
         let silent = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        let address = silent.local_addr().expect("it is bound");
+        let address = silent.local_addr().expect("a local address");
         let both = format!("{address},{}", server.endpoint);
         let output = run(&both, &["kv", "put", "a", "b"], b"");
         assert_eq!(code(&output), Some(0), "{output:?}");
@@ -178,17 +177,17 @@ fn the_status_shows_every_node() {
         assert_eq!(head.join(" "), columns);
         assert_eq!(table.lines().count(), 2);
 
-        // It ends with its reader.
+        // `status --watch` exits when its stdout is closed.
         let mut command = althing();
         command.args(["--endpoints", &server.endpoint, "status", "--watch", "10ms"]);
-        let mut watching = command.stdout(Stdio::piped()).spawn().expect("the program was built");
+        let mut watching = command.stdout(Stdio::piped()).spawn().expect("the binary starts");
         drop(watching.stdout.take());
-        wait_until("nobody is told any more", || watching.try_wait().expect("a child").is_some());
+        wait_until("the command exits", || watching.try_wait().expect("a child").is_some());
     }
 }
 
 #[test]
-fn what_needs_no_server_asks_none() {
+fn offline_commands_contact_no_server() {
     let dead = dead_address();
     for arguments in
         [&["version"][..], &["completions", "bash"], &["--help"], &["serve", "--check"]]

@@ -1,8 +1,10 @@
-//! Watches, leases and locks while nodes are killed, paused and cut off.
+//! Watches, leases and locks while nodes are killed, paused and partitioned.
 //!
-//! What is checked: every watcher is told everything, once and in order, whichever nodes it had to
-//! go through; no lease ends before its time, and each one ends; nobody gets a lock while another
-//! has reason to believe that it holds it, and fencing tokens only grow.
+//! The invariants:
+//! - Every watcher receives every event once and in order, across reconnects to other nodes.
+//! - Every abandoned lease expires, and none expires early.
+//! - No client gets the lock while another client's lease is still valid by that client's clock.
+//! - Fencing tokens only grow.
 
 mod support;
 
@@ -31,12 +33,12 @@ const ROUNDS: usize = 3;
 const WATCHERS: usize = 3;
 const WRITERS: usize = 2;
 const LOCKERS: usize = 3;
-/// Of the leases of locks and of those that are left to end.
+/// The TTL of lock leases and abandoned leases.
 const TTL: Duration = Duration::from_secs(3);
-/// Longer than an election takes, so that a paused leader is deposed.
+/// Longer than an election, so that a paused leader is replaced.
 const PAUSE: Duration = Duration::from_millis(2500);
 
-/// A way to each node.
+/// One gRPC channel per node.
 #[derive(Clone)]
 struct Ways(Vec<Channel>);
 
@@ -50,28 +52,28 @@ impl Ways {
     }
 }
 
-/// What came of a request, if it came in time. A node that is paused says nothing; others may be
-/// asked, and what the first one does later is as if its answer had been lost.
+/// Returns the response, or `None` on an error or timeout. A paused node may still execute the
+/// request later, as if its response had been lost.
 async fn in_time<T>(request: impl Future<Output = Result<T, Status>>) -> Option<T> {
     tokio::time::timeout(Duration::from_secs(1), request).await.ok()?.ok()
 }
 
-/// What all tasks know together.
+/// State shared by all client tasks.
 #[derive(Default)]
 struct Shared {
     is_over: AtomicBool,
     /// The last revision that was acknowledged to a writer.
     written: AtomicI64,
-    /// The present holder of the lock, as far as anybody knows.
+    /// The last known holder of the lock.
     holder: Mutex<Option<Holder>>,
     grants: AtomicUsize,
-    /// When each lease that was left to end was asked for.
+    /// The time at which each abandoned lease was requested, by key.
     left: Mutex<BTreeMap<String, Instant>>,
 }
 
 struct Holder {
     token: i64,
-    /// Until then it has reason to believe that it holds the lock.
+    /// The end of the lease by the holder's clock.
     until: Instant,
 }
 
@@ -80,7 +82,7 @@ impl Shared {
         self.is_over.load(Ordering::Relaxed)
     }
 
-    /// Somebody got the lock.
+    /// Records an acquisition, and checks it against the previous holder.
     fn holds(&self, token: i64, until: Instant) {
         let mut holder = self.holder.lock().expect("no panic");
         if let Some(other) = &*holder {
@@ -97,7 +99,7 @@ impl Shared {
         self.grants.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// The holder's lease was kept alive, or given up if `until` is now.
+    /// Records a renewal, or a release if `until` is now.
     fn extends(&self, token: i64, until: Instant) {
         let mut holder = self.holder.lock().expect("no panic");
         if let Some(holder) = holder.as_mut().filter(|holder| holder.token == token) {
@@ -126,11 +128,11 @@ async fn write(writer: usize, ways: Ways, shared: Arc<Shared>) {
     }
 }
 
-/// Everything that happened, as one watcher was told it.
+/// The events that one watcher received: revision, key and value.
 type Told = Vec<(i64, String, Option<String>)>;
 
-/// Watches everything from the first revision on, through one node after the other, until it has
-/// been told of `until`.
+/// Watches all keys from the first revision, rotating through the nodes, until it has received
+/// revision `until`.
 async fn watch(
     mut turn: usize,
     ways: Ways,
@@ -147,16 +149,16 @@ async fn watch(
             ..Default::default()
         };
         let request_union = Some(RequestUnion::CreateRequest(create));
-        // Open until it is dropped.
+        // The stream stays open until the sender is dropped.
         let (requests, stream) = mpsc::channel(1);
-        requests.send(pb::WatchRequest { request_union }).await.expect("there is room");
+        requests.send(pb::WatchRequest { request_union }).await.expect("the channel has capacity");
         let mut client = WatchClient::new(ways.turn(turn));
         let Some(answers) = in_time(client.watch(ReceiverStream::new(stream))).await else {
             tokio::time::sleep(Duration::from_millis(20)).await;
             continue;
         };
         let mut answers = answers.into_inner();
-        // A node that is paused says nothing: after a while another is asked.
+        // A paused node sends nothing, so switch to another node after a timeout.
         while let Ok(Ok(Some(answer))) =
             tokio::time::timeout(Duration::from_secs(1), answers.message()).await
         {
@@ -164,7 +166,11 @@ async fn watch(
             for event in answer.events {
                 let is_put = event.r#type() == EventType::Put;
                 let kv = event.kv.expect("a key");
-                assert!(kv.mod_revision >= next, "{} was told of before", kv.mod_revision);
+                assert!(
+                    kv.mod_revision >= next,
+                    "revision {} was delivered twice",
+                    kv.mod_revision
+                );
                 let key = String::from_utf8(kv.key.to_vec()).expect("text");
                 judge_end(&shared, &key, is_put);
                 let value = is_put.then(|| String::from_utf8(kv.value.to_vec()).expect("text"));
@@ -181,14 +187,14 @@ async fn watch(
     told
 }
 
-/// A key that was left to die may not die early.
+/// Asserts that the key of an abandoned lease was not deleted before its TTL.
 fn judge_end(shared: &Shared, key: &str, is_put: bool) {
     if is_put {
         return;
     }
     if let Some(asked) = shared.left.lock().expect("no panic").get(key) {
         let lived = asked.elapsed();
-        assert!(lived >= TTL, "the lease of {key} ended after {lived:?}");
+        assert!(lived >= TTL, "the lease of {key} expired after {lived:?}");
     }
 }
 
@@ -198,7 +204,7 @@ async fn grant(ways: &Ways, turn: usize) -> Option<i64> {
     Some(in_time(client.lease_grant(request)).await?.into_inner().id)
 }
 
-/// Grants leases and leaves them to end.
+/// Grants leases and abandons them.
 async fn leave(ways: Ways, shared: Arc<Shared>) {
     let mut number = 0_usize;
     while !shared.is_over() {
@@ -209,16 +215,16 @@ async fn leave(ways: Ways, shared: Arc<Shared>) {
         let key = format!("left/{number}");
         shared.left.lock().expect("no panic").insert(key.clone(), asked);
         let request = pb::PutRequest { key: key.into(), lease, ..Default::default() };
-        // If it fails there may be no key; the lease ends all the same.
+        // If this fails, the key may be missing. The lease expires anyway.
         let _ = in_time(KvClient::new(ways.turn(number + 1)).put(request)).await;
     }
 }
 
-/// Keeps a lease alive once; until when it has reason to believe that it lives.
+/// Renews a lease once. Returns its new expiry by the client's clock.
 async fn keep_alive(ways: &Ways, turn: usize, lease: i64) -> Option<Instant> {
     let asked = Instant::now();
     let (requests, stream) = mpsc::channel(1);
-    requests.send(pb::LeaseKeepAliveRequest { id: lease }).await.expect("there is room");
+    requests.send(pb::LeaseKeepAliveRequest { id: lease }).await.expect("the channel has capacity");
     drop(requests);
     let mut client = LeaseClient::new(ways.turn(turn));
     let answers = in_time(client.lease_keep_alive(ReceiverStream::new(stream))).await?;
@@ -226,7 +232,7 @@ async fn keep_alive(ways: &Ways, turn: usize, lease: i64) -> Option<Instant> {
     (answer.ttl > 0).then(|| asked + Duration::from_secs(answer.ttl as u64))
 }
 
-/// Takes the lock, holds it for a while, and gives it back or forgets it, again and again.
+/// Repeatedly acquires the lock, holds it briefly, and releases or abandons it.
 async fn lock(locker: usize, ways: Ways, shared: Arc<Shared>) {
     let mut turn = locker;
     while !shared.is_over() {
@@ -247,7 +253,7 @@ async fn lock(locker: usize, ways: Ways, shared: Arc<Shared>) {
         };
         hold(turn, &ways, &shared, lease, &until).await;
         keeping.abort();
-        // Every third one forgets its lock, and the lease has to end.
+        // Every third round abandons the lock, so its lease has to expire.
         if !turn.is_multiple_of(3) {
             let request = pb::LeaseRevokeRequest { id: lease };
             let _ = in_time(LeaseClient::new(ways.turn(turn + 1)).lease_revoke(request)).await;
@@ -266,7 +272,7 @@ async fn hold(turn: usize, ways: &Ways, shared: &Shared, lease: i64, until: &Mut
     let Some(found) = in_time(KvClient::new(ways.turn(turn)).range(request)).await else { return };
     let Some(kv) = found.into_inner().kvs.pop() else { return };
     let token = kv.create_revision;
-    // Whoever is not sure any more when the token is known does not begin.
+    // Do not count as a holder if the lease may have expired while the token was read.
     if Instant::now() >= believed() {
         return;
     }
@@ -284,8 +290,7 @@ async fn hold(turn: usize, ways: &Ways, shared: &Shared, lease: i64, until: &Mut
     let _ = in_time(client.unlock(UnlockRequest { key })).await;
 }
 
-/// Waits until it is seen that the cluster works: keys are written, and the lock goes from hand to
-/// hand, also from those that forgot it.
+/// Waits for progress: keys are written, and the lock changes hands, also after it was abandoned.
 async fn wait_for_work(shared: &Shared) {
     let written = shared.written.load(Ordering::Relaxed);
     let grants = shared.grants.load(Ordering::Relaxed);
@@ -295,13 +300,13 @@ async fn wait_for_work(shared: &Shared) {
     };
     let start = Instant::now();
     while !works() {
-        assert!(start.elapsed() < TEST_TIMEOUT, "nothing is written or locked any more");
+        assert!(start.elapsed() < TEST_TIMEOUT, "writes or locks make no progress");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
 
-/// Cuts the leader off from the others. It goes on serving its clients and learns only by its own
-/// clock that it does not lead any more.
+/// Partitions the leader from its peers. It keeps serving clients until its own timer makes it step
+/// down.
 async fn cut_off(cluster: &Cluster, links: &[Link], shared: &Shared) {
     let leader = cluster.wait_for_leader().await;
     let its = || links.iter().filter(|link| link.from == leader || link.to == leader);
@@ -335,7 +340,7 @@ async fn disturb(cluster: &mut Cluster, links: &[Link], shared: &Shared) {
     }
 }
 
-/// Waits until every lease that was left has ended.
+/// Waits until every abandoned lease has expired.
 async fn wait_for_the_ends(ways: &Ways) {
     let request = pb::RangeRequest {
         key: "left/".into(),
@@ -352,7 +357,7 @@ async fn wait_for_the_ends(ways: &Ways) {
         .count
         > 0
     {
-        assert!(start.elapsed() < TEST_TIMEOUT, "leases that nobody keeps alive do not end");
+        assert!(start.elapsed() < TEST_TIMEOUT, "abandoned leases do not expire");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -383,16 +388,16 @@ async fn watches_leases_and_locks_survive_kills_pauses_and_cuts() {
     disturb(&mut cluster, &links, &shared).await;
     shared.is_over.store(true, Ordering::Relaxed);
     while let Some(ended) = tasks.join_next().await {
-        ended.expect("nobody found anything wrong");
+        ended.expect("no client task panicked");
     }
     wait_for_the_ends(&ways).await;
 
-    // A write that comes after all others, as the mark of the end.
+    // A final write marks the end of the history.
     let request = pb::PutRequest { key: "the end".into(), ..Default::default() };
     let answer = KvClient::new(ways.turn(0)).put(request).await.expect("all are up").into_inner();
     let end = answer.header.expect("a header").revision;
     last.store(end, Ordering::Relaxed);
-    // A request that its client has given up on may still arrive after it.
+    // A request that timed out on its client may still be applied after the marker.
     let until_the_end = |told: Told| -> Told {
         told.into_iter().take_while(|(revision, ..)| *revision <= end).collect()
     };
@@ -404,16 +409,16 @@ async fn watches_leases_and_locks_survive_kills_pauses_and_cuts() {
     );
     for (watcher, told) in told.iter().enumerate() {
         let differs = told.iter().zip(&truth).find(|(told, truth)| told != truth);
-        assert_eq!(differs, None, "watcher {watcher} was told something else");
-        assert_eq!(told.len(), truth.len(), "watcher {watcher} missed something");
+        assert_eq!(differs, None, "watcher {watcher} received different events");
+        assert_eq!(told.len(), truth.len(), "watcher {watcher} missed events");
     }
     let left = shared.left.lock().expect("no panic").len();
     let grants = shared.grants.load(Ordering::Relaxed);
     assert!(grants > ROUNDS && left > ROUNDS, "{grants} grants and {left} leases are too few");
     println!(
-        "{ROUNDS} leaders cut off, {ROUNDS} killed, {ROUNDS} paused, {ROUNDS} followers killed: \
-         {} events told alike to {WATCHERS} watchers, {grants} grants of a lock, {left} leases \
-         left to end",
+        "{ROUNDS} leaders partitioned, {ROUNDS} killed, {ROUNDS} paused, {ROUNDS} followers \
+         killed: {} identical events for {WATCHERS} watchers, {grants} lock grants, {left} \
+         abandoned leases",
         truth.len()
     );
 }

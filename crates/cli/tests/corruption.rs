@@ -1,5 +1,4 @@
-//! Members compare what they hold: one that holds something else is named by an alarm, which stops
-//! all writes.
+//! The corruption check: a member whose data differs is named in an alarm, which stops all writes.
 
 mod support;
 
@@ -16,7 +15,7 @@ fn prints(endpoints: &str, arguments: &[&str]) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// The backup of a cluster in which this was written, and nothing else.
+/// Saves a backup of a cluster that holds one key with this value.
 fn backup(file: &Path, value: &str) {
     let cluster = Cluster::start(1, &[]);
     prints(&cluster.endpoints(), &["kv", "put", "key", value]);
@@ -26,12 +25,12 @@ fn backup(file: &Path, value: &str) {
 fn restore(server: &Server, file: &Path) {
     let mut command = althing();
     command.args(["snapshot", "restore"]).arg(file).args(&server.arguments()[1..]);
-    let restored = command.output().expect("the program was built");
+    let restored = command.output().expect("the binary starts");
     assert_eq!(code(&restored), Some(0), "{restored:?}");
 }
 
 #[test]
-fn a_member_that_holds_something_else_is_named_and_nothing_is_written_any_more() {
+fn a_divergent_member_raises_an_alarm_that_stops_writes() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let [right, wrong] = ["right", "wrong"].map(|value| {
         let file = folder.path().join(value);
@@ -42,17 +41,18 @@ fn a_member_that_holds_something_else_is_named_and_nothing_is_written_any_more()
     for server in &cluster.servers {
         restore(server, &right);
     }
-    // Whoever is restored from another backup belongs to another cluster, and says so.
+    // A member restored from another backup would get another cluster ID, so keep its identity
+    // files.
     let deviant = &cluster.servers[1];
     let passports = ["identity", "origin"].map(|name| {
         let file = deviant.data.join(name);
         let passport = fs::read(&file).expect("it was restored");
         (file, passport)
     });
-    fs::remove_dir_all(&deviant.data).expect("it is ours");
+    fs::remove_dir_all(&deviant.data).expect("the test owns it");
     restore(deviant, &wrong);
     for (file, passport) in passports {
-        fs::write(file, passport).expect("there is room");
+        fs::write(file, passport).expect("the write succeeds");
     }
     cluster.servers.iter_mut().for_each(Server::start);
     let endpoints = cluster.endpoints();
@@ -68,7 +68,7 @@ fn a_member_that_holds_something_else_is_named_and_nothing_is_written_any_more()
     assert_eq!(alarms.lines().count(), 1, "{alarms}");
     let id = deviant["id"].as_str().expect("text");
     assert!(alarms.contains(id) && alarms.to_lowercase().contains("corrupt"), "{id}: {alarms}");
-    wait_until("every member is unwell", || {
+    wait_until("every member is unhealthy", || {
         let is_unwell = |port| http_get(port, "/health").is_some_and(|(status, _)| status == 503);
         cluster.servers.iter().all(|server| is_unwell(server.client))
     });

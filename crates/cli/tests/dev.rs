@@ -1,4 +1,4 @@
-//! The first thing a user runs, and every sample of the README.
+//! `althing dev`, and the console samples of the documentation.
 
 mod support;
 
@@ -10,11 +10,11 @@ use rustix::process::Signal;
 use serde_json::Value;
 use support::{Process, TEST_TIMEOUT, althing, http, http_get, tool};
 
-/// An `althing dev` with what it said about itself.
+/// A running `althing dev` and the JSON description that it printed.
 struct Dev {
     process: Process,
     about: Value,
-    /// From the start of the process to its first word.
+    /// The time from process start to the first output line.
     ready: Duration,
 }
 
@@ -28,8 +28,8 @@ impl Dev {
                 .stdout(Stdio::piped()),
         );
         let mut line = String::new();
-        let out = process.stdout.take().expect("it was asked for");
-        BufReader::new(out).read_line(&mut line).expect("it says where it is");
+        let out = process.stdout.take().expect("the stream is piped");
+        BufReader::new(out).read_line(&mut line).expect("the command prints its description");
         let ready = started.elapsed();
         let about = serde_json::from_str(&line).expect("one line of JSON");
         Self { process, about, ready }
@@ -48,15 +48,15 @@ impl Dev {
         ports.iter().map(|port| format!("127.0.0.1:{port}")).collect::<Vec<_>>().join(",")
     }
 
-    /// Ctrl-C; the exit code.
+    /// Sends SIGINT and returns the exit code.
     fn interrupt(mut self) -> Option<i32> {
         self.process.signal(Signal::INT);
         let start = Instant::now();
         loop {
-            if let Some(status) = self.process.try_wait().expect("it was started here") {
+            if let Some(status) = self.process.try_wait().expect("the child's status") {
                 return status.code();
             }
-            assert!(start.elapsed() < TEST_TIMEOUT, "it does not end");
+            assert!(start.elapsed() < TEST_TIMEOUT, "the process did not exit");
             std::thread::sleep(Duration::from_millis(10));
         }
     }
@@ -66,7 +66,7 @@ fn put(port: u16, key: &str, value: &str) {
     use base64::Engine as _;
     let encode = |text: &str| base64::engine::general_purpose::STANDARD.encode(text);
     let body = format!("{{\"key\": \"{}\", \"value\": \"{}\"}}", encode(key), encode(value));
-    let (status, answer) = http(port, "POST", "/v3/kv/put", &body).expect("an answer");
+    let (status, answer) = http(port, "POST", "/v3/kv/put", &body).expect("a response");
     assert_eq!(status, 200, "{answer}");
 }
 
@@ -96,40 +96,42 @@ fn kept_data_is_there_after_a_restart_on_other_ports() {
     let got = althing()
         .args(["kv", "get", "kept", "-o", "raw", "--endpoints", &second.endpoints()])
         .output()
-        .expect("it runs");
+        .expect("the process runs");
     assert_eq!(String::from_utf8_lossy(&got.stdout).trim_end(), "yes");
     assert_eq!(second.interrupt(), Some(0));
 
     let other = althing()
         .args(["dev", "--data", &data, "--nodes", "3", "--ports", "random"])
         .output()
-        .expect("it runs");
-    assert_eq!(other.status.code(), Some(1), "another cluster's folder: {other:?}");
+        .expect("the process runs");
+    assert_eq!(other.status.code(), Some(1), "the folder belongs to another cluster: {other:?}");
 }
 
 #[test]
-fn a_cluster_by_multi_paxos_serves_and_goes_on_as_one() {
+fn a_multi_paxos_cluster_restarts_only_as_multi_paxos() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let data = folder.path().display().to_string();
     let dev = Dev::start(&["--consensus", "paxos", "--data", &data]);
     assert_eq!(dev.about["consensus"], "paxos");
     put(dev.ports()[1], "kept", "yes");
     assert_eq!(dev.interrupt(), Some(0));
-    let other =
-        althing().args(["dev", "--data", &data, "--ports", "random"]).output().expect("it runs");
+    let other = althing()
+        .args(["dev", "--data", &data, "--ports", "random"])
+        .output()
+        .expect("the process runs");
     let told = String::from_utf8_lossy(&other.stderr);
     assert!(other.status.code() == Some(1) && told.contains("--consensus paxos"), "{told}");
     let again = Dev::start(&["--consensus", "paxos", "--data", &data]);
     let got = althing()
         .args(["kv", "get", "kept", "-o", "raw", "--endpoints", &again.endpoints()])
         .output()
-        .expect("it runs");
+        .expect("the process runs");
     assert_eq!(got.stdout, b"yes", "{got:?}");
     assert_eq!(again.interrupt(), Some(0));
 }
 
 #[test]
-fn a_cluster_under_tls_says_what_its_clients_need() {
+fn a_tls_cluster_prints_its_client_certificates() {
     let dev = Dev::start(&["--tls"]);
     let flags = ["cacert", "cert", "key"].map(|name| {
         let file = dev.about[name].as_str().expect("a file").to_owned();
@@ -140,7 +142,7 @@ fn a_cluster_under_tls_says_what_its_clients_need() {
     let run = |arguments: &[&str]| {
         let mut command = althing();
         command.args(["--endpoints", endpoint]).args(arguments);
-        command.output().expect("it runs")
+        command.output().expect("the process runs")
     };
     assert!(run(&[&["kv", "put", "a", "b"], &flat(&flags)[..]].concat()).status.success());
     assert!(!run(&["kv", "get", "a"]).status.success());
@@ -154,7 +156,7 @@ fn flat(flags: &[[String; 2]]) -> Vec<&str> {
 }
 
 #[test]
-fn operators_pages_answer_on_every_node() {
+fn monitoring_pages_respond_on_every_node() {
     let dev = Dev::start(&[]);
     for port in dev.ports() {
         for (path, expected) in [
@@ -164,10 +166,10 @@ fn operators_pages_answer_on_every_node() {
             ("/readyz?verbose", "[+]linearizable_read ok"),
             ("/metrics", "althing_server_has_leader 1"),
         ] {
-            // While an election is under way, a node is right to say that it is not ready.
+            // A node is correctly not ready during an election.
             let start = Instant::now();
             loop {
-                let (status, body) = http_get(port, path).expect("an answer");
+                let (status, body) = http_get(port, path).expect("a response");
                 if status == 200 && body.contains(expected) {
                     break;
                 }
@@ -178,13 +180,26 @@ fn operators_pages_answer_on_every_node() {
     }
 }
 
-/// A command of a document, and what it says that comes out.
+/// The pages whose samples are run, each against a fresh cluster.
+const SAMPLE_PAGES: [&str; 7] = [
+    "README.md",
+    "README.zh-CN.md",
+    "docs/server/quickstart.md",
+    "docs/server/security.md",
+    "docs/command-line.md",
+    "docs/library.md",
+    "docs/ring.md",
+];
+/// Minimum number of samples over all pages. It catches a parser that finds none.
+const SAMPLES_MIN: usize = 27;
+
+/// A command from a document, and its documented output.
 struct Sample {
     command: String,
     expected: String,
 }
 
-/// The `console` blocks: lines that begin with `$` are typed, the others come out.
+/// Parses the `console` blocks. Lines that begin with `$` are commands, and the others are output.
 fn samples(document: &str) -> Vec<Sample> {
     let mut samples: Vec<Sample> = Vec::new();
     for block in document.split("```console\n").skip(1) {
@@ -206,19 +221,20 @@ fn samples(document: &str) -> Vec<Sample> {
 }
 
 #[test]
-fn every_sample_of_the_readme_does_what_it_says() {
-    let test = "every_sample_of_the_readme_does_what_it_says";
+fn every_console_sample_prints_its_documented_output() {
+    let test = "every_console_sample_prints_its_documented_output";
     if tool(test, "etcdctl", "etcd-client").is_none() || tool(test, "curl", "curl").is_none() {
         return;
     }
     let program = std::path::Path::new(env!("CARGO_BIN_EXE_althing"));
-    let folder = program.parent().expect("it lies in a folder").display().to_string();
+    let folder = program.parent().expect("a parent folder").display().to_string();
     let path = format!("{folder}:{}", std::env::var("PATH").unwrap_or_default());
-    for document in ["README.md", "README.zh-CN.md"] {
+    let mut count = 0;
+    for document in SAMPLE_PAGES {
         let file = format!("{}/../../{document}", env!("CARGO_MANIFEST_DIR"));
         let text = std::fs::read_to_string(file).expect("the document");
         let samples = samples(&text);
-        assert!(samples.len() >= 8, "{document} has only {} samples", samples.len());
+        count += samples.len();
         let dev = Dev::start(&[]);
         let folder = tempfile::tempdir().expect("a temporary folder");
         for Sample { command, expected } in samples {
@@ -229,7 +245,7 @@ fn every_sample_of_the_readme_does_what_it_says() {
                 .env("ETCDCTL_API", "3")
                 .env("ETCDCTL_ENDPOINTS", dev.endpoints())
                 .env("ALTHING_ENDPOINTS", dev.endpoints())
-                // As on a terminal.
+                // Use the format that a terminal gets.
                 .env("ALTHING_OUTPUT", "table")
                 .env("ALTHING", format!("http://127.0.0.1:{}", dev.ports()[0]))
                 .output()
@@ -238,4 +254,5 @@ fn every_sample_of_the_readme_does_what_it_says() {
             assert_eq!(printed.trim_end(), expected.trim_end(), "{document}: {command}");
         }
     }
+    assert!(count >= SAMPLES_MIN, "only {count} samples were found");
 }

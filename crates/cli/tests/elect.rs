@@ -13,8 +13,8 @@ fn candidates(system: &System) -> usize {
 }
 
 #[test]
-fn one_leads_and_when_it_ends_the_next_one_does() {
-    for system in systems("one_leads_and_when_it_ends_the_next_one_does") {
+fn the_next_candidate_leads_when_the_leader_exits() {
+    for system in systems("the_next_candidate_leads_when_the_leader_exits") {
         let leader = ["elect", "boss", "--leader"];
         let told = system.json(3, &leader, b"");
         assert_eq!(told["message"], json!("nobody leads the election `boss`"));
@@ -31,7 +31,7 @@ fn one_leads_and_when_it_ends_the_next_one_does() {
                       echo $ALTHING_ELECTION_NAME $ALTHING_ELECTION_VALUE $ALTHING_ELECTION_TOKEN; \
                       i=0; while [ $i -lt 6000 ]; do sleep 0.02; i=$((i + 1)); done";
         let mut second = system.start(&["elect", "boss", "bob", "--", "sh", "-c", script]);
-        wait_until("both stand", || candidates(&system) == 2);
+        wait_until("both candidates are queued", || candidates(&system) == 2);
         assert_eq!(system.prints(&leader), "ann\n");
         first.signal(Signal::INT);
         assert_eq!(first.ended().0, Some(0));
@@ -49,8 +49,8 @@ fn one_leads_and_when_it_ends_the_next_one_does() {
 }
 
 #[test]
-fn a_leader_that_is_deposed_is_told() {
-    for system in systems("a_leader_that_is_deposed_is_told") {
+fn a_deposed_leader_reports_the_loss() {
+    for system in systems("a_deposed_leader_reports_the_loss") {
         let sleep = ["elect", "boss", "ann", "--", "sh", "-c", "echo up; sleep 100"];
         let mut leader = system.start(&sleep);
         leader.line();
@@ -62,8 +62,8 @@ fn a_leader_that_is_deposed_is_told() {
 }
 
 #[test]
-fn leaders_are_observed_across_the_death_of_a_server() {
-    for mut system in systems("leaders_are_observed_across_the_death_of_a_server") {
+fn leaders_are_observed_across_a_server_crash() {
+    for mut system in systems("leaders_are_observed_across_a_server_crash") {
         let observer = system.start(&["elect", "boss", "--observe", "-o", "raw"]);
         let leader = system.start(&["elect", "boss", "ann", "--ttl", "60s"]);
         assert_eq!(observer.line(), "ann");
@@ -93,7 +93,7 @@ async fn the_election_service_sees_the_same_leader() {
 }
 
 #[test]
-fn what_makes_no_sense_is_refused() {
+fn invalid_arguments_are_rejected() {
     for arguments in [
         &["elect", "boss"][..],
         &["elect", "boss", "ann", "--leader"],

@@ -1,4 +1,4 @@
-//! etcd's own client against each node of a cluster.
+//! Runs etcdctl against each node of a cluster.
 
 mod support;
 
@@ -24,10 +24,10 @@ impl Etcdctl<'_> {
             .stderr(Stdio::piped())
             .spawn()
             .expect("etcdctl starts");
-        let mut stdin = process.stdin.take().expect("it was asked for");
+        let mut stdin = process.stdin.take().expect("the stream is piped");
         stdin.write_all(input.as_bytes()).expect("it reads");
         drop(stdin);
-        process.wait_with_output().expect("it ends")
+        process.wait_with_output().expect("it exits")
     }
 
     fn prints(&self, arguments: &[&str], expected: &str) {
@@ -100,7 +100,7 @@ fn deletes(ctl: &Etcdctl<'_>) {
     ctl.prints(&["get", "a/", "--prefix"], "");
 }
 
-fn tells_about_itself(ctl: &Etcdctl<'_>, server: &Server) {
+fn status_and_members(ctl: &Etcdctl<'_>, server: &Server) {
     let status = &ctl.json(&["endpoint", "status"])[0];
     assert_eq!(status["Endpoint"].as_str(), Some(server.endpoint().as_str()));
     assert_ne!(status["Status"]["leader"].as_u64(), Some(0));
@@ -126,11 +126,11 @@ fn etcdctl_works_against_each_of_three_nodes() {
         history(&ctl);
         transactions(&ctl);
         deletes(&ctl);
-        tells_about_itself(&ctl, server);
+        status_and_members(&ctl, server);
     }
 }
 
-fn looks_after_users(ctl: &Etcdctl<'_>) {
+fn manages_users(ctl: &Etcdctl<'_>) {
     ctl.prints(&["user", "add", "root:r"], "User root created");
     ctl.prints(&["user", "add", "ann:a"], "User ann created");
     ctl.prints(&["role", "add", "reader"], "Role reader created");
@@ -143,7 +143,7 @@ fn looks_after_users(ctl: &Etcdctl<'_>) {
     ctl.prints(&["auth", "enable"], "Authentication Enabled");
 }
 
-fn asks_as_users(ctl: &Etcdctl<'_>) {
+fn requests_as_users(ctl: &Etcdctl<'_>) {
     let (root, ann) = (["--user", "root:r"], ["--user", "ann:a"]);
     let by = |user: [&'static str; 2], rest: &[&'static str]| [&user[..], rest].concat();
     ctl.prints(&by(root, &["put", "a/1", "one"]), "OK");
@@ -161,14 +161,14 @@ fn asks_as_users(ctl: &Etcdctl<'_>) {
 }
 
 #[test]
-fn etcdctl_looks_after_users_and_asks_as_them_at_each_of_three_nodes() {
-    let test = "etcdctl_looks_after_users_and_asks_as_them_at_each_of_three_nodes";
+fn etcdctl_manages_users_and_authenticates_on_each_node() {
+    let test = "etcdctl_manages_users_and_authenticates_on_each_node";
     let Some(program) = tool(test, "etcdctl", "etcd-client") else { return };
     let cluster = Cluster::start(3, &[]);
     let ctl = |server: &Server| Etcdctl { program: &program, endpoint: server.endpoint() };
-    looks_after_users(&ctl(&cluster.servers[0]));
+    manages_users(&ctl(&cluster.servers[0]));
     for server in &cluster.servers {
-        asks_as_users(&ctl(server));
+        requests_as_users(&ctl(server));
     }
     let first = ctl(&cluster.servers[0]);
     let root = ["--user", "root:r"];
@@ -200,7 +200,7 @@ fn etcdctl_adds_promotes_moves_and_removes_members() {
     assert!(added.status.success() && told.contains("ETCD_INITIAL_CLUSTER="), "{added:?}");
     let members = first.json(&["member", "list"]);
     let learner = &members["members"].as_array().expect("members")[..];
-    let learner = learner.iter().find(|member| member["isLearner"] == true).expect("it is there");
+    let learner = learner.iter().find(|member| member["isLearner"] == true).expect("it exists");
     let id = format!("{:x}", learner["ID"].as_u64().expect("a number"));
     first.fails(&["member", "promote", &id], "in sync with leader");
     let member = |what: &[&str]| {
@@ -215,7 +215,7 @@ fn etcdctl_adds_promotes_moves_and_removes_members() {
     cluster.servers[newcomer].wait_until_ready();
     let start = std::time::Instant::now();
     while !first.run(&["member", "promote", &id], "").status.success() {
-        assert!(start.elapsed() < support::TEST_TIMEOUT, "it is not promoted");
+        assert!(start.elapsed() < support::TEST_TIMEOUT, "the learner was not promoted");
     }
     let told = first.run(&["move-leader", &id], "");
     let told = String::from_utf8_lossy(&told.stdout).into_owned();
@@ -228,8 +228,8 @@ fn etcdctl_adds_promotes_moves_and_removes_members() {
 }
 
 #[test]
-fn etcdctl_mirrors_what_is_there_and_what_comes() {
-    let test = "etcdctl_mirrors_what_is_there_and_what_comes";
+fn etcdctl_mirrors_existing_and_new_keys() {
+    let test = "etcdctl_mirrors_existing_and_new_keys";
     let Some(program) = tool(test, "etcdctl", "etcd-client") else { return };
     let clusters = [Cluster::start(3, &[]), Cluster::start(1, &[])];
     let [source, copy] = clusters

@@ -1,5 +1,5 @@
-//! Who founds a cluster: a majority that holds nothing, all at once or one after the other, and
-//! nobody who was part of one that lives.
+//! Cluster bootstrap. It needs a majority of empty initial members, started in any order. A member
+//! of a running cluster that lost its data must not bootstrap again.
 
 mod support;
 
@@ -7,7 +7,7 @@ use std::path::Path;
 
 use support::{Cluster, Server, code, wait_until};
 
-/// Whether the folder was made a node's memory.
+/// Returns whether the data folder has been initialized.
 fn is_claimed(data: &Path) -> bool {
     data.join("identity").exists()
 }
@@ -16,13 +16,13 @@ fn lose_data(server: &Server) {
     std::fs::remove_dir_all(&server.data).expect("its process is gone");
 }
 
-/// Puts a copy of what is in one folder into another, and nothing else.
+/// Replaces the contents of `to` with a copy of `from`.
 fn copy(from: &Path, to: &Path) {
     let _ = std::fs::remove_dir_all(to);
-    std::fs::create_dir_all(to).expect("there is room");
-    for file in std::fs::read_dir(from).expect("it is there") {
+    std::fs::create_dir_all(to).expect("the write succeeds");
+    for file in std::fs::read_dir(from).expect("it exists") {
         let file = file.expect("it can be listed");
-        std::fs::copy(file.path(), to.join(file.file_name())).expect("there is room");
+        std::fs::copy(file.path(), to.join(file.file_name())).expect("the write succeeds");
     }
 }
 
@@ -32,23 +32,23 @@ fn prints(cluster: &Cluster, arguments: &[&str]) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-/// Waits until the node says this.
+/// Waits until the node's log contains `word`.
 fn wait_for_word(server: &Server, word: &str) {
     wait_until(word, || server.log().contains(word));
 }
 
-/// Waits until the node ends, which it must do by itself.
+/// Waits until the node exits by itself.
 fn wait_for_end(server: &mut Server) {
     wait_until("it ends", || server.process().try_wait().expect("a child").is_some());
     server.kill();
 }
 
 #[test]
-fn a_majority_founds_the_cluster_and_the_last_one_may_come_later() {
+fn a_majority_bootstraps_and_the_last_member_may_start_later() {
     let mut cluster = Cluster::plan(3, &[]);
     cluster.servers[0].start();
     wait_for_word(&cluster.servers[0], "waits to found the cluster");
-    assert!(!is_claimed(&cluster.servers[0].data), "one of three founds nothing");
+    assert!(!is_claimed(&cluster.servers[0].data), "one of three members must not bootstrap");
     cluster.servers[1].start();
     cluster.servers[0].wait_until_ready();
     cluster.servers[1].wait_until_ready();
@@ -59,7 +59,7 @@ fn a_majority_founds_the_cluster_and_the_last_one_may_come_later() {
 }
 
 #[test]
-fn a_member_that_lost_its_data_does_not_found_again_and_comes_back_as_a_new_one() {
+fn a_member_that_lost_its_data_must_rejoin_as_a_new_member() {
     let mut cluster = Cluster::start(3, &[]);
     prints(&cluster, &["kv", "put", "key", "value"]);
     cluster.servers[2].kill();
@@ -84,14 +84,15 @@ fn a_member_that_lost_its_data_does_not_found_again_and_comes_back_as_a_new_one(
 }
 
 #[test]
-fn a_member_without_data_waits_until_somebody_can_tell_whether_it_had_some() {
+fn an_empty_member_waits_until_its_peers_know_whether_it_is_new() {
     let mut cluster = Cluster::start(3, &[]);
     prints(&cluster, &["kv", "put", "key", "value"]);
     for server in &mut cluster.servers {
         server.kill();
     }
     lose_data(&cluster.servers[2]);
-    // With a vote of this member the other could lead, and might lack what the third one holds.
+    // With this member's vote, the other node could lead although it may lack entries that the
+    // third one has.
     cluster.servers[1].start();
     cluster.servers[2].start();
     wait_for_word(&cluster.servers[2], "cannot tell yet whether this member is new");
@@ -105,7 +106,7 @@ fn a_member_without_data_waits_until_somebody_can_tell_whether_it_had_some() {
 }
 
 #[test]
-fn a_member_whose_old_folder_was_put_back_is_told_so_and_takes_no_part() {
+fn a_member_with_a_rolled_back_data_folder_is_rejected() {
     let mut cluster = Cluster::start(3, &[]);
     prints(&cluster, &["kv", "put", "key", "old"]);
     cluster.servers[2].kill();
@@ -116,21 +117,25 @@ fn a_member_whose_old_folder_was_put_back_is_told_so_and_takes_no_part() {
     cluster.servers[2].wait_until_ready();
     prints(&cluster, &["kv", "put", "key", "new"]);
 
-    // The others remember only what it has told them since, once a second; until then they cannot
-    // know, and let it in.
+    // Peers record a member's log position only once per second. Until they have, they accept the
+    // old copy, so retry.
     wait_until("it is refused", || {
         cluster.servers[2].kill();
         copy(&backup, &folder);
         cluster.servers[2].start();
         let mut status = None;
-        wait_until("it ends or is let in", || {
+        wait_until("the node exits or becomes ready", || {
             let server = &mut cluster.servers[2];
             status = server.process().try_wait().expect("a child");
             let is_ready = |(status, _)| status == 200;
             status.is_some() || support::http_get(server.client, "/readyz").is_some_and(is_ready)
         });
         if let Some(status) = status {
-            assert_eq!(status.code(), Some(11), "nobody is to start it again");
+            assert_eq!(
+                status.code(),
+                Some(11),
+                "the exit code tells a supervisor not to restart it"
+            );
         }
         status.is_some()
     });
@@ -144,7 +149,7 @@ fn a_member_whose_old_folder_was_put_back_is_told_so_and_takes_no_part() {
 }
 
 #[test]
-fn a_founding_member_does_not_join_its_own_cluster() {
+fn an_initial_member_cannot_use_join() {
     let mut cluster = Cluster::start(3, &[]);
     let peer = format!("127.0.0.1:{}", cluster.servers[1].peer);
     let founder = &mut cluster.servers[0];
@@ -155,7 +160,7 @@ fn a_founding_member_does_not_join_its_own_cluster() {
         argument => argument.clone(),
     };
     let arguments: Vec<String> = founder.arguments().iter().map(as_if_joining).collect();
-    let output = support::althing().args(arguments).output().expect("the program was built");
+    let output = support::althing().args(arguments).output().expect("the binary starts");
     let told = String::from_utf8_lossy(&output.stderr);
     assert_eq!(code(&output), Some(1), "{told}");
     assert!(told.contains("founded") && told.contains("--initial-cluster"), "{told}");
@@ -163,9 +168,9 @@ fn a_founding_member_does_not_join_its_own_cluster() {
     founder.wait_until_ready();
 }
 
-/// It would found the cluster again, and serve it beside the other one.
+/// The member would bootstrap a second cluster next to the running one.
 #[test]
-fn who_founded_alone_and_lost_its_data_hears_of_it_from_those_who_came_later() {
+fn later_members_detect_that_the_sole_initial_member_lost_its_data() {
     let mut cluster = Cluster::start(1, &[]);
     for name in ["n2", "n3"] {
         let newcomer = cluster.plan_newcomer(name, &[]);
@@ -175,9 +180,9 @@ fn who_founded_alone_and_lost_its_data_hears_of_it_from_those_who_came_later() {
         cluster.servers[newcomer].wait_until_ready();
         wait_until("it votes", || !prints(&cluster, &["member", "list"]).contains("learner"));
     }
-    // Before that they could not know.
+    // The peers can detect the loss only after they have saved its log position.
     let later = &cluster.servers[1..];
-    wait_until("they have noted what it holds", || {
+    wait_until("the peers have saved its log position", || {
         later.iter().all(|server| server.data.join("holdings").exists())
     });
     let founder = &mut cluster.servers[0];

@@ -1,5 +1,5 @@
-//! Nodes are killed while clients write: nothing that was acknowledged may be missing, no read may
-//! be stale, and every node comes back from its log.
+//! Kills nodes while clients write. No acknowledged write may be lost, no read may be stale, and
+//! every node must recover from its log.
 
 mod support;
 
@@ -13,19 +13,19 @@ use pb::kv_client::KvClient;
 use support::{Cluster, TEST_TIMEOUT};
 use tonic::transport::Channel;
 
-/// How often the leader, and then a follower, is killed.
+/// Number of rounds. Each kills the leader and then a follower.
 const ROUNDS: usize = 20;
 const WRITERS: usize = 6;
 const READERS: usize = 2;
-/// What `serve` has by default.
+/// The default of `althing serve`.
 const ELECTION_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What writers and readers know together.
+/// State shared by writers and readers.
 #[derive(Default)]
 struct Ledger {
     /// Every acknowledged write, by key.
     acknowledged: Mutex<BTreeMap<String, String>>,
-    /// For each writer, the number of the last write that was acknowledged.
+    /// The sequence number of each writer's last acknowledged write.
     last: [AtomicU64; WRITERS],
     reads: AtomicU64,
     is_over: AtomicBool,
@@ -35,7 +35,7 @@ fn key_of(writer: usize, value: u64) -> String {
     format!("log/{writer}/{value:08}")
 }
 
-/// Writes one new key after the other, through one node after the other.
+/// Writes new keys in a loop, rotating through the nodes.
 async fn write(writer: usize, clients: Vec<KvClient<Channel>>, ledger: Arc<Ledger>) {
     let mut value = 0;
     while !ledger.is_over.load(Ordering::Relaxed) {
@@ -57,8 +57,8 @@ async fn write(writer: usize, clients: Vec<KvClient<Channel>>, ledger: Arc<Ledge
     }
 }
 
-/// Reads through one node after the other: what was acknowledged before the read began must be
-/// there.
+/// Reads in a loop, rotating through the nodes. Every write acknowledged before the read began must
+/// be visible.
 async fn read(reader: usize, clients: Vec<KvClient<Channel>>, ledger: Arc<Ledger>) {
     let mut turn = reader;
     while !ledger.is_over.load(Ordering::Relaxed) {
@@ -80,12 +80,12 @@ async fn read(reader: usize, clients: Vec<KvClient<Channel>>, ledger: Arc<Ledger
     }
 }
 
-/// Waits until something was written after now.
+/// Waits until another write is acknowledged.
 async fn wait_for_a_write(ledger: &Ledger) {
     let before = ledger.acknowledged.lock().expect("no panic").len();
     let start = Instant::now();
     while ledger.acknowledged.lock().expect("no panic").len() <= before {
-        assert!(start.elapsed() < TEST_TIMEOUT, "nothing is written any more");
+        assert!(start.elapsed() < TEST_TIMEOUT, "writes make no progress");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
@@ -112,7 +112,7 @@ async fn kill_follower(cluster: &mut Cluster, ledger: &Ledger, round: usize) {
     cluster.servers[follower].wait_until_ready();
 }
 
-/// Everything a writer wrote, from one node.
+/// Reads all keys of one writer from one node.
 async fn read_all(client: &mut KvClient<Channel>, writer: usize) -> BTreeMap<Vec<u8>, Vec<u8>> {
     let mut found = BTreeMap::new();
     let mut from = key_of(writer, 0).into_bytes();
@@ -176,7 +176,7 @@ async fn nothing_acknowledged_is_lost_when_nodes_are_killed() {
     assert_eq!(
         (support::code(&alarms), &alarms.stdout[..]),
         (Some(0), &b""[..]),
-        "all hold the same"
+        "no corruption alarm is raised"
     );
     without_leader.sort_unstable();
     let median = without_leader[ROUNDS / 2];
@@ -188,7 +188,7 @@ async fn nothing_acknowledged_is_lost_when_nodes_are_killed() {
          (the election timeout is {ELECTION_TIMEOUT:?})",
         without_leader[ROUNDS - 1]
     );
-    assert!(reads as usize >= ROUNDS, "next to nothing was read");
-    // A median over twenty kills, and several times what it is on a busy machine.
+    assert!(reads as usize >= ROUNDS, "too few reads succeeded");
+    // The bound applies to the median of twenty kills, and leaves a wide margin for a busy machine.
     assert!(median <= ELECTION_TIMEOUT * 10, "elections take {without_leader:?}");
 }

@@ -48,8 +48,8 @@ fn a_lease_is_granted_shown_and_revoked_and_takes_its_keys_along() {
 }
 
 #[test]
-fn a_lease_that_is_not_there_is_exit_code_3() {
-    for system in systems("a_lease_that_is_not_there_is_exit_code_3") {
+fn a_missing_lease_is_exit_code_3() {
+    for system in systems("a_missing_lease_is_exit_code_3") {
         for arguments in [
             &["lease", "revoke", "abc"][..],
             &["lease", "ttl", "abc"],
@@ -76,11 +76,11 @@ fn a_lease_that_is_not_there_is_exit_code_3() {
 }
 
 #[test]
-fn a_lease_lives_while_it_is_kept_alive_and_no_longer() {
-    for system in systems("a_lease_lives_while_it_is_kept_alive_and_no_longer") {
+fn a_lease_expires_when_keep_alive_stops() {
+    for system in systems("a_lease_expires_when_keep_alive_stops") {
         let lease = grant(&system, "3s");
         let keeper = system.start(&["lease", "keep-alive", &lease, "-o", "json"]);
-        // Renewals come four times as often as the lease is long: this is twice its length.
+        // There are four renewals per TTL, so eight take twice the TTL.
         for _ in 0..8 {
             assert_eq!(keeper.json(), json!({ "id": lease, "ttl": 3 }));
         }
@@ -91,8 +91,8 @@ fn a_lease_lives_while_it_is_kept_alive_and_no_longer() {
 }
 
 #[test]
-fn who_keeps_a_lease_alive_is_told_when_it_is_gone() {
-    for system in systems("who_keeps_a_lease_alive_is_told_when_it_is_gone") {
+fn keep_alive_fails_when_the_lease_is_revoked() {
+    for system in systems("keep_alive_fails_when_the_lease_is_revoked") {
         let lease = grant(&system, "4s");
         let mut keeper = system.start(&["lease", "keep-alive", &lease]);
         keeper.line();
@@ -102,8 +102,8 @@ fn who_keeps_a_lease_alive_is_told_when_it_is_gone() {
 }
 
 #[test]
-fn keeping_alive_survives_a_server_that_is_away_for_a_moment() {
-    for mut system in systems("keeping_alive_survives_a_server_that_is_away_for_a_moment") {
+fn keep_alive_survives_a_server_restart() {
+    for mut system in systems("keep_alive_survives_a_server_restart") {
         let lease = grant(&system, "20s");
         let once = ["lease", "keep-alive", "--once", &lease];
         system.prints(&once);
@@ -111,29 +111,29 @@ fn keeping_alive_survives_a_server_that_is_away_for_a_moment() {
         keeper.line();
         system.kill();
         system.start_again();
-        // A lease outlives its server.
+        // A lease survives a server restart.
         system.prints(&once);
         keeper.line();
     }
 }
 
-/// As under `head -n 1`, or where the program has died that kept the log.
+/// Covers a closed stdout, as with `head -n 1` or a crashed log collector.
 #[test]
-fn a_lease_is_kept_alive_where_nobody_reads_that() {
-    for system in systems("a_lease_is_kept_alive_where_nobody_reads_that") {
+fn keep_alive_survives_a_closed_stdout() {
+    for system in systems("keep_alive_survives_a_closed_stdout") {
         let lease = grant(&system, "4s");
         let mut command = support::althing();
         command.args(["--endpoints", &system.endpoint, "lease", "keep-alive", &lease]);
-        let mut keeper = command.stdout(Stdio::piped()).spawn().expect("it was built");
+        let mut keeper = command.stdout(Stdio::piped()).spawn().expect("the binary starts");
         let mut line = String::new();
-        let mut lines = BufReader::new(keeper.stdout.take().expect("it was asked for"));
+        let mut lines = BufReader::new(keeper.stdout.take().expect("the stream is piped"));
         lines.read_line(&mut line).expect("it is kept alive");
         drop(lines);
-        // For longer than it lasts by itself.
+        // Wait longer than the TTL.
         std::thread::sleep(Duration::from_secs(6));
         system.prints(&["lease", "ttl", &lease]);
         keeper.kill().expect("it still runs");
-        keeper.wait().expect("it was started here");
+        keeper.wait().expect("the child's status");
     }
 }
 

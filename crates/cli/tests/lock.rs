@@ -1,5 +1,4 @@
-//! `althing lock` against real servers: exclusion, the ways to lose a lock, and the command that
-//! runs under it.
+//! `althing lock` against real servers: mutual exclusion, lock loss, and the child command.
 
 mod support;
 
@@ -14,12 +13,12 @@ use rustix::process::{Pid, Signal, test_kill_process};
 use serde_json::json;
 use support::{Background, System, code, systems, wait_until};
 
-/// A command that says what its number, its token and its lease are and then stays, for longer than
-/// any test waits, but not for ever: a test that fails leaves nothing behind.
+/// A script that prints its process ID, token and lease, then sleeps longer than any test waits. It
+/// exits eventually, so that a failed test leaks no process.
 const STAY: &str = "echo $$; echo $ALTHING_LOCK_TOKEN; echo $ALTHING_LOCK_LEASE; \
                     i=0; while [ $i -lt 6000 ]; do sleep 0.02; i=$((i + 1)); done";
 
-/// The holder of a lock with a command that stays.
+/// An `althing lock` process with a long-running child command.
 struct Holder {
     lock: Background,
     command: Pid,
@@ -43,18 +42,18 @@ impl Holder {
 
 fn is_gone(process: Pid) -> bool {
     test_kill_process(process).is_err()
-        // It may wait for somebody to take note of its end.
+        // A zombie counts as gone.
         || std::fs::read_to_string(format!("/proc/{}/stat", process.as_raw_nonzero()))
             .is_ok_and(|stat| stat.contains(") Z "))
 }
 
-/// Who stands in the queue.
+/// Returns the length of the lock's wait queue, including the holder.
 fn queue(system: &System) -> usize {
     let keys = system.prints(&["kv", "get", "--prefix", "job/", "--keys-only"]);
     keys.lines().count()
 }
 
-/// The lock is taken by another and given back; its token.
+/// Acquires and releases the lock from another process. Returns that process's token.
 fn take_and_give_back(system: &System) -> i64 {
     let token = system.prints(&["lock", "job", "--", "sh", "-c", "echo $ALTHING_LOCK_TOKEN"]);
     token.trim().parse().expect("a number")
@@ -73,7 +72,7 @@ fn no_update_is_lost_and_the_token_grows() {
         let counter = folder.path().join("counter");
         let tokens = folder.path().join("tokens");
         std::fs::write(&counter, "0").expect("writable");
-        // The pause between reading and writing is what another would slip into.
+        // Without the lock, another process would interleave between the read and the write.
         let script = format!(
             "n=$(cat {0}); sleep 0.02; echo $((n + 1)) > {0}; echo $ALTHING_LOCK_TOKEN >> {1}",
             counter.display(),
@@ -113,8 +112,8 @@ fn the_exit_code_is_the_commands() {
 }
 
 #[test]
-fn who_does_not_want_to_wait_leaves_nothing_behind() {
-    for system in systems("who_does_not_want_to_wait_leaves_nothing_behind") {
+fn an_abandoned_wait_leaves_nothing_behind() {
+    for system in systems("an_abandoned_wait_leaves_nothing_behind") {
         let free = ["lock", "job", "--no-wait", "--", "true"];
         system.prints(&free);
         let holder = Holder::start(&system, "10s", STAY);
@@ -123,7 +122,7 @@ fn who_does_not_want_to_wait_leaves_nothing_behind() {
         let told = system.json(10, &["lock", "job", "--wait", "3s", "--", "true"], b"");
         assert_eq!(told["message"], json!("the lock `job` was not obtained in 3s"));
 
-        // One that is interrupted while it waits.
+        // Interrupt a waiter.
         let mut waiter = system.start(&["lock", "job", "--", "true"]);
         wait_until("it waits", || queue(&system) == 2);
         waiter.signal(Signal::INT);
@@ -142,7 +141,7 @@ fn a_holder_that_is_killed_takes_its_command_along_and_frees_the_lock() {
         holder.lock.signal(Signal::KILL);
         let token = take_and_give_back(&system);
         assert!(token > holder.token, "{token}");
-        // It was gone long before, and not only when the lock was free.
+        // The command was killed with its parent, long before the lease expired.
         assert!(holder.command_is_gone());
     }
 }
@@ -152,10 +151,10 @@ fn a_holder_that_was_paused_too_long_kills_its_command() {
     for system in systems("a_holder_that_was_paused_too_long_kills_its_command") {
         let mut holder = Holder::start(&system, "3s", STAY);
         holder.lock.signal(Signal::STOP);
-        // Another holds the lock in between, which shows that it was lost.
+        // Another process acquires the lock meanwhile, which proves that it was lost.
         let token = take_and_give_back(&system);
         assert!(token > holder.token, "{token}");
-        assert!(!holder.command_is_gone(), "nothing could tell it");
+        assert!(!holder.command_is_gone(), "a paused holder cannot kill its command");
         holder.lock.signal(Signal::CONT);
         let (code, told) = holder.lock.ended();
         assert_eq!(code, Some(9), "{told}");
@@ -165,9 +164,9 @@ fn a_holder_that_was_paused_too_long_kills_its_command() {
 }
 
 #[test]
-fn a_lock_that_was_lost_ends_a_command_that_does_not_want_to() {
+fn a_lost_lock_kills_a_command_that_ignores_sigterm() {
     let stubborn = format!("trap '' TERM; {STAY}");
-    for system in systems("a_lock_that_was_lost_ends_a_command_that_does_not_want_to") {
+    for system in systems("a_lost_lock_kills_a_command_that_ignores_sigterm") {
         for (script, is_by_key) in [(STAY, true), (&*stubborn, true), (&*stubborn, false)] {
             let mut holder = Holder::start(&system, "10s", script);
             if is_by_key {
@@ -196,7 +195,7 @@ fn a_holder_without_servers_gives_up_by_its_own_clock() {
     }
 }
 
-/// What the command has done is done, whoever could still be told that the lock is free.
+/// The command's exit code stands even if the release cannot reach a server.
 #[test]
 fn a_command_that_has_ended_without_servers_keeps_its_exit_code() {
     for mut system in systems("a_command_that_has_ended_without_servers_keeps_its_exit_code") {
@@ -243,8 +242,8 @@ fn a_loss_is_noticed_also_after_the_server_came_back() {
 }
 
 #[test]
-fn signals_are_passed_on_and_the_lock_is_free_at_once() {
-    for system in systems("signals_are_passed_on_and_the_lock_is_free_at_once") {
+fn signals_are_forwarded_and_the_lock_is_released_immediately() {
+    for system in systems("signals_are_forwarded_and_the_lock_is_released_immediately") {
         let polite = format!("trap 'exit 5' TERM; trap 'exit 6' INT; {STAY}");
         for (signal, expected) in [(Signal::TERM, 5), (Signal::INT, 6)] {
             let mut holder = Holder::start(&system, "10m", &polite);
@@ -255,15 +254,15 @@ fn signals_are_passed_on_and_the_lock_is_free_at_once() {
     }
 }
 
-/// A terminal that is closed, and `nohup`.
+/// Covers a closed terminal, with and without `nohup`.
 #[test]
-fn the_end_of_a_terminal_ends_a_command_unless_it_is_ignored() {
-    for system in systems("the_end_of_a_terminal_ends_a_command_unless_it_is_ignored") {
+fn sighup_is_forwarded_unless_it_is_ignored() {
+    for system in systems("sighup_is_forwarded_unless_it_is_ignored") {
         let polite = format!("trap 'exit 4' HUP; trap 'exit 5' TERM; {STAY}");
         let command = ["lock", "job", "--", "sh", "-c", &polite];
         for (option, expected) in [("--default-signal=HUP", 4), ("--ignore-signal=HUP", 5)] {
             let mut lock = system.start_by_env(option, &command);
-            // It has said all, and listens.
+            // After these three lines the script's traps are installed.
             (0..3).for_each(|_| drop(lock.line()));
             lock.signal(Signal::HUP);
             if expected == 5 {
@@ -274,7 +273,7 @@ fn the_end_of_a_terminal_ends_a_command_unless_it_is_ignored() {
     }
 }
 
-/// As one that wants to ask for a password on a terminal where it is in the background.
+/// Simulates a background command that is stopped because it reads a password from the terminal.
 #[test]
 fn a_command_that_has_stopped_can_be_ended() {
     for system in systems("a_command_that_has_stopped_can_be_ended") {
@@ -311,8 +310,8 @@ fn without_a_command_the_lock_is_held_until_ctrl_c() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn users_of_the_lock_service_stand_in_the_same_queue() {
-    let test = "users_of_the_lock_service_stand_in_the_same_queue";
+async fn clients_of_the_lock_service_share_the_queue() {
+    let test = "clients_of_the_lock_service_share_the_queue";
     for system in tokio::task::spawn_blocking(|| systems(test)).await.expect("it works") {
         let holder = Holder::start(&system, "10m", STAY);
         let mut leases = LeaseClient::new(system.channel());

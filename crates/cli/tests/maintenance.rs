@@ -1,4 +1,4 @@
-//! Commands for who looks after a cluster, against real servers.
+//! Maintenance commands against real servers: compaction, health and alarms.
 
 mod support;
 
@@ -7,8 +7,8 @@ use serde_json::json;
 use support::{Cluster, code, run, systems};
 
 #[test]
-fn what_was_before_a_compaction_is_forgotten_and_what_is_stays() {
-    for system in systems("what_was_before_a_compaction_is_forgotten_and_what_is_stays") {
+fn compaction_deletes_history_and_keeps_current_values() {
+    for system in systems("compaction_deletes_history_and_keeps_current_values") {
         for value in ["one", "two", "three"] {
             system.prints(&["kv", "put", "a", value]);
         }
@@ -19,10 +19,18 @@ fn what_was_before_a_compaction_is_forgotten_and_what_is_stays() {
         assert_eq!(code(&system.run(&["compact", "3"])), Some(1), "it was compacted already");
 
         for _ in 0..2 {
-            assert_eq!(system.prints(&["compact", "--keep", "0"]), "4\n", "once more is no harm");
+            assert_eq!(
+                system.prints(&["compact", "--keep", "0"]),
+                "4\n",
+                "compacting again is harmless"
+            );
         }
         assert_eq!(system.prints(&["kv", "get", "a"]), "three");
-        assert_eq!(system.prints(&["compact", "--keep", "1000"]), "0\n", "it is not so old");
+        assert_eq!(
+            system.prints(&["compact", "--keep", "1000"]),
+            "0\n",
+            "there are fewer revisions than that"
+        );
         for wrong in [&["compact"][..], &["compact", "0"], &["compact", "5", "--keep", "1"]] {
             assert_eq!(code(&system.run(wrong)), Some(2), "{wrong:?}");
         }
@@ -30,8 +38,8 @@ fn what_was_before_a_compaction_is_forgotten_and_what_is_stays() {
 }
 
 #[test]
-fn every_endpoint_says_how_it_is() {
-    for mut system in systems("every_endpoint_says_how_it_is") {
+fn health_reports_every_endpoint() {
+    for mut system in systems("health_reports_every_endpoint") {
         let health = system.json(0, &["health"], b"");
         assert_eq!(health["endpoints"][0]["healthy"], json!(true), "{health}");
         let nobody = format!("{},127.0.0.1:1", system.endpoint);
@@ -75,7 +83,7 @@ fn an_alarm_stops_writes_until_it_is_cleared() {
         }
         assert_eq!(system.prints(&["alarm", "clear", "corrupt"]).lines().count(), 2);
         assert_eq!(system.prints(&["alarm", "clear"]), "nospace\t2a\n");
-        assert_eq!(system.prints(&["alarm", "clear"]), "", "there is none any more");
+        assert_eq!(system.prints(&["alarm", "clear"]), "", "no alarm is left");
         assert_eq!(code(&system.run(&["health"])), Some(0));
         assert_eq!(code(&system.run(&["alarm", "raise", "smoke"])), Some(2));
     }
@@ -89,14 +97,14 @@ fn an_alarm_is_seen_by_probes_and_disarmed_by_etcdctl() {
     let endpoints = cluster.endpoints();
     assert_eq!(code(&run(&endpoints, &["alarm", "raise", "corrupt"], b"")), Some(0));
     for server in &cluster.servers {
-        support::wait_until("every node knows", || {
-            let (status, page) = support::http_get(server.client, "/health").expect("an answer");
+        support::wait_until("every node reports the alarm", || {
+            let (status, page) = support::http_get(server.client, "/health").expect("a response");
             status == 503 && page.contains("ALARM CORRUPT")
         });
         let (status, page) =
-            support::http_get(server.client, "/readyz?verbose").expect("an answer");
+            support::http_get(server.client, "/readyz?verbose").expect("a response");
         assert!(status == 503 && page.contains("[-]data_corruption"), "{page}");
-        let (status, _) = support::http_get(server.client, "/livez").expect("an answer");
+        let (status, _) = support::http_get(server.client, "/livez").expect("a response");
         assert_eq!(status, 200, "a restart would not help");
     }
     let output = std::process::Command::new(etcdctl)
@@ -116,7 +124,7 @@ fn a_node_without_a_leader_is_not_healthy() {
     cluster.servers[1].kill();
     cluster.servers[2].kill();
     let endpoint = cluster.servers[0].endpoint();
-    support::wait_until("the node has noticed", || {
+    support::wait_until("the node is unhealthy", || {
         code(&run(&endpoint, &["health", "--timeout", "500ms"], b"")) == Some(1)
     });
 }

@@ -1,5 +1,5 @@
-//! Members come, go and lead by turns while clients write, watch and keep a lease alive: nothing
-//! that was acknowledged is lost, nothing is told twice or not at all, and no change is half made.
+//! Membership changes and leadership transfers while clients write, watch and renew a lease. No
+//! acknowledged write may be lost, each event arrives exactly once, and each change is atomic.
 
 mod support;
 
@@ -24,20 +24,20 @@ use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 const WRITERS: usize = 3;
-/// How many entries there are before a node joins that must receive them all.
+/// Number of writes before the first join. The new node must receive them all.
 const HISTORY: usize = 500;
-/// Longer than an election takes.
+/// Longer than an election.
 const PAUSE: Duration = Duration::from_millis(2500);
-/// Of the lease that is kept alive throughout; no change takes so long.
+/// TTL in seconds of the lease that is renewed throughout. No change takes this long.
 const TTL: i64 = 20;
-/// Whether anything was acknowledged is asked only after all that may have been has had its time.
+/// Maximum wait for a response before a client tries another node.
 const ANSWER: Duration = Duration::from_secs(2);
 
 async fn in_time<T>(request: impl Future<Output = Result<T, Status>>) -> Option<T> {
     tokio::time::timeout(ANSWER, request).await.ok()?.ok()
 }
 
-/// Clients of a cluster whose members change.
+/// Shared state of the clients of a cluster whose members change.
 #[derive(Default)]
 struct Clients {
     ways: Mutex<Vec<Channel>>,
@@ -46,7 +46,7 @@ struct Clients {
 }
 
 impl Clients {
-    /// From now on they go to these servers, by turns.
+    /// Directs the clients to these servers, round-robin.
     fn go_to<'a>(&self, servers: impl IntoIterator<Item = &'a Server>) {
         *self.ways.lock().expect("no panic") = servers.into_iter().map(Server::channel).collect();
     }
@@ -64,11 +64,11 @@ impl Clients {
         self.acknowledged.lock().expect("no panic").len()
     }
 
-    /// Waits until writes are acknowledged again, more than one through each way.
+    /// Waits for 20 more acknowledged writes, which is several per endpoint.
     async fn wait_for_work(&self) {
         let (written, start) = (self.written(), Instant::now());
         while self.written() < written + 20 {
-            assert!(start.elapsed() < TEST_TIMEOUT, "nothing is written any more");
+            assert!(start.elapsed() < TEST_TIMEOUT, "writes make no progress");
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }
@@ -89,7 +89,7 @@ impl Clients {
         }
     }
 
-    /// Watches all writes from the first on until it was told of the last; what it was told.
+    /// Watches all writes from the first revision to the end marker. Returns each key's revision.
     async fn watch(self: Arc<Self>) -> BTreeMap<String, i64> {
         let (mut told, mut next, mut turn) = (BTreeMap::new(), 1_i64, 0_usize);
         loop {
@@ -102,7 +102,10 @@ impl Clients {
             };
             let request_union = Some(RequestUnion::CreateRequest(create));
             let (requests, stream) = mpsc::channel(1);
-            requests.send(pb::WatchRequest { request_union }).await.expect("there is room");
+            requests
+                .send(pb::WatchRequest { request_union })
+                .await
+                .expect("the channel has capacity");
             let mut client = WatchClient::new(self.way(turn));
             let Some(answers) = in_time(client.watch(ReceiverStream::new(stream))).await else {
                 tokio::time::sleep(Duration::from_millis(20)).await;
@@ -112,7 +115,11 @@ impl Clients {
             while let Ok(Ok(Some(answer))) = tokio::time::timeout(ANSWER, answers.message()).await {
                 assert!(!answer.canceled, "{answer:?}");
                 for kv in answer.events.into_iter().filter_map(|event| event.kv) {
-                    assert!(kv.mod_revision >= next, "{} was told of before", kv.mod_revision);
+                    assert!(
+                        kv.mod_revision >= next,
+                        "revision {} was delivered twice",
+                        kv.mod_revision
+                    );
                     next = kv.mod_revision + 1;
                     let key = String::from_utf8(kv.key.to_vec()).expect("text");
                     told.insert(key, kv.mod_revision);
@@ -124,26 +131,29 @@ impl Clients {
         }
     }
 
-    /// Keeps a lease alive, whose key must never go.
+    /// Renews a lease in a loop. Its key must never be deleted.
     async fn keep_alive(self: Arc<Self>, lease: i64) {
         let mut turn = 0;
         while !self.is_over() {
             turn += 1;
             let (requests, stream) = mpsc::channel(1);
-            requests.send(pb::LeaseKeepAliveRequest { id: lease }).await.expect("there is room");
+            requests
+                .send(pb::LeaseKeepAliveRequest { id: lease })
+                .await
+                .expect("the channel has capacity");
             drop(requests);
             let mut client = LeaseClient::new(self.way(turn));
             if let Some(answers) =
                 in_time(client.lease_keep_alive(ReceiverStream::new(stream))).await
                 && let Some(Some(answer)) = in_time(answers.into_inner().message()).await
             {
-                assert!(answer.ttl > 0, "the lease ended though it was kept alive");
+                assert!(answer.ttl > 0, "the lease expired although it was renewed");
             }
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
     }
 
-    /// Starts them all. What they are to find out is [`Load::end`]'s.
+    /// Starts the writers, the watcher and the lease renewal. [`Load::end`] checks the results.
     async fn start(self: &Arc<Self>) -> Load {
         let request = pb::LeaseGrantRequest { ttl: TTL, id: 0 };
         let granted = LeaseClient::new(self.way(0)).lease_grant(request).await.expect("it leads");
@@ -160,7 +170,7 @@ impl Clients {
     }
 }
 
-/// Clients at work.
+/// The running client tasks.
 struct Load {
     clients: Arc<Clients>,
     tasks: JoinSet<()>,
@@ -168,23 +178,24 @@ struct Load {
 }
 
 impl Load {
-    /// Ends it: all that was acknowledged is there, and was told of; the lease lives.
+    /// Stops the clients. Checks that every acknowledged write is stored and was watched, and that
+    /// the lease is live.
     async fn end(mut self) {
         self.clients.is_over.store(true, Ordering::Relaxed);
         while let Some(ended) = self.tasks.join_next().await {
-            ended.expect("nobody found anything wrong");
+            ended.expect("no client task panicked");
         }
         let mut kv = KvClient::new(self.clients.way(0)).max_decoding_message_size(64 << 20);
         let request = pb::PutRequest { key: "w/end".into(), ..Default::default() };
-        let end = kv.put(request).await.expect("the cluster is well").into_inner();
+        let end = kv.put(request).await.expect("the cluster is healthy").into_inner();
         let all = |key: &str, range_end: &str| pb::RangeRequest {
-            // Something that nobody waited for may still arrive.
+            // Read at the marker's revision, because a timed-out write may still be applied later.
             revision: end.header.map_or(0, |header| header.revision),
             key: key.to_owned().into(),
             range_end: range_end.to_owned().into(),
             ..Default::default()
         };
-        let found = kv.range(all("w/", "w0")).await.expect("the cluster is well").into_inner();
+        let found = kv.range(all("w/", "w0")).await.expect("the cluster is healthy").into_inner();
         let found: BTreeMap<String, i64> = found
             .kvs
             .into_iter()
@@ -194,11 +205,11 @@ impl Load {
         for (key, revision) in &acknowledged {
             assert_eq!(found.get(key), Some(revision), "{key} was acknowledged and is lost");
         }
-        let told = self.watcher.await.expect("it found nothing wrong");
-        assert_eq!(told, found, "the watcher missed something, or was told what never was");
-        let kept = kv.range(all("kept", "")).await.expect("the cluster is well").into_inner();
-        assert_eq!(kept.kvs.len(), 1, "the lease ended though it was kept alive");
-        println!("{} acknowledged writes, all there and told of once", acknowledged.len());
+        let told = self.watcher.await.expect("the watcher did not panic");
+        assert_eq!(told, found, "the watched events differ from the stored keys");
+        let kept = kv.range(all("kept", "")).await.expect("the cluster is healthy").into_inner();
+        assert_eq!(kept.kvs.len(), 1, "the lease expired although it was renewed");
+        println!("{} acknowledged writes, all stored and watched once", acknowledged.len());
     }
 }
 
@@ -213,7 +224,7 @@ async fn list(server: &Server) -> Vec<pb::Member> {
         if let Some(answer) = in_time(cluster_of(server).member_list(request)).await {
             return answer.into_inner().members;
         }
-        assert!(start.elapsed() < TEST_TIMEOUT, "{} does not say who the members are", server.name);
+        assert!(start.elapsed() < TEST_TIMEOUT, "{} does not list the members", server.name);
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -222,7 +233,7 @@ fn peer_url(server: &Server) -> String {
     format!("http://127.0.0.1:{}", server.peer)
 }
 
-/// Adds a member through `via`; again where the answer was lost. Its id.
+/// Adds a member through `via`, and retries if the response is lost. Returns its ID.
 async fn add(via: &Server, newcomer: &Server, is_learner: bool) -> u64 {
     let url = peer_url(newcomer);
     let start = Instant::now();
@@ -236,7 +247,7 @@ async fn add(via: &Server, newcomer: &Server, is_learner: bool) -> u64 {
         if let Some(member) = answer.and_then(|answer| answer.into_inner().member) {
             return member.id;
         }
-        // What was asked before may have been done.
+        // A request that timed out may have succeeded.
         let members = list(via).await;
         if let Some(member) = members.iter().find(|member| member.peer_ur_ls.contains(&url)) {
             return member.id;
@@ -245,11 +256,11 @@ async fn add(via: &Server, newcomer: &Server, is_learner: bool) -> u64 {
     }
 }
 
-/// Removes a member through `via`; again where the answer was lost.
+/// Removes a member through `via`, and retries if the response is lost.
 async fn remove(via: &Server, id: u64) {
     let start = Instant::now();
     while list(via).await.iter().any(|member| member.id == id) {
-        // Whether it was done is seen above.
+        // The loop condition checks the result.
         let _ = in_time(cluster_of(via).member_remove(pb::MemberRemoveRequest { id })).await;
         assert!(start.elapsed() < TEST_TIMEOUT, "the member is not removed");
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -257,13 +268,13 @@ async fn remove(via: &Server, id: u64) {
 }
 
 async fn id_of(via: &Server, name: &str) -> u64 {
-    // A new member says its name once it has come far enough, which may be after its first vote.
+    // A new member publishes its name after it has caught up, possibly after its promotion.
     let start = Instant::now();
     loop {
         if let Some(member) = list(via).await.iter().find(|member| member.name == name) {
             return member.id;
         }
-        assert!(start.elapsed() < TEST_TIMEOUT, "{name} does not say its name");
+        assert!(start.elapsed() < TEST_TIMEOUT, "{name} did not publish its name");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
@@ -271,12 +282,12 @@ async fn id_of(via: &Server, name: &str) -> u64 {
 async fn wait_for_vote(via: &Server, id: u64) {
     let start = Instant::now();
     while !list(via).await.iter().any(|member| member.id == id && !member.is_learner) {
-        assert!(start.elapsed() < TEST_TIMEOUT, "{id:x} gets no vote");
+        assert!(start.elapsed() < TEST_TIMEOUT, "{id:x} was not promoted");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
 
-/// Adds a member through `via`, starts it and waits until it votes; its position.
+/// Adds a member through `via`, starts it and waits for its promotion. Returns its index.
 async fn grow(cluster: &mut Cluster, via: usize, name: &str) -> usize {
     let newcomer = cluster.plan_newcomer(name, &[]);
     let id = add(&cluster.servers[via], &cluster.servers[newcomer], false).await;
@@ -285,14 +296,14 @@ async fn grow(cluster: &mut Cluster, via: usize, name: &str) -> usize {
     newcomer
 }
 
-/// Waits for the end of a node that was removed, which says why.
+/// Waits until a removed node exits, and checks its exit code and log.
 async fn wait_for_the_end(server: &mut Server) {
     let start = Instant::now();
     let status = loop {
-        if let Some(status) = server.process().try_wait().expect("it was started here") {
+        if let Some(status) = server.process().try_wait().expect("the child's status") {
             break status;
         }
-        assert!(start.elapsed() < TEST_TIMEOUT, "{} goes on after its removal", server.name);
+        assert!(start.elapsed() < TEST_TIMEOUT, "{} still runs after its removal", server.name);
         tokio::time::sleep(Duration::from_millis(20)).await;
     };
     assert_eq!(status.code(), Some(11), "{}", server.log());
@@ -317,19 +328,19 @@ async fn a_cluster_grows_to_five_and_every_member_is_replaced_while_clients_work
     let voters = list(&cluster.servers[4]).await;
     assert!(voters.iter().all(|member| !member.is_learner) && voters.len() == 5, "{voters:?}");
 
-    // A machine dies, and a new one of the same name takes its place. Had it died before it could
-    // say its name, the cluster would know it by its number alone.
+    // Replace a dead machine with a new one of the same name. Look up its ID first: a member that
+    // dies before publishing its name is listed only by ID.
     let dead = id_of(&cluster.servers[2], "n2").await;
     cluster.servers[1].kill();
     clients.go_to(cluster.servers.iter().filter(|server| server.is_running()));
     remove(&cluster.servers[2], dead).await;
     grow(&mut cluster, 3, "n2").await;
     let anew = id_of(&cluster.servers[3], "n2").await;
-    assert_ne!(anew, dead, "what was promised under the old id is not known any more");
+    assert_ne!(anew, dead, "a replacement must not inherit the old member's ID and votes");
     clients.go_to(cluster.servers.iter().filter(|server| server.is_running()));
     clients.wait_for_work().await;
 
-    // The founder goes, and whoever leads then, until two are left.
+    // Remove the initial member, and then the current leader, until two members are left.
     let founder = id_of(&cluster.servers[4], "n1").await;
     let mut leaver = (0, founder);
     for _ in 0..3 {
@@ -352,7 +363,7 @@ async fn a_cluster_grows_to_five_and_every_member_is_replaced_while_clients_work
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_change_is_made_or_not_whoever_dies_or_sleeps_in_the_middle_of_it() {
+async fn a_membership_change_is_atomic_if_the_leader_is_killed_or_paused() {
     let mut cluster = Cluster::start(3, &[]);
     let clients = Arc::new(Clients::default());
     clients.go_to(&cluster.servers);
@@ -363,7 +374,7 @@ async fn a_change_is_made_or_not_whoever_dies_or_sleeps_in_the_middle_of_it() {
         let name = format!("m{round}");
         let newcomer = cluster.plan_newcomer(&name, &[]);
         cluster.servers[newcomer].start();
-        // The leader is struck while the change is on its way.
+        // Kill or pause the leader while the change is in progress.
         let id = {
             let (one, other) = (&cluster.servers[via], &cluster.servers[newcomer]);
             let leader = &cluster.servers[leader];
@@ -380,7 +391,7 @@ async fn a_change_is_made_or_not_whoever_dies_or_sleeps_in_the_middle_of_it() {
         clients.wait_for_work().await;
 
         let leader = cluster.wait_for_leader().await;
-        let via = (0..3).find(|position| *position != leader).expect("of three");
+        let via = (0..3).find(|position| *position != leader).expect("a follower");
         let strike = async {
             tokio::time::sleep(Duration::from_millis(round * 3)).await;
             let leader = &cluster.servers[leader];
@@ -399,7 +410,7 @@ async fn a_change_is_made_or_not_whoever_dies_or_sleeps_in_the_middle_of_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_change_is_made_or_not_though_the_leader_is_cut_off_in_the_middle_of_it() {
+async fn a_membership_change_is_atomic_if_the_leader_is_partitioned() {
     let (mut cluster, links) = Cluster::start_linked(3, &[]).await;
     let clients = Arc::new(Clients::default());
     clients.go_to(&cluster.servers);
@@ -417,7 +428,7 @@ async fn a_change_is_made_or_not_though_the_leader_is_cut_off_in_the_middle_of_i
         clients.wait_for_work().await;
 
         let leader = cluster.wait_for_leader().await;
-        // The newcomer may lead, and is reached by other ways.
+        // The new member may be the leader, and its connections do not use the links.
         let struck = if leader == newcomer { 0 } else { leader };
         let via = &cluster.servers[(struck + 1) % 3];
         tokio::join!(remove(via, id), cut_off(struck, &links, round * 3));
@@ -430,7 +441,7 @@ async fn a_change_is_made_or_not_though_the_leader_is_cut_off_in_the_middle_of_i
     load.end().await;
 }
 
-/// After so many milliseconds, cuts all links of a founder to the others for a while.
+/// Waits `milliseconds`, then partitions an initial member from the others for a while.
 async fn cut_off(node: usize, links: &[Link], milliseconds: u64) {
     tokio::time::sleep(Duration::from_millis(milliseconds)).await;
     let its = || links.iter().filter(|link| link.from == node || link.to == node);
@@ -439,7 +450,7 @@ async fn cut_off(node: usize, links: &[Link], milliseconds: u64) {
     its().for_each(Link::mend);
 }
 
-/// Brings a node back that was killed, or that sleeps.
+/// Restarts a killed node or resumes a paused one.
 fn wake(server: &mut Server, was_killed: bool) {
     if was_killed {
         server.kill();
@@ -450,13 +461,13 @@ fn wake(server: &mut Server, was_killed: bool) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_never_starts_or_is_cut_off_holds_nobody_up() {
+async fn an_unstarted_or_partitioned_new_member_does_not_block_writes() {
     let mut cluster = Cluster::start(1, &[]);
     let clients = Arc::new(Clients::default());
     clients.go_to(&cluster.servers);
     let load = clients.start().await;
     let newcomer = cluster.plan_newcomer("n2", &[]);
-    // What lies between the founder and the new node can be cut.
+    // Route the initial member's connection to the new node through a link that can be cut.
     let target = format!("127.0.0.1:{}", cluster.servers[newcomer].peer);
     let link = Link::open(0, 1, target).await;
     let id = {
@@ -465,7 +476,7 @@ async fn who_never_starts_or_is_cut_off_holds_nobody_up() {
             ..Default::default()
         };
         let answer = cluster_of(&cluster.servers[0]).member_add(request).await;
-        answer.expect("nobody has to be asked").into_inner().member.expect("it was added").id
+        answer.expect("a single voter commits alone").into_inner().member.expect("it was added").id
     };
     clients.wait_for_work().await;
     let promotion = pb::MemberPromoteRequest { id };
@@ -483,11 +494,11 @@ async fn who_never_starts_or_is_cut_off_holds_nobody_up() {
     wait_for_vote(&cluster.servers[0], id).await;
     clients.wait_for_work().await;
 
-    // Of two voters neither can be done without, so that nobody is removed who is needed to agree.
+    // With two voters, both are needed for a quorum.
     cluster.servers[newcomer].kill();
     let founder = id_of(&cluster.servers[newcomer - 1], "n1");
     let lost = tokio::time::timeout(Duration::from_millis(500), founder).await;
-    assert!(lost.is_err(), "one of two agrees to nothing");
+    assert!(lost.is_err(), "one of two voters is not a quorum");
     cluster.servers[newcomer].start();
     clients.wait_for_work().await;
     remove(&cluster.servers[0], id).await;
@@ -496,38 +507,38 @@ async fn who_never_starts_or_is_cut_off_holds_nobody_up() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_was_removed_stays_so_and_a_machine_that_lost_its_data_cannot_pretend() {
+async fn a_removed_member_or_one_without_its_data_cannot_rejoin() {
     let mut cluster = Cluster::start(1, &[]);
     let newcomer = grow(&mut cluster, 0, "n2").await;
     let id = id_of(&cluster.servers[0], "n2").await;
     cluster.servers[newcomer].wait_until_started().await;
 
-    // Its folder is gone: the cluster knows that it was there before.
+    // Remove the node's data folder. The cluster knows that the member has started before.
     cluster.servers[newcomer].kill();
     let data = cluster.servers[newcomer].data.clone();
     let aside = data.with_extension("aside");
-    std::fs::rename(&data, &aside).expect("nobody uses it");
+    std::fs::rename(&data, &aside).expect("the folder is renamed");
     cluster.servers[newcomer].start();
     let start = Instant::now();
-    // One of two is not enough to be asked anything.
+    // One of two voters has no quorum, so the join request finds no leader.
     while !cluster.servers[newcomer].log().contains("finds no leader") {
         assert!(start.elapsed() < TEST_TIMEOUT, "{}", cluster.servers[newcomer].log());
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     cluster.servers[newcomer].kill();
     std::fs::remove_dir_all(&data).expect("it was made again");
-    std::fs::rename(&aside, &data).expect("nothing is in its way");
+    std::fs::rename(&aside, &data).expect("the folder is renamed");
     cluster.servers[newcomer].start();
     let third = grow(&mut cluster, 0, "n3").await;
     cluster.servers[newcomer].kill();
-    std::fs::rename(&data, &aside).expect("nobody uses it");
+    std::fs::rename(&data, &aside).expect("the folder is renamed");
     let pretender = cluster.servers[newcomer].run_to_the_end();
     let told = String::from_utf8_lossy(&pretender.stderr).into_owned();
     assert_eq!(pretender.status.code(), Some(1), "{told}");
     assert!(told.contains("has started before, and its data is not here"), "{told}");
 
     std::fs::remove_dir_all(&data).expect("it was made again");
-    std::fs::rename(&aside, &data).expect("nothing is in its way");
+    std::fs::rename(&aside, &data).expect("the folder is renamed");
     remove(&cluster.servers[third], id).await;
     let back = cluster.servers[newcomer].run_to_the_end();
     let told = String::from_utf8_lossy(&back.stderr).into_owned();
@@ -536,9 +547,10 @@ async fn who_was_removed_stays_so_and_a_machine_that_lost_its_data_cannot_preten
     assert!(told.contains("an empty --data"), "{told}");
 }
 
-/// Neither knows of anything settled after its restart, and one does not know the other.
+/// After the restart, neither node knows a commit index, and one does not know that the other is a
+/// member.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn who_missed_a_change_and_who_came_by_it_make_a_majority_after_a_restart() {
+async fn a_new_member_and_one_that_missed_its_addition_form_a_quorum() {
     let mut cluster = Cluster::start(3, &[]);
     let second = id_of(&cluster.servers[0], "n2").await;
     cluster.servers[2].kill();
@@ -568,10 +580,10 @@ async fn the_command_that_adds_a_member_prints_the_one_that_starts_it() {
             .args(["--endpoints", &endpoints])
             .args(arguments)
             .output()
-            .expect("the program was built");
+            .expect("the binary starts");
         let told = String::from_utf8_lossy(&output.stderr).into_owned();
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        (output.status.code().expect("nobody killed it"), text, told)
+        (output.status.code().expect("an exit code"), text, told)
     };
     let (peer, client) = (support::free_port(), support::free_port());
     let (peer, at) = (format!("127.0.0.1:{peer}"), format!("127.0.0.1:{client}"));
@@ -620,12 +632,12 @@ async fn the_command_that_adds_a_member_prints_the_one_that_starts_it() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn calls_about_members_answer_as_etcd_does() {
+async fn membership_errors_match_etcd() {
     let cluster = Cluster::start(3, &[]);
     let leader = cluster.wait_for_leader().await;
     let follower = (leader + 1) % 3;
     let port = cluster.servers[follower].client;
-    let post = |path: &str, body: &str| http(port, "POST", path, body).expect("it is there");
+    let post = |path: &str, body: &str| http(port, "POST", path, body).expect("it exists");
     let (status, body) = post("/v3/cluster/member/remove", r#"{"ID":"404"}"#);
     assert!(status == 404 && body.contains("etcdserver: member not found"), "{status} {body}");
     let (status, body) = post("/v3/cluster/member/add", r#"{"peerURLs":["nowhere"]}"#);
@@ -646,10 +658,11 @@ async fn calls_about_members_answer_as_etcd_does() {
     assert_eq!(cluster.wait_for_leader().await, follower);
 }
 
-/// As in every upgrade: who knows that it ends hands over first, and nobody has to miss it.
+/// As in a rolling upgrade: a stopping leader transfers leadership first, so no election timeout
+/// passes.
 #[tokio::test]
-async fn a_leader_that_is_told_to_stop_names_the_next_one() {
-    // So long may the other one take, however busy this machine is.
+async fn a_stopping_leader_transfers_leadership() {
+    // The successor has this long to take over, which suffices on a busy machine.
     let mut cluster = Cluster::start(3, &["--election-timeout", "3s"]);
     let leader = cluster.wait_for_leader().await;
     let server = &mut cluster.servers[leader];
@@ -657,6 +670,6 @@ async fn a_leader_that_is_told_to_stop_names_the_next_one() {
     support::wait_until("it ends", || server.process().try_wait().expect("a child").is_some());
     server.kill();
     let log = server.log();
-    let (_, after) = log.rsplit_once("stops").expect("it was told to");
+    let (_, after) = log.rsplit_once("stops").expect("the node logs its shutdown");
     assert!(after.contains("follows"), "{log}");
 }

@@ -1,4 +1,4 @@
-//! Bad input, bad neighbours and bad disks: each gets a clear answer and harms nobody.
+//! Bad input, bad peers and bad disks. Each causes a clear error and does not affect other clients.
 
 mod support;
 
@@ -24,13 +24,13 @@ fn operation(put: pb::PutRequest) -> pb::RequestOp {
     pb::RequestOp { request: Some(pb::request_op::Request::RequestPut(put)) }
 }
 
-/// The node still does its work.
+/// Asserts that the node still accepts writes.
 async fn assert_serves(server: &Server) {
     server.kv().put(put("still", 1)).await.expect("the node still writes");
 }
 
 #[tokio::test]
-async fn requests_over_the_limits_are_refused_in_etcds_words() {
+async fn oversized_requests_get_etcds_errors() {
     let cluster = Cluster::start(1, &[]);
     let server = &cluster.servers[0];
     let mut kv = server.kv();
@@ -59,11 +59,11 @@ async fn requests_over_the_limits_are_refused_in_etcds_words() {
 }
 
 #[test]
-fn a_read_has_all_the_time_that_it_was_given() {
+fn a_read_uses_its_whole_timeout() {
     const TIME: Duration = Duration::from_millis(900);
-    // It takes connections, and never answers.
+    // The listener accepts connections and never responds.
     let silent = TcpListener::bind("127.0.0.1:0").expect("loopback has a free port");
-    let address = silent.local_addr().expect("it is bound");
+    let address = silent.local_addr().expect("a local address");
     let endpoints = format!("{address},127.0.0.1:1,127.0.0.1:1");
     let began = Instant::now();
     let output = run(&endpoints, &["kv", "get", "a", "--timeout", "900ms"], b"");
@@ -73,9 +73,9 @@ fn a_read_has_all_the_time_that_it_was_given() {
     assert!(said.contains(&format!("{address} did not answer in 900ms")), "{said}");
 }
 
-/// None of these reaches a server.
+/// None of these commands reaches a server.
 #[test]
-fn a_command_line_that_is_not_meant_so_is_refused() {
+fn mistaken_command_lines_are_rejected() {
     let refused = |arguments: &[&str], why: &str| {
         let output = run("127.0.0.1:1", arguments, b"");
         assert_eq!(code(&output), Some(2), "{arguments:?}: {output:?}");
@@ -92,11 +92,11 @@ fn a_command_line_that_is_not_meant_so_is_refused() {
     refused(&["txn", "orphans", "--database", "bank=mysq://127.0.0.1:1/bank"], "names no database");
 }
 
-/// The server takes the connection, and that is all.
+/// The server accepts connections and never responds.
 #[test]
-fn nobody_waits_for_an_engine_longer_than_they_said() {
+fn connecting_to_an_engine_respects_the_timeout() {
     let silent = TcpListener::bind("127.0.0.1:0").expect("loopback has a free port");
-    let address = silent.local_addr().expect("it is bound");
+    let address = silent.local_addr().expect("a local address");
     let engine = format!("redis://{address}");
     for limits in [["--timeout", "300ms"], ["--wait", "300ms"]] {
         let lock = [&["lock", "--engine", &engine][..], &limits, &["job", "--", "true"]].concat();
@@ -108,28 +108,30 @@ fn nobody_waits_for_an_engine_longer_than_they_said() {
 }
 
 #[tokio::test]
-async fn a_garbage_peer_and_half_open_connections_harm_nobody() {
+async fn garbage_and_half_open_connections_do_not_affect_clients() {
     let cluster = Cluster::start(3, &[]);
     for server in &cluster.servers {
         for garbage in [&b"GET / HTTP/1.1\r\n\r\n"[..], &[0xff; 4096], &[0; 4096]] {
-            let mut stream = TcpStream::connect(("127.0.0.1", server.peer)).expect("it listens");
-            // The node may close the door before all of it is through.
+            let mut stream =
+                TcpStream::connect(("127.0.0.1", server.peer)).expect("the server listens");
+            // The node may close the connection before all bytes are written.
             let _ = stream.write_all(garbage);
             stream.set_read_timeout(Some(TEST_TIMEOUT)).expect("a socket");
             let mut answer = Vec::new();
             let ended = stream.read_to_end(&mut answer);
             let lasts = |error: &Error| [WouldBlock, TimedOut].contains(&error.kind());
-            assert!(!ended.is_err_and(|error| lasts(&error)), "garbage is listened to for ever");
-            assert!(answer.is_empty(), "garbage is not answered: {answer:?}");
+            assert!(!ended.is_err_and(|error| lasts(&error)), "the node keeps the connection open");
+            assert!(answer.is_empty(), "the node responded to garbage: {answer:?}");
         }
     }
-    // Connections that say nothing, or half of something, to both ports of every node.
+    // Open silent and half-finished connections to both ports of every node.
     let mut silent = Vec::new();
     for server in &cluster.servers {
         for port in [server.client, server.peer] {
             for half in [&b""[..], b"PRI * HTTP/2.0\r\n", b"POST /v3/kv/put HTTP/1.1\r\n"] {
-                let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
-                stream.write_all(half).expect("it takes a few bytes");
+                let mut stream =
+                    TcpStream::connect(("127.0.0.1", port)).expect("the server listens");
+                stream.write_all(half).expect("the write succeeds");
                 silent.push(stream);
             }
         }
@@ -151,7 +153,7 @@ fn a_folder_in_use_or_of_another_cluster_is_refused() {
             .args(["--listen-client", &format!("127.0.0.1:{client}")])
             .args(["--listen-peer", &format!("127.0.0.1:{peer}")])
             .output()
-            .expect("it runs");
+            .expect("the process runs");
         assert_eq!(output.status.code(), Some(1), "{output:?}");
         String::from_utf8_lossy(&output.stderr).into_owned()
     };
@@ -182,7 +184,7 @@ fn a_folder_of_another_node_is_refused() {
 }
 
 #[test]
-fn damage_in_the_log_stops_the_node_and_names_the_place() {
+fn log_corruption_stops_the_node_and_names_the_offset() {
     let mut cluster = Cluster::start(1, &[]);
     let server = &mut cluster.servers[0];
     for number in 0..20 {
@@ -197,7 +199,7 @@ fn damage_in_the_log_stops_the_node_and_names_the_place() {
         .find(|path| path.file_name().is_some_and(|n| n.to_string_lossy().starts_with("log-")))
         .expect("a log segment");
     let mut bytes = std::fs::read(&segment).expect("readable");
-    // In the third block: an acknowledged commit, with others behind it.
+    // Flip a bit in the third block: an acknowledged commit that is followed by others.
     bytes[3 * 4096 + 60] ^= 1;
     std::fs::write(&segment, bytes).expect("writable");
 
@@ -206,7 +208,7 @@ fn damage_in_the_log_stops_the_node_and_names_the_place() {
     assert_eq!(output.status.code(), Some(1), "{told}");
     let name = segment.file_name().expect("it has one").to_string_lossy().into_owned();
     assert!(told.contains(&name), "the file is not named: {told}");
-    assert!(told.contains("at byte 12288"), "nor the offset: {told}");
+    assert!(told.contains("at byte 12288"), "the offset is not named: {told}");
 }
 
 #[tokio::test]
@@ -235,7 +237,7 @@ async fn a_full_disk_stops_one_node_and_loses_nothing() {
     assert!(told.contains("no space left"), "{told}");
     assert!(told.contains("try:"), "no next step: {told}");
 
-    // The others go on, and what was acknowledged is there.
+    // The other nodes keep working and have every acknowledged write.
     assert_serves(&cluster.servers[0]).await;
     let count = pb::RangeRequest {
         key: b"fill/".to_vec().into(),
@@ -243,12 +245,13 @@ async fn a_full_disk_stops_one_node_and_loses_nothing() {
         count_only: true,
         ..pb::RangeRequest::default()
     };
-    let counted = cluster.servers[1].kv().range(count).await.expect("it serves").into_inner();
+    let counted =
+        cluster.servers[1].kv().range(count).await.expect("the server is ready").into_inner();
     assert!(counted.count >= written, "{} of {written}", counted.count);
 }
 
 #[test]
-fn a_bad_flag_is_told_with_what_would_be_right() {
+fn an_invalid_flag_gets_a_suggestion() {
     for (arguments, expected) in [
         (&["serve", "--listen-client", "nowhere"][..], "host:port"),
         (&["serve", "--name", "x", "--initial-cluster", "y=127.0.0.1:1"], "initial cluster"),
@@ -257,7 +260,7 @@ fn a_bad_flag_is_told_with_what_would_be_right() {
         (&["dev", "--nodes", "2"], "1, 3, 5"),
         (&["dev", "--ports", "99999"], "random"),
     ] {
-        let output = althing().args(arguments).output().expect("it runs");
+        let output = althing().args(arguments).output().expect("the process runs");
         let told = String::from_utf8_lossy(&output.stderr);
         assert_eq!(output.status.code(), Some(2), "{arguments:?}: {told}");
         assert!(told.contains(expected), "{arguments:?}: {told}");
@@ -268,19 +271,20 @@ fn a_bad_flag_is_told_with_what_would_be_right() {
 fn a_port_that_is_taken_is_named() {
     let taken = TcpListener::bind("127.0.0.1:0").expect("a port");
     let port = taken.local_addr().expect("bound").port();
-    let output = althing().args(["dev", "--ports", &port.to_string()]).output().expect("it runs");
+    let output =
+        althing().args(["dev", "--ports", &port.to_string()]).output().expect("the process runs");
     let told = String::from_utf8_lossy(&output.stderr);
     assert_eq!(output.status.code(), Some(1), "{told}");
     assert!(told.contains(&port.to_string()) && told.contains("--ports random"), "{told}");
 }
 
-/// Waits between looks at a process.
+/// The interval between checks of a process.
 const LOOK: Duration = Duration::from_millis(20);
 
 impl Server {
-    /// Whether the process has not ended by itself.
+    /// Returns whether the process has not exited.
     fn is_alive(&mut self) -> bool {
         std::thread::sleep(LOOK);
-        self.process().try_wait().expect("it was started here").is_none()
+        self.process().try_wait().expect("the child's status").is_none()
     }
 }

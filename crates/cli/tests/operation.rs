@@ -1,4 +1,4 @@
-//! What operators are given agrees with what the program does.
+//! Checks the files in `ops` and the runbook against the server.
 
 mod support;
 
@@ -21,7 +21,7 @@ fn file(name: &str) -> String {
     fs::read_to_string(root().join(name)).expect("it is part of the checkout")
 }
 
-/// The metrics that a text names.
+/// Returns the metric names that occur in `text`.
 fn metrics_in(text: &str) -> BTreeSet<String> {
     let is_part = |c: char| c.is_ascii_alphanumeric() || c == '_';
     let words = text.split(|c| !is_part(c));
@@ -29,14 +29,14 @@ fn metrics_in(text: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn every_metric_of_the_alerts_the_dashboard_and_the_runbook_is_there() {
+fn every_metric_in_the_alerts_dashboard_and_runbook_is_exported() {
     let cluster = Cluster::start(3, &[]);
-    let page = || http_get(cluster.servers[0].client, "/metrics").expect("it answers").1;
+    let page = || http_get(cluster.servers[0].client, "/metrics").expect("a response").1;
     let peers = |page: &str| page.matches("round_trip_time_seconds_count{To=").count();
-    wait_until("both peers have answered", || peers(&page()) == 2);
+    wait_until("both peers have a round-trip time", || peers(&page()) == 2);
     let mut there = metrics_in(&page());
     there.extend(metrics_in(&page_of_a_coordinator()));
-    // Without this bucket no quantile can be had of the others.
+    // Quantiles cannot be computed from a histogram without this bucket.
     let ends = |suffix: &str| page().matches(suffix).count();
     assert_eq!(ends("le=\"+Inf\""), ends("_seconds_count"), "{}", page());
     let mut texts = vec![file("ops/alerts.yml"), file("ops/grafana.json")];
@@ -49,7 +49,7 @@ fn every_metric_of_the_alerts_the_dashboard_and_the_runbook_is_there() {
         let is_there = there.contains(metric)
             || there.contains(&format!("{metric}_bucket"))
             || there.contains(&format!("{metric}_total"));
-        assert!(is_there, "{metric} is on no page");
+        assert!(is_there, "{metric} is not exported");
     }
     serde_json::from_str::<Value>(&file("ops/grafana.json")).expect("the dashboard is JSON");
 }
@@ -64,8 +64,8 @@ fn page_of_a_coordinator() -> String {
     node.start();
     let page = || http_get(port, "/metrics").map(|(_, page)| page);
     let is_there = || page().is_some_and(|page| page.contains("althing_service"));
-    wait_until("the coordinator counts", is_there);
-    page().expect("it answers")
+    wait_until("the coordinator exports metrics", is_there);
+    page().expect("a response")
 }
 
 #[test]
@@ -90,31 +90,33 @@ fn the_settings_of_the_package_start_a_node() {
         .args(["serve", "--check", "-o", "json", "--config"])
         .arg(root().join("ops/althing.toml"))
         .output()
-        .expect("the program was built");
+        .expect("the binary starts");
     assert!(output.status.success(), "{output:?}");
     let settings: Value = serde_json::from_slice(&output.stdout).expect("JSON");
     assert_eq!(settings["initial-cluster"]["value"], "n1=127.0.0.1:2380");
 }
 
 #[test]
-fn the_unit_is_one() {
-    let Some(analyze) = tool("the_unit_is_one", "systemd-analyze", "systemd") else { return };
+fn the_systemd_unit_is_valid() {
+    let Some(analyze) = tool("the_systemd_unit_is_valid", "systemd-analyze", "systemd") else {
+        return;
+    };
     let folder = tempfile::tempdir().expect("a temporary folder");
-    // What the unit starts must be there, under the name that it will have.
+    // `systemd-analyze` requires the unit's binary to exist.
     let unit =
         file("ops/althing.service").replace("/usr/bin/althing", env!("CARGO_BIN_EXE_althing"));
     let unit = unit.lines().filter(|line| !line.starts_with("Documentation=")).collect::<Vec<_>>();
     let path = folder.path().join("althing.service");
     fs::write(&path, unit.join("\n")).expect("writable");
-    let output = Command::new(analyze).arg("verify").arg(&path).output().expect("it runs");
+    let output = Command::new(analyze).arg("verify").arg(&path).output().expect("the process runs");
     let told = String::from_utf8_lossy(&output.stderr).into_owned();
     assert!(!told.contains("althing.service"), "{told}");
 }
 
 #[test]
-fn every_command_has_a_page_of_the_manual() {
+fn every_command_has_a_man_page() {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let written = althing().arg("manual").arg(folder.path()).output().expect("it was built");
+    let written = althing().arg("manual").arg(folder.path()).output().expect("the binary starts");
     assert!(written.status.success(), "{written:?}");
     let page = |name: &str| {
         let path = folder.path().join(name);
@@ -131,12 +133,12 @@ fn cors_admits_only_the_listed_origins() {
     let cluster = Cluster::start(1, &["--cors", "https://a.example, HTTPS://B.example,"]);
     for (origin, status) in [("https://b.example", " 200 "), ("https://c.example", " 403 ")] {
         let port = cluster.servers[0].client;
-        let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("it listens");
+        let mut stream = TcpStream::connect(("127.0.0.1", port)).expect("the server listens");
         let head = format!("POST /v3/maintenance/status HTTP/1.0\r\nOrigin: {origin}");
         let request = format!("{head}\r\nContent-Length: 2\r\n\r\n{{}}");
         stream.write_all(request.as_bytes()).expect("it reads");
         let mut response = String::new();
-        stream.read_to_string(&mut response).expect("it answers");
+        stream.read_to_string(&mut response).expect("a response");
         assert!(response.lines().next().is_some_and(|line| line.contains(status)), "{response}");
     }
 }

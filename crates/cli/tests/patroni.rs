@@ -1,6 +1,5 @@
-//! Patroni keeps a pair of PostgreSQL servers with Althing as its memory: through the loss of
-//! Althing's leader nothing happens to the pair, and through the loss of the primary the other one
-//! takes over.
+//! Patroni manages two PostgreSQL servers with Althing as its configuration store. Losing Althing's
+//! leader must not cause a failover, and losing the primary must.
 
 mod support;
 
@@ -14,7 +13,7 @@ use serde_json::Value;
 use support::{Cluster, Process, free_port, http_get, tool, wait_until};
 use tempfile::TempDir;
 
-/// One PostgreSQL server and the Patroni that looks after it; both killed when dropped.
+/// One PostgreSQL server and its Patroni process. Both are killed on drop.
 struct Postgres {
     name: &'static str,
     api: u16,
@@ -71,7 +70,7 @@ postgresql:
         self.folder.join(format!("{}.log", self.name))
     }
 
-    /// Kills the server and its Patroni, as the loss of their machine would.
+    /// Kills the server and its Patroni, as a machine failure would.
     fn kill(&mut self) {
         self.patroni = None;
         let file = self.folder.join(self.name).join("postmaster.pid");
@@ -81,7 +80,7 @@ postgresql:
         }
     }
 
-    /// The role, the state and the timeline of each server, as this one's Patroni knows them.
+    /// Returns the name, role, state and timeline of each server, as this Patroni reports them.
     fn members(&self) -> Option<Vec<(String, String, String, Value)>> {
         let (_, body) = http_get(self.api, "/cluster")?;
         let cluster: Value = serde_json::from_str(&body).ok()?;
@@ -93,7 +92,7 @@ postgresql:
         Some(members.collect())
     }
 
-    /// Who leads, if the whole pair runs.
+    /// Returns the primary's name and timeline if both servers are running.
     fn leader_of_a_whole_pair(&self) -> Option<(String, Value)> {
         let members = self.members()?;
         let runs = |state: &str| matches!(state, "running" | "streaming");
@@ -130,12 +129,12 @@ fn as_postgres(program: &str) -> Command {
     }
     let mut command = Command::new("setpriv");
     command.args(["--reuid=postgres", "--regid=postgres", "--clear-groups", program]);
-    // That user may not be allowed into the folder of the checkout.
+    // The `postgres` user may have no access to the checkout.
     command.current_dir("/");
     command
 }
 
-/// Where the server's own programs are: Debian keeps a folder for each version.
+/// Returns the folder of the server binaries. Debian has one per version.
 fn programs() -> Option<PathBuf> {
     let versions = fs::read_dir("/usr/lib/postgresql").ok()?;
     versions
@@ -146,7 +145,7 @@ fn programs() -> Option<PathBuf> {
 fn folder() -> TempDir {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let everybody = fs::Permissions::from_mode(0o777);
-    fs::set_permissions(folder.path(), everybody).expect("it is ours");
+    fs::set_permissions(folder.path(), everybody).expect("the test owns it");
     folder
 }
 
@@ -170,31 +169,33 @@ fn patroni_fails_over_when_it_must_and_not_when_althing_does() {
     let (leader, timeline) = pair[0].leader_of_a_whole_pair().expect("it was seen");
     let position = usize::from(leader == "p2");
     pair[position].ask("CREATE TABLE kept AS SELECT 42 AS answer").expect("the primary writes");
-    wait_until("the other one has it", || pair[1 - position].ask("TABLE kept").is_some());
+    wait_until("the standby has the table", || pair[1 - position].ask("TABLE kept").is_some());
 
-    // Althing loses its leader, and the pair goes on as before for many of Patroni's rounds.
+    // Kill Althing's leader. The primary must stay the same for many of Patroni's cycles.
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     let althing = runtime.block_on(cluster.wait_for_leader());
     cluster.servers[althing].kill();
     for _ in 0..20 {
         std::thread::sleep(Duration::from_millis(500));
         let is_primary = pair[position].ask("SELECT pg_is_in_recovery()");
-        assert_eq!(is_primary.as_deref(), Some("f"), "the primary stays one");
+        assert_eq!(is_primary.as_deref(), Some("f"), "the primary is unchanged");
     }
-    wait_until("Patroni sees the pair whole", || pair[0].leader_of_a_whole_pair().is_some());
+    wait_until("Patroni reports both servers as running", || {
+        pair[0].leader_of_a_whole_pair().is_some()
+    });
     let now = pair[0].leader_of_a_whole_pair().expect("it was seen");
     assert_eq!(now, (leader, timeline), "the loss of Althing's leader moves no primary");
 
-    // The primary dies, with two of three of Althing's nodes there.
+    // Kill the primary while one Althing node is still down.
     pair[position].kill();
     let other = &pair[1 - position];
-    wait_until("the other one takes over", || {
+    wait_until("the standby is promoted", || {
         other.ask("SELECT pg_is_in_recovery()").as_deref() == Some("f")
     });
     assert_eq!(other.ask("TABLE kept").as_deref(), Some("42"));
     other.ask("INSERT INTO kept VALUES (43)").expect("it is the primary");
 
-    // Who comes back follows.
+    // The old primary returns as a standby.
     cluster.servers[althing].start();
     pair[position].start();
     wait_until("the former primary follows", || {

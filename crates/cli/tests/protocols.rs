@@ -1,5 +1,5 @@
-//! A cluster agrees by one protocol: what was written under one is not opened under the other, and
-//! nodes that speak different ones refuse each other.
+//! A cluster uses one consensus protocol. A node rejects a data folder or a peer of the other
+//! protocol.
 
 mod support;
 
@@ -7,10 +7,10 @@ use std::process::Output;
 
 use support::{Cluster, Server, althing, code, wait_until};
 
-/// Both, each with the other one.
+/// Each protocol, followed by the other one.
 const PAIRS: [[&str; 2]; 2] = [["raft", "paxos"], ["paxos", "raft"]];
 
-/// The end of a start that fails, which must name both protocols and say what to do.
+/// Asserts that a start failed, and that the error names both protocols and a next step.
 fn assert_refused(output: &Output, protocols: [&str; 2], what_to_do: &str) {
     let told = String::from_utf8_lossy(&output.stderr);
     assert_eq!(code(output), Some(1), "{told}");
@@ -40,7 +40,7 @@ fn a_folder_of_the_other_protocol_is_not_opened() {
 }
 
 #[test]
-fn who_speaks_another_protocol_than_the_others_does_not_found_with_them() {
+fn a_node_with_another_protocol_cannot_bootstrap() {
     for [ours, theirs] in PAIRS {
         let mut cluster = Cluster::plan(3, &["--consensus", ours]);
         cluster.servers[0].start();
@@ -54,7 +54,7 @@ fn who_speaks_another_protocol_than_the_others_does_not_found_with_them() {
 }
 
 #[test]
-fn who_speaks_another_protocol_than_the_cluster_does_not_join_it() {
+fn a_node_with_another_protocol_cannot_join() {
     for [ours, theirs] in PAIRS {
         let mut cluster = Cluster::start(1, &["--consensus", ours]);
         let newcomer = cluster.plan_newcomer("n2", &["--consensus", theirs]);
@@ -65,8 +65,8 @@ fn who_speaks_another_protocol_than_the_cluster_does_not_join_it() {
 }
 
 #[test]
-fn members_that_lost_one_another_s_language_say_so() {
-    // Each holds data of its own, so that both run, and each is dialled by the other.
+fn running_members_log_a_protocol_mismatch() {
+    // Restore both nodes from a backup, so that both start and connect to each other.
     let mut cluster = Cluster::plan(2, &[]);
     let mut alone = Vec::new();
     for (server, protocol) in cluster.servers.iter_mut().zip(["raft", "paxos"]) {
@@ -83,7 +83,7 @@ fn members_that_lost_one_another_s_language_say_so() {
             .args(["snapshot", "restore", &backup])
             .args(&server.arguments()[1..])
             .output()
-            .expect("the program was built");
+            .expect("the binary starts");
         assert_eq!(code(&restored), Some(0), "{restored:?}");
         server.start();
     }
@@ -96,7 +96,7 @@ fn members_that_lost_one_another_s_language_say_so() {
                     && line.contains(&format!("the other one {theirs}"))
             })
         };
-        wait_until("it says who speaks what", || word(&server.log()));
+        wait_until("the log names both protocols", || word(&server.log()));
     }
 }
 
@@ -116,7 +116,7 @@ fn a_backup_can_be_restored_for_either_protocol() {
                 .args(["snapshot", "restore", &backup])
                 .args(&server.arguments()[1..])
                 .output()
-                .expect("the program was built");
+                .expect("the binary starts");
             assert_eq!(code(&restored), Some(0), "{restored:?}");
             server.start();
         }

@@ -1,5 +1,5 @@
-//! Leaders that read by lease, while they are cut off from the others and paused: no read may miss
-//! what was acknowledged before it was asked.
+//! Lease reads while leaders are partitioned and paused. No read may miss a write that was
+//! acknowledged before it began.
 
 mod support;
 
@@ -17,29 +17,30 @@ use tokio::task::JoinSet;
 use tonic::transport::Channel;
 
 const KEY: &str = "number";
-/// How often a leader is cut off and paused, at least.
+/// Minimum number of rounds. Each partitions a leader and pauses a leader.
 const ROUNDS: usize = 3;
-/// Longer than an election takes, so that another leads meanwhile.
+/// Longer than an election, so that another node becomes leader.
 const PAUSE: Duration = Duration::from_millis(2500);
-/// What was on its way through a link when it was cut is through by then, or lost.
+/// Time after a cut until data in flight has arrived or is lost.
 const SETTLED: Duration = Duration::from_millis(100);
 
 #[derive(Default)]
 struct Shared {
     is_over: AtomicBool,
-    /// The greatest number that somebody tried to write.
+    /// The greatest number that a client tried to write.
     tried: AtomicU64,
     /// The greatest number whose write was acknowledged.
     written: AtomicU64,
     reads: AtomicU64,
 }
 
-/// A node that is paused or cut off says nothing; what it does later is as if its answer were lost.
+/// Returns the response, or `None` on an error or timeout. A paused or partitioned node may still
+/// execute the request later.
 async fn in_time<T>(request: impl Future<Output = Result<T, tonic::Status>>) -> Option<T> {
     tokio::time::timeout(Duration::from_secs(1), request).await.ok()?.ok()
 }
 
-/// Writes ever greater numbers through one node. One that comes late replaces no greater one.
+/// Writes increasing numbers through one node. A late write never replaces a greater number.
 async fn write(mut client: KvClient<Channel>, shared: Arc<Shared>) {
     while !shared.is_over.load(Ordering::Relaxed) {
         let number = shared.tried.fetch_add(1, Ordering::SeqCst) + 1;
@@ -63,7 +64,8 @@ async fn write(mut client: KvClient<Channel>, shared: Arc<Shared>) {
     }
 }
 
-/// One read through this node, if it answers.
+/// Reads through one node and asserts that the value is not stale. Returns `None` without a
+/// response.
 async fn read(client: &mut KvClient<Channel>, shared: &Shared) -> Option<()> {
     let written = shared.written.load(Ordering::SeqCst);
     let request = pb::RangeRequest { key: KEY.into(), ..Default::default() };
@@ -87,13 +89,13 @@ async fn wait_for_writes(shared: &Shared) {
     let before = shared.written.load(Ordering::SeqCst);
     let start = Instant::now();
     while shared.written.load(Ordering::SeqCst) <= before + 10 {
-        assert!(start.elapsed() < TEST_TIMEOUT, "nothing is written any more");
+        assert!(start.elapsed() < TEST_TIMEOUT, "writes make no progress");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
 }
 
-/// Cuts the leader off until another one leads. Returns whether it still answered a read that was
-/// asked when nobody could confirm any more that it led: what only a lease can do.
+/// Partitions the leader until another node leads. Returns whether it served a read while
+/// partitioned, which only a lease allows.
 async fn cut_off(cluster: &Cluster, links: &[Link], shared: &Shared) -> bool {
     let leader = cluster.wait_for_leader().await;
     let its = || links.iter().filter(|link| link.from == leader || link.to == leader);
@@ -130,7 +132,7 @@ async fn survive(consensus: &str) {
     let start = Instant::now();
     let (mut rounds, mut read_alone) = (0, 0);
     while rounds < ROUNDS || read_alone == 0 {
-        assert!(start.elapsed() < TEST_TIMEOUT, "no leader that was cut off read by its lease");
+        assert!(start.elapsed() < TEST_TIMEOUT, "no partitioned leader served a lease read");
         read_alone += usize::from(cut_off(&cluster, &links, &shared).await);
         pause(&cluster, &shared).await;
         rounds += 1;
@@ -142,8 +144,8 @@ async fn survive(consensus: &str) {
     let reads = shared.reads.load(Ordering::Relaxed);
     let written = shared.written.load(Ordering::Relaxed);
     println!(
-        "{consensus}: {rounds} leaders cut off and {rounds} paused, {written} writes, {reads} \
-         linearizable reads; {read_alone} leaders read while they were alone"
+        "{consensus}: {rounds} leaders partitioned and {rounds} paused, {written} writes, \
+         {reads} linearizable reads; {read_alone} leaders served a read while partitioned"
     );
 }
 

@@ -1,4 +1,5 @@
-//! `althing ring owner --format nginx` beside an nginx that runs: the same key, the same server.
+//! Checks that `althing ring owner --format nginx` maps each key to the same server as a running
+//! nginx.
 
 mod support;
 
@@ -11,17 +12,17 @@ use std::time::Instant;
 use althing_ring::formats::{Continuum, Format, Server};
 use support::{Process, TEST_TIMEOUT, althing, free_port, skip, tool};
 
-/// A server of an upstream: where it listens, its weight, and whether it is marked as down.
+/// An upstream server: its address, its weight, and whether it is marked as down.
 type Member = (String, u32, bool);
 
-/// An nginx that answers for all servers of its upstreams itself; killed when dropped.
+/// An nginx that also serves all of its upstream addresses. It is killed on drop.
 struct Nginx {
     process: Process,
     port: u16,
 }
 
 impl Nginx {
-    /// Starts it with one upstream of each list, which is reached under the path of its number.
+    /// Starts nginx with one upstream per list. Upstream N is served at the path `/N`.
     fn start(program: &Path, folder: &Path, upstreams: &[Vec<Member>]) -> Self {
         let port = free_port();
         let configuration = configuration(folder, port, upstreams);
@@ -51,9 +52,9 @@ impl Nginx {
         nginx
     }
 
-    /// The server that each key is sent to, in the words of the configuration.
+    /// Returns the upstream address that nginx picks for each key.
     fn owners(&self, upstream: usize, keys: &[Vec<u8>]) -> Vec<String> {
-        let mut stream = TcpStream::connect(("127.0.0.1", self.port)).expect("it listens");
+        let mut stream = TcpStream::connect(("127.0.0.1", self.port)).expect("the server listens");
         stream.set_read_timeout(Some(TEST_TIMEOUT)).expect("a socket");
         stream.set_nodelay(true).expect("a socket");
         let mut answers = BufReader::new(stream.try_clone().expect("a socket"));
@@ -67,7 +68,11 @@ impl Nginx {
             let mut owner = None;
             loop {
                 let mut line = String::new();
-                assert_ne!(answers.read_line(&mut line).expect("it answers"), 0, "it hung up");
+                assert_ne!(
+                    answers.read_line(&mut line).expect("a response"),
+                    0,
+                    "nginx closed the connection"
+                );
                 let Some((name, value)) = line.trim_end().split_once(": ") else {
                     if line == "\r\n" {
                         break;
@@ -104,8 +109,8 @@ fn configuration(folder: &Path, port: u16, upstreams: &[Vec<Member>]) -> String 
         .iter()
         .map(|kind| format!("{kind}_temp_path {}/{kind};\n", folder.display()))
         .collect();
-    // One process without a master: it keeps the rights of whoever runs the test, so that it may
-    // open the sockets in this folder, and one signal ends all of it.
+    // Run without a master process. nginx then keeps the test user's permissions for the sockets in
+    // this folder, and one signal stops it.
     format!(
         "daemon off;\nmaster_process off;\npid {folder}/pid;\n\
          events {{ worker_connections 1024; }}\n\
@@ -117,7 +122,7 @@ fn configuration(folder: &Path, port: u16, upstreams: &[Vec<Member>]) -> String 
     )
 }
 
-/// Keys of all sorts: numbers, text that is not ASCII, and bytes that are no text.
+/// Returns numbered keys, non-ASCII text and invalid UTF-8.
 fn keys() -> Vec<Vec<u8>> {
     let numbered = (0..2_000).map(|number| format!("user:{number}").into_bytes());
     let foreign = (0..250).map(|number| format!("schlüssel/键/{number}").into_bytes());
@@ -138,7 +143,7 @@ fn ask_althing(members: &[Member], keys: &[Vec<u8>]) -> Vec<String> {
         .args(["ring", "owner", "--format", "nginx", "--nodes", &nodes.join(",")])
         .stdin(std::fs::File::open(input).expect("it was just written"))
         .output()
-        .expect("the program was built");
+        .expect("the binary starts");
     assert!(output.status.success(), "{output:?}");
     let lines = output.stdout.strip_suffix(b"\n").expect("lines").split(|byte| *byte == b'\n');
     lines
@@ -171,7 +176,7 @@ fn a_running_nginx_sends_every_key_to_the_same_server() {
     if TcpListener::bind((Ipv6Addr::LOCALHOST, 0)).is_ok() {
         mixed.extend((0..2).map(|_| format!("[::1]:{}", free_port())));
     } else {
-        skip(NAME, "there is no IPv6 on this machine, so it ran without");
+        skip(NAME, "IPv6 is unavailable, so only IPv4 and Unix sockets were tested");
     }
     let upstreams = [
         members(&plain, &[1; 5]),
@@ -192,8 +197,8 @@ fn a_running_nginx_sends_every_key_to_the_same_server() {
 }
 
 #[test]
-fn past_a_server_that_is_down_both_go_the_same_way() {
-    const NAME: &str = "past_a_server_that_is_down_both_go_the_same_way";
+fn a_down_server_is_skipped_as_in_nginx() {
+    const NAME: &str = "a_down_server_is_skipped_as_in_nginx";
     let Some(program) = tool(NAME, "nginx", "nginx-light") else { return };
     let folder = tempfile::tempdir().expect("a temporary folder");
     let addresses: Vec<String> = (0..4).map(|_| format!("127.0.0.1:{}", free_port())).collect();
@@ -208,12 +213,12 @@ fn past_a_server_that_is_down_both_go_the_same_way() {
     let mut went_on = 0;
     for (key, theirs) in keys.iter().zip(nginx.owners(0, &keys)) {
         let is_up = |server: &&Server| server.address() != members[1].0;
-        // One in thousands of keys meets more than 20 points of the server in a row; where that
-        // key goes is up to the rotation.
+        // For one key in thousands, more than 20 consecutive points belong to the down server.
+        // nginx then falls back to round-robin.
         let Some(ours) = continuum.walk(key).take(21).find(is_up) else { continue };
         assert_eq!(theirs, ours.address(), "{}", String::from_utf8_lossy(key));
         went_on += usize::from(continuum.owner(key) != Some(ours));
     }
-    // The server would own three of seven keys.
+    // The down server would own three sevenths of the keys.
     assert!(went_on > keys.len() / 4, "{went_on}");
 }

@@ -1,5 +1,4 @@
-//! `althing ring owner`, key by key: against the recorded answers of real programs, and against an
-//! nginx that runs.
+//! `althing ring owner`: test vectors recorded from other programs, input handling and errors.
 
 mod support;
 
@@ -19,27 +18,27 @@ fn run(arguments: &[&str], input: &[u8]) -> Output {
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
-        .expect("the program was built");
-    let mut stdin = process.stdin.take().expect("it was asked for");
+        .expect("the binary starts");
+    let mut stdin = process.stdin.take().expect("the stream is piped");
     let input = input.to_vec();
-    // From a thread, because more may come out than a pipe holds while keys still go in.
+    // Write from a thread, because the output may fill its pipe before all keys are written.
     let writer = std::thread::spawn(move || {
-        // The command may refuse its arguments before it reads anything.
+        // The command may reject its arguments before it reads any input.
         let _ = stdin.write_all(&input);
     });
-    let output = process.wait_with_output().expect("it ends");
+    let output = process.wait_with_output().expect("it exits");
     writer.join().expect("writing does not panic");
     output
 }
 
-/// The output of a run that has to work.
+/// Runs the command, asserts success, and returns stdout.
 fn told(arguments: &[&str], input: &[u8]) -> Vec<u8> {
     let output = run(arguments, input);
     assert!(output.status.success(), "{arguments:?}: {output:?}");
     output.stdout
 }
 
-/// The exit code and the error of a run that has to fail, as JSON.
+/// Runs a command that must fail. Returns the exit code and the JSON error.
 fn refused(arguments: &[&str], input: &[u8]) -> (i32, Value) {
     let output = run(&[arguments, &["-o", "json"]].concat(), input);
     let error = serde_json::from_slice(&output.stderr);
@@ -50,7 +49,7 @@ fn refused(arguments: &[&str], input: &[u8]) -> (i32, Value) {
 fn with_weights(addresses: &[String], weights: &[u32]) -> String {
     let mut list = String::new();
     for (address, weight) in addresses.iter().zip(weights) {
-        write!(list, ",{address}={weight}").expect("a string takes it");
+        write!(list, ",{address}={weight}").expect("writing to a string succeeds");
     }
     list.split_off(1)
 }
@@ -103,8 +102,9 @@ fn every_key_of_every_vector_agrees() {
         let (mut keys, mut expected) = (String::new(), String::new());
         for row in vectors.lines().skip(1) {
             let fields: Vec<&str> = row.split(',').collect();
-            writeln!(keys, "{}", fields[0]).expect("a string takes it");
-            writeln!(expected, "{} {}", fields[0], fields[2]).expect("a string takes it");
+            writeln!(keys, "{}", fields[0]).expect("writing to a string succeeds");
+            writeln!(expected, "{} {}", fields[0], fields[2])
+                .expect("writing to a string succeeds");
         }
         assert_eq!(expected.lines().count(), 200, "{format}");
         let told = told(&["--format", format, "--nodes", &nodes], keys.as_bytes());
@@ -113,7 +113,7 @@ fn every_key_of_every_vector_agrees() {
 }
 
 #[test]
-fn keys_are_bytes_and_lines_end_as_they_like() {
+fn keys_are_bytes_with_any_line_ending() {
     let nodes = ["--format", "nginx", "--nodes", "a:1"];
     assert_eq!(told(&nodes, b"\xff\x01 x\r\ny"), b"\xff\x01 x a:1\ny a:1\n");
     assert_eq!(told(&nodes, b""), b"");
@@ -128,29 +128,29 @@ fn keys_are_bytes_and_lines_end_as_they_like() {
 }
 
 #[test]
-fn an_owner_comes_as_soon_as_its_key_is_there() {
+fn each_owner_is_printed_as_soon_as_its_key_is_read() {
     use std::io::{BufRead as _, BufReader};
     let mut process = althing()
         .args(["ring", "owner", "--format", "nginx", "--nodes", "a:1"])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
-        .expect("the program was built");
-    let mut stdin = process.stdin.take().expect("it was asked for");
-    let mut stdout = BufReader::new(process.stdout.take().expect("it was asked for"));
+        .expect("the binary starts");
+    let mut stdin = process.stdin.take().expect("the stream is piped");
+    let mut stdout = BufReader::new(process.stdout.take().expect("the stream is piped"));
     for key in ["one", "two"] {
-        // The input stays open: an answer that waited for its end would never come.
+        // Stdin stays open, so output that waited for end of input would never arrive.
         writeln!(stdin, "{key}").expect("it reads");
         let mut line = String::new();
-        stdout.read_line(&mut line).expect("it answers");
+        stdout.read_line(&mut line).expect("a response");
         assert_eq!(line, format!("{key} a:1\n"));
     }
     drop(stdin);
-    assert!(process.wait().expect("it ends").success());
+    assert!(process.wait().expect("it exits").success());
 }
 
 #[test]
-fn what_makes_no_ring_is_a_usage_error_that_says_why() {
+fn invalid_nodes_are_a_usage_error_with_a_cause() {
     for (nodes, cause) in [
         ("a:1,=2", "no address"),
         ("a:1,a:1", "a:1 stands there twice"),
@@ -175,7 +175,7 @@ fn what_makes_no_ring_is_a_usage_error_that_says_why() {
 }
 
 #[test]
-fn a_bad_line_is_told_by_its_number_after_the_good_ones() {
+fn a_bad_line_is_reported_by_number_after_the_good_ones() {
     let nodes = ["--format", "nginx", "--nodes", "a:1"];
     let output = run(&nodes, b"x\n\ny\n");
     assert_eq!(output.status.code(), Some(1));
@@ -197,7 +197,7 @@ fn more_nodes_than_fit_on_a_command_line_come_from_a_file() {
     let mut list = String::new();
     for number in 0..20_000 {
         writeln!(list, "10.{}.{}.{}:80", number / 65_536, number / 256 % 256, number % 256)
-            .expect("a string takes it");
+            .expect("writing to a string succeeds");
     }
     std::fs::write(&path, &list).expect("a temporary file");
     let path = path.to_str().expect("text");
@@ -212,8 +212,8 @@ fn more_nodes_than_fit_on_a_command_line_come_from_a_file() {
 
 #[test]
 fn althings_own_ring_gives_each_node_its_share_without_the_traps_of_the_others() {
-    // With 25 equal servers the 32-bit formats cut every one short, and the order of the
-    // configuration decides ties; neither is so here.
+    // With 25 equal servers, the 32-bit formats give each too few points, and the configuration
+    // order breaks ties. Althing's ring does neither.
     let nodes: Vec<String> = (0..25).map(|number| format!("n{number}@10.0.0.{number}:1")).collect();
     let keys: String = (0..50_000).map(|number| format!("user:{number}\n")).collect();
     let told_by = |nodes: &[String]| {
@@ -222,9 +222,9 @@ fn althings_own_ring_gives_each_node_its_share_without_the_traps_of_the_others()
     let forward = told_by(&nodes);
     let mut reversed = nodes.clone();
     reversed.reverse();
-    assert!(forward == told_by(&reversed), "the order of the nodes counts");
+    assert!(forward == told_by(&reversed), "the result depends on the order of the nodes");
 
-    // A 26th takes what it gets from the others, and nothing moves between those.
+    // A 26th node takes keys from the others, and no key moves between the others.
     let mut more = nodes.clone();
     more.push("n25@10.0.0.25:1".to_owned());
     let after = told_by(&more);
@@ -237,7 +237,7 @@ fn althings_own_ring_gives_each_node_its_share_without_the_traps_of_the_others()
         assert!(forward.lines().any(|line| line.ends_with(&owner)), "n{number} owns nothing");
     }
 
-    // A node that is being emptied is known and owns nothing; alone it makes no ring.
+    // A node with weight 0 owns nothing, and cannot form a ring alone.
     let drained = told(&["--nodes", "a:1=0,b:1"], b"x\ny\nz\n");
     assert_eq!(drained, b"x b:1\ny b:1\nz b:1\n");
     let (code, error) = refused(&["--nodes", "a:1=0"], b"");
@@ -254,7 +254,7 @@ fn hostile_arguments_and_files_get_an_error() {
         .args(["ring", "owner", "--nodes"])
         .arg(OsStr::from_bytes(b"a\xff:1"))
         .output()
-        .expect("the program was built");
+        .expect("the binary starts");
     assert_eq!(output.status.code(), Some(2), "{output:?}");
 
     let folder = tempfile::tempdir().expect("a temporary folder");
@@ -272,9 +272,9 @@ fn hostile_arguments_and_files_get_an_error() {
         assert_eq!(output.status.code(), Some(code), "{content:?}: {output:?}");
     }
     let (code, _) = refused(&["--nodes-file", folder.path().to_str().expect("text")], b"");
-    assert_eq!(code, 1, "a folder is no file");
+    assert_eq!(code, 1, "a folder is not a file");
 
-    // A node that is named over a whole command line.
+    // A very long node name must be shortened in the error.
     let long = format!("{}:1", "x".repeat(100_000));
     assert_eq!(told(&["--nodes", &long], b"k\n").len(), 100_000 + 5);
     let (code, error) = refused(&["--nodes", &format!("{long}=x")], b"");
@@ -295,10 +295,10 @@ fn an_output_that_cannot_be_written_is_a_failure_and_one_that_is_closed_is_none(
         .stdin(input())
         .stdout(Stdio::piped())
         .spawn()
-        .expect("the program was built");
-    // The reader leaves at once, as `head` does.
+        .expect("the binary starts");
+    // The reader exits immediately, as `head` does.
     drop(process.stdout.take());
-    assert!(process.wait().expect("it ends").success());
+    assert!(process.wait().expect("it exits").success());
 
     let full = std::fs::OpenOptions::new().write(true).open("/dev/full");
     if let Ok(full) = full {
@@ -308,7 +308,7 @@ fn an_output_that_cannot_be_written_is_a_failure_and_one_that_is_closed_is_none(
             .stdout(full)
             .stderr(Stdio::piped())
             .output()
-            .expect("the program was built");
+            .expect("the binary starts");
         assert_eq!(output.status.code(), Some(1), "{output:?}");
     }
 }

@@ -1,4 +1,4 @@
-//! `althing ring plan`: the figures add up, and what cannot be planned is refused.
+//! `althing ring plan`: its figures are consistent, and invalid plans are rejected.
 
 mod support;
 
@@ -9,7 +9,7 @@ use serde_json::Value;
 use support::althing;
 
 fn run(arguments: &[&str]) -> Output {
-    althing().args(["ring", "plan"]).args(arguments).output().expect("the program was built")
+    althing().args(["ring", "plan"]).args(arguments).output().expect("the binary starts")
 }
 
 fn text(arguments: &[&str], format: &str) -> String {
@@ -33,7 +33,7 @@ fn list(value: &Value) -> &[Value] {
 const SMALL: [&str; 6] = ["--nodes", "a=1,b=2", "--add", "c=1", "--keys", "100000"];
 
 #[test]
-fn people_see_tables_and_a_picture() {
+fn table_output_has_tables_and_a_chart() {
     let expected = "\
 NODE  WEIGHT    BEFORE   AFTER    KEYS BEFORE  KEYS AFTER
 a     1         31.68 %  22.21 %  31,451       22,178
@@ -61,7 +61,7 @@ modulo  ▒▒▒▒▒▒▒▒▒▒▒▒▒▒▒▒▒▒▒▒▒▒▒▒
 }
 
 #[test]
-fn programs_get_lines() {
+fn raw_output_has_one_record_per_line() {
     let expected = "\
 node a 1 1 0.316788023 0.222119743 31451 22178
 node b 2 2 0.683211977 0.492558960 68549 49484
@@ -96,7 +96,7 @@ fn the_figures_add_up_and_the_keys_bear_them_out() {
         let (from, to) = (from.expect("a name"), to.expect("a name"));
         *gained.entry(to).or_insert(0.0) += number(&moved["share"]);
         *lost.entry(from).or_insert(0.0) += number(&moved["share"]);
-        // Keys go to who gains weight or from who loses it, never between the others.
+        // Keys move only to a node that gains weight or from a node that loses it.
         let is_changed = |name: &str| ["x", "y", "n3", "n4", "n5", "n6"].contains(&name);
         assert!(is_changed(from) || is_changed(to), "{from} to {to}");
         assert!(!["n3", "n4", "n6"].contains(&to) && !["x", "y"].contains(&from));
@@ -108,7 +108,7 @@ fn the_figures_add_up_and_the_keys_bear_them_out() {
         let of = |sums: &BTreeMap<&str, f64>| sums.get(name).copied().unwrap_or(0.0);
         assert!((shares.0 + of(&gained) - of(&lost) - shares.1).abs() < 1e-9, "{node}");
         let counted = number(&node["keys_after"]) / 400_000.0;
-        // Five standard deviations of what chance does to so many keys.
+        // Allow five standard deviations of sampling error.
         assert!((counted - shares.1).abs() <= 5.0 * (shares.1 / 400_000.0).sqrt(), "{node}");
         before += shares.0;
         after += shares.1;
@@ -137,21 +137,21 @@ fn a_plan_that_changes_nothing_moves_nothing() {
 fn the_ring_of_the_plan_is_the_ring_of_owner() {
     use std::io::Write as _;
     use std::process::Stdio;
-    // The plan counts keys of eight bytes; of those, 32 are no line of text.
+    // The plan samples 8-byte integer keys. These first ones contain no line break.
     let plan = json(&["--nodes", "a@h:1,b@h:2=3", "--keys", "8"]);
     let mut process = althing()
         .args(["ring", "owner", "--nodes", "a@h:1,b@h:2=3"])
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .spawn()
-        .expect("the program was built");
-    let mut stdin = process.stdin.take().expect("it was asked for");
+        .expect("the binary starts");
+    let mut stdin = process.stdin.take().expect("the stream is piped");
     for key in 0_u64..8 {
         stdin.write_all(&key.to_le_bytes()).expect("it reads");
         stdin.write_all(b"\n").expect("it reads");
     }
     drop(stdin);
-    let output = process.wait_with_output().expect("it ends");
+    let output = process.wait_with_output().expect("it exits");
     let of_a = output.stdout.windows(3).filter(|end| end == b" a\n").count();
     let counted = &plan["nodes"][0]["keys_after"];
     assert_eq!(counted.as_u64(), Some(of_a as u64), "{plan}");
@@ -185,7 +185,7 @@ fn many_nodes_are_planned_and_too_many_points_are_refused() {
 }
 
 #[test]
-fn what_cannot_be_planned_is_a_usage_error() {
+fn an_invalid_plan_is_a_usage_error() {
     for (arguments, wrong) in [
         (&["--nodes", "a,b", "--remove", "c"][..], "there is no node `c`"),
         (&["--nodes", "a,b", "--remove", "a,b"], "after the change"),

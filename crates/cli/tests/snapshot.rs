@@ -1,4 +1,4 @@
-//! Backups of real clusters, and real clusters founded on them.
+//! Backups of real clusters, and new clusters restored from them.
 
 mod support;
 
@@ -21,7 +21,7 @@ fn told(output: &Output) -> String {
 }
 
 fn snapshot(arguments: &[&str]) -> Output {
-    althing().arg("snapshot").args(arguments).output().expect("the program was built")
+    althing().arg("snapshot").args(arguments).output().expect("the binary starts")
 }
 
 fn status(file: &Path) -> Value {
@@ -30,21 +30,21 @@ fn status(file: &Path) -> Value {
     serde_json::from_slice(&output.stdout).expect("JSON")
 }
 
-/// Makes a backup the memory of every node of a cluster that was not started yet.
+/// Restores a backup into the data folder of every node of an unstarted cluster.
 fn restore(cluster: &Cluster, file: &Path, more: &[&str]) -> Vec<Output> {
     let servers = cluster.servers.iter();
     let restored = servers.map(|server| {
         let mut command = althing();
         command.args(["snapshot", "restore"]).arg(file).args(more);
-        // Everything that `serve` is told.
+        // Pass the same flags as to `serve`.
         command.args(&server.arguments()[1..]);
-        command.output().expect("the program was built")
+        command.output().expect("the binary starts")
     });
     restored.collect()
 }
 
 #[test]
-fn a_cluster_is_founded_on_the_backup_of_another() {
+fn a_new_cluster_is_restored_from_a_backup() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let file = folder.path().join("backup");
     let path = file.display().to_string();
@@ -58,18 +58,18 @@ fn a_cluster_is_founded_on_the_backup_of_another() {
     let saved = prints(&endpoints, &["snapshot", "save", &path, "-o", "json"]);
     let saved: Value = serde_json::from_str(&saved).expect("JSON");
     assert_eq!(saved, status(&file));
-    let mode = fs::metadata(&file).expect("it is there").permissions().mode();
-    assert_eq!(mode & 0o077, 0, "all keys are in it, for nobody else to read");
+    let mode = fs::metadata(&file).expect("it exists").permissions().mode();
+    assert_eq!(mode & 0o077, 0, "only the owner may read a backup");
     assert_eq!((&saved["keys"], &saved["leases"]), (&json!(2), &json!(1)));
     let revision = saved["revision"].as_i64().expect("a number");
     prints(&endpoints, &["kv", "put", "kept", "after the backup"]);
     drop(former);
 
     let mut cluster = Cluster::plan(3, &[]);
-    // A disk of its own is mounted there, and a node has tried to start on it.
+    // Simulate a dedicated mount point on which a node has already tried to start.
     let data = &cluster.servers[0].data;
-    fs::create_dir_all(data.join("lost+found")).expect("there is room");
-    fs::write(data.join("lock"), "").expect("there is room");
+    fs::create_dir_all(data.join("lost+found")).expect("the write succeeds");
+    fs::write(data.join("lock"), "").expect("the write succeeds");
     for output in restore(&cluster, &file, &[]) {
         assert_eq!(code(&output), Some(0), "{output:?}");
     }
@@ -99,7 +99,11 @@ fn a_cluster_is_founded_on_the_backup_of_another() {
         &["watch", "kept", "--revision", &(revision + 1).to_string(), "--events", "1"],
         b"",
     );
-    assert_ne!(code(&watched), Some(0), "a watch of the former cluster is told: {watched:?}");
+    assert_ne!(
+        code(&watched),
+        Some(0),
+        "a watch from a revision of the old cluster must fail: {watched:?}"
+    );
     let members = prints(&endpoints, &["status", "-o", "raw"]);
     assert_eq!(members.lines().count(), 3, "{members}");
 }
@@ -123,12 +127,14 @@ fn a_backup_can_be_restored_as_it_was() {
     let path = file.display().to_string();
     let refused = run(&endpoint, &["snapshot", "save", &path], b"");
     assert_eq!(code(&refused), Some(8), "{refused:?}");
-    assert!(!file.exists() && fs::read_dir(folder.path()).expect("ours").next().is_none());
+    assert!(
+        !file.exists() && fs::read_dir(folder.path()).expect("the test owns it").next().is_none()
+    );
     let as_root = |endpoint: &str, arguments: &[&str]| {
         let mut command = althing();
         command.env("ALTHING_USER", "root").env("ALTHING_PASSWORD", "secret");
         command.args(["--endpoints", endpoint]).args(arguments);
-        command.output().expect("the program was built")
+        command.output().expect("the binary starts")
     };
     let saved = as_root(&endpoint, &["snapshot", "save", &path]);
     assert_eq!(code(&saved), Some(0), "{saved:?}");
@@ -141,10 +147,14 @@ fn a_backup_can_be_restored_as_it_was() {
     cluster.servers[0].start();
     cluster.servers[0].wait_until_ready();
     let endpoint = cluster.servers[0].endpoint();
-    assert_eq!(code(&run(&endpoint, &["kv", "get", "a"], b"")), Some(8), "users still count");
+    assert_eq!(
+        code(&run(&endpoint, &["kv", "get", "a"], b"")),
+        Some(8),
+        "authentication is still enabled"
+    );
     let got = as_root(&endpoint, &["kv", "get", "a", "--revision", "2", "-o", "raw"]);
     assert_eq!(got.stdout, b"1", "{got:?}");
-    // What a restart finds is what was restored, and what came after.
+    // A restart recovers the restored data and the later writes.
     assert_eq!(code(&as_root(&endpoint, &["kv", "put", "a", "3"])), Some(0));
     cluster.servers[0].kill();
     cluster.servers[0].start();
@@ -153,7 +163,7 @@ fn a_backup_can_be_restored_as_it_was() {
 }
 
 #[test]
-fn what_is_no_whole_backup_is_refused() {
+fn a_damaged_or_truncated_backup_is_rejected() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let file = folder.path().join("backup");
     let cluster = Cluster::start(1, &[]);
@@ -166,7 +176,7 @@ fn what_is_no_whole_backup_is_refused() {
         let mut bytes = whole.clone();
         bytes[position] ^= 1;
         fs::write(&wrong, &bytes).expect("writable");
-        // One process for each would take long: most are looked at by the library's own test.
+        // One process per byte would be slow. The node crate's own test covers the other positions.
         if position.is_multiple_of(100) {
             let output = snapshot(&["status", &wrong.display().to_string()]);
             assert_eq!(code(&output), Some(1), "byte {position}: {output:?}");
@@ -195,7 +205,7 @@ fn etcdctl_and_the_gateway_save_the_same_backup() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let cluster = Cluster::start(1, &[]);
     let server = &cluster.servers[0];
-    // More than one message.
+    // The snapshot spans several stream messages.
     let value = "x".repeat(400_000);
     for key in ["a", "b", "c"] {
         let output = run(&server.endpoint(), &["kv", "put", key, "-"], value.as_bytes());
@@ -215,25 +225,28 @@ fn etcdctl_and_the_gateway_save_the_same_backup() {
     assert_eq!(status(&by_etcdctl)["keys"], json!(3));
 
     let (code, lines) =
-        http(server.client, "POST", "/v3/maintenance/snapshot", "{}").expect("an answer");
+        http(server.client, "POST", "/v3/maintenance/snapshot", "{}").expect("a response");
     assert_eq!(code, 200);
     assert!(lines.lines().filter(|line| line.contains("\"blob\"")).count() >= 3, "too few blobs");
 }
 
 #[test]
-fn the_backup_of_another_program_is_told_apart() {
-    let Some(etcd) = System::etcd("the_backup_of_another_program_is_told_apart") else { return };
+fn an_etcd_snapshot_is_rejected() {
+    let Some(etcd) = System::etcd("an_etcd_snapshot_is_rejected") else { return };
     let folder = tempfile::tempdir().expect("a temporary folder");
     let file = folder.path().join("backup");
     let output = etcd.run(&["snapshot", "save", &file.display().to_string()]);
     assert_eq!(code(&output), Some(1), "{output:?}");
     assert!(told(&output).contains("not a backup that this build can read"), "{output:?}");
-    assert!(fs::read_dir(folder.path()).expect("ours").next().is_none(), "nothing is left behind");
+    assert!(
+        fs::read_dir(folder.path()).expect("the test owns it").next().is_none(),
+        "nothing is left behind"
+    );
 }
 
-/// What its log held when it started is committed only if others say so.
+/// After a restart, a node does not know which entries are committed until it hears from a leader.
 #[test]
-fn a_node_that_knows_nothing_yet_passes_nothing_off_as_the_state() {
+fn a_restarted_node_without_a_leader_serves_no_stale_state() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let file = folder.path().join("backup");
     let mut cluster = Cluster::start(3, &[]);
@@ -245,33 +258,34 @@ fn a_node_that_knows_nothing_yet_passes_nothing_off_as_the_state() {
     let save = ["snapshot", "save", &file.display().to_string()];
     for asked in [&["kv", "get", "kept", "--serializable"][..], &save] {
         let output = run(&endpoint, &[asked, &["--timeout", "20s"]].concat(), b"");
-        assert_eq!(code(&output), Some(7), "nobody leads: {output:?}");
+        assert_eq!(code(&output), Some(7), "there is no leader: {output:?}");
     }
     assert!(!file.exists());
     let data = cluster.servers[0].data.display().to_string();
     let salvage = ["save", save[2], "--data", &data];
     let output = snapshot(&salvage);
-    assert!(told(&output).contains("in use"), "it runs: {output:?}");
+    assert!(told(&output).contains("in use"), "the node is running: {output:?}");
     cluster.servers[0].kill();
     let output = snapshot(&salvage);
     assert_eq!(code(&output), Some(0), "{output:?}");
-    assert_eq!(status(&file)["keys"], json!(1), "all that its log holds");
+    assert_eq!(status(&file)["keys"], json!(1), "the backup has every entry of the log");
     cluster.servers[0].start();
-    // With the others back it shows nothing older than what was there, from the first answer on.
+    // With a quorum restored, even the first response must not be older than the data before the
+    // restart.
     cluster.servers[1].start();
     let mut first = Vec::new();
     wait_until("it answers", || {
         let got = run(&endpoint, &["kv", "get", "kept", "--serializable", "-o", "raw"], b"");
         first = got.stdout;
-        // It listens, it answers in time, and somebody leads.
+        // Retry while the node is unreachable, times out or has no leader.
         ![Some(5), Some(6), Some(7)].contains(&got.status.code())
     });
     assert_eq!(first, b"value");
 }
 
-/// The mistake of who takes a backup for the way to replace one node.
+/// A common mistake: restoring a backup to replace a single node.
 #[test]
-fn one_node_that_is_restored_is_a_stranger_to_the_others() {
+fn a_single_restored_node_is_rejected_by_its_peers() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let file = folder.path().join("backup");
     let mut cluster = Cluster::start(3, &[]);
@@ -282,17 +296,21 @@ fn one_node_that_is_restored_is_a_stranger_to_the_others() {
     prints(&endpoints, &["snapshot", "save", &file.display().to_string()]);
     let lost = &mut cluster.servers[2];
     lost.kill();
-    fs::remove_dir_all(&lost.data).expect("it is ours");
+    fs::remove_dir_all(&lost.data).expect("the test owns it");
     let mut command = althing();
     command.args(["snapshot", "restore"]).arg(&file).args(&lost.arguments()[1..]);
-    let output = command.output().expect("the program was built");
+    let output = command.output().expect("the binary starts");
     assert_eq!(code(&output), Some(0), "{output:?}");
     lost.start();
-    wait_until("it is told", || lost.log().contains("it belongs to cluster"));
+    wait_until("the peers reject the node", || lost.log().contains("it belongs to cluster"));
     let others = format!("{},{}", cluster.servers[0].endpoint(), cluster.servers[1].endpoint());
     prints(&others, &["kv", "put", "kept", "on"]);
     for server in &mut cluster.servers[..2] {
-        assert!(server.process().try_wait().expect("ours").is_none(), "{}", server.log());
+        assert!(
+            server.process().try_wait().expect("the test owns it").is_none(),
+            "{}",
+            server.log()
+        );
         assert_eq!(prints(&server.endpoint(), &["kv", "get", "kept", "-o", "raw"]), "on");
     }
 }

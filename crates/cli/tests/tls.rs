@@ -1,4 +1,4 @@
-//! Clusters under TLS: who is let in, who is not, and certificates that change under a node.
+//! Clusters with TLS: client and peer authentication, and certificate rotation.
 
 mod support;
 
@@ -19,7 +19,7 @@ use tempfile::TempDir;
 struct Certificates(TempDir);
 
 impl Certificates {
-    /// An authority, with a certificate for every node and one for a client.
+    /// Creates a CA, one certificate that all nodes share, and one client certificate.
     fn new() -> Self {
         let certificates = Self(tempfile::tempdir().expect("a temporary folder"));
         certificates.make(&["authority"]);
@@ -35,7 +35,7 @@ impl Certificates {
             .arg("--folder")
             .arg(self.0.path())
             .output()
-            .expect("the program was built");
+            .expect("the binary starts");
         assert!(made.status.success(), "{made:?}");
     }
 
@@ -47,7 +47,7 @@ impl Certificates {
         self.path(name).display().to_string()
     }
 
-    /// What a node is told of them.
+    /// Returns the TLS flags for `althing serve`.
     fn of_node(&self) -> Vec<String> {
         let files = [
             ("--tls-cert", "node.crt"),
@@ -58,12 +58,12 @@ impl Certificates {
         files.into_iter().flat_map(|(flag, name)| [flag.to_owned(), self.text(name)]).collect()
     }
 
-    /// Runs a command as the client that they are for.
+    /// Runs a command with the client certificate.
     fn run(&self, endpoints: &str, arguments: &[&str]) -> Output {
         let mut command = to(endpoints, arguments);
         command.arg("--cacert").arg(self.path("ca.crt"));
         command.arg("--cert").arg(self.path("app.crt")).arg("--key").arg(self.path("app.key"));
-        command.output().expect("the program was built")
+        command.output().expect("the binary starts")
     }
 
     fn curl(&self, curl: &Path, url: &str, arguments: &[&str]) -> String {
@@ -94,9 +94,9 @@ fn errors(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
-/// Probes and Prometheus need no certificate, and get no data.
+/// Probes and Prometheus need no certificate, and cannot read keys.
 #[tokio::test]
-async fn monitoring_has_a_port_of_its_own() {
+async fn monitoring_has_a_separate_port() {
     let (certificates, port) = (Certificates::new(), free_port());
     let mut arguments = certificates.of_node();
     arguments.extend(["--listen-metrics".to_owned(), format!("127.0.0.1:{port}")]);
@@ -104,7 +104,7 @@ async fn monitoring_has_a_port_of_its_own() {
     wait_until("the node is ready", || {
         http_get(port, "/readyz").is_some_and(|(status, _)| status == 200)
     });
-    let (status, metrics) = http_get(port, "/metrics").expect("an answer");
+    let (status, metrics) = http_get(port, "/metrics").expect("a response");
     assert!(status == 200 && metrics.contains("althing_server_has_leader 1"), "{metrics}");
     assert_eq!(
         http_get(cluster.servers[0].client, "/metrics").map(|(status, _)| status),
@@ -112,16 +112,17 @@ async fn monitoring_has_a_port_of_its_own() {
     );
 
     let body = json!({ "key": "YQ==" }).to_string();
-    let read = http(port, "POST", "/v3/kv/range", &body).expect("an answer");
+    let read = http(port, "POST", "/v3/kv/range", &body).expect("a response");
     assert_eq!(read.0, 404, "{}", read.1);
-    let mut clients = KvClient::connect(format!("http://127.0.0.1:{port}")).await.expect("it is");
+    let mut clients =
+        KvClient::connect(format!("http://127.0.0.1:{port}")).await.expect("the port is open");
     let range = pb::RangeRequest { key: b"a".to_vec().into(), ..pb::RangeRequest::default() };
-    let refused = clients.range(range).await.expect_err("nobody may read here");
+    let refused = clients.range(range).await.expect_err("the metrics port serves no keys");
     assert_eq!(refused.code(), tonic::Code::Unimplemented);
 }
 
 #[test]
-fn a_cluster_under_tls_serves_who_shows_a_certificate_and_nobody_else() {
+fn a_tls_cluster_requires_a_client_certificate() {
     let certificates = Certificates::new();
     let cluster = start(3, &certificates.of_node());
     let endpoints = cluster.endpoints();
@@ -142,7 +143,7 @@ fn a_cluster_under_tls_serves_who_shows_a_certificate_and_nobody_else() {
             .arg(certificates.path("ca.crt"))
             .args(&command[3..])
             .output()
-            .expect("the program was built");
+            .expect("the binary starts");
         assert_eq!(code(&none), Some(5), "{none:?}");
         assert!(errors(&none).contains("--cert FILE"), "{none:?}");
     }
@@ -156,13 +157,13 @@ fn a_cluster_under_tls_serves_who_shows_a_certificate_and_nobody_else() {
     assert_eq!(code(&refused), Some(5), "{refused:?}");
     assert!(errors(&refused).contains("show a certificate of an authority"), "{refused:?}");
 
-    let plain = to(&endpoints, &["kv", "get", "a"]).output().expect("the program was built");
+    let plain = to(&endpoints, &["kv", "get", "a"]).output().expect("the binary starts");
     assert_ne!(code(&plain), Some(0), "{plain:?}");
     assert!(errors(&plain).contains("https://"), "{plain:?}");
 }
 
 #[test]
-fn a_certificate_says_who_its_client_is() {
+fn a_certificate_identifies_its_user() {
     let certificates = Certificates::new();
     certificates.make(&["client", "root"]);
     let password = certificates.path("password");
@@ -176,13 +177,13 @@ fn a_certificate_says_who_its_client_is() {
         command.arg("--cacert").arg(certificates.path("ca.crt"));
         command.arg("--cert").arg(certificates.path(&format!("{name}.crt")));
         command.arg("--key").arg(certificates.path(&format!("{name}.key")));
-        command.output().expect("the program was built")
+        command.output().expect("the binary starts")
     };
     wait_until("the root user is there", || {
         code(&run_as("root", &["kv", "put", "a", "b"])) == Some(0)
     });
     let stranger = run_as("app", &["kv", "get", "a"]);
-    assert_eq!(code(&stranger), Some(8), "a certificate of no user: {stranger:?}");
+    assert_eq!(code(&stranger), Some(8), "the certificate names no user: {stranger:?}");
     for arguments in [
         &["role", "add", "reader"][..],
         &["role", "grant-permission", "reader", "read", "a"],
@@ -195,41 +196,41 @@ fn a_certificate_says_who_its_client_is() {
     assert_eq!(run_as("app", &["kv", "get", "a", "-o", "raw"]).stdout, b"b");
     assert_eq!(code(&run_as("app", &["kv", "put", "a", "c"])), Some(8));
 
-    // A password goes before a certificate.
+    // A password takes precedence over a certificate.
     let mut command = to(&endpoints, &["kv", "put", "a", "c", "--user", "root"]);
     command.arg("--password-file").arg(&password).arg("--cacert").arg(certificates.path("ca.crt"));
     command.arg("--cert").arg(certificates.path("app.crt"));
     command.arg("--key").arg(certificates.path("app.key"));
-    let output = command.output().expect("the program was built");
+    let output = command.output().expect("the binary starts");
     assert_eq!(code(&output), Some(0), "{output:?}");
 }
 
 #[test]
-fn nobody_gets_in_before_users_count() {
+fn no_client_is_served_before_authentication_is_enabled() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let password = folder.path().join("password");
     fs::write(&password, "open sesame\n").expect("writable");
     let path = password.display().to_string();
-    // Two of three: there is no leader until the second starts, and users can't be enabled.
+    // With one of three nodes there is no leader, so authentication cannot be enabled yet.
     let mut cluster = Cluster::plan(3, &["--root-password-file", &path]);
     cluster.servers[0].start();
     let endpoint = cluster.servers[0].endpoint();
     wait_until("it listens", || TcpStream::connect(&endpoint).is_ok());
     let early = to(&endpoint, &["kv", "get", "a", "--serializable", "--timeout", "500ms"]);
     let mut early = early;
-    assert_ne!(code(&early.output().expect("the program was built")), Some(0));
+    assert_ne!(code(&early.output().expect("the binary starts")), Some(0));
     cluster.servers[1].start();
-    wait_until("users count", || {
+    wait_until("authentication is enabled", || {
         let mut command = to(&endpoint, &["kv", "put", "a", "b", "--user", "root"]);
         command.args(["--password-file", &path]);
-        code(&command.output().expect("the program was built")) == Some(0)
+        code(&command.output().expect("the binary starts")) == Some(0)
     });
-    let nobody = to(&endpoint, &["kv", "get", "a"]).output().expect("the program was built");
+    let nobody = to(&endpoint, &["kv", "get", "a"]).output().expect("the binary starts");
     assert_eq!(code(&nobody), Some(8), "{nobody:?}");
 }
 
 #[test]
-fn an_empty_password_lets_nobody_in_as_root() {
+fn an_empty_root_password_is_rejected() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let password = folder.path().join("password");
     fs::write(&password, "\n").expect("writable");
@@ -238,7 +239,8 @@ fn an_empty_password_lets_nobody_in_as_root() {
     for flag in ["--listen-client", "--listen-peer"] {
         command.args([flag, &format!("127.0.0.1:{}", free_port())]);
     }
-    let output = command.arg("--root-password-file").arg(&password).output().expect("it was built");
+    let output =
+        command.arg("--root-password-file").arg(&password).output().expect("the binary starts");
     assert_eq!(code(&output), Some(2), "{output:?}");
     assert!(errors(&output).contains("is empty"), "{output:?}");
 }
@@ -291,15 +293,15 @@ fn a_node_without_the_right_certificate_is_no_member() {
             code(&ours.run(&server.endpoint(), &["kv", "put", "a", "b"])) == Some(0)
         });
     }
-    wait_until("the third is told why nobody knows it", || {
+    wait_until("the third node logs a TLS failure", || {
         cluster.servers[2].log().contains("no TLS with it")
     });
     let alone = theirs.run(&cluster.servers[2].endpoint(), &["kv", "get", "a", "--serializable"]);
-    assert_ne!(code(&alone), Some(0), "another authority vouches for its clients");
+    assert_ne!(code(&alone), Some(0), "the node without a quorum must not serve");
 }
 
 #[test]
-fn a_certificate_is_followed_without_a_restart() {
+fn certificates_are_reloaded_without_a_restart() {
     let certificates = Certificates::new();
     let cluster = start(1, &certificates.of_node());
     let endpoint = cluster.servers[0].endpoint();
@@ -316,12 +318,12 @@ fn a_certificate_is_followed_without_a_restart() {
         fs::copy(from, &beside).expect("writable");
         fs::rename(beside, to).expect("writable");
     }
-    wait_until("the new authority counts", || served(&after));
-    assert!(!served(&certificates), "its clients have certificates of the former authority");
+    wait_until("the new CA is in use", || served(&after));
+    assert!(!served(&certificates), "client certificates of the old CA are rejected");
 }
 
 #[test]
-fn half_open_handshakes_end_and_harm_nobody() {
+fn half_open_handshakes_time_out_and_do_not_affect_clients() {
     const STRANGERS: usize = 300;
     let certificates = Certificates::new();
     let cluster = start(1, &certificates.of_node());
@@ -331,16 +333,16 @@ fn half_open_handshakes_end_and_harm_nobody() {
 
     let mut strangers: Vec<TcpStream> = (0..STRANGERS)
         .map(|position| {
-            let mut stream = TcpStream::connect(&endpoint).expect("it listens");
-            stream.set_read_timeout(Some(TEST_TIMEOUT)).expect("a limit");
-            // The head of a record that promises more than ever comes, or nothing at all.
+            let mut stream = TcpStream::connect(&endpoint).expect("the server listens");
+            stream.set_read_timeout(Some(TEST_TIMEOUT)).expect("a valid timeout");
+            // Send the header of a TLS record that never completes, or nothing.
             if position.is_multiple_of(2) {
-                stream.write_all(&[22, 3, 1, 2, 0, 1]).expect("it takes bytes");
+                stream.write_all(&[22, 3, 1, 2, 0, 1]).expect("the write succeeds");
             }
             stream
         })
         .collect();
-    assert!(served(), "while they are there");
+    assert!(served(), "during the open handshakes");
     for stranger in &mut strangers {
         let ended = stranger.read(&mut [0; 64]).or_else(|error| match error.kind() {
             ErrorKind::ConnectionReset => Ok(0),
@@ -348,11 +350,11 @@ fn half_open_handshakes_end_and_harm_nobody() {
         });
         assert!(matches!(ended, Ok(0)), "{ended:?}");
     }
-    assert!(served(), "when they are gone");
+    assert!(served(), "after the handshakes timed out");
 }
 
 #[test]
-fn files_that_are_no_use_are_named() {
+fn unusable_files_are_named() {
     let certificates = Certificates::new();
     let arguments = certificates.of_node();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
@@ -367,21 +369,22 @@ fn files_that_are_no_use_are_named() {
         (&["--cert", &certificates.text("app.crt")], "--key is missing"),
         (&["--cacert", &certificates.text("app.key")], "--cacert holds no certificate"),
     ] {
-        let output = to("127.0.0.1:1", &["status"]).args(arguments).output().expect("it was built");
+        let output =
+            to("127.0.0.1:1", &["status"]).args(arguments).output().expect("the binary starts");
         assert_eq!(code(&output), Some(2), "{output:?}");
         assert!(errors(&output).contains(expected), "{output:?}");
     }
 }
 
 #[test]
-fn an_authority_is_never_replaced_and_a_key_is_its_owners_alone() {
+fn a_ca_is_never_replaced_and_keys_are_private() {
     use std::os::unix::fs::PermissionsExt as _;
 
     let certificates = Certificates::new();
     let run = |arguments: &[&str]| {
         let mut command = althing();
         command.arg("certificate").args(arguments).arg("--folder").arg(certificates.0.path());
-        command.output().expect("the program was built")
+        command.output().expect("the binary starts")
     };
     for arguments in [&["authority"][..], &["client", "app"]] {
         let output = run(arguments);
@@ -392,7 +395,7 @@ fn an_authority_is_never_replaced_and_a_key_is_its_owners_alone() {
     assert_eq!(code(&run(&["client", "app", "--replace"])), Some(0));
     assert_ne!(fs::read(certificates.path("app.crt")).expect("readable"), before);
     for name in ["ca.key", "app.key", "node.key"] {
-        let mode = fs::metadata(certificates.path(name)).expect("it is there").permissions().mode();
+        let mode = fs::metadata(certificates.path(name)).expect("it exists").permissions().mode();
         assert_eq!(mode & 0o777, 0o600, "{name}");
     }
     assert_eq!(code(&run(&["client", "../app"])), Some(2));

@@ -1,4 +1,4 @@
-//! A collector of OpenTelemetry gets a span for each request, within the client's own.
+//! An OpenTelemetry collector receives one span per request, as a child of the client's span.
 
 mod support;
 
@@ -18,7 +18,7 @@ use rustix::process::Signal;
 use support::{Cluster, althing, code, run, wait_until};
 use tonic::{Request, Response, Status};
 
-/// Keeps what comes.
+/// A collector that stores the spans it receives.
 #[derive(Clone, Default)]
 struct Collector(Arc<Mutex<Vec<Span>>>);
 
@@ -39,13 +39,14 @@ impl Collector {
     /// Serves in the background, and returns its address.
     fn serve(&self) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has a free port");
-        let address = listener.local_addr().expect("it is bound");
-        listener.set_nonblocking(true).expect("it can be");
+        let address = listener.local_addr().expect("a local address");
+        listener.set_nonblocking(true).expect("the call succeeds");
         let service = TraceServiceServer::new(self.clone());
         std::thread::spawn(move || {
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
             runtime.expect("a runtime").block_on(async move {
-                let listener = tokio::net::TcpListener::from_std(listener).expect("it listens");
+                let listener =
+                    tokio::net::TcpListener::from_std(listener).expect("the server listens");
                 let incoming = tokio_stream::wrappers::TcpListenerStream::new(listener);
                 let server = tonic::transport::Server::builder().add_service(service);
                 server.serve_with_incoming(incoming).await.expect("it serves to the end");
@@ -61,7 +62,7 @@ impl Collector {
 }
 
 #[test]
-fn each_request_is_a_span_within_the_clients_and_what_it_waits_for_is_one_within_it() {
+fn request_spans_nest_under_the_clients_span() {
     let collector = Collector::default();
     let cluster = Cluster::plan(1, &[]);
     let mut command = althing();
@@ -74,7 +75,7 @@ fn each_request_is_a_span_within_the_clients_and_what_it_waits_for_is_one_within
     let endpoint = cluster.servers[0].endpoint();
     assert_eq!(code(&run(&endpoint, &["kv", "put", "a", "1"], b"")), Some(0));
 
-    // A client that has a trace of its own says so.
+    // A client passes its trace context in the `traceparent` header.
     let (trace, parent) = ("0af7651916cd43dd8448eb211c80319c", "b7ad6b7169203331");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     let answer = runtime.expect("a runtime").block_on(async {
@@ -87,7 +88,7 @@ fn each_request_is_a_span_within_the_clients_and_what_it_waits_for_is_one_within
     });
     assert_eq!(answer.map_err(|status| status.code()).err(), Some(tonic::Code::InvalidArgument));
 
-    wait_until("both requests are told of", || {
+    wait_until("both spans are exported", || {
         !collector.named("etcdserverpb.KV/Put").is_empty()
             && !collector.named("etcdserverpb.KV/Range").is_empty()
     });
@@ -105,5 +106,5 @@ fn each_request_is_a_span_within_the_clients_and_what_it_waits_for_is_one_within
     assert!(attributes["rpc.grpc.status_code"].contains('3'), "{attributes:?}");
 
     server.signal(Signal::TERM);
-    assert_eq!(server.wait().expect("it is ours").code(), Some(0));
+    assert_eq!(server.wait().expect("the test owns it").code(), Some(0));
 }

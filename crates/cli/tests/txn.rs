@@ -1,5 +1,4 @@
-//! `althing txn`: services that lose their answers, coordinators that are killed, and what
-//! databases have left prepared.
+//! `althing txn`: lost service responses, killed coordinators, and orphaned prepared transactions.
 
 mod support;
 
@@ -17,8 +16,8 @@ use serde_json::{Value, json};
 use support::{Cluster, althing, http_get};
 use tokio::net::{TcpListener, TcpSocket};
 
-/// What a service has done, by the transaction and its branch. It bears calls in whatever order and
-/// number, as [`Barrier`](althing::transaction::Barrier) would see to.
+/// The effects that a mock service has applied, by transaction and branch. It tolerates reordered
+/// and repeated calls, as a service with a [`Barrier`](althing::transaction::Barrier) does.
 #[derive(Debug, Default)]
 struct Ledger {
     done: BTreeSet<String>,
@@ -28,11 +27,12 @@ struct Ledger {
 
 type Shared = Arc<Mutex<Ledger>>;
 
-/// Does what it is asked, but refuses whatever is sent to `/no`; and every third answer is lost.
+/// Applies each call, except that `/no` rejects the action. Every third call returns 500 after it
+/// was applied.
 async fn serve(State(ledger): State<Shared>, headers: HeaderMap, uri: Uri) -> StatusCode {
-    let header = |name: &str| headers[name].to_str().expect("it is plain").to_owned();
+    let header = |name: &str| headers[name].to_str().expect("valid text").to_owned();
     let transaction = header("althing-transaction");
-    // What tells a saga from another one of that name.
+    // Strip the suffix that distinguishes sagas with the same name.
     let submitted = transaction.split_once('.').map_or(&*transaction, |(submitted, _)| submitted);
     let name = format!("{submitted}/{}", header("althing-branch"));
     let mut ledger = ledger.lock().expect("no panic");
@@ -52,10 +52,10 @@ async fn serve(State(ledger): State<Shared>, headers: HeaderMap, uri: Uri) -> St
     if ledger.calls.is_multiple_of(3) { StatusCode::INTERNAL_SERVER_ERROR } else { StatusCode::OK }
 }
 
-/// Where the service listens, and what it has done.
+/// Starts the mock service. Returns its URL and its state.
 async fn service() -> (String, Shared) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-    let service = format!("http://{}", listener.local_addr().expect("it is bound"));
+    let service = format!("http://{}", listener.local_addr().expect("a local address"));
     (service, begin(listener))
 }
 
@@ -67,7 +67,7 @@ fn begin(listener: TcpListener) -> Shared {
 }
 
 fn run(arguments: &[&str]) -> Output {
-    althing().args(arguments).output().expect("it runs")
+    althing().args(arguments).output().expect("the process runs")
 }
 
 fn prints(arguments: &[&str]) -> String {
@@ -85,13 +85,13 @@ fn coordinator(folder: &Path, engine: &str, number: usize) -> Node {
     node
 }
 
-/// What a coordinator answers to monitoring: the status and the text.
+/// Fetches a monitoring page from a coordinator. Returns the status and body.
 fn probe(coordinator: &Node, path: &str) -> Option<(u16, String)> {
     let (_, port) = coordinator.address().rsplit_once(':').expect("a port");
     http_get(port.parse().expect("a number"), path)
 }
 
-/// How every transaction is, by name.
+/// Returns the state of every transaction, by name.
 fn states(engine: &str) -> BTreeMap<String, String> {
     let list = prints(&["txn", "list", "--engine", engine]);
     let state = |line: &str| {
@@ -102,7 +102,7 @@ fn states(engine: &str) -> BTreeMap<String, String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sagas_end_whole_though_answers_are_lost_and_coordinators_die() {
+async fn sagas_are_atomic_despite_lost_responses_and_killed_coordinators() {
     let (service, ledger) = service().await;
 
     let folder = tempfile::tempdir().expect("a temporary folder");
@@ -111,16 +111,16 @@ async fn sagas_end_whole_though_answers_are_lost_and_coordinators_die() {
         (0..2).map(|number| coordinator(folder.path(), &engine, number)).collect();
     const SAGAS: usize = 24;
     for number in 0..SAGAS {
-        // In every third one the last step is refused.
+        // The last step of every third saga is rejected.
         let last = if number.is_multiple_of(3) { "no" } else { "yes" };
         let step = |word: &str| json!({ "do": format!("{service}/{word}"), "undo": service });
         let plan = json!({ "steps": [step("yes"), step("yes"), step(last)] });
         let file = folder.path().join("plan.json");
-        std::fs::write(&file, plan.to_string()).expect("there is room");
+        std::fs::write(&file, plan.to_string()).expect("the write succeeds");
         let name = format!("saga-{number}");
         let file = file.to_str().expect("a plain path");
         for _ in 0..2 {
-            // The second time it is the same one.
+            // Submitting again is idempotent.
             prints(&["txn", "submit", &name, file, "--engine", &engine]);
         }
         if number == SAGAS / 2 {
@@ -149,19 +149,19 @@ async fn sagas_end_whole_though_answers_are_lost_and_coordinators_die() {
     }
 }
 
-/// Whoever is called at night sees which service it is, and what is wrong with it.
+/// An operator must be able to see which service fails, and why.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_service_that_is_away_is_named_until_it_is_back() {
+async fn an_unreachable_service_is_reported_until_it_recovers() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let engine = format!("sqlite:{}", folder.path().join("transactions.db").display());
     let coordinator = coordinator(folder.path(), &engine, 0);
-    // It has its port already, and refuses whoever comes.
+    // The socket is bound but not listening, so connections are refused.
     let away = TcpSocket::new_v4().expect("a socket");
     away.bind("127.0.0.1:0".parse().expect("an address")).expect("a free port");
-    let url = format!("http://{}/yes", away.local_addr().expect("it is bound"));
+    let url = format!("http://{}/yes", away.local_addr().expect("a local address"));
     let plan = folder.path().join("plan.json");
     let step = json!({ "do": url, "undo": url });
-    std::fs::write(&plan, json!({ "steps": [step] }).to_string()).expect("there is room");
+    std::fs::write(&plan, json!({ "steps": [step] }).to_string()).expect("the write succeeds");
     let plan = plan.to_str().expect("a plain path");
     prints(&["txn", "submit", "trip", plan, "--engine", &engine]);
     let shown = || prints(&["txn", "show", "trip", "--engine", &engine]);
@@ -186,8 +186,8 @@ async fn a_service_that_is_away_is_named_until_it_is_back() {
     counts("althing_service_coordinator_leads 1").await;
     prints(&["txn", "cancel", "trip", "--engine", &engine]);
     shows("0  cannot be undone: Connection refused").await;
-    assert!(!shown().contains("be done"), "nobody wants that any more");
-    let ledger = begin(away.listen(16).expect("it is bound"));
+    assert!(!shown().contains("be done"), "a cancelled saga no longer reports the action's error");
+    let ledger = begin(away.listen(16).expect("a local address"));
     shows("trip: undone").await;
     assert!(!shown().contains("cannot"), "{}", shown());
     assert_eq!(ledger.lock().expect("no panic").done.len(), 0);
@@ -195,9 +195,10 @@ async fn a_service_that_is_away_is_named_until_it_is_back() {
     counts("althing_service_transactions 0").await;
 }
 
-/// Nobody sends requests to a coordinator that could not keep them; and a restart would not help.
+/// Without its engine, a coordinator must get no traffic. It stays live, because a restart would
+/// not help.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_coordinator_is_not_ready_while_its_engine_is_away() {
+async fn a_coordinator_is_not_ready_while_its_engine_is_down() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let mut cluster = Cluster::start(1, &[]);
     let engine = format!("etcd://{}", cluster.endpoints().trim_start_matches("http://"));
@@ -213,21 +214,21 @@ async fn a_coordinator_is_not_ready_while_its_engine_is_away() {
     is(200).await;
     cluster.servers[0].kill();
     is(503).await;
-    let (_, why) = probe(&coordinator, "/readyz").expect("it answers");
+    let (_, why) = probe(&coordinator, "/readyz").expect("a response");
     assert!(why.starts_with("the engine: "), "{why}");
-    assert_eq!(probe(&coordinator, "/livez").expect("it answers").0, 200);
+    assert_eq!(probe(&coordinator, "/livez").expect("a response").0, 200);
     cluster.servers[0].start();
     is(200).await;
 }
 
-/// No coordinator runs: what is said is written down for the next one.
+/// No coordinator runs, so the commands only store their requests.
 #[test]
-fn a_script_is_told_what_became_of_its_words() {
+fn commands_report_their_result_as_json() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let engine = format!("sqlite:{}", folder.path().join("transactions.db").display());
     let plan = folder.path().join("plan.json");
     let step = json!({ "do": "http://127.0.0.1:1/do", "undo": "http://127.0.0.1:1/undo" });
-    std::fs::write(&plan, json!({ "steps": [step] }).to_string()).expect("there is room");
+    std::fs::write(&plan, json!({ "steps": [step] }).to_string()).expect("the write succeeds");
     let plan = plan.to_str().expect("a plain path");
     let told = |arguments: &[&str]| {
         let output = run(&[&["txn"], arguments, &["--engine", &engine, "-o", "json"]].concat());
@@ -252,7 +253,7 @@ async fn reservations_are_confirmed_or_cancelled_over_http() {
     let coordinator = coordinator(folder.path(), &engine, 0);
     let base = format!("http://{}/v1/transactions", coordinator.address());
 
-    // Whoever links several has to choose one.
+    // rustls needs an explicit provider if several are linked.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let client = reqwest::Client::new();
     let ask = async |path: &str, body: Value| {
@@ -289,27 +290,28 @@ async fn reservations_are_confirmed_or_cancelled_over_http() {
     assert_eq!(done, ["trip/0", "trip/1"]);
     assert_eq!(ask("", json!({ "kind": "saga", "id": "a b", "steps": [] })).await.0, 400);
     assert_eq!(ask("/nothing/confirm", json!({})).await.0, 400);
-    // What could not be read again is not taken in, or nobody could decide any more.
+    // A body too deeply nested to be parsed again is rejected. Storing it would block the
+    // transaction.
     assert_eq!(ask("", json!({ "kind": "tcc", "id": "deep" })).await.0, 201);
     let body = (0..125).fold(json!(null), |inner, _| json!([inner]));
     let reservation = json!({ "confirm": service, "cancel": service, "body": body });
     assert_eq!(ask("/deep/reservations", reservation).await.0, 400);
     assert_eq!(ask("/deep/cancel", json!({})).await.0, 200);
-    // Any page that somebody looks at could ask.
+    // A web page must not be able to decide a transaction.
     let page = client.post(format!("{base}/deep/confirm")).header("origin", "https://page.test");
-    assert_eq!(page.send().await.expect("an answer").status(), 403);
+    assert_eq!(page.send().await.expect("a response").status(), 403);
     prints(&["txn", "forget", "trip", "--engine", &engine]);
     assert_eq!(run(&["txn", "show", "trip", "--engine", &engine]).status.code(), Some(3));
 }
 
-/// The protocol for clients.
+/// The generated gRPC client.
 #[allow(warnings, reason = "it is generated")]
 mod protocol {
     tonic::include_proto!("althing.transactions.v1");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn the_same_is_said_over_grpc() {
+async fn sagas_and_reservations_work_over_grpc() {
     let (service, ledger) = service().await;
     let folder = tempfile::tempdir().expect("a temporary folder");
     let engine = format!("sqlite:{}", folder.path().join("transactions.db").display());
@@ -335,23 +337,24 @@ async fn the_same_is_said_over_grpc() {
         steps: vec![step(&[]), step(&[]), step(&[0, 1])],
         timeout_seconds: None,
     };
-    client.submit(saga).await.expect("it is taken in");
+    client.submit(saga).await.expect("the saga is accepted");
     let trip = protocol::BeginRequest { id: "trip".to_owned(), timeout_seconds: Some(1000) };
-    client.begin(trip).await.expect("it begins");
+    client.begin(trip).await.expect("the branch begins");
     let reservation = protocol::ReserveRequest {
         id: "trip".to_owned(),
         confirm: service.clone(),
         cancel: service.clone(),
         body: String::new(),
     };
-    let reserved = client.reserve(reservation).await.expect("it is announced").into_inner();
+    let reserved =
+        client.reserve(reservation).await.expect("the reservation is accepted").into_inner();
     assert_eq!(reserved.branch, 0);
     client.confirm(name("trip")).await.expect("it is confirmed");
     let refused = client.cancel(name("trip")).await.expect_err("it was confirmed");
     assert_eq!(refused.code(), tonic::Code::FailedPrecondition);
     let missing = client.get(name("nothing")).await.expect_err("there is none");
     assert_eq!(missing.code(), tonic::Code::NotFound);
-    client.retry(()).await.expect("it hurries");
+    client.retry(()).await.expect("the retry is accepted");
     loop {
         let all = client.list(()).await.expect("the engine is there").into_inner().transactions;
         assert_eq!(all.iter().map(|one| &*one.id).collect::<Vec<_>>(), ["order", "trip"]);
@@ -367,7 +370,7 @@ async fn the_same_is_said_over_grpc() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn what_others_left_prepared_is_found_and_resolved() {
+async fn orphaned_prepared_transactions_are_found_and_resolved() {
     let setting = "max_prepared_transactions=10";
     let Some(server) = servers::postgres_with(&[setting]) else { return };
     let began = Instant::now();
@@ -382,7 +385,7 @@ async fn what_others_left_prepared_is_found_and_resolved() {
     for name in ["it''s old", "older"] {
         let statements =
             format!("BEGIN; CREATE TABLE t{} (id int); PREPARE TRANSACTION '{name}'", name.len());
-        client.batch_execute(&statements).await.expect("it is allowed");
+        client.batch_execute(&statements).await.expect("the statement succeeds");
     }
     let database = format!("--database=bank={}", server.url());
     let orphans = prints(&["txn", "orphans", &database]);
@@ -390,13 +393,16 @@ async fn what_others_left_prepared_is_found_and_resolved() {
     let spaced = format!("# ours\r\nbank = {},\r\n", server.url());
     assert_eq!(prints(&["txn", "orphans", "--database", &spaced]).lines().count(), 2);
     let old = run(&["txn", "orphans", &database, "--older-than", "1ms"]);
-    assert_eq!(old.status.code(), Some(1), "a check can call it");
+    assert_eq!(old.status.code(), Some(1), "monitoring can rely on the exit code");
     prints(&["txn", "resolve", &database, "it's old", "--commit"]);
     prints(&["txn", "resolve", &database, "older", "--rollback"]);
     assert_eq!(prints(&["txn", "orphans", &database]), "");
     let missing = run(&["txn", "resolve", &database, "older", "--rollback"]);
     assert_eq!(missing.status.code(), Some(3));
-    client.batch_execute("BEGIN; PREPARE TRANSACTION 'two\nrows'").await.expect("it is allowed");
+    client
+        .batch_execute("BEGIN; PREPARE TRANSACTION 'two\nrows'")
+        .await
+        .expect("the statement succeeds");
     assert!(prints(&["txn", "orphans", &database, "-o", "table"]).contains(r"two\nrows"));
     prints(&["txn", "resolve", &database, r"two\nrows", "--rollback"]);
     client.batch_execute("SELECT * FROM t9").await.expect("it was committed");
@@ -405,9 +411,9 @@ async fn what_others_left_prepared_is_found_and_resolved() {
     assert_eq!(prints(&["txn", "sweep", &log, &database]), "0 committed, 0 rolled back\n");
 }
 
-/// What the help says of each protocol.
+/// Checks the claims that the help text makes about each protocol.
 #[test]
-fn protocols_show_what_they_are_like() {
+fn simulated_protocols_behave_as_documented() {
     for (protocol, option, is_well) in [
         ("two-phase", None, true),
         ("two-phase", Some("--without-coordinator"), false),
@@ -421,16 +427,16 @@ fn protocols_show_what_they_are_like() {
     }
 }
 
-/// The example that the README shows, for as long as a test may take.
+/// Runs the `bank` example for a few seconds.
 #[test]
 fn the_bank_of_the_readme_loses_nothing() {
-    let test = std::env::current_exe().expect("it runs");
-    let folder = test.ancestors().nth(2).expect("a test is two folders deep in that of the target");
+    let test = std::env::current_exe().expect("the path of this executable");
+    let folder = test.ancestors().nth(2).expect("test binaries are in target/PROFILE/deps");
     let example = folder.join("examples/bank");
     assert!(example.is_file(), "build it with `cargo build --workspace --example bank`");
     let output =
         Command::new(example).args(["--seconds", "3", "--clients", "10", "--chaos"]).output();
-    let output = output.expect("it runs");
+    let output = output.expect("the process runs");
     let said = String::from_utf8_lossy(&output.stdout);
     println!("{said}");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));

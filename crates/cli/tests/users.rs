@@ -1,4 +1,4 @@
-//! Users, roles and rights by the command, against Althing and etcd; and that they last.
+//! Users, roles and permissions through the command, against Althing and etcd.
 
 mod support;
 
@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use support::{Cluster, System, althing, code, feed, systems, wait_until};
 use tempfile::NamedTempFile;
 
-/// Runs a command as a user, whose password is in the environment.
+/// Runs a command as `user`, with the password in the environment. An empty user is anonymous.
 fn run_as(endpoints: &str, user: &str, password: &str, arguments: &[&str], input: &str) -> Output {
     let mut command = althing();
     command.args(["--endpoints", endpoints, "-o", "json"]);
@@ -24,7 +24,7 @@ fn json_of(output: &Output) -> Value {
     serde_json::from_slice(text).expect("one document of JSON")
 }
 
-/// Runs commands against one cluster, and says what they must end with.
+/// Runs commands against one cluster and asserts their exit codes.
 struct Shell<'a> {
     endpoints: &'a str,
 }
@@ -42,8 +42,8 @@ impl Shell<'_> {
         json_of(&output)
     }
 
-    /// Adds root and ann, each with their name as the password, gives ann the right to read `a/`
-    /// and to do all in `b`, and lets users count.
+    /// Adds root and ann, each with the user name as password. Lets ann read `a/` and read and
+    /// write `b`. Enables authentication.
     fn begin(&self) {
         for name in ["root", "ann"] {
             self.done("", &["user", "add", name, "--new-password-file", "-"], &format!("{name}\n"));
@@ -58,8 +58,8 @@ impl Shell<'_> {
 }
 
 #[test]
-fn users_do_what_they_have_a_right_to() {
-    for system in systems("users_do_what_they_have_a_right_to") {
+fn permissions_are_enforced() {
+    for system in systems("permissions_are_enforced") {
         let shell = Shell { endpoints: &system.endpoint };
         shell.begin();
         shell.done("root", &["kv", "put", "a/1", "one"], "");
@@ -86,7 +86,7 @@ fn users_do_what_they_have_a_right_to() {
         shell.done("", &["health"], "");
         watches_and_locks(&system);
         shell.done("root", &["auth", "disable"], "");
-        shell.done("", &["kv", "put", "c", "for everybody"], "");
+        shell.done("", &["kv", "put", "c", "public"], "");
     }
 }
 
@@ -101,15 +101,15 @@ fn watches_and_locks(system: &System) {
     assert_eq!(code(&held), Some(0), "{held:?}");
 }
 
-/// Who has a right to the locks of one name need have none to anything else.
+/// Listing a lock needs no permission beyond that lock's keys.
 #[test]
-fn who_holds_a_lock_is_seen_by_who_may_hold_it() {
-    for system in systems("who_holds_a_lock_is_seen_by_who_may_hold_it") {
+fn permission_on_a_lock_suffices_to_list_it() {
+    for system in systems("permission_on_a_lock_suffices_to_list_it") {
         let shell = Shell { endpoints: &system.endpoint };
         shell.begin();
         let grant = ["role", "grant-permission", "reader", "readwrite", "job/", "--prefix"];
         shell.done("root", &grant, "");
-        // Of somebody else, with a lease that the other may not see.
+        // Another user's lock, whose lease ann may not inspect.
         let other = run_as(&system.endpoint, "root", "root", &["lock", "other", "--", "true"], "");
         assert_eq!(code(&other), Some(0), "{other:?}");
         let program = env!("CARGO_BIN_EXE_althing");
@@ -118,14 +118,14 @@ fn who_holds_a_lock_is_seen_by_who_may_hold_it() {
         let held = shell.done("ann", &[&held[..], &look].concat(), "");
         assert_eq!(held["lines"][0]["places"][0]["state"], json!("holds"), "{held}");
         let free = shell.done("ann", &["locks", "job"], "");
-        assert_eq!(free["lines"], json!([]), "nobody holds it any more");
+        assert_eq!(free["lines"], json!([]), "the lock is free again");
         shell.denied("ann", &["locks", "other"]);
     }
 }
 
 #[test]
-fn users_and_roles_are_shown_and_taken_away() {
-    for system in systems("users_and_roles_are_shown_and_taken_away") {
+fn users_and_roles_are_listed_and_deleted() {
+    for system in systems("users_and_roles_are_listed_and_deleted") {
         let shell = Shell { endpoints: &system.endpoint };
         shell.begin();
         assert_eq!(shell.done("root", &["user", "list"], ""), json!({ "users": ["ann", "root"] }));
@@ -165,14 +165,14 @@ fn a_password_comes_from_anywhere_but_the_command_line() {
     let named = run_as(&system.endpoint, "", "", &["--user", "ann:ann", "user", "list"], "");
     assert_eq!(code(&named), Some(2), "{named:?}");
     let missing = run_as(&system.endpoint, "", "", &["--user", "ann", "user", "list"], "");
-    assert_eq!(code(&missing), Some(2), "there is no terminal to ask on: {missing:?}");
+    assert_eq!(code(&missing), Some(2), "there is no terminal for a prompt: {missing:?}");
     let empty = ["user", "add", "bob", "--new-password-file", "-"];
     assert_eq!(code(&run_as(&system.endpoint, "root", "root", &empty, "\n")), Some(2));
 }
 
 #[test]
-fn what_users_may_outlives_a_restart_a_change_of_leaders_and_the_log() {
-    // So few entries that a node which was away gets a snapshot.
+fn permissions_survive_restarts_elections_and_snapshots() {
+    // Snapshot often, so that the stopped node catches up from a snapshot.
     let mut cluster = Cluster::start(3, &["--snapshot-entries", "20"]);
     let endpoints = cluster.endpoints();
     let all = Shell { endpoints: &endpoints };
@@ -183,7 +183,7 @@ fn what_users_may_outlives_a_restart_a_change_of_leaders_and_the_log() {
     }
     cluster.servers[0].kill();
     cluster.servers[2].start();
-    wait_until("the two that run go on", || {
+    wait_until("the two running nodes serve reads", || {
         let rest = cluster.servers[1].endpoint();
         code(&run_as(&rest, "ann", "ann", &["kv", "get", "a/1"], "")) == Some(0)
     });

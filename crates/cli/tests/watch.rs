@@ -1,4 +1,4 @@
-//! `althing watch` against real servers, also against those that die.
+//! `althing watch` against real servers, including server crashes.
 
 mod support;
 
@@ -22,8 +22,8 @@ fn compact(system: &System, revision: i64) {
 }
 
 #[test]
-fn changes_are_told_in_each_shape_and_with_each_filter() {
-    for system in systems("changes_are_told_in_each_shape_and_with_each_filter") {
+fn changes_are_printed_in_each_format_and_with_each_filter() {
+    for system in systems("changes_are_printed_in_each_format_and_with_each_filter") {
         let first = put(&system, "w/a", "1");
         put(&system, "w/b", "two\nlines");
         put(&system, "w/a", "3");
@@ -66,10 +66,11 @@ fn changes_are_told_in_each_shape_and_with_each_filter() {
 }
 
 #[test]
-fn a_change_is_told_at_once() {
-    for system in systems("a_change_is_told_at_once") {
+fn a_change_is_printed_immediately() {
+    for system in systems("a_change_is_printed_immediately") {
         let mut watch = system.start(&["watch", "greeting", "-o", "json"]);
-        // It begins with what happens from now on, and when that is it does not say.
+        // The watch starts at the current revision, at an unknown moment. Write until it reports an
+        // event.
         let mut count = 0;
         let first = loop {
             count += 1;
@@ -79,14 +80,14 @@ fn a_change_is_told_at_once() {
             }
         };
         let told: u32 = first["value"].as_str().and_then(|v| v.parse().ok()).expect("a number");
-        // From there on nothing is missing.
+        // After the first event, none may be missing.
         for expected in told + 1..=count {
             assert_eq!(watch.json()["value"], json!(expected.to_string()));
         }
         system.prints(&["kv", "del", "greeting"]);
         assert_eq!(watch.json()["type"], json!("DELETE"));
         watch.signal(Signal::TERM);
-        // Ended by the signal itself, which a shell shows as 143.
+        // The signal kills the process, which a shell reports as 143.
         assert_eq!(watch.ended().0, None);
     }
 }
@@ -103,7 +104,7 @@ fn a_command_is_run_for_each_change() {
         let told = system.prints(&[&watch[..], &["sh", "-c", script]].concat());
         assert_eq!(told, format!("PUT c/1=a b {first}\nPUT c/2=* {}\n", first + 1));
 
-        // No environment holds that, which is no reason to stand still.
+        // A value with a NUL byte cannot go into the environment. The command must still run.
         system.json(0, &["kv", "put", "c/3", "-"], b"a\0b");
         let from = (first + 2).to_string();
         let binary = ["watch", "--prefix", "c/", "--revision", &from, "--events", "1", "--"];
@@ -119,11 +120,11 @@ fn a_command_is_run_for_each_change() {
 }
 
 #[test]
-fn a_watch_goes_on_where_it_was_after_its_server_died() {
-    for mut system in systems("a_watch_goes_on_where_it_was_after_its_server_died") {
+fn a_watch_resumes_after_a_server_crash() {
+    for mut system in systems("a_watch_resumes_after_a_server_crash") {
         let first = put(&system, "r/0", "0");
         let dead = format!("127.0.0.1:{}", free_port());
-        // The first endpoint is one that nobody is at.
+        // No server listens at the first endpoint.
         let endpoints = format!("{dead},{}", system.endpoint);
         let from = (first + 1).to_string();
         let arguments = ["watch", "--prefix", "r/", "--revision", &from, "-o", "json"];
@@ -136,7 +137,7 @@ fn a_watch_goes_on_where_it_was_after_its_server_died() {
             }
             assert_eq!(watch.json()["key"], json!(format!("r/{}", number - 4)));
             system.kill();
-            // The rest was told before it died, or is told after.
+            // The remaining events arrive before the crash or after the reconnect.
             let lost = watch.wait_for_error("goes on from revision");
             assert!(lost.contains(&system.endpoint), "{lost}");
             system.start_again();
@@ -151,10 +152,10 @@ fn a_watch_goes_on_where_it_was_after_its_server_died() {
 }
 
 #[test]
-fn a_watch_that_has_told_nothing_yet_knows_where_it_was() {
-    for mut system in systems("a_watch_that_has_told_nothing_yet_knows_where_it_was") {
+fn a_watch_without_events_resumes_from_its_start_revision() {
+    for mut system in systems("a_watch_without_events_resumes_from_its_start_revision") {
         let watch = system.start(&["watch", "quiet", "-o", "table"]);
-        assert!(watch.line().starts_with("EVENT"), "the heading says that it has begun");
+        assert!(watch.line().starts_with("EVENT"), "the header shows that the watch has started");
         watch.signal(Signal::STOP);
         system.kill();
         system.start_again();
@@ -167,8 +168,8 @@ fn a_watch_that_has_told_nothing_yet_knows_where_it_was() {
 }
 
 #[test]
-fn forgotten_history_is_told_in_one_sentence() {
-    for mut system in systems("forgotten_history_is_told_in_one_sentence") {
+fn a_compacted_revision_is_reported_with_a_hint() {
+    for mut system in systems("a_compacted_revision_is_reported_with_a_hint") {
         let first = put(&system, "f", "1");
         put(&system, "f", "2");
         let third = put(&system, "f", "3");
@@ -180,14 +181,14 @@ fn forgotten_history_is_told_in_one_sentence() {
         assert_eq!(told["message"], json!(expected));
         let hint = told["hint"].as_str().expect("a hint");
         assert!(hint.contains(&format!("--revision {third}")), "{hint}");
-        // The hint is right.
+        // The suggested revision works.
         let from = third.to_string();
         assert_eq!(
             system.prints(&["watch", "f", "--revision", &from, "--events", "1"]),
             "PUT\nf\n3\n"
         );
 
-        // The same while it is disconnected.
+        // The same error occurs if the compaction happens while the watch is disconnected.
         let from = (third + 1).to_string();
         let mut watch = system.start(&["watch", "f", "--revision", &from]);
         put(&system, "f", "4");

@@ -1,23 +1,23 @@
-//! Two full members and a witness: either of the two can be gone, and so can the witness.
+//! Two full members and a witness: the cluster survives the loss of any one of them.
 
 mod support;
 
 use serde_json::Value;
 use support::{Cluster, code, http, http_get, run, wait_until};
 
-/// Whether a command works through any of the members, the witness included.
+/// Returns whether a command succeeds with all members as endpoints, including the witness.
 fn works(cluster: &Cluster, arguments: &[&str]) -> bool {
     code(&run(&cluster.endpoints(), arguments, b"")) == Some(0)
 }
 
-/// What the cluster says of its nodes.
+/// Returns the nodes from `althing status`.
 fn nodes(cluster: &Cluster) -> Vec<Value> {
     let output = run(&cluster.endpoints(), &["status", "-o", "json"], b"");
     let status: Value = serde_json::from_slice(&output.stdout).unwrap_or_default();
     status["nodes"].as_array().cloned().unwrap_or_default()
 }
 
-/// Waits until every member is up and lacks nothing.
+/// Waits until every member is up and has no lag.
 fn wait_until_whole(cluster: &Cluster) {
     wait_until("all members are up to date", || {
         let nodes = nodes(cluster);
@@ -25,7 +25,7 @@ fn wait_until_whole(cluster: &Cluster) {
     });
 }
 
-/// Adds the witness to a cluster of two, and waits until it votes; its position.
+/// Adds a witness to a two-node cluster and waits until it votes. Returns its index.
 fn add_witness(cluster: &mut Cluster, protocol: &str) -> usize {
     let witness = cluster.plan_newcomer("n3", &["--consensus", protocol]);
     let (peer, client) = {
@@ -44,7 +44,7 @@ fn add_witness(cluster: &mut Cluster, protocol: &str) -> usize {
     witness
 }
 
-fn whoever_is_gone_the_others_go_on(protocol: &str) {
+fn survives_any_single_failure(protocol: &str) {
     let mut cluster = Cluster::start(2, &["--consensus", protocol]);
     assert!(works(&cluster, &["kv", "put", "before", "it"]));
     let witness = add_witness(&mut cluster, protocol);
@@ -59,18 +59,19 @@ fn whoever_is_gone_the_others_go_on(protocol: &str) {
     }
     wait_until_whole(&cluster);
 
-    // Clients of etcd take every member with an address for one that has keys.
+    // etcd clients assume that every member with a client URL serves keys, so the witness lists
+    // none.
     let list = run(&cluster.endpoints(), &["member", "list", "-o", "json"], b"");
     let list: Value = serde_json::from_slice(&list.stdout).expect("JSON");
     let asked = http(cluster.servers[0].client, "POST", "/v3/cluster/member/list", "{}");
-    let (_, asked) = asked.expect("it runs");
+    let (_, asked) = asked.expect("the process runs");
     let asked: Value = serde_json::from_str(&asked).expect("JSON");
     let shown = asked["members"].as_array().expect("three").iter();
     assert_eq!(shown.filter(|member| member["clientURLs"].is_array()).count(), 2, "{asked}");
     let own = list["members"].as_array().expect("three").iter();
     assert!(own.clone().all(|member| member["client_urls"][0].is_string()), "{list}");
 
-    // It says what it is, and where to go instead.
+    // The witness reports its role, and its error names the full members.
     let roles = nodes(&cluster).into_iter().map(|node| node["role"].clone());
     assert_eq!(roles.filter(|role| role == "witness").count(), 1);
     let server = &cluster.servers[witness];
@@ -81,18 +82,18 @@ fn whoever_is_gone_the_others_go_on(protocol: &str) {
         assert_ne!(code(&refused), Some(0));
         assert!(whole.iter().all(|part| told.contains(part)), "{told}");
     }
-    let (_, metrics) = http_get(server.client, "/metrics").expect("it runs");
+    let (_, metrics) = http_get(server.client, "/metrics").expect("the process runs");
     assert!(metrics.contains("althing_server_is_witness 1"), "{metrics}");
     let removed = run(&server.endpoint(), &["member", "remove", "n1"], b"");
-    assert_ne!(code(&removed), Some(0), "it knows nobody's rights");
+    assert_ne!(code(&removed), Some(0), "a witness cannot check permissions");
 }
 
 #[test]
-fn whoever_of_three_is_gone_the_others_go_on_by_raft() {
-    whoever_is_gone_the_others_go_on("raft");
+fn any_single_failure_is_survived_with_raft() {
+    survives_any_single_failure("raft");
 }
 
 #[test]
-fn whoever_of_three_is_gone_the_others_go_on_by_multi_paxos() {
-    whoever_is_gone_the_others_go_on("paxos");
+fn any_single_failure_is_survived_with_multi_paxos() {
+    survives_any_single_failure("paxos");
 }

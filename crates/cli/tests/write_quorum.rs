@@ -1,10 +1,10 @@
-//! A cluster of five in which two nodes are enough for a write, and four for an election.
+//! Flexible quorums: in a cluster of five, two nodes commit a write and four elect a leader.
 
 mod support;
 
 use support::{Cluster, code, run, wait_until};
 
-/// What a command says that has to work.
+/// Runs a command against one node, asserts success, and returns stdout.
 fn told(cluster: &Cluster, node: usize, arguments: &[&str]) -> String {
     let output = run(&cluster.servers[node].endpoint(), arguments, b"");
     assert_eq!(code(&output), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
@@ -19,14 +19,14 @@ async fn two_of_five_write_and_four_elect() {
     let expected = "2 voters must hold a write, and 4 elect a leader";
     assert!(table.contains(expected), "{table}");
 
-    // Three are down, which is more than a cluster of five would survive by majorities.
+    // Kill three nodes, which a majority quorum would not survive.
     let others: Vec<usize> = (0..5).filter(|node| *node != leader).collect();
     let (keeper, down) = (others[0], &others[1..]);
     down.iter().for_each(|node| cluster.servers[*node].kill());
     told(&cluster, leader, &["kv", "put", "k", "v"]);
     assert_eq!(told(&cluster, leader, &["kv", "get", "k"]).trim(), "v");
 
-    // Without the leader, the one that holds the write must be among those who elect the next.
+    // Without the old leader, every election quorum includes the follower that has the write.
     cluster.servers[leader].kill();
     for node in down {
         cluster.servers[*node].start();
@@ -34,7 +34,7 @@ async fn two_of_five_write_and_four_elect() {
     cluster.wait_for_leader().await;
     assert_eq!(told(&cluster, keeper, &["kv", "get", "k"]).trim(), "v");
 
-    // Who would count otherwise belongs to another cluster.
+    // A node with another write quorum is rejected.
     cluster.servers[leader].set("--write-quorum", "3".to_owned());
     let refused = cluster.servers[leader].run_to_the_end();
     let why = String::from_utf8_lossy(&refused.stderr).into_owned();
@@ -42,7 +42,7 @@ async fn two_of_five_write_and_four_elect() {
     assert!(why.contains("the write quorum that it was founded with"), "{why}");
     cluster.servers[leader].set("--write-quorum", "2".to_owned());
     cluster.servers[leader].start();
-    wait_until("all five are well again", || {
+    wait_until("all five nodes are healthy", || {
         let output = run(&cluster.servers[keeper].endpoint(), &["status", "-o", "json"], b"");
         String::from_utf8_lossy(&output.stdout).matches("\"errors\":[]").count() == 5
     });

@@ -1,3 +1,5 @@
+//! An engine wrapper that counts requests and injects faults.
+
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -9,8 +11,7 @@ use althing::engine::{
 use althing::{Entry, Error, ErrorKind, Token};
 use async_trait::async_trait;
 
-/// Stands between the crate and an engine: it counts how often that is asked how things stand, and
-/// can do what happens seldom.
+/// Wraps an engine, counts the requests to it, and injects rare faults.
 #[derive(Debug)]
 pub(crate) struct Between {
     engine: Arc<dyn Engine>,
@@ -18,20 +19,20 @@ pub(crate) struct Between {
     renewals: AtomicUsize,
     farewells: AtomicUsize,
     mischief: Mutex<Option<Mischief>>,
-    /// A claim that arrives once more, after it has left.
+    /// A claim whose `enter` request is delivered again after the claim has left.
     late: Mutex<Option<Claim>>,
-    /// A claim that is given up once more, after another one was made.
+    /// A claim whose `leave` request is delivered again after the next claim has entered.
     late_farewell: Mutex<Option<Claim>>,
 }
 
-/// What happens once, or so many times.
+/// A fault to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Mischief {
-    /// The server refuses to take a place back, so many times.
+    /// The server rejects this number of `leave` requests.
     RefuseToLeave(u32),
-    /// A request for a place goes unanswered, and arrives again when its owner has left.
+    /// An `enter` response is lost, and the request is delivered again after the claim has left.
     EnterLate,
-    /// A place is given up without an answer, and once more when the next claim has one.
+    /// A `leave` request times out, and is delivered after the next claim has entered.
     LeaveLate,
 }
 
@@ -42,7 +43,7 @@ impl Between {
         Arc::new(Self { engine, questions, renewals, farewells, mischief, late, late_farewell })
     }
 
-    /// From now on this happens, once.
+    /// Injects this fault at the next matching request.
     pub(crate) fn plan(&self, mischief: Mischief) {
         *self.mischief.lock().expect("no panic") = Some(mischief);
     }
@@ -59,17 +60,17 @@ impl Between {
         refuses
     }
 
-    /// How often a lease was renewed.
+    /// Returns the number of lease renewals.
     pub(crate) fn renewals(&self) -> usize {
         self.renewals.load(Ordering::SeqCst)
     }
 
-    /// How often a place was given up, or was to be.
+    /// Returns the number of `leave` requests, including failed ones.
     pub(crate) fn farewells(&self) -> usize {
         self.farewells.load(Ordering::SeqCst)
     }
 
-    /// How often somebody asked where a claim stands, or who is in a line.
+    /// Returns the number of requests that read a wait queue: `enter`, `look` and `places`.
     pub(crate) fn questions(&self) -> usize {
         self.questions.load(Ordering::SeqCst)
     }
@@ -106,7 +107,7 @@ impl WaitQueues for Between {
         let standing = self.ask().enter(claim).await?;
         if self.does(Mischief::EnterLate) {
             *self.late.lock().expect("no panic") = Some(claim.clone());
-            return Err(Error::new(ErrorKind::Unknown, "the answer was lost"));
+            return Err(Error::new(ErrorKind::Unknown, "the response was lost"));
         }
         let late = self.late_farewell.lock().expect("no panic").take();
         if let Some(late) = late {
@@ -138,11 +139,11 @@ impl WaitQueues for Between {
     async fn leave(&self, claim: &Claim) -> Result<bool, Error> {
         self.farewells.fetch_add(1, Ordering::SeqCst);
         if self.refuses_to_leave() {
-            return Err(Error::new(ErrorKind::Server, "the server takes no writes at present"));
+            return Err(Error::new(ErrorKind::Server, "the server rejects writes"));
         }
         if self.does(Mischief::LeaveLate) {
             *self.late_farewell.lock().expect("no panic") = Some(claim.clone());
-            return Err(Error::new(ErrorKind::Unknown, "the answer was lost"));
+            return Err(Error::new(ErrorKind::Unknown, "the response was lost"));
         }
         let has_left = self.engine.leave(claim).await?;
         let late = self.late.lock().expect("no panic").take_if(|late| late.id == claim.id);

@@ -1,28 +1,29 @@
+//! The running servers of one engine, and their URL.
+
 use std::fmt;
 
 use althing_testbed::Node;
 use tempfile::TempDir;
 
-/// The servers of one engine, started for the suite and gone with it; or none, where the engine is
-/// a file or memory.
+/// The servers of one engine. They are killed on drop. An in-memory or file engine has none.
 pub struct Deployment {
     nodes: Vec<Node>,
     url: Box<UrlOf>,
-    /// Where their data is.
+    /// Holds the servers' data.
     _folder: Option<TempDir>,
 }
 
-/// The URL for servers at these addresses, each as `host:port`.
+/// Builds the engine URL from server addresses, each `host:port`.
 type UrlOf = dyn Fn(&[String]) -> String + Send + Sync;
 
 impl Deployment {
-    /// An engine without a server.
+    /// Returns a deployment without servers.
     pub fn local(url: impl Into<String>) -> Self {
         let url = url.into();
         Self { nodes: Vec::new(), url: Box::new(move |_| url.clone()), _folder: None }
     }
 
-    /// These servers, started, with the folder that holds their data. They need not serve yet.
+    /// Starts `nodes` and takes ownership of their data folder. Does not wait until they are ready.
     pub fn start(
         folder: TempDir,
         mut nodes: Vec<Node>,
@@ -32,28 +33,28 @@ impl Deployment {
         Self { nodes, url: Box::new(url), _folder: Some(folder) }
     }
 
-    /// The same servers, reached by another URL.
+    /// Replaces the function that builds the URL.
     #[must_use]
     pub fn with_url(self, url: impl Fn(&[String]) -> String + Send + Sync + 'static) -> Self {
         Self { url: Box::new(url), ..self }
     }
 
-    /// The URL of the engine.
+    /// Returns the engine URL.
     pub fn url(&self) -> String {
         self.url_through(&self.addresses())
     }
 
-    /// The URL by which its servers are reached at other addresses: those of proxies.
+    /// Returns the engine URL with other server addresses, such as those of proxies.
     pub fn url_through(&self, addresses: &[String]) -> String {
         (self.url)(addresses)
     }
 
-    /// Where each server listens, as `host:port`.
+    /// Returns each server's address as `host:port`.
     pub fn addresses(&self) -> Vec<String> {
         self.nodes.iter().map(|node| node.address().to_owned()).collect()
     }
 
-    /// The servers.
+    /// Returns the servers, to kill, pause or restart them.
     pub fn nodes(&mut self) -> &mut [Node] {
         &mut self.nodes
     }

@@ -1,5 +1,5 @@
-//! A holder in a process of its own, which can be killed and paused: this very program, started
-//! once more with a word in its environment.
+//! A lock holder in a child process that tests can kill and pause. The child is the current
+//! executable, started with special environment variables.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::process::{ChildStdin, Command, ExitCode, Stdio};
@@ -17,19 +17,18 @@ const URL: &str = "ALTHING_HOLDER_URL";
 const NAME: &str = "ALTHING_HOLDER_NAME";
 const LEASE: &str = "ALTHING_HOLDER_LEASE_MS";
 
-/// Another process that wants a lock.
+/// A child process that acquires a lock. It is killed on drop.
 #[derive(Debug)]
 pub(crate) struct Holder {
     process: Process,
-    /// It ends when this closes, so that none is left behind where the suite dies.
+    /// The child exits when this closes, so that it does not outlive a crashed suite.
     stdin: Option<ChildStdin>,
     lines: UnboundedReceiver<String>,
 }
 
 impl Holder {
-    /// Starts it.
     pub(crate) fn start(url: &str, lock: &str, lease: Duration) -> Self {
-        let program = std::env::current_exe().expect("it runs");
+        let program = std::env::current_exe().expect("the path of this executable");
         let mut process = Process::spawn(
             Command::new(program)
                 .envs([(URL, url), (NAME, lock), (LEASE, &lease.as_millis().to_string())])
@@ -37,7 +36,7 @@ impl Holder {
                 .stdout(Stdio::piped()),
         );
         let stdin = process.stdin.take();
-        let output = BufReader::new(process.stdout.take().expect("it was asked for"));
+        let output = BufReader::new(process.stdout.take().expect("the stream is piped"));
         let (sender, lines) = unbounded_channel();
         std::thread::spawn(move || {
             let mut lines = output.lines().map_while(Result::ok);
@@ -46,23 +45,24 @@ impl Holder {
         Self { process, stdin, lines }
     }
 
-    /// Waits until it holds the lock; its token.
+    /// Waits until the child holds the lock, and returns its token.
     pub(crate) async fn holds(&mut self) -> Token {
         let line = self.says().await;
         let token = line.strip_prefix("holds ").and_then(|token| token.parse().ok());
-        token.and_then(Token::new).unwrap_or_else(|| panic!("it says `{line}`"))
+        token.and_then(Token::new).unwrap_or_else(|| panic!("unexpected output `{line}`"))
     }
 
-    /// The next line that it prints.
+    /// Returns the child's next output line.
     pub(crate) async fn says(&mut self) -> String {
-        let line =
-            timeout(TEST_TIMEOUT, self.lines.recv()).await.expect("it says something in time");
-        line.expect("it lives")
+        let line = timeout(TEST_TIMEOUT, self.lines.recv())
+            .await
+            .expect("the holder prints a line in time");
+        line.expect("the holder is running")
     }
 
-    /// Tells it to give the lock back, and waits until it has.
+    /// Makes the child release the lock, and waits until it has.
     pub(crate) async fn release(&mut self) {
-        let mut stdin = self.stdin.take().expect("it was not told before");
+        let mut stdin = self.stdin.take().expect("the lock is released only once");
         stdin.write_all(b"release\n").expect("it reads");
         assert_eq!(self.says().await, "released");
     }
@@ -72,7 +72,7 @@ impl Holder {
     }
 }
 
-/// Is the holder, where this process was started for that.
+/// Runs the holder if [`Holder::start`] started this process, and otherwise returns `None`.
 pub(crate) fn run_if_asked() -> Option<ExitCode> {
     let (url, name) = (std::env::var(URL).ok()?, std::env::var(NAME).ok()?);
     let lease = std::env::var(LEASE).ok()?.parse().map(Duration::from_millis).ok()?;
@@ -83,20 +83,20 @@ pub(crate) fn run_if_asked() -> Option<ExitCode> {
 }
 
 async fn hold(url: &str, name: &str, lease: Duration) {
-    let althing = Althing::connect(url).await.expect("the suite can connect too");
-    let guard = althing.lock(name).acquire().lease(lease).await.expect("it comes to its turn");
+    let althing = Althing::connect(url).await.expect("the engine is reachable");
+    let guard = althing.lock(name).acquire().lease(lease).await.expect("the lock is acquired");
     println!("holds {}", guard.token());
     let told = tokio::task::spawn_blocking(|| std::io::stdin().lines().next().is_some());
     tokio::select! {
         told = told => if told.expect("no panic") {
-            guard.release().await.expect("it was not lost");
+            guard.release().await.expect("the lock is still held");
             println!("released");
         } else {
             std::process::exit(1);
         },
         loss = guard.lost() => {
             println!("lost: {loss}");
-            // Nobody else can end the wait for the standard input.
+            // The blocking read of stdin cannot be cancelled.
             std::process::exit(0);
         }
     }

@@ -1,8 +1,7 @@
-//! The suite that every engine of Althing must pass: what a lock is, what a token is, and what
-//! happens when a holder dies, a server restarts or the network between them stands still.
+//! The conformance suite for Althing engines. It checks mutual exclusion and fencing tokens, also
+//! when a holder crashes, a server restarts or the network stalls.
 //!
-//! For an engine of your own, make a test without a harness of its own (`harness = false`) whose
-//! `main` is [`run`]:
+//! To test your own engine, add a test with `harness = false` whose `main` calls [`run`]:
 //!
 //! ```no_run
 //! use althing_conformance::{Deployment, run};
@@ -12,8 +11,8 @@
 //! }
 //! ```
 //!
-//! What an engine cannot do it declares in its
-//! [guarantees](althing::engine::Guarantees); the suite then checks that it is refused.
+//! An engine declares unsupported features in its [guarantees](althing::engine::Guarantees). The
+//! suite then checks that it rejects them.
 
 pub mod bank;
 mod between;
@@ -39,7 +38,19 @@ use std::time::Duration;
 #[deprecated(since = "0.1.0", note = "use `TEST_TIMEOUT`")]
 pub const PATIENCE: Duration = TEST_TIMEOUT;
 
-/// The programs in the README of the whole project.
+/// Compiles the Rust samples of the README. The items below do the same for the manual.
 #[cfg(doctest)]
 #[doc = include_str!("../../../README.md")]
 struct Readme;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/library.md")]
+struct LibraryPage;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/transactions.md")]
+struct TransactionsPage;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../../docs/ring.md")]
+struct RingPage;

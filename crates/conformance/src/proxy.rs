@@ -1,3 +1,5 @@
+//! A TCP proxy that injects network faults.
+
 use std::net::SocketAddr;
 use std::pin::pin;
 use std::sync::Arc;
@@ -8,13 +10,13 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-/// Stands between clients and one server, and can fail as a network does.
+/// A TCP proxy in front of one server. It can stall, drop or cut traffic.
 #[derive(Debug)]
 pub struct Proxy {
     address: SocketAddr,
     target: watch::Sender<Arc<str>>,
     state: Arc<watch::Sender<State>>,
-    /// Changes when those connections that are open are to hang for ever.
+    /// Signals the currently open connections to hang forever.
     stranded: watch::Sender<()>,
     _accepting: JoinSet<()>,
 }
@@ -22,18 +24,18 @@ pub struct Proxy {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Whole,
-    /// So many more messages get through, whoever says them; then it is cut.
+    /// Forwards this number of further messages, in either direction, and then cuts.
     Counted(u32),
-    /// Connections stay, and nothing gets through them.
+    /// Connections stay open, but no data is forwarded.
     Stalled,
-    /// What clients say gets through, and no answer.
+    /// Requests are forwarded, and responses are held back.
     Mute,
-    /// Connections are closed, and new ones with them.
+    /// Open and new connections are closed.
     Cut,
 }
 
 impl State {
-    /// One more message came; whether that changes something.
+    /// Counts one message. Returns whether the state changed.
     const fn count(&mut self) -> bool {
         let Self::Counted(left) = self else { return false };
         *self = match left.checked_sub(1) {
@@ -45,10 +47,10 @@ impl State {
 }
 
 impl Proxy {
-    /// A proxy of whoever listens at `target`.
+    /// Starts a proxy for the server at `target`, on a free loopback port.
     pub async fn open(target: &str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback has a free port");
-        let address = listener.local_addr().expect("it is bound");
+        let address = listener.local_addr().expect("a local address");
         let state = Arc::new(watch::Sender::new(State::Whole));
         let mut accepting = JoinSet::new();
         let stranded = watch::Sender::new(());
@@ -57,7 +59,7 @@ impl Proxy {
         Self { address, target, state, stranded, _accepting: accepting }
     }
 
-    /// Where it listens.
+    /// Returns the address that clients connect to.
     pub fn address(&self) -> SocketAddr {
         self.address
     }
@@ -67,44 +69,44 @@ impl Proxy {
         self.target.send_replace(target.into());
     }
 
-    /// Lets nothing through any more, and tells nobody.
+    /// Holds back all data without closing connections.
     pub fn stall(&self) {
         self.state.send_replace(State::Stalled);
     }
 
-    /// Lets requests through, and holds the answers back.
+    /// Forwards requests and holds back responses.
     pub fn mute(&self) {
         self.state.send_replace(State::Mute);
     }
 
-    /// Lets nothing more through the connections that are open, for ever, and tells nobody: as a
-    /// router that has forgotten them. New ones work.
+    /// Makes the open connections hang forever, as when a router drops their state. New connections
+    /// work.
     pub fn strand(&self) {
         self.stranded.send_replace(());
     }
 
-    /// Closes every connection, and each new one.
+    /// Closes all connections, and each new one until [`Proxy::mend`].
     pub fn cut(&self) {
         self.state.send_replace(State::Cut);
     }
 
-    /// As [`Proxy::cut`], once so many more messages got through, whoever said them.
+    /// Like [`Proxy::cut`], after forwarding `messages` more messages in either direction.
     pub fn cut_after(&self, messages: u32) {
         self.state.send_replace(State::Counted(messages));
     }
 
-    /// Whether it still counts, so that fewer messages got through than were allowed.
+    /// Returns whether the cut scheduled by [`Proxy::cut_after`] is still pending.
     pub fn counts(&self) -> bool {
         matches!(*self.state.borrow(), State::Counted(_))
     }
 
-    /// Waits until it is cut.
+    /// Waits until the proxy is cut.
     pub async fn is_cut(&self) {
-        // It ends with the proxy, which is here.
+        // This cannot fail, because `self` owns the sender.
         let _ = self.state.subscribe().wait_for(|state| *state == State::Cut).await;
     }
 
-    /// Lets everything through again, with what was held back.
+    /// Forwards all data again, including data that was held back.
     pub fn mend(&self) {
         self.state.send_replace(State::Whole);
     }
@@ -135,10 +137,10 @@ async fn carry(
         return;
     }
     let Ok(to) = TcpStream::connect(&*target).await else { return };
-    // A delay of our own would be measured as the engine's.
+    // Disable Nagle's algorithm, whose delay would be attributed to the engine.
     let _ = (from.set_nodelay(true), to.set_nodelay(true));
     let ((from_read, from_write), (to_read, to_write)) = (from.into_split(), to.into_split());
-    // They outlive the choice between them: what is stranded stays open.
+    // Pinned outside the `select!`, so that the sockets of a hanging connection stay open.
     let there = pin!(pass_on(from_read, to_write, &state, true));
     let back = pin!(pass_on(to_read, from_write, &state, false));
     let mut watched = state.subscribe();
@@ -153,7 +155,7 @@ async fn carry(
     }
 }
 
-/// Carries one direction until either end closes.
+/// Forwards one direction until either side closes.
 async fn pass_on(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,

@@ -1,3 +1,5 @@
+//! The test harness of the suite.
+
 use std::panic::resume_unwind;
 use std::process::ExitCode;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,16 +12,16 @@ use crate::cases::{CASES, FAULTS, Fault};
 use crate::site::{Site, connect};
 use crate::{Deployment, TEST_TIMEOUT, holder, table};
 
-/// The test of the documentation.
-const PAGE: &str = "docs::the_table_of_engines_is_true";
+/// The name of the test that checks `docs/engines.md`.
+const PAGE: &str = "docs::the_engine_table_is_up_to_date";
 
-/// How many cases run at once: most of the time they wait.
+/// Default number of concurrent cases. They mostly wait.
 const AT_ONCE: usize = 16;
 
-/// Runs the suite on the engine that `start` starts, as the `main` of a test without a harness;
-/// `None` where it cannot be started here, which `start` has said.
+/// Runs the suite on the engine that `start` starts. Call it from the `main` of a test without a
+/// harness. If `start` returns `None`, the suite is skipped, and `start` must report why.
 ///
-/// The cases share one deployment. Those that harm it share a second one, one after the other.
+/// Most cases share one deployment. Fault cases run one at a time on a second deployment.
 pub fn run(start: impl Fn() -> Option<Deployment> + Send + Sync + 'static) -> ExitCode {
     if let Some(code) = holder::run_if_asked() {
         return code;
@@ -44,13 +46,14 @@ pub fn run(start: impl Fn() -> Option<Deployment> + Send + Sync + 'static) -> Ex
     });
     let fragile: Arc<Mutex<Option<Deployment>>> = Arc::default();
     let start = Arc::new(start);
-    // Where there are no servers none can fail.
+    // Fault cases need servers.
     let faults = if deployment.addresses().is_empty() { &[] } else { FAULTS };
     let faults = faults.iter().map(|fault| {
         let (fragile, start) = (fragile.clone(), start.clone());
         Trial::test(fault.name, move || {
             let mut fragile = fragile.lock().unwrap_or_else(PoisonError::into_inner);
-            let deployment = fragile.get_or_insert_with(|| start().expect("it was started before"));
+            let deployment =
+                fragile.get_or_insert_with(|| start().expect("the engine started before"));
             harm(fault, deployment);
             Ok(())
         })
@@ -71,20 +74,22 @@ fn harm(fault: &Fault, deployment: &mut Deployment) {
     runtime().block_on(async {
         let guarantees = connect(&url).await.guarantees().clone();
         let site = Site::new(&url, fault.name, guarantees);
-        timeout(3 * TEST_TIMEOUT, (fault.run)(site, deployment)).await.expect("it ends in time");
+        timeout(3 * TEST_TIMEOUT, (fault.run)(site, deployment))
+            .await
+            .expect("the test finishes in time");
     });
 }
 
-/// Runs a case to its end, with a runtime of its own, as a program has.
+/// Runs a case on its own runtime, with a timeout.
 fn in_time(case: impl Future<Output = ()> + Send + 'static) {
     let runtime = runtime();
     let ended = runtime.block_on(async { timeout(2 * TEST_TIMEOUT, runtime.spawn(case)).await });
-    if let Err(error) = ended.expect("it ends in time") {
+    if let Err(error) = ended.expect("the test finishes in time") {
         resume_unwind(error.into_panic());
     }
 }
 
-/// What a program has, or a test.
+/// Returns a multi-threaded runtime, as an application would have.
 pub(crate) fn runtime() -> Runtime {
     Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("threads")
 }

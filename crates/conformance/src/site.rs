@@ -1,3 +1,5 @@
+//! The context that each case receives.
+
 use std::error::Error as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -8,7 +10,7 @@ use althing::{Althing, Error, ErrorKind};
 use crate::TEST_TIMEOUT;
 use crate::holder::Holder;
 
-/// Where one case of the suite takes place: an engine, and names that no other case uses.
+/// The context of one case: an engine, and a namespace that no other case uses.
 #[derive(Clone, Debug)]
 pub struct Site {
     url: Arc<str>,
@@ -21,43 +23,42 @@ impl Site {
         Self { url: url.into(), case, guarantees }
     }
 
-    /// A client of its own, as of another machine.
+    /// Opens a new, independent client.
     pub async fn connect(&self) -> Althing {
         connect(&self.url).await
     }
 
-    /// The URL of the engine.
+    /// Returns the engine URL.
     pub fn url(&self) -> &str {
         &self.url
     }
 
-    /// What the engine promises.
+    /// Returns the engine's guarantees.
     pub fn guarantees(&self) -> &Guarantees {
         &self.guarantees
     }
 
-    /// A name that belongs to this case.
+    /// Prefixes `name` with the name of this case.
     pub fn name(&self, name: &str) -> String {
         format!("{}/{name}", self.case)
     }
 
-    /// The shortest lease that is worth trying: long enough for a server that is busy with the
-    /// other cases.
+    /// Returns the shortest lease that is reliable on a server busy with other cases.
     pub fn lease(&self) -> Duration {
         self.guarantees.lease.0.max(Duration::from_secs(2))
     }
 
-    /// Whether processes can meet here.
+    /// Returns whether several processes can share the engine.
     pub fn has_processes(&self) -> bool {
         self.guarantees.reach > Reach::Process
     }
 
-    /// Another process that wants the lock of this name, with the shortest lease.
+    /// Starts a child process that acquires `lock` with the shortest lease.
     pub(crate) fn holder(&self, lock: &str) -> Holder {
         Holder::start(&self.url, lock, self.lease())
     }
 
-    /// Whether the engine says that it cannot keep such lines; then it must refuse them.
+    /// Returns whether the engine declares `kind` unsupported. If so, asserts that it rejects it.
     pub async fn refuses(&self, kind: Kind) -> bool {
         let refuses = self.guarantees.refused.iter().any(|(refused, _)| *refused == kind);
         if refuses {
@@ -76,18 +77,18 @@ impl Site {
         refuses
     }
 
-    /// Waits until so many stand in a line.
+    /// Waits until the wait queue of `line` has exactly `count` members.
     pub async fn wait_for(&self, althing: &Althing, line: &Resource, count: usize) {
         let start = Instant::now();
         loop {
             let places =
-                althing.places(line.kind(), line.name()).await.expect("the line can be read");
+                althing.places(line.kind(), line.name()).await.expect("the queue is readable");
             if places.len() == count {
                 return;
             }
             assert!(
                 start.elapsed() < TEST_TIMEOUT,
-                "{line} has {} places, not {count}",
+                "{line} has {} members, not {count}",
                 places.len()
             );
             tokio::time::sleep(Duration::from_millis(10)).await;
@@ -95,10 +96,10 @@ impl Site {
     }
 }
 
-/// A client of an engine that may still be starting.
+/// Connects to an engine, and retries while its server starts.
 ///
 /// # Panics
-/// It does not start in [`TEST_TIMEOUT`], or refuses for good.
+/// Panics on a permanent error, or after [`TEST_TIMEOUT`].
 pub async fn connect(url: &str) -> Althing {
     let start = Instant::now();
     loop {
@@ -112,7 +113,8 @@ pub async fn connect(url: &str) -> Althing {
     }
 }
 
-/// Whether a server that starts may say this. Some refuse everybody until they are ready.
+/// Returns whether a starting server can cause this error. Some reject all clients until they are
+/// ready.
 fn may_pass(error: &Error) -> bool {
     error.is_transient() || error.kind() == ErrorKind::Server
 }

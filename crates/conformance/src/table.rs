@@ -1,32 +1,25 @@
-//! The table of engines in the documentation: each row is what the engine says of itself in the run
-//! of the suite that it has passed.
+//! Checks the table in `docs/engines.md`. Each row must match the guarantees that the engine
+//! reports in its conformance run.
 
 use althing::engine::{Durability, Guarantees, Kind, Reach, Wakes};
 
-/// In the checkout that this crate was built from.
+/// The page in the checkout that this crate was built from.
 const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/engines.md");
-/// The same table, for who begins with the library.
-const README: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../althing/README.md");
 
-/// Holds the row of `engine` against the pages, or writes it there where `UPDATE_GOLDENFILES` is
-/// set.
+/// Compares the row of `engine` with the page. Rewrites the row if `UPDATE_GOLDENFILES` is set.
 ///
 /// # Panics
-/// A page says something else.
+/// Panics if the row differs.
 pub(crate) fn check(engine: &str, guarantees: &Guarantees) {
-    [PAGE, README].into_iter().for_each(|path| check_page(path, engine, guarantees));
-}
-
-fn check_page(path: &str, engine: &str, guarantees: &Guarantees) {
-    // An engine that lives elsewhere has its own documentation.
-    let Ok(page) = std::fs::read_to_string(path) else { return };
+    // A third-party engine has no page or no row here.
+    let Ok(page) = std::fs::read_to_string(PAGE) else { return };
     let start = format!("| `{engine}` |");
     let Some(written) = page.lines().find(|line| line.starts_with(&start)) else { return };
     let row = format!("{start} {} |", cells(guarantees).join(" | "));
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
-        std::fs::write(path, page.replace(written, &row)).expect("the page can be written");
+        std::fs::write(PAGE, page.replace(written, &row)).expect("the page can be written");
     } else {
-        assert_eq!(written, row, "{path} is not true; UPDATE_GOLDENFILES=1 writes it");
+        assert_eq!(written, row, "{PAGE} is out of date; run with UPDATE_GOLDENFILES=1");
     }
 }
 
@@ -41,14 +34,14 @@ fn cells(guarantees: &Guarantees) -> [String; 7] {
         Reach::Network => "a network",
     };
     let survives = match guarantees.durability {
-        _ if guarantees.ends_with_connection => "nothing, nor the loss of its connection",
+        _ if guarantees.ends_with_connection => "no restart or disconnect",
         Durability::Process => "nothing",
         Durability::Restart => "a restart",
         Durability::Minority => "the loss of a minority",
     };
     let wakes = match guarantees.wakes {
-        Wakes::Told => "told".to_owned(),
-        Wakes::Asks(pause) => format!("asks every {pause:?}"),
+        Wakes::Told => "notified".to_owned(),
+        Wakes::Asks(pause) => format!("polls every {pause:?}"),
     };
     let yes = |is_so: bool| if is_so { "yes" } else { "no" }.to_owned();
     [
@@ -68,7 +61,7 @@ mod tests {
 
     use super::*;
 
-    /// Every file of this crate.
+    /// Appends every Rust file below `folder` to `found`.
     fn sources(folder: &Path, found: &mut String) {
         for entry in std::fs::read_dir(folder).expect("a folder").flatten() {
             let path = entry.path();
@@ -81,8 +74,8 @@ mod tests {
     }
 
     #[test]
-    fn every_test_that_the_page_names_is_there() {
-        let page = std::fs::read_to_string(PAGE).expect("this is the checkout");
+    fn every_test_that_the_page_names_exists() {
+        let page = std::fs::read_to_string(PAGE).expect("the page is in the checkout");
         let mut all = String::new();
         for folder in ["src", "tests"] {
             sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join(folder), &mut all);

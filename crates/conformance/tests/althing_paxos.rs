@@ -1,4 +1,4 @@
-//! The suite on a cluster of Althing that agrees by Multi-Paxos.
+//! Runs the suite on an Althing cluster with Multi-Paxos.
 
 use althing_conformance::{run, servers};
 

@@ -1,4 +1,4 @@
-//! The suite on a cluster of Althing that agrees by Raft.
+//! Runs the suite on an Althing cluster with Raft.
 
 use althing_conformance::{run, servers};
 

@@ -1,4 +1,4 @@
-//! Members of a cluster that live in the processes that use them.
+//! Cluster members that run inside the application's process.
 
 use std::error::Error as _;
 use std::path::Path;
@@ -11,24 +11,25 @@ use futures_util::future::try_join_all;
 use tokio::time::timeout;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_of_one_remembers() {
+async fn a_single_member_keeps_its_data() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let url = format!("althing://embedded?data={}", folder.path().display());
     let mut last = None;
     for round in 0..3 {
         let althing = Althing::connect(&url).await.expect("it starts");
-        let guard = althing.lock("job").acquire().within(TEST_TIMEOUT).await.expect("it is free");
+        let guard =
+            althing.lock("job").acquire().within(TEST_TIMEOUT).await.expect("the lock is free");
         assert!(Some(guard.token()) > last, "{} after {last:?}", guard.token());
         last = Some(guard.token());
-        let seen = althing.kv().get("round").await.expect("an answer").map(|entry| entry.value);
+        let seen = althing.kv().get("round").await.expect("a response").map(|entry| entry.value);
         assert_eq!(seen, (round > 0).then(|| vec![round - 1]));
-        althing.kv().put("round", [round]).await.expect("it is written");
-        guard.release().await.expect("it was held");
+        althing.kv().put("round", [round]).await.expect("the write succeeds");
+        guard.release().await.expect("the release succeeds");
         althing.close().await;
     }
 }
 
-/// Three members with their data in this folder.
+/// Returns the URLs of three members with their data in this folder.
 fn urls(folder: &Path) -> [String; 3] {
     let names = ["a", "b", "c"];
     let members = names.map(|name| format!("{name}=127.0.0.1:{}", free_port())).join(",");
@@ -43,19 +44,19 @@ async fn three_members_survive_the_loss_of_one() {
     let urls = urls(folder.path());
     let opened = try_join_all(urls.iter().map(|url| Althing::connect(url))).await;
     let [a, b, c] = opened.expect("they find each other").try_into().expect("three");
-    let guard = a.lock("job").acquire().await.expect("it is free");
-    assert!(b.lock("job").try_acquire().await.expect("an answer").is_none());
+    let guard = a.lock("job").acquire().await.expect("the lock is free");
+    assert!(b.lock("job").try_acquire().await.expect("a response").is_none());
     drop(c);
     guard.check().expect("two of three are enough");
     let token = guard.token();
-    guard.release().await.expect("it was held");
-    let next = b.lock("job").acquire().within(TEST_TIMEOUT).await.expect("it is free");
+    guard.release().await.expect("the release succeeds");
+    let next = b.lock("job").acquire().within(TEST_TIMEOUT).await.expect("the lock is free");
     assert!(next.token() > token);
-    next.release().await.expect("it was held");
+    next.release().await.expect("the release succeeds");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_member_that_was_removed_says_so() {
+async fn a_removed_member_reports_its_removal() {
     let Some(etcdctl) = servers::tool("etcdctl", "etcd-client") else { return };
     let folder = tempfile::tempdir().expect("a temporary folder");
     let clients = format!("127.0.0.1:{}", free_port());
@@ -66,11 +67,11 @@ async fn a_member_that_was_removed_says_so() {
     let run = |arguments: &[&str]| {
         let mut command = Command::new(&etcdctl);
         command.env("ETCDCTL_API", "3").args(["--endpoints", &clients]).args(arguments);
-        let output = command.output().expect("it can be started");
+        let output = command.output().expect("the program starts");
         assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
         String::from_utf8(output.stdout).expect("text")
     };
-    // It says its name a moment after it has come.
+    // A member publishes its name shortly after it starts.
     let id = loop {
         let members = run(&["member", "list"]);
         let of_c = members.lines().find(|line| line.contains(" c,"));
@@ -81,30 +82,37 @@ async fn a_member_that_was_removed_says_so() {
     };
     third.close().await;
     run(&["member", "remove", &id]);
-    let refused = timeout(TEST_TIMEOUT, Althing::connect(&c)).await.expect("an answer");
+    let refused = timeout(TEST_TIMEOUT, Althing::connect(&c)).await.expect("a response");
     let refused = refused.expect_err("it was removed");
     let cause = refused.source().expect("a reason").to_string();
     assert!(cause.contains("for good"), "{refused}: {cause}");
 }
 
-/// It waits for its clients to hang up, which live on the same thread.
+/// Closing waits for the member's clients to disconnect, and they run on the same thread.
 #[tokio::test]
-async fn closing_a_member_holds_nobody_up() {
+async fn closing_a_member_does_not_block_the_runtime() {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let url = format!("althing://embedded?data={}&clients=127.0.0.1:0", folder.path().display());
     let beside = Althing::connect("mem:").await.expect("it is always there");
     for _ in 0..3 {
         let althing = Althing::connect(&url).await.expect("it starts");
-        althing.lock("job").acquire().await.expect("it is free").release().await.expect("held");
+        althing
+            .lock("job")
+            .acquire()
+            .await
+            .expect("the lock is free")
+            .release()
+            .await
+            .expect("held");
         let lease = Duration::from_secs(2);
-        let guard = beside.lock("other").acquire().lease(lease).await.expect("it is free");
+        let guard = beside.lock("other").acquire().lease(lease).await.expect("the lock is free");
         althing.close().await;
-        guard.check().expect("it is renewed meanwhile");
+        guard.check().expect("the lease was renewed during the close");
     }
 }
 
 #[tokio::test]
-async fn what_would_harm_is_refused() {
+async fn invalid_and_unsafe_urls_are_rejected() {
     for (url, kind, named) in [
         ("althing://elsewhere", ErrorKind::Input, "etcd://"),
         ("althing://embedded", ErrorKind::Input, "data"),

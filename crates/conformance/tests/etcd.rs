@@ -1,4 +1,4 @@
-//! The suite on etcd.
+//! Runs the suite on etcd.
 
 use althing_conformance::{run, servers};
 

@@ -1,4 +1,4 @@
-//! What others do on the same etcd: its own tools, users and certificates.
+//! The etcd engine together with etcdctl, authentication and TLS.
 
 use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
@@ -15,7 +15,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 
-/// A cluster, and etcd's own client; nothing where one of them is not installed.
+/// An etcd cluster and the path of etcdctl.
 struct Etcd {
     deployment: Deployment,
     etcdctl: PathBuf,
@@ -50,19 +50,19 @@ impl Etcd {
 
     fn run(&self, arguments: &[&str]) -> String {
         let Output { status, stdout, stderr } =
-            self.command(arguments).output().expect("it can be started");
+            self.command(arguments).output().expect("the program starts");
         let said = String::from_utf8_lossy(&stderr);
         assert!(status.success(), "etcdctl {arguments:?}: {said}");
         String::from_utf8(stdout).expect("text")
     }
 
-    /// What all members count of something.
+    /// Returns the sum of a metric over all members.
     fn metric(&self, name: &str) -> usize {
         let count = |address: &String| {
-            let mut stream = TcpStream::connect(address).expect("it listens");
+            let mut stream = TcpStream::connect(address).expect("the server listens");
             write!(stream, "GET /metrics HTTP/1.0\r\n\r\n").expect("it reads");
             let mut metrics = String::new();
-            stream.read_to_string(&mut metrics).expect("it answers");
+            stream.read_to_string(&mut metrics).expect("a response");
             let mut lines = metrics.lines().filter_map(|line| line.strip_prefix(name));
             lines.find_map(|rest| rest.strip_prefix(' ')?.parse::<usize>().ok()).expect(name)
         };
@@ -70,7 +70,7 @@ impl Etcd {
     }
 }
 
-/// `etcdctl lock` or `etcdctl elect`, which hold what they get until they are told to end.
+/// A running `etcdctl lock` or `etcdctl elect`, which holds until it is interrupted.
 struct Theirs {
     process: Process,
     lines: UnboundedReceiver<String>,
@@ -79,7 +79,7 @@ struct Theirs {
 impl Theirs {
     fn start(etcd: &Etcd, arguments: &[&str]) -> Self {
         let mut process = Process::spawn(etcd.command(arguments).stdout(Stdio::piped()));
-        let output = BufReader::new(process.stdout.take().expect("it was asked for"));
+        let output = BufReader::new(process.stdout.take().expect("the stream is piped"));
         let (sender, lines) = unbounded_channel();
         std::thread::spawn(move || {
             let mut lines = output.lines().map_while(Result::ok);
@@ -88,20 +88,20 @@ impl Theirs {
         Self { process, lines }
     }
 
-    /// Waits until it holds what it wants; the key that it tells.
+    /// Waits until etcdctl holds the lock or leads. Returns the key that it prints.
     async fn holds(&mut self) -> String {
-        let line = timeout(TEST_TIMEOUT, self.lines.recv()).await.expect("its turn comes");
-        line.expect("it tells its key")
+        let line = timeout(TEST_TIMEOUT, self.lines.recv()).await.expect("the waiter acquires");
+        line.expect("etcdctl prints its key")
     }
 
-    /// Tells it to give that back, and to end.
+    /// Sends SIGINT, so that etcdctl releases and exits.
     fn end(&self) {
         self.process.signal(Signal::INT);
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn etcdctl_and_we_exclude_each_other() {
+async fn etcdctl_and_the_library_exclude_each_other() {
     let Some(etcd) = Etcd::start() else { return };
     let althing = etcd.connect().await;
     for (theirs, is_election) in [(&["lock", "job"][..], false), (&["elect", "job", "me"], true)] {
@@ -112,26 +112,30 @@ async fn etcdctl_and_we_exclude_each_other() {
                 althing.lock("job").acquire()
             }
         };
-        let ours = wish().await.expect("it is free");
+        let ours = wish().await.expect("the lock is free");
         let mut first = Theirs::start(&etcd, theirs);
         let waits = timeout(Duration::from_secs(1), first.holds()).await;
-        assert!(waits.is_err(), "etcdctl {theirs:?} holds what we hold");
-        ours.release().await.expect("it was held");
+        assert!(waits.is_err(), "etcdctl {theirs:?} acquired what the library holds");
+        ours.release().await.expect("the release succeeds");
         let key = first.holds().await;
         assert!(key.starts_with("job/"), "{key}");
-        assert!(wish().at_once().await.is_err_and(|error| error.is_busy()), "two hold it");
+        assert!(
+            wish().at_once().await.is_err_and(|error| error.is_busy()),
+            "two clients hold one lock"
+        );
         let next = tokio::spawn(wish().into_future());
         tokio::time::sleep(Duration::from_millis(300)).await;
-        assert!(!next.is_finished(), "we hold what etcdctl {theirs:?} holds");
-        let lines = althing.lines().await.expect("an answer");
+        assert!(!next.is_finished(), "the library acquired what etcdctl {theirs:?} holds");
+        let lines = althing.lines().await.expect("a response");
         assert!(lines.iter().any(|line| line.name() == "job"), "{lines:?}");
         first.end();
-        let next = timeout(TEST_TIMEOUT, next).await.expect("our turn comes").expect("no panic");
-        next.expect("it is free").release().await.expect("it was held");
+        let next =
+            timeout(TEST_TIMEOUT, next).await.expect("the waiter acquires").expect("no panic");
+        next.expect("the lock is free").release().await.expect("the release succeeds");
     }
 }
 
-/// An entry that ends by itself hangs on a lease, and is written again long before that one ends.
+/// An expiring key is attached to a lease. Rewriting it must not leak the previous lease.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_entry_has_one_lease_however_often_it_is_written() {
     let Some(etcd) = Etcd::start() else { return };
@@ -139,66 +143,74 @@ async fn an_entry_has_one_lease_however_often_it_is_written() {
     let leases = || etcd.run(&["lease", "list"]).lines().skip(1).count();
     for value in ["a", "b", "c"] {
         let write = Write::put("key", value).for_only(Duration::from_secs(3600));
-        kv.write(write.clone()).await.expect("it is written");
-        assert_eq!(kv.write(write.if_absent()).await.expect("an answer"), None);
+        kv.write(write.clone()).await.expect("the write succeeds");
+        assert_eq!(kv.write(write.if_absent()).await.expect("a response"), None);
         assert_eq!(leases(), 1);
     }
     assert_eq!(etcd.run(&["get", "key", "--print-value-only"]), "c\n");
-    kv.put("key", "for ever").await.expect("it is written");
+    kv.put("key", "permanent").await.expect("the write succeeds");
     assert_eq!(leases(), 0);
-    assert!(kv.get("key").await.expect("an answer").is_some(), "it went with its old lease");
+    assert!(
+        kv.get("key").await.expect("a response").is_some(),
+        "the key was deleted with its old lease"
+    );
 }
 
-/// etcd remembers deleted keys, and goes over all of them with each look at a line.
+/// etcd keeps tombstones of deleted keys and scans them on each read of a wait queue.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lock_has_one_key_however_often_it_is_taken() {
     let Some(etcd) = Etcd::start() else { return };
     let althing = etcd.connect().await;
     let mut keys = BTreeSet::new();
     for round in 0..8 {
-        let guard = althing.lock("job").acquire().await.expect("it is free");
+        let guard = althing.lock("job").acquire().await.expect("the lock is free");
         let refused = althing.lock("job").acquire().at_once().await;
         assert!(refused.is_err_and(|error| error.is_busy()));
         keys.insert(guard.key());
         if round % 2 == 0 {
-            guard.release().await.expect("it was held");
+            guard.release().await.expect("the release succeeds");
         }
     }
-    // One that is dropped is given back while the next one already waits.
+    // A dropped guard is released while the next claim already waits, which takes another key.
     assert!(keys.len() <= 3, "{keys:?}");
 }
 
-/// Their places are under the same beginning, and there is a new one all the time.
+/// The other locks' keys share this lock's prefix and change constantly.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_free_lock_is_had_at_once_beside_names_that_begin_alike() {
+async fn busy_locks_with_the_same_prefix_do_not_delay_a_free_lock() {
     let Some(etcd) = Etcd::start() else { return };
     let mut others = JoinSet::new();
     for number in 0..32 {
         let lock = etcd.connect().await.lock(&format!("job/{number}"));
         others.spawn(async move {
             loop {
-                let guard = lock.acquire().await.expect("it is free");
-                guard.release().await.expect("it was held");
+                let guard = lock.acquire().await.expect("the lock is free");
+                guard.release().await.expect("the release succeeds");
             }
         });
     }
     let lock = etcd.connect().await.lock("job");
     for _ in 0..10 {
-        let taken = timeout(TEST_TIMEOUT / 4, lock.try_acquire()).await.expect("an answer");
-        taken.expect("an answer").expect("nobody has it").release().await.expect("it was held");
+        let taken = timeout(TEST_TIMEOUT / 4, lock.try_acquire()).await.expect("a response");
+        taken
+            .expect("a response")
+            .expect("the lock is free")
+            .release()
+            .await
+            .expect("the release succeeds");
     }
     others.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn however_many_wait_there_is_one_stream_of_watches() {
+async fn all_waiters_share_one_watch_stream() {
     const WAITING: usize = 20;
     let Some(etcd) = Etcd::start() else { return };
     etcd.connect().await;
-    // A member that is slow to answer is not to be taken for a dead one, which costs its stream.
+    // A slow member must not time out, because failover would open a second stream.
     let patient = format!("{}?timeout_ms=600000", etcd.deployment.url());
     let althing = Althing::connect(&patient).await.expect("they are there");
-    let guard = althing.lock("job").acquire().await.expect("it is free");
+    let guard = althing.lock("job").acquire().await.expect("the lock is free");
     let mut waiting = JoinSet::new();
     for _ in 0..WAITING {
         let wish = althing.lock("job").acquire();
@@ -206,12 +218,12 @@ async fn however_many_wait_there_is_one_stream_of_watches() {
     }
     let start = Instant::now();
     while etcd.metric("etcd_debugging_mvcc_watcher_total") < WAITING {
-        assert!(start.elapsed() < TEST_TIMEOUT, "not all of them wait");
+        assert!(start.elapsed() < TEST_TIMEOUT, "not all clients are waiting");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     assert_eq!(etcd.metric("etcd_debugging_mvcc_watch_stream_total"), 1);
-    guard.release().await.expect("it was held");
-    let all = timeout(TEST_TIMEOUT, waiting.join_all()).await.expect("their turn comes");
+    guard.release().await.expect("the release succeeds");
+    let all = timeout(TEST_TIMEOUT, waiting.join_all()).await.expect("all waiters acquire");
     assert!(all.iter().all(Result::is_ok), "{all:?}");
 }
 
@@ -230,17 +242,17 @@ async fn a_user_needs_the_right_password() {
         };
         let refused = refused.expect_err(stranger);
         assert_eq!(refused.kind(), ErrorKind::Denied, "{refused}");
-        assert!(!format!("{refused:?}").contains("wrong"), "a password is shown");
+        assert!(!format!("{refused:?}").contains("wrong"), "the error contains a password");
     }
     let althing = Althing::connect(&as_user("root:secret@")).await.expect("the right password");
-    let guard = althing.lock("job").acquire().await.expect("it is free");
+    let guard = althing.lock("job").acquire().await.expect("the lock is free");
     let next = tokio::spawn(althing.lock("job").acquire().into_future());
     tokio::time::sleep(Duration::from_millis(300)).await;
-    guard.release().await.expect("it was held");
-    let next = timeout(TEST_TIMEOUT, next).await.expect("its turn comes").expect("no panic");
-    next.expect("it is free").release().await.expect("it was held");
+    guard.release().await.expect("the release succeeds");
+    let next = timeout(TEST_TIMEOUT, next).await.expect("the waiter acquires").expect("no panic");
+    next.expect("the lock is free").release().await.expect("the release succeeds");
 
-    // Every token that was given out is no good any more, and many learn of it at once.
+    // This invalidates all auth tokens, and many requests notice that concurrently.
     for word in ["disable", "enable"] {
         etcd.run(&["--user", "root:secret", "auth", word]);
     }
@@ -249,11 +261,12 @@ async fn a_user_needs_the_right_password() {
         async move { lock.acquire().await?.release().await }
     };
     for held in (0..32).map(wish).collect::<JoinSet<_>>().join_all().await {
-        held.expect("it signs in again");
+        held.expect("the client authenticates again");
     }
 }
 
-/// A certificate that signs itself, for a server and a client on loopback, and its key.
+/// Creates a self-signed server and client certificate for loopback. Returns its path and the
+/// key's.
 fn certificate(folder: &Path) -> Option<(String, String)> {
     let openssl = servers::tool("openssl", "openssl")?;
     let [certificate, key] =
@@ -265,13 +278,13 @@ fn certificate(folder: &Path) -> Option<(String, String)> {
         .args(["-addext", "extendedKeyUsage=serverAuth,clientAuth"])
         .args(["-addext", "basicConstraints=critical,CA:FALSE"])
         .output()
-        .expect("it can be started");
+        .expect("the program starts");
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
     Some((certificate, key))
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn certificates_are_shown_and_looked_at() {
+async fn client_and_server_certificates_are_verified() {
     let Some(program) = servers::tool("etcd", "etcd-server") else { return };
     let folder = tempfile::tempdir().expect("a temporary folder");
     let Some((certificate, key)) = certificate(folder.path()) else { return };
@@ -294,8 +307,8 @@ async fn certificates_are_shown_and_looked_at() {
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     };
-    let guard = althing.lock("job").acquire().await.expect("it is free");
-    guard.release().await.expect("it was held");
+    let guard = althing.lock("job").acquire().await.expect("the lock is free");
+    guard.release().await.expect("the release succeeds");
     for (url, hint) in [
         (trusting.clone(), "cert="),
         (format!("etcds://127.0.0.1:{client}"), "cacert="),

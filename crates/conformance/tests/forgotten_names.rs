@@ -1,5 +1,5 @@
-//! Some engines remember what the places are called that were seen last. One that is forgotten is
-//! still there, and whoever waits for it to go must not ask again and again.
+//! Some engines cache the names of recently seen queue members. Waiting for a member that is not in
+//! the cache must block, not spin.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,16 +10,16 @@ use futures_util::stream::{self, StreamExt as _};
 use tokio::time::{Instant, timeout_at};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_waits_on_zookeeper_for_a_forgotten_place_waits() {
+async fn waiting_for_an_uncached_member_blocks_on_zookeeper() {
     let Some(deployment) = servers::zookeeper() else { return };
-    // More than are remembered.
+    // More members than the cache holds.
     waits(deployment, 4200).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_waits_on_etcd_for_a_forgotten_place_waits() {
+async fn waiting_for_an_uncached_member_blocks_on_etcd() {
     let Some(deployment) = servers::etcd() else { return };
-    // Nobody has waited for it before, and so it was never remembered.
+    // No client has waited for the member before, so it was never cached.
     waits(deployment, 0).await;
 }
 
@@ -35,7 +35,7 @@ async fn waits(deployment: Deployment, count: usize) {
         payload: Arc::default(),
     };
     let holder = claim(Kind::Lock, "lock".to_owned(), Access::Exclusive);
-    let held = engine.enter(&holder).await.expect("an answer").expect("it waits").token;
+    let held = engine.enter(&holder).await.expect("a response").expect("the claim is queued").token;
     let others =
         (0..count).map(|number| claim(Kind::Group, (number / 100).to_string(), Access::Open));
     let entered = stream::iter(others)
@@ -48,14 +48,14 @@ async fn waits(deployment: Deployment, count: usize) {
     while timeout_at(end, engine.gone(&holder.line, &[held])).await.is_ok() {
         count += 1;
     }
-    assert!(count < 10, "it came back {count} times for nothing");
-    engine.revoke(&lease).await.expect("an answer");
+    assert!(count < 10, "the wait returned {count} times without a change");
+    engine.revoke(&lease).await.expect("a response");
 }
 
-/// Enters, and keeps the lease alive by the way.
+/// Enters the queue, and occasionally renews the lease.
 async fn enter(engine: &dyn Engine, lease: &Lease, claim: Claim) {
-    engine.enter(&claim).await.expect("an answer").expect("it waits");
+    engine.enter(&claim).await.expect("a response").expect("the claim is queued");
     if rand::random_ratio(1, 500) {
-        engine.renew(lease).await.expect("an answer");
+        engine.renew(lease).await.expect("a response");
     }
 }

@@ -1,5 +1,5 @@
-//! A disk without room: whoever wants more is told so, what is held stays held, and it works again
-//! once there is room.
+//! A full disk: writes fail with a clear error, held locks stay held, and the engine recovers when
+//! there is space again.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -9,61 +9,61 @@ use althing_conformance::servers::{self, SmallDisk};
 use althing_conformance::{Deployment, TEST_TIMEOUT, connect};
 
 #[tokio::test(flavor = "multi_thread")]
-async fn postgres_tells_of_a_full_disk_and_goes_on_after_it() {
-    goes_on_after_it(200, |folder| servers::postgres_on(folder, &["min_wal_size=32MB"])).await;
+async fn postgres_reports_a_full_disk_and_recovers() {
+    check_full_disk(200, |folder| servers::postgres_on(folder, &["min_wal_size=32MB"])).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mariadb_tells_of_a_full_disk_and_goes_on_after_it() {
-    goes_on_after_it(400, |folder| servers::mysql_on(folder, &[])).await;
+async fn mariadb_reports_a_full_disk_and_recovers() {
+    check_full_disk(400, |folder| servers::mysql_on(folder, &[])).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn sqlite_tells_of_a_full_disk_and_goes_on_after_it() {
-    goes_on_after_it(16, |folder| {
+async fn sqlite_reports_a_full_disk_and_recovers() {
+    check_full_disk(16, |folder| {
         let url = format!("sqlite:{}", folder.join("locks.db").display());
         Some(Deployment::local(url))
     })
     .await;
 }
 
-async fn goes_on_after_it(megabytes: u32, start: impl FnOnce(&Path) -> Option<Deployment>) {
+async fn check_full_disk(megabytes: u32, start: impl FnOnce(&Path) -> Option<Deployment>) {
     let Some(disk) = SmallDisk::mount(megabytes) else { return };
     let Some(deployment) = start(disk.path()) else { return };
     let (one, other) = (connect(&deployment.url()).await, connect(&deployment.url()).await);
     let wish = |althing: &Althing| althing.lock("held").acquire().lease(2 * TEST_TIMEOUT);
-    let held = wish(&one).await.expect("it is free");
-    one.kv().put("small", "1").await.expect("there is room");
+    let held = wish(&one).await.expect("the lock is free");
+    one.kv().put("small", "1").await.expect("the write succeeds");
     disk.fill();
     let value: [u8; 4000] = rand::random();
     let mut last = 0;
-    // What files have left is used up first.
+    // Writes succeed until the space already allocated to the files is used up.
     let refused = loop {
         match one.kv().put(&last.to_string(), value).await {
             Ok(_) => last += 1,
             Err(refused) => break refused,
         }
-        assert!(last < 10_000, "it writes where there is no room");
+        assert!(last < 10_000, "writes succeed on a full disk");
     };
     assert_eq!(refused.kind(), ErrorKind::Server, "{refused}");
     assert!(refused.next_step().is_some_and(|hint| hint.contains("make room")), "{refused}");
-    let kept = one.kv().get(&last.to_string()).await.expect("an answer");
-    assert_eq!(kept, None, "what was refused was written");
-    held.check().expect("its lease is longer than that");
+    let kept = one.kv().get(&last.to_string()).await.expect("a response");
+    assert_eq!(kept, None, "the rejected write was applied");
+    held.check().expect("the lease outlasts the full disk");
     disk.clear();
     let start = Instant::now();
     while let Err(error) = one.kv().put(&last.to_string(), value).await {
         assert!(start.elapsed() < TEST_TIMEOUT, "{error}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
-    let small = one.kv().get("small").await.expect("an answer").expect("nothing is lost");
+    let small = one.kv().get("small").await.expect("a response").expect("nothing is lost");
     assert_eq!(small.value, b"1");
-    let taken = other.lock("held").try_acquire().await.expect("an answer");
-    assert!(taken.is_none(), "a full disk forgot who holds");
+    let taken = other.lock("held").try_acquire().await.expect("a response");
+    assert!(taken.is_none(), "a full disk lost a held lock");
     let token = held.token();
-    held.release().await.expect("it was held all the time");
-    let next = wish(&other).within(TEST_TIMEOUT).await.expect("it is free");
+    held.release().await.expect("the lock was never lost");
+    let next = wish(&other).within(TEST_TIMEOUT).await.expect("the lock is free");
     assert!(next.token() > token);
-    next.release().await.expect("it was held");
+    next.release().await.expect("the release succeeds");
     drop((one, other, deployment));
 }

@@ -1,4 +1,4 @@
-//! The suite on the memory of this process.
+//! Runs the suite on the in-memory engine.
 
 use althing_conformance::{Deployment, run};
 

@@ -1,4 +1,4 @@
-//! The suite on MariaDB.
+//! Runs the suite on MariaDB.
 
 use althing_conformance::{run, servers};
 

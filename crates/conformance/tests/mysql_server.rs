@@ -1,4 +1,4 @@
-//! What goes wrong with MySQL and locks elsewhere, and must not here.
+//! Known failure modes of locks on MySQL.
 
 use std::future::IntoFuture as _;
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ use mysql_async::prelude::Queryable as _;
 use mysql_async::{Conn, Opts};
 use tokio::time::timeout;
 
-/// A server, and somebody who may do everything there.
+/// Starts a server and opens a root connection to it.
 async fn start(options: &[&str]) -> Option<(Deployment, Conn)> {
     let deployment = servers::mysql_with(options)?;
     let start = Instant::now();
@@ -18,7 +18,9 @@ async fn start(options: &[&str]) -> Option<(Deployment, Conn)> {
         let options = Opts::from_url(&deployment.url()).expect("a URL");
         match Conn::new(options).await {
             Ok(administrator) => return Some((deployment, administrator)),
-            Err(error) => assert!(start.elapsed() < TEST_TIMEOUT, "it does not start: {error}"),
+            Err(error) => {
+                assert!(start.elapsed() < TEST_TIMEOUT, "the server did not start: {error}")
+            }
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -28,10 +30,10 @@ async fn connect(url: &str) -> Althing {
     Althing::connect(url).await.unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// A holder is confirmed at the last moment, and the database is slow to write that down. Whoever
-/// reads the old end of the lease meanwhile must not take over.
+/// A last-moment renewal commits slowly. A client that reads the old expiry meanwhile must not take
+/// the lock.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_renewal_that_is_on_its_way_is_waited_for() {
+async fn a_takeover_waits_for_an_uncommitted_renewal() {
     let Some((deployment, mut administrator)) = start(&[]).await else { return };
     let althing = connect(&deployment.url()).await;
     for statement in [
@@ -43,32 +45,32 @@ async fn a_renewal_that_is_on_its_way_is_waited_for() {
         administrator.query_drop(statement).await.expect("the procedures are there");
     }
     let lock = althing.lock("lock");
-    // Its lease is over by then, for whoever does not know of the renewal.
+    // By then the lease looks expired to a client that does not see the renewal.
     tokio::time::sleep(Duration::from_secs(4)).await;
     let taking = tokio::spawn(async move { lock.try_acquire().await });
     tokio::time::sleep(Duration::from_millis(500)).await;
-    administrator.query_drop("COMMIT").await.expect("it is written at last");
-    let taken = taking.await.expect("no panic").expect("an answer");
-    assert!(taken.is_none(), "two hold one lock");
+    administrator.query_drop("COMMIT").await.expect("the renewal commits");
+    let taken = taking.await.expect("no panic").expect("a response");
+    assert!(taken.is_none(), "two clients hold one lock");
 }
 
-/// A machine that is gone refuses nothing: it says nothing.
+/// A dead machine does not refuse connections. It never responds.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_says_nothing_leaves_time_for_the_next() {
+async fn an_unresponsive_server_leaves_time_for_failover() {
     let Some((deployment, _)) = start(&[]).await else { return };
     let silent = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let silent = silent.local_addr().expect("it is bound").to_string();
+    let silent = silent.local_addr().expect("a local address").to_string();
     let url = deployment.url_through(&[format!("{silent},{}", deployment.addresses()[0])]);
-    let guard = connect(&url).await.lock("lock").try_acquire().await.expect("an answer");
-    guard.expect("it is free").release().await.expect("it was held");
+    let guard = connect(&url).await.lock("lock").try_acquire().await.expect("a response");
+    guard.expect("the lock is free").release().await.expect("the release succeeds");
 }
 
-/// What was to end in two seconds would end an hour late.
+/// Without a correction, a two-second lease would expire an hour late.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_clock_that_goes_back_keeps_no_dead_holder_alive() {
     let Some((deployment, mut administrator)) = start(&[]).await else { return };
     let althing = connect(&deployment.url()).await;
-    let guard = althing.lock("held").acquire().await.expect("it is free");
+    let guard = althing.lock("held").acquire().await.expect("the lock is free");
     for statement in [
         "CALL althing_grant(1, 2000000)",
         "CALL althing_enter('lock', 'lock', 'c', 1, false, 1, true, '')",
@@ -77,25 +79,30 @@ async fn a_clock_that_goes_back_keeps_no_dead_holder_alive() {
     }
     let waiting = tokio::spawn(althing.lock("lock").acquire().into_future());
     let start = Instant::now();
-    while althing.places(Kind::Lock, "lock").await.expect("an answer").len() < 2 {
-        assert!(start.elapsed() < TEST_TIMEOUT, "nobody waits");
+    while althing.places(Kind::Lock, "lock").await.expect("a response").len() < 2 {
+        assert!(start.elapsed() < TEST_TIMEOUT, "the waiter never entered the queue");
     }
-    // To move all times is the same as to move the clock the other way.
+    // Moving all stored times forward is equivalent to setting the clock back.
     let back = "UPDATE althing_leases SET begins = DATE_ADD(begins, INTERVAL 1 HOUR),
                                           ends = DATE_ADD(ends, INTERVAL 1 HOUR)";
-    administrator.query_drop(back).await.expect("it may");
-    let next = timeout(TEST_TIMEOUT, waiting).await.expect("an hour is not waited for");
-    next.expect("no panic").expect("it is free").release().await.expect("it was held");
-    let taken = althing.lock("held").try_acquire().await.expect("an answer");
-    assert!(taken.is_none(), "who lives has lost nothing");
-    guard.release().await.expect("it was held all the time");
+    administrator.query_drop(back).await.expect("the statement succeeds");
+    let next = timeout(TEST_TIMEOUT, waiting).await.expect("the lease does not last another hour");
+    next.expect("no panic")
+        .expect("the lock is free")
+        .release()
+        .await
+        .expect("the release succeeds");
+    let taken = althing.lock("held").try_acquire().await.expect("a response");
+    assert!(taken.is_none(), "a live holder keeps its lock");
+    guard.release().await.expect("the lock was never lost");
 }
 
-/// Of an older version there is one procedure less, and a column, and the others do less.
+/// The older schema lacks one procedure and one column, and has an outdated procedure.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_an_older_version_has_made_is_replaced() {
+async fn an_older_schema_is_upgraded() {
     let Some((deployment, mut administrator)) = start(&[]).await else { return };
-    let held = connect(&deployment.url()).await.lock("held").acquire().await.expect("it is free");
+    let held =
+        connect(&deployment.url()).await.lock("held").acquire().await.expect("the lock is free");
     for statement in [
         "DROP PROCEDURE althing_schema_2",
         "CREATE PROCEDURE althing_schema_1() SELECT 1",
@@ -104,23 +111,24 @@ async fn what_an_older_version_has_made_is_replaced() {
         "CREATE PROCEDURE althing_look() SELECT 1",
         "ALTER TABLE althing_leases DROP COLUMN begins",
     ] {
-        administrator.query_drop(statement).await.expect("it may");
+        administrator.query_drop(statement).await.expect("the statement succeeds");
     }
     let althing = connect(&deployment.url()).await;
-    assert!(althing.lock("held").try_acquire().await.expect("an answer").is_none());
-    let guard = althing.lock("lock").acquire().await.expect("it is free");
+    assert!(althing.lock("held").try_acquire().await.expect("a response").is_none());
+    let guard = althing.lock("lock").acquire().await.expect("the lock is free");
     let waiting = tokio::spawn(althing.lock("lock").acquire().into_future());
     tokio::time::sleep(Duration::from_millis(100)).await;
-    guard.release().await.expect("it was held");
-    let next = timeout(TEST_TIMEOUT, waiting).await.expect("its turn comes").expect("no panic");
-    next.expect("its turn comes").release().await.expect("it was held");
-    held.release().await.expect("it was held all the time");
+    guard.release().await.expect("the release succeeds");
+    let next =
+        timeout(TEST_TIMEOUT, waiting).await.expect("the waiter acquires").expect("no panic");
+    next.expect("the waiter acquires").release().await.expect("the release succeeds");
+    held.release().await.expect("the lock was never lost");
 }
 
-/// Nobody is told that their turn has come. Where whoever is next asks as seldom as all others, a
-/// line of ten stands still most of the time.
+/// Waiters poll. If the next waiter polled as rarely as the others, a queue of ten would be idle
+/// most of the time.
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_waits_learns_how_many_are_before() {
+async fn a_waiter_learns_its_queue_position() {
     let Some((deployment, mut administrator)) = start(&[]).await else { return };
     let _althing = connect(&deployment.url()).await;
     administrator.query_drop("CALL althing_grant(1, 60000000)").await.expect("a lease");
@@ -133,53 +141,52 @@ async fn whoever_waits_learns_how_many_are_before() {
     assert_eq!(places.len(), 3);
     for (place, count) in places.into_iter().zip(1..) {
         let rest = format!("CALL althing_rest('lock', 'lock', '{place}')");
-        let rest: Option<(i64, i64)> = administrator.query_first(rest).await.expect("an answer");
-        assert_eq!(rest.expect("it is there").1, count);
+        let rest: Option<(i64, i64)> = administrator.query_first(rest).await.expect("a response");
+        assert_eq!(rest.expect("it exists").1, count);
     }
 }
 
-/// Somebody keeps a line of the database locked. Whoever wants that one has to wait; others get
-/// what they want.
+/// Another session holds a row lock. Only requests for the affected resource may block.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_that_hangs_holds_up_no_other() {
+async fn a_hanging_request_blocks_no_other() {
     let Some((deployment, mut administrator)) = start(&[]).await else { return };
     let althing = connect(&deployment.url()).await;
     let bucket = "SELECT CRC32('lock/blocked') % 256, CRC32('lock/free') % 256";
     let buckets: Option<(u32, u32)> = administrator.query_first(bucket).await.expect("numbers");
     let (blocked, free) = buckets.expect("a row");
-    assert_ne!(blocked, free, "they would be locked together");
-    administrator.query_drop("START TRANSACTION").await.expect("it may");
+    assert_ne!(blocked, free, "the two names must use different buckets");
+    administrator.query_drop("START TRANSACTION").await.expect("the statement succeeds");
     let block = format!("SELECT last FROM althing_numbers WHERE bucket = {blocked} FOR UPDATE");
-    administrator.query_drop(block).await.expect("it may");
+    administrator.query_drop(block).await.expect("the statement succeeds");
     let hanging = tokio::spawn(althing.lock("blocked").acquire().into_future());
     for _ in 0..10 {
         let guard = timeout(TEST_TIMEOUT, althing.lock("free").acquire()).await;
-        let guard = guard.expect("nobody is in the way").expect("it is free");
-        guard.release().await.expect("it was held");
+        let guard = guard.expect("the request is not blocked").expect("the lock is free");
+        guard.release().await.expect("the release succeeds");
     }
-    assert!(!hanging.is_finished(), "it was not held up at all");
-    administrator.query_drop("COMMIT").await.expect("it may");
-    let guard = timeout(TEST_TIMEOUT, hanging).await.expect("it goes on").expect("no panic");
-    guard.expect("its turn comes").release().await.expect("it was held");
+    assert!(!hanging.is_finished(), "the request was not blocked");
+    administrator.query_drop("COMMIT").await.expect("the statement succeeds");
+    let guard = timeout(TEST_TIMEOUT, hanging).await.expect("it continues").expect("no panic");
+    guard.expect("the waiter acquires").release().await.expect("the release succeeds");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_does_not_wait_for_its_disk_is_refused() {
+async fn a_server_without_fsync_is_rejected() {
     for option in ["--innodb-flush-log-at-trx-commit=2", "--log-bin=changes"] {
         let Some((deployment, _)) = start(&[option]).await else { return };
         let refused = Althing::connect(&deployment.url()).await.expect_err(option);
         assert_eq!(refused.kind(), ErrorKind::Unsafe, "{option}: {refused}");
         let althing = connect(&format!("{}?accept=fsync", deployment.url())).await;
-        let guard = althing.lock("lock").acquire().await.expect("it is free");
-        guard.release().await.expect("it was held");
+        let guard = althing.lock("lock").acquire().await.expect("the lock is free");
+        guard.release().await.expect("the release succeeds");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_is_not_let_in_learns_why() {
+async fn connection_errors_have_the_right_kind() {
     let Some((deployment, mut administrator)) = start(&[]).await else { return };
-    administrator.query_drop("CREATE USER app").await.expect("it may");
-    administrator.query_drop("GRANT SELECT ON app.* TO app").await.expect("it may");
+    administrator.query_drop("CREATE USER app").await.expect("the statement succeeds");
+    administrator.query_drop("GRANT SELECT ON app.* TO app").await.expect("the statement succeeds");
     let url = deployment.url();
     let app = url.replace("root@", "app@");
     for (url, kind) in [
@@ -195,25 +202,26 @@ async fn whoever_is_not_let_in_learns_why() {
         let refused = Althing::connect(&url).await.expect_err(&url);
         assert_eq!(refused.kind(), kind, "{url}: {refused}");
     }
-    // Once somebody has made what is needed, few rights are enough.
+    // Once the schema exists, few privileges are needed.
     connect(&url).await;
     let grant = "GRANT SELECT, INSERT, UPDATE, DELETE, EXECUTE ON app.* TO app";
-    administrator.query_drop(grant).await.expect("it may");
-    let guard = connect(&app).await.lock("lock").acquire().await.expect("it is free");
-    guard.release().await.expect("it was held");
+    administrator.query_drop(grant).await.expect("the statement succeeds");
+    let guard = connect(&app).await.lock("lock").acquire().await.expect("the lock is free");
+    guard.release().await.expect("the release succeeds");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tables_that_are_gone_are_named_and_made_again() {
+async fn missing_tables_are_reported_and_recreated() {
     let Some((deployment, mut administrator)) = start(&[]).await else { return };
     let althing = connect(&deployment.url()).await;
-    let guard = althing.lock("lock").acquire().await.expect("it is free");
+    let guard = althing.lock("lock").acquire().await.expect("the lock is free");
     let token = guard.token();
     let drop = "DROP TABLE althing_places, althing_leases, althing_entries, althing_numbers";
-    administrator.query_drop(drop).await.expect("it may");
-    let failed = althing.lock("other").acquire().await.expect_err("there is nothing");
+    administrator.query_drop(drop).await.expect("the statement succeeds");
+    let failed = althing.lock("other").acquire().await.expect_err("the tables are missing");
     assert_eq!(failed.kind(), ErrorKind::Server, "{failed}");
-    let guard = connect(&deployment.url()).await.lock("lock").acquire().await.expect("it is free");
+    let guard =
+        connect(&deployment.url()).await.lock("lock").acquire().await.expect("the lock is free");
     assert!(guard.token() > token, "{} after {token}", guard.token());
 }
 

@@ -1,4 +1,4 @@
-//! The suite on PostgreSQL.
+//! Runs the suite on PostgreSQL.
 
 use althing_conformance::{run, servers};
 

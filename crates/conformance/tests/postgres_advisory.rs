@@ -1,4 +1,4 @@
-//! The suite on PostgreSQL, whose own advisory locks are the locks.
+//! Runs the suite on PostgreSQL with `mode=advisory`.
 
 use althing_conformance::{run, servers};
 

@@ -1,4 +1,4 @@
-//! What goes wrong with PostgreSQL and locks elsewhere, and must not here.
+//! Known failure modes of locks on PostgreSQL.
 
 use std::future::IntoFuture as _;
 use std::sync::{Arc, Mutex};
@@ -12,7 +12,7 @@ use tokio::runtime::Builder;
 use tokio::time::timeout;
 use tokio_postgres::NoTls;
 
-/// Somebody who may do everything, on a connection of their own.
+/// Opens a superuser connection, and retries while the server starts.
 async fn administrator(address: &str) -> tokio_postgres::Client {
     let (host, port) = address.rsplit_once(':').expect("an address");
     let settings = format!("host={host} port={port} user=postgres dbname=postgres");
@@ -23,7 +23,9 @@ async fn administrator(address: &str) -> tokio_postgres::Client {
                 tokio::spawn(connection);
                 return client;
             }
-            Err(error) => assert!(start.elapsed() < TEST_TIMEOUT, "it does not start: {error}"),
+            Err(error) => {
+                assert!(start.elapsed() < TEST_TIMEOUT, "the server did not start: {error}")
+            }
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
@@ -35,10 +37,10 @@ async fn start(settings: &[&str]) -> Option<(Deployment, tokio_postgres::Client)
     Some((deployment, administrator))
 }
 
-/// The server's process for whoever holds an advisory lock.
+/// Returns the backend process ID of the session that holds an advisory lock.
 async fn holder(administrator: &tokio_postgres::Client) -> i32 {
     let holder = "SELECT DISTINCT pid FROM pg_locks WHERE locktype = 'advisory' AND granted";
-    administrator.query_one(holder, &[]).await.expect("somebody holds one").get(0)
+    administrator.query_one(holder, &[]).await.expect("one session holds an advisory lock").get(0)
 }
 
 fn signal(process: i32, name: &str) {
@@ -46,38 +48,39 @@ fn signal(process: i32, name: &str) {
     assert!(sent.expect("there is `kill`").success());
 }
 
-/// Waits until so many stand in line for the lock of this name, the holder included.
+/// Waits until the lock's queue has at least `count` members, including the holder.
 async fn line_up(althing: &Althing, lock: &str, count: usize) {
     let start = Instant::now();
-    while althing.places(Kind::Lock, lock).await.expect("an answer").len() < count {
-        assert!(start.elapsed() < TEST_TIMEOUT, "there are never {count} in the line");
+    while althing.places(Kind::Lock, lock).await.expect("a response").len() < count {
+        assert!(start.elapsed() < TEST_TIMEOUT, "the queue never reached {count} members");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }
 
-/// One waits while the other holds, and gets the lock after it.
+/// Passes the lock from one client to a waiting one.
 async fn hands_over(url: &str, lock: &str) {
     let (one, other) = (connect(url).await, connect(url).await);
-    let guard = one.lock(lock).acquire().await.expect("it is free");
+    let guard = one.lock(lock).acquire().await.expect("the lock is free");
     let next = other.lock(lock);
     let waiting = tokio::spawn(async move { next.acquire().await });
     line_up(&one, lock, 2).await;
     let token = guard.token();
-    guard.release().await.expect("it was held");
-    let next = timeout(TEST_TIMEOUT, waiting).await.expect("its turn comes").expect("no panic");
-    let next = next.expect("its turn comes");
+    guard.release().await.expect("the release succeeds");
+    let next =
+        timeout(TEST_TIMEOUT, waiting).await.expect("the waiter acquires").expect("no panic");
+    let next = next.expect("the waiter acquires");
     assert!(next.token() > token);
-    next.release().await.expect("it was held");
+    next.release().await.expect("the release succeeds");
 }
 
 async fn connect(url: &str) -> Althing {
     Althing::connect(url).await.unwrap_or_else(|error| panic!("{error}"))
 }
 
-/// A pooler gives a connection to another client after each transaction: session locks stay behind
-/// on it, and nothing can be listened to.
+/// A pooler reassigns a connection after each transaction. Session locks would stay on it, and
+/// LISTEN does not work.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_pooler_between_is_noticed_and_does_no_harm() {
+async fn a_connection_pooler_is_detected_and_handled() {
     let Some((deployment, administrator)) = start(&[]).await else { return };
     for (position, extra) in ["", "ignore_startup_parameters = options"].iter().enumerate() {
         let Some(pooler) = servers::pgbouncer(&deployment, extra) else { return };
@@ -90,20 +93,20 @@ async fn a_pooler_between_is_noticed_and_does_no_harm() {
         assert_eq!(refused.kind(), ErrorKind::Unsupported, "{refused}");
     }
     let role = "ALTER ROLE postgres SET default_transaction_isolation TO serializable";
-    administrator.batch_execute(role).await.expect("it may");
-    // What a session would be told is lost on a pooler, so the role has to be right.
-    let pooler = servers::pgbouncer(&deployment, "").expect("it was there before");
+    administrator.batch_execute(role).await.expect("the statement succeeds");
+    // Session settings are lost through a pooler, so the role's default isolation level must fit.
+    let pooler = servers::pgbouncer(&deployment, "").expect("the server is installed");
     self::administrator(&pooler.addresses()[0]).await;
     let refused = Althing::connect(&pooler.url()).await.expect_err("it is serializable");
     assert_eq!(refused.kind(), ErrorKind::Unsupported, "{refused}");
-    // Without one it is set for the session.
+    // Without a pooler, the engine sets the isolation level for its session.
     hands_over(&deployment.url(), "lock").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_role_that_may_make_nothing_is_told_what_to_run() {
+async fn a_role_without_create_privilege_gets_the_schema_sql() {
     let Some((deployment, administrator)) = start(&[]).await else { return };
-    administrator.batch_execute("CREATE ROLE app LOGIN").await.expect("it may");
+    administrator.batch_execute("CREATE ROLE app LOGIN").await.expect("the statement succeeds");
     let url = deployment.url().replace("postgres@", "app@");
     let refused = Althing::connect(&url).await.expect_err("it may not make tables");
     assert_eq!(refused.kind(), ErrorKind::Denied, "{refused}");
@@ -112,14 +115,14 @@ async fn a_role_that_may_make_nothing_is_told_what_to_run() {
     administrator.batch_execute(statements).await.expect("they can be run as they are");
     let grant = "GRANT ALL ON ALL TABLES IN SCHEMA public TO app;
                  GRANT ALL ON ALL SEQUENCES IN SCHEMA public TO app";
-    administrator.batch_execute(grant).await.expect("it may");
+    administrator.batch_execute(grant).await.expect("the statement succeeds");
     hands_over(&url, "lock").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_does_not_wait_for_its_disk_is_refused() {
+async fn a_server_without_fsync_is_rejected() {
     let Some((deployment, _)) = start(&["fsync=off"]).await else { return };
-    let refused = Althing::connect(&deployment.url()).await.expect_err("it forgets");
+    let refused = Althing::connect(&deployment.url()).await.expect_err("the server is not durable");
     assert_eq!(refused.kind(), ErrorKind::Unsafe, "{refused}");
     hands_over(&format!("{}?accept=fsync", deployment.url()), "lock").await;
 }
@@ -133,20 +136,20 @@ async fn a_standby_is_refused_and_weakens_its_primary() {
     let refused = Althing::connect(&standby.url()).await.expect_err("it only reads");
     assert!(refused.to_string().contains("only reads"), "{refused}");
     let follows = "SELECT FROM pg_stat_replication WHERE state = 'streaming'";
-    while administrator.query(follows, &[]).await.expect("an answer").is_empty() {
+    while administrator.query(follows, &[]).await.expect("a response").is_empty() {
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
     let weaknesses = &connect(&deployment.url()).await.guarantees().weaknesses.clone();
     assert!(matches!(&weaknesses[..], [found] if found.word == "async-standby"), "{weaknesses:?}");
-    // Of two servers the one that writes is found.
+    // With two addresses, the engine picks the primary.
     let both = format!("{},{}", standby.addresses()[0], deployment.addresses()[0]);
     hands_over(&format!("postgres://postgres@{both}/postgres"), "lock").await;
 }
 
-/// A holder is confirmed at the last moment, and the database is slow to write that down. Whoever
-/// reads the old end of the lease meanwhile must not take over.
+/// A last-moment renewal commits slowly. A client that reads the old expiry meanwhile must not take
+/// the lock.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_renewal_that_is_on_its_way_is_waited_for() {
+async fn a_takeover_waits_for_an_uncommitted_renewal() {
     let Some((deployment, administrator)) = start(&[]).await else { return };
     let althing = connect(&deployment.url()).await;
     let grant = "SELECT althing_grant(1, 3000000);
@@ -154,66 +157,71 @@ async fn a_renewal_that_is_on_its_way_is_waited_for() {
     administrator.batch_execute(grant).await.expect("the functions are there");
     administrator.batch_execute("BEGIN; SELECT althing_renew(1, 60000000)").await.expect("in time");
     let lock = althing.lock("lock");
-    // Its lease is over by then, for whoever does not know of the renewal.
+    // By then the lease looks expired to a client that does not see the renewal.
     tokio::time::sleep(Duration::from_secs(4)).await;
     let taking = tokio::spawn(async move { lock.try_acquire().await });
     tokio::time::sleep(Duration::from_millis(500)).await;
-    administrator.batch_execute("COMMIT").await.expect("it is written at last");
-    let taken = taking.await.expect("no panic").expect("an answer");
-    assert!(taken.is_none(), "two hold one lock");
+    administrator.batch_execute("COMMIT").await.expect("the renewal commits");
+    let taken = taking.await.expect("no panic").expect("a response");
+    assert!(taken.is_none(), "two clients hold one lock");
 }
 
-/// What was to end in two seconds would end an hour late.
+/// Without a correction, a two-second lease would expire an hour late.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_clock_that_goes_back_keeps_no_dead_holder_alive() {
     let Some((deployment, administrator)) = start(&[]).await else { return };
     let althing = connect(&deployment.url()).await;
-    let guard = althing.lock("held").acquire().await.expect("it is free");
+    let guard = althing.lock("held").acquire().await.expect("the lock is free");
     let dead = "SELECT althing_grant(1, 2000000);
                 SELECT althing_enter('lock', 'lock', 'c', 1, false, 1, true, '')";
     administrator.batch_execute(dead).await.expect("the functions are there");
     let waiting = tokio::spawn(althing.lock("lock").acquire().into_future());
     line_up(&althing, "lock", 2).await;
-    // To move all times is the same as to move the clock the other way.
+    // Moving all stored times forward is equivalent to setting the clock back.
     let back = "UPDATE althing_leases SET begins = begins + interval '1 hour',
                                           ends = ends + interval '1 hour'";
-    administrator.batch_execute(back).await.expect("it may");
-    let next = timeout(TEST_TIMEOUT, waiting).await.expect("an hour is not waited for");
-    next.expect("no panic").expect("it is free").release().await.expect("it was held");
-    let taken = althing.lock("held").try_acquire().await.expect("an answer");
-    assert!(taken.is_none(), "who lives has lost nothing");
-    guard.release().await.expect("it was held all the time");
+    administrator.batch_execute(back).await.expect("the statement succeeds");
+    let next = timeout(TEST_TIMEOUT, waiting).await.expect("the lease does not last another hour");
+    next.expect("no panic")
+        .expect("the lock is free")
+        .release()
+        .await
+        .expect("the release succeeds");
+    let taken = althing.lock("held").try_acquire().await.expect("a response");
+    assert!(taken.is_none(), "a live holder keeps its lock");
+    guard.release().await.expect("the lock was never lost");
 }
 
-/// A release does not wait for the disk. A crash that forgets it brings the place back, on a lease
-/// that lives on.
+/// A release commits asynchronously. A crash that loses it restores the queue member on a live
+/// lease.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_release_that_a_crash_has_forgotten_is_made_again() {
+async fn a_release_lost_in_a_crash_is_repeated() {
     let Some((mut deployment, _)) = start(&["wal_writer_delay=10s"]).await else { return };
     let (one, other) = (connect(&deployment.url()).await, connect(&deployment.url()).await);
     let wish = |name| one.lock(name).acquire().lease(10 * TEST_TIMEOUT);
-    let held = wish("held").await.expect("it is free");
-    let guard = wish("lock").await.expect("it is free");
+    let held = wish("held").await.expect("the lock is free");
+    let guard = wish("lock").await.expect("the lock is free");
     let token = guard.token();
-    guard.release().await.expect("it was held");
+    guard.release().await.expect("the release succeeds");
     deployment.nodes()[0].kill();
     deployment.nodes()[0].start();
     administrator(&deployment.addresses()[0]).await;
-    let next = other.lock("lock").acquire().within(TEST_TIMEOUT).await.expect("it was given back");
+    let next =
+        other.lock("lock").acquire().within(TEST_TIMEOUT).await.expect("the release is repeated");
     assert!(next.token() > token);
     held.check().expect("a lease outlives a crash");
-    assert!(other.lock("held").try_acquire().await.expect("an answer").is_none());
+    assert!(other.lock("held").try_acquire().await.expect("a response").is_none());
 }
 
-/// Numbers that were drawn shortly before a crash may not be on the disk, where nobody waited for
-/// that.
+/// Sequence values taken shortly before a crash may not be on disk, because no commit waited for
+/// them.
 #[tokio::test(flavor = "multi_thread")]
 async fn tokens_of_advisory_locks_grow_over_a_crash() {
     let Some((mut deployment, _)) = start(&["wal_writer_delay=10s"]).await else { return };
     let url = format!("{}?mode=advisory", deployment.url());
     let mut last = 0;
     for _ in 0..3 {
-        let guard = connect(&url).await.lock("lock").acquire().await.expect("it is free");
+        let guard = connect(&url).await.lock("lock").acquire().await.expect("the lock is free");
         let token = guard.token().number();
         assert!(token > last + (1 << 30), "{token} after {last}");
         last = token;
@@ -225,19 +233,22 @@ async fn tokens_of_advisory_locks_grow_over_a_crash() {
     }
 }
 
-/// Whoever waits for an advisory lock does so on the server, which must not go on with it when they
-/// have gone: each would keep a connection for as long as the lock is held.
+/// Advisory waiters block on the server. A cancelled wait must end there too, or it would occupy a
+/// connection for as long as the lock is held.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wait_that_is_given_up_leaves_no_session_in_the_line() {
+async fn a_cancelled_wait_leaves_no_waiting_session() {
     let Some((deployment, administrator)) = start(&[]).await else { return };
     let url = format!("{}?mode=advisory", deployment.url());
     let (one, other) = (connect(&url).await, connect(&url).await);
-    let guard = one.lock("lock").acquire().await.expect("it is free");
+    let guard = one.lock("lock").acquire().await.expect("the lock is free");
     let waiting = "SELECT FROM pg_locks WHERE locktype = 'advisory' AND NOT granted";
     let wait_until = async |count: usize| {
         let start = Instant::now();
-        while administrator.query(waiting, &[]).await.expect("an answer").len() != count {
-            assert!(start.elapsed() < TEST_TIMEOUT, "there are never {count} who wait");
+        while administrator.query(waiting, &[]).await.expect("a response").len() != count {
+            assert!(
+                start.elapsed() < TEST_TIMEOUT,
+                "the number of waiting sessions never reached {count}"
+            );
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
@@ -250,49 +261,50 @@ async fn a_wait_that_is_given_up_leaves_no_session_in_the_line() {
     }
     let sessions = "SELECT FROM pg_stat_activity WHERE query LIKE '%althing_lock%'
                        OR query LIKE '%unlock_all%'";
-    let count = administrator.query(sessions, &[]).await.expect("an answer").len();
-    assert!(count <= 4, "{count} sessions for two who wanted a lock");
-    guard.release().await.expect("it was held");
+    let count = administrator.query(sessions, &[]).await.expect("a response").len();
+    assert!(count <= 4, "{count} sessions for two clients");
+    guard.release().await.expect("the release succeeds");
 }
 
-/// A server allows a hundred connections, if nobody says otherwise.
+/// PostgreSQL allows only 100 connections by default.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_crowd_of_one_process_takes_two_connections() {
-    // No more than one task of tokio may do at a time, so that they come in order.
+async fn many_waiters_in_one_process_use_two_connections() {
+    // Within the cooperative budget of one tokio task, so that the waiters arrive in order.
     const CROWD: usize = 100;
     let Some((deployment, administrator)) = start(&[]).await else { return };
     let url = format!("{}?mode=advisory", deployment.url());
     let (one, other) = (connect(&url).await, connect(&url).await);
-    let guard = one.lock("lock").acquire().await.expect("it is free");
-    // Whoever comes first has to wait for a lease, and need not be the first in the line.
-    let _lease = other.lock("another").acquire().await.expect("it is free");
+    let guard = one.lock("lock").acquire().await.expect("the lock is free");
+    // Create the lease first. Otherwise the first waiter would wait for it and could be overtaken.
+    let _lease = other.lock("another").acquire().await.expect("the lock is free");
     let served = Arc::new(Mutex::new(Vec::new()));
     let wish = |number| {
         let (lock, served) = (other.lock("lock"), served.clone());
         async move {
-            let guard = lock.acquire().within(TEST_TIMEOUT).await.expect("its turn comes");
+            let guard = lock.acquire().within(TEST_TIMEOUT).await.expect("the waiter acquires");
             served.lock().expect("no panic").push(number);
-            guard.release().await.expect("it was held");
+            guard.release().await.expect("the release succeeds");
         }
     };
     let crowd = tokio::spawn(join_all((0..CROWD).map(wish)));
     line_up(&other, "lock", CROWD + 1).await;
-    assert_eq!(one.places(Kind::Lock, "lock").await.expect("an answer").len(), 2);
+    assert_eq!(one.places(Kind::Lock, "lock").await.expect("a response").len(), 2);
     let refused = other.lock("lock").acquire().within(Duration::from_secs(2)).await;
-    assert_eq!(refused.expect_err("it is held").kind(), ErrorKind::Busy);
+    assert_eq!(refused.expect_err("the lock is held").kind(), ErrorKind::Busy);
     let locks = "SELECT DISTINCT pid FROM pg_locks WHERE locktype = 'advisory'";
-    assert_eq!(administrator.query(locks, &[]).await.expect("an answer").len(), 3);
-    guard.release().await.expect("it was held");
+    assert_eq!(administrator.query(locks, &[]).await.expect("a response").len(), 3);
+    guard.release().await.expect("the release succeeds");
     crowd.await.expect("no panic");
     assert_eq!(*served.lock().expect("no panic"), (0..CROWD).collect::<Vec<_>>());
 }
 
-/// The connection ends between the question and its answer.
+/// The connection closes between the request and its response.
 #[tokio::test(flavor = "multi_thread")]
-async fn what_a_lost_holder_said_is_not_called_said() {
+async fn a_payload_update_fails_if_the_session_is_lost() {
     let Some((deployment, administrator)) = start(&[]).await else { return };
     let url = format!("{}?mode=advisory", deployment.url());
-    let guard = Arc::new(connect(&url).await.lock("lock").acquire().await.expect("it is free"));
+    let guard =
+        Arc::new(connect(&url).await.lock("lock").acquire().await.expect("the lock is free"));
     let holder = holder(&administrator).await;
     signal(holder, "-STOP");
     let saying = tokio::spawn({
@@ -302,78 +314,80 @@ async fn what_a_lost_holder_said_is_not_called_said() {
     tokio::time::sleep(Duration::from_millis(100)).await;
     signal(holder, "-TERM");
     signal(holder, "-CONT");
-    let said = timeout(TEST_TIMEOUT, saying).await.expect("it learns of it").expect("no panic");
-    assert!(said.is_err(), "nobody can see it");
+    let said =
+        timeout(TEST_TIMEOUT, saying).await.expect("the update completes").expect("no panic");
+    assert!(said.is_err(), "an update that no client can see was reported as done");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_session_that_answers_no_more_is_replaced() {
+async fn an_unresponsive_session_is_replaced() {
     let Some((deployment, administrator)) = start(&[]).await else { return };
     let althing = connect(&format!("{}?mode=advisory", deployment.url())).await;
-    let guard = althing.lock("lock").acquire().await.expect("it is free");
+    let guard = althing.lock("lock").acquire().await.expect("the lock is free");
     let idle = holder(&administrator).await;
-    guard.release().await.expect("it was held");
+    guard.release().await.expect("the release succeeds");
     signal(idle, "-STOP");
     let next = timeout(TEST_TIMEOUT, althing.lock("lock").try_acquire()).await;
     signal(idle, "-CONT");
-    let next = next.expect("an answer").expect("another session").expect("it is free");
-    next.release().await.expect("it was held");
+    let next = next.expect("a response").expect("another session").expect("the lock is free");
+    next.release().await.expect("the release succeeds");
 }
 
-/// The connection of the lock is on a runtime that nobody drives any more.
+/// The lock's connection belongs to a runtime that is no longer polled.
 #[test]
-fn a_lock_is_given_back_on_another_runtime() {
+fn a_lock_can_be_released_on_another_runtime() {
     let home = Builder::new_current_thread().enable_all().build().expect("a runtime");
     let here = Builder::new_multi_thread().enable_all().build().expect("a runtime");
     let Some((deployment, _administrator)) = here.block_on(start(&[])) else { return };
     let url = format!("{}?mode=advisory", deployment.url());
     let althing = here.block_on(connect(&url));
     let lock = althing.lock("lock");
-    // It is not to end by itself.
+    // The lease is long enough not to expire during the test.
     let taken = home.block_on(lock.acquire().lease(Duration::from_secs(600)).into_future());
-    let released = here.block_on(taken.expect("it is free").release());
-    released.expect("it was held");
+    let released = here.block_on(taken.expect("the lock is free").release());
+    released.expect("the release succeeds");
     let next = here.block_on(lock.acquire().within(TEST_TIMEOUT).into_future());
-    here.block_on(next.expect("nobody has it").release()).expect("it was held");
+    here.block_on(next.expect("the lock is free").release()).expect("the release succeeds");
 }
 
-/// One waits on the server and the other behind it, and the session that the other is to have says
-/// nothing any more.
+/// One client waits on the server and a second one behind it. The session reserved for the second
+/// one hangs.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_session_that_answers_no_more_holds_up_no_line() {
+async fn an_unresponsive_session_does_not_block_the_queue() {
     let Some((deployment, administrator)) = start(&[]).await else { return };
     let url = format!("{}?mode=advisory", deployment.url());
     let (one, other) = (connect(&url).await, connect(&url).await);
-    let silent = other.lock("a").acquire().await.expect("it is free");
+    let silent = other.lock("a").acquire().await.expect("the lock is free");
     let process = holder(&administrator).await;
-    let well = other.lock("b").acquire().await.expect("it is free");
-    silent.release().await.expect("it was held");
-    well.release().await.expect("it was held");
-    let guard = one.lock("lock").acquire().await.expect("it is free");
+    let well = other.lock("b").acquire().await.expect("the lock is free");
+    silent.release().await.expect("the release succeeds");
+    well.release().await.expect("the release succeeds");
+    let guard = one.lock("lock").acquire().await.expect("the lock is free");
     let wish = || tokio::spawn(other.lock("lock").acquire().into_future());
     let next = wish();
     line_up(&other, "lock", 2).await;
     let last = wish();
     line_up(&other, "lock", 3).await;
     signal(process, "-STOP");
-    guard.release().await.expect("it was held");
-    let next = next.await.expect("no panic").expect("its turn comes");
-    // The last one has asked by then.
+    guard.release().await.expect("the release succeeds");
+    let next = next.await.expect("no panic").expect("the waiter acquires");
+    // By then the last waiter has sent its request.
     tokio::time::sleep(Duration::from_millis(100)).await;
-    next.release().await.expect("it was held");
+    next.release().await.expect("the release succeeds");
     let last = timeout(TEST_TIMEOUT, last).await;
     signal(process, "-CONT");
-    let last = last.expect("its turn comes").expect("no panic").expect("another session");
-    last.release().await.expect("it was held");
+    let last = last.expect("the waiter acquires").expect("no panic").expect("another session");
+    last.release().await.expect("the release succeeds");
 }
 
-/// Also those of whom the server knows nothing yet, and those whom an administrator sends away.
+/// Includes waiters that have not reached the server yet, and waiters that an administrator
+/// terminates.
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_waits_for_an_advisory_lock_outlives_the_connection() {
+async fn an_advisory_waiter_survives_a_lost_connection() {
     let Some((deployment, administrator)) = start(&[]).await else { return };
     let url = format!("{}?mode=advisory", deployment.url());
     let (one, other) = (connect(&url).await, connect(&url).await);
-    let guard = one.lock("lock").acquire().await.expect("it is free");
+    let guard = one.lock("lock").acquire().await.expect("the lock is free");
     let wish = || {
         let lock = other.lock("lock");
         async move { lock.acquire().within(TEST_TIMEOUT).await?.release().await }
@@ -381,100 +395,106 @@ async fn whoever_waits_for_an_advisory_lock_outlives_the_connection() {
     let waiting = [tokio::spawn(wish()), tokio::spawn(wish())];
     for ends in ["pg_terminate_backend", "pg_cancel_backend"] {
         let end = format!("SELECT {ends}(pid) FROM pg_locks WHERE NOT granted");
-        // The one that was ended before may be seen for a moment longer.
+        // The previously terminated session may stay visible briefly.
         let start = Instant::now();
         loop {
             line_up(&other, "lock", 3).await;
-            if !administrator.query(&end, &[]).await.expect("it may").is_empty() {
+            if !administrator.query(&end, &[]).await.expect("the statement succeeds").is_empty() {
                 break;
             }
-            assert!(start.elapsed() < TEST_TIMEOUT, "nobody waits on the server");
+            assert!(start.elapsed() < TEST_TIMEOUT, "no session waits on the server");
         }
     }
-    guard.release().await.expect("it was held");
+    guard.release().await.expect("the release succeeds");
     for waiting in waiting {
-        waiting.await.expect("no panic").expect("its turn comes");
+        waiting.await.expect("no panic").expect("the waiter acquires");
     }
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_waits_hears_again_after_a_cut() {
+async fn a_waiter_is_notified_after_its_listener_reconnects() {
     let Some((deployment, administrator)) = start(&[]).await else { return };
     let (one, other) = (connect(&deployment.url()).await, connect(&deployment.url()).await);
-    let guard = one.lock("lock").acquire().await.expect("it is free");
+    let guard = one.lock("lock").acquire().await.expect("the lock is free");
     let waiting = tokio::spawn({
         let lock = other.lock("lock");
         async move { lock.acquire().await }
     });
     let listens =
         "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE query LIKE 'LISTEN%'";
-    while administrator.query(listens, &[]).await.expect("an answer").is_empty() {
+    while administrator.query(listens, &[]).await.expect("a response").is_empty() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
-    guard.release().await.expect("it was held");
-    let next = timeout(TEST_TIMEOUT, waiting).await.expect("its turn comes").expect("no panic");
-    next.expect("its turn comes").release().await.expect("it was held");
+    guard.release().await.expect("the release succeeds");
+    let next =
+        timeout(TEST_TIMEOUT, waiting).await.expect("the waiter acquires").expect("no panic");
+    next.expect("the waiter acquires").release().await.expect("the release succeeds");
 }
 
-/// Somebody keeps a line of the database locked. Whoever wants that one has to wait; others get
-/// what they want, and what is held stays held.
+/// Another session blocks one resource. Only requests for that resource may block, and held locks
+/// stay held.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_request_that_hangs_holds_up_no_other() {
+async fn a_hanging_request_blocks_no_other() {
     let Some((deployment, administrator)) = start(&[]).await else { return };
     let (one, other) = (connect(&deployment.url()).await, connect(&deployment.url()).await);
     let lease = Duration::from_secs(2);
-    let held = one.lock("held").acquire().lease(lease).await.expect("it is free");
+    let held = one.lock("held").acquire().lease(lease).await.expect("the lock is free");
     let block = "BEGIN; SELECT pg_advisory_xact_lock(hashtextextended('althing lock/blocked', 0))";
-    administrator.batch_execute(block).await.expect("it may");
+    administrator.batch_execute(block).await.expect("the statement succeeds");
     let hang = |count| {
         let wish = || tokio::spawn(one.lock("blocked").acquire().into_future());
         std::iter::repeat_with(wish).take(count).collect::<Vec<_>>()
     };
     let mut hanging = hang(1);
-    let guard =
-        timeout(TEST_TIMEOUT, one.lock("free").acquire()).await.expect("nobody is in the way");
-    guard.expect("it is free").release().await.expect("it was held");
-    // More than there are connections: renewals have some of their own.
+    let guard = timeout(TEST_TIMEOUT, one.lock("free").acquire())
+        .await
+        .expect("the request is not blocked");
+    guard.expect("the lock is free").release().await.expect("the release succeeds");
+    // More blocked requests than pooled connections. Renewals use separate connections.
     hanging.extend(hang(20));
     let start = Instant::now();
     while start.elapsed() < 2 * lease {
-        let taken = other.lock("held").try_acquire().await.expect("an answer");
+        let taken = other.lock("held").try_acquire().await.expect("a response");
         assert!(taken.is_none(), "a lease was not renewed");
         tokio::time::sleep(lease / 10).await;
     }
-    assert!(hanging.iter().all(|wish| !wish.is_finished()), "they were not held up at all");
+    assert!(hanging.iter().all(|wish| !wish.is_finished()), "the requests were not blocked");
     held.check().expect("it was renewed all the time");
-    administrator.batch_execute("COMMIT").await.expect("it may");
-    let (first, ..) = timeout(TEST_TIMEOUT, select_all(hanging)).await.expect("it goes on");
-    first.expect("no panic").expect("its turn comes").release().await.expect("it was held");
+    administrator.batch_execute("COMMIT").await.expect("the statement succeeds");
+    let (first, ..) = timeout(TEST_TIMEOUT, select_all(hanging)).await.expect("it continues");
+    first
+        .expect("no panic")
+        .expect("the waiter acquires")
+        .release()
+        .await
+        .expect("the release succeeds");
 }
 
-/// Keys for locks that are made of two bytes of a name's hash are 65 536, and of 500 names two
-/// meet.
+/// With 16-bit hashes of the names as lock keys, two of 500 names would probably collide.
 #[tokio::test(flavor = "multi_thread")]
-async fn every_name_is_a_lock_of_its_own() {
+async fn different_names_never_share_a_lock() {
     let Some((deployment, _)) = start(&[]).await else { return };
     let althing = connect(&deployment.url()).await;
     let guards = (0..500).map(|number| {
         let lock = althing.lock(&format!("lock {number}"));
-        async move { lock.try_acquire().await.expect("an answer").expect("nobody has it") }
+        async move { lock.try_acquire().await.expect("a response").expect("the lock is free") }
     });
     assert_eq!(join_all(guards).await.len(), 500);
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn tables_that_are_gone_are_named() {
+async fn missing_tables_are_reported() {
     let Some((deployment, administrator)) = start(&[]).await else { return };
     let althing = connect(&deployment.url()).await;
     let drop = "DROP TABLE althing_places, althing_leases, althing_entries";
-    administrator.batch_execute(drop).await.expect("it may");
-    let failed = althing.lock("lock").acquire().await.expect_err("there is nothing");
+    administrator.batch_execute(drop).await.expect("the statement succeeds");
+    let failed = althing.lock("lock").acquire().await.expect_err("the tables are missing");
     assert_eq!(failed.kind(), ErrorKind::Server, "{failed}");
     assert!(failed.to_string().contains("next start"), "{failed}");
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn whoever_is_not_let_in_learns_why() {
+async fn connection_errors_have_the_right_kind() {
     let Some((deployment, _)) = start(&[]).await else { return };
     let url = deployment.url();
     for (url, kind) in [
@@ -503,16 +523,16 @@ async fn roles_with_different_search_paths_share_their_locks() {
     let Some((deployment, administrator)) = start(&[]).await else { return };
     let roles = r#"CREATE SCHEMA "Ann's; x"; CREATE ROLE ann LOGIN SUPERUSER;
                    ALTER ROLE ann SET search_path TO "Ann's; x"; CREATE ROLE ben LOGIN"#;
-    administrator.batch_execute(roles).await.expect("it may");
+    administrator.batch_execute(roles).await.expect("the statement succeeds");
     let Some(pooler) = servers::pgbouncer(&deployment, "") else { return };
     self::administrator(&pooler.addresses()[0]).await;
     let url_of = |role: &str| deployment.url().replace("postgres@", &format!("{role}@"));
     let lock = connect(&url_of("ann")).await.lock("lock");
-    let guard = lock.acquire().await.expect("it is free");
+    let guard = lock.acquire().await.expect("the lock is free");
     for url in [deployment.url(), pooler.url()] {
         let other = connect(&url).await;
-        assert!(other.lock("lock").try_acquire().await.expect("an answer").is_none(), "{url}");
-        assert_eq!(other.lines().await.expect("an answer").len(), 1);
+        assert!(other.lock("lock").try_acquire().await.expect("a response").is_none(), "{url}");
+        assert_eq!(other.lines().await.expect("a response").len(), 1);
         hands_over(&url, "other").await;
     }
     hands_over(&format!("{}?mode=advisory", deployment.url()), "other").await;
@@ -524,14 +544,17 @@ async fn roles_with_different_search_paths_share_their_locks() {
 
     let racing = ["ann", "postgres"].map(|role| format!("{}?prefix=race", url_of(role)));
     let racing = join_all(racing.iter().map(|url| connect(url))).await;
-    let _held = racing[0].lock("lock").acquire().await.expect("it is free");
-    assert!(racing[1].lock("lock").try_acquire().await.expect("an answer").is_none());
+    let _held = racing[0].lock("lock").acquire().await.expect("the lock is free");
+    assert!(racing[1].lock("lock").try_acquire().await.expect("a response").is_none());
 
     // A table of that name alone is not a set. An older client also creates the functions.
-    administrator.batch_execute("CREATE TABLE althing_leases ()").await.expect("it may");
+    administrator
+        .batch_execute("CREATE TABLE althing_leases ()")
+        .await
+        .expect("the statement succeeds");
     hands_over(&deployment.url(), "other").await;
     let function = "CREATE FUNCTION althing_grant() RETURNS void LANGUAGE sql AS 'SELECT'";
-    administrator.batch_execute(function).await.expect("it may");
+    administrator.batch_execute(function).await.expect("the statement succeeds");
     timeout(TEST_TIMEOUT, guard.lost()).await.expect("the next renewal notices");
     for refused in [lock.acquire().await.err(), Althing::connect(&deployment.url()).await.err()] {
         let refused = refused.expect("two sets are refused");

@@ -1,4 +1,4 @@
-//! The suite on Redis.
+//! Runs the suite on Redis.
 
 use althing_conformance::{run, servers};
 

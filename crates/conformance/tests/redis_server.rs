@@ -1,4 +1,4 @@
-//! What only Redis can do to those who rely on it: settings, memory, clocks and replicas.
+//! Redis-specific failure modes: settings, memory limits, clocks and replicas.
 
 use std::process::Command;
 use std::time::{Duration, Instant};
@@ -9,14 +9,14 @@ use althing_conformance::{Deployment, Proxy, TEST_TIMEOUT, servers};
 use tokio::runtime::Runtime;
 use tokio::time::{sleep, timeout};
 
-/// The shortest lease that is worth trying on a busy machine.
+/// The shortest lease that is reliable on a busy machine.
 const LEASE: Duration = Duration::from_secs(2);
 
-/// Tries something on a server with these settings, if there is one here.
+/// Runs `test` on a server with these settings, if Redis is installed.
 fn on_redis(settings: &[&str], test: impl AsyncFnOnce(&Deployment)) {
     let Some(deployment) = servers::redis_with(settings) else { return };
     runtime().block_on(async {
-        timeout(2 * TEST_TIMEOUT, test(&deployment)).await.expect("it ends in time");
+        timeout(2 * TEST_TIMEOUT, test(&deployment)).await.expect("the test finishes in time");
     });
 }
 
@@ -24,7 +24,7 @@ fn runtime() -> Runtime {
     Runtime::new().expect("threads")
 }
 
-/// What comes of opening a server that may still be starting.
+/// Connects, and retries transient errors while the server starts.
 async fn try_open(url: &str) -> Result<Althing, Error> {
     let start = Instant::now();
     loop {
@@ -38,26 +38,26 @@ async fn try_open(url: &str) -> Result<Althing, Error> {
 }
 
 async fn open(deployment: &Deployment) -> Althing {
-    try_open(&deployment.url()).await.expect("it serves")
+    try_open(&deployment.url()).await.expect("the server is ready")
 }
 
 async fn refusal(url: &str) -> Error {
     try_open(url).await.expect_err("it is refused")
 }
 
-/// Says something to the server behind Althing's back.
+/// Runs a command with redis-cli, bypassing the engine.
 fn command(deployment: &Deployment, words: &[&str]) -> String {
     let address = &deployment.addresses()[0];
     let (host, port) = address.split_once(':').expect("host:port");
     let mut client = Command::new("redis-cli");
     let said = client.args(["-h", host, "-p", port]).args(words).output();
-    let said = said.expect("Debian's server comes with its client");
+    let said = said.expect("redis-cli is installed with the server");
     let answer = String::from_utf8(said.stdout).expect("words");
     assert!(said.status.success() && !answer.contains("ERR"), "{words:?}: {answer}");
     answer.trim_end().to_owned()
 }
 
-/// Moves all times that the server knows, which is the same as its clock moving the other way.
+/// Shifts all stored times, which is equivalent to moving the clock the other way.
 fn move_clock_back(deployment: &Deployment, seconds: i64) {
     let script = "
         local function text(number) return string.format('%.0f', number) end
@@ -70,12 +70,12 @@ fn move_clock_back(deployment: &Deployment, seconds: i64) {
     command(deployment, &["EVAL", script, "0", &seconds.to_string()]);
 }
 
-/// Holds a lock and dies with it.
+/// Acquires a lock, then simulates a crash by dropping the runtime.
 fn hold_and_die(url: String, name: &'static str) -> Token {
     let holder = runtime();
     let guard = holder.block_on(async {
-        let althing = try_open(&url).await.expect("it serves");
-        althing.lock(name).acquire().lease(LEASE).await.expect("it is free")
+        let althing = try_open(&url).await.expect("the server is ready");
+        althing.lock(name).acquire().lease(LEASE).await.expect("the lock is free")
     });
     drop(holder);
     guard.token()
@@ -86,7 +86,7 @@ fn words(weaknesses: &[Weakness]) -> Vec<(&str, bool)> {
 }
 
 #[test]
-fn a_server_that_throws_keys_away_is_refused_until_that_is_accepted() {
+fn an_evicting_server_is_rejected_unless_accepted() {
     let settings = ["--maxmemory", "100mb", "--maxmemory-policy", "allkeys-lru"];
     on_redis(&settings, async |deployment| {
         let refused = refusal(&deployment.url()).await;
@@ -99,7 +99,7 @@ fn a_server_that_throws_keys_away_is_refused_until_that_is_accepted() {
 }
 
 #[test]
-fn what_a_server_keeps_is_found_out() {
+fn the_durability_of_a_server_is_detected() {
     on_redis(&[], async |deployment| {
         let althing = open(deployment).await;
         let guarantees = althing.guarantees();
@@ -120,7 +120,7 @@ fn what_a_server_keeps_is_found_out() {
 }
 
 #[test]
-fn a_replica_is_refused_and_a_primary_tells_of_it() {
+fn a_replica_is_refused_and_weakens_its_primary() {
     on_redis(&[], async |primary| {
         open(primary).await;
         let address = &primary.addresses()[0];
@@ -136,7 +136,7 @@ fn a_replica_is_refused_and_a_primary_tells_of_it() {
         command(&replica, &["CONFIG", "SET", "replica-read-only", "no"]);
         assert_eq!(refusal(&replica.url()).await.kind(), ErrorKind::Unsafe);
 
-        // A failover: the server to which we are connected is the replica now.
+        // Simulate a failover: the connected server becomes the replica.
         command(&replica, &["REPLICAOF", "NO", "ONE"]);
         command(primary, &["REPLICAOF", "127.0.0.1", "1"]);
         let refused = althing.kv().put("key", "value").await.expect_err("it takes no writes");
@@ -144,37 +144,37 @@ fn a_replica_is_refused_and_a_primary_tells_of_it() {
     });
 }
 
-/// As where a replica takes over that has not heard of the last release: the lease goes on there,
-/// and with it the place that nobody has any more.
+/// Simulates a failover to a replica that missed the last release. The lease is still live there,
+/// and so is the released queue member.
 #[test]
-fn a_release_that_a_failover_has_forgotten_is_made_again() {
+fn a_release_lost_in_a_failover_is_repeated() {
     let Some(mut deployment) = servers::redis_with(&[]) else { return };
     runtime().block_on(async {
         let (one, other) = (open(&deployment).await, open(&deployment).await);
         let lease = 4 * LEASE;
-        let held = one.lock("held").acquire().lease(lease).await.expect("it is free");
-        let guard = one.lock("lock").acquire().lease(lease).await.expect("it is free");
+        let held = one.lock("held").acquire().lease(lease).await.expect("the lock is free");
+        let guard = one.lock("lock").acquire().lease(lease).await.expect("the lock is free");
         let keys = command(&deployment, &["--scan"]);
         let copy = |from: &str, to: &str| command(&deployment, &["COPY", from, to, "REPLACE"]);
         for key in keys.lines() {
             copy(key, &format!("before:{key}"));
         }
-        guard.release().await.expect("it was held");
+        guard.release().await.expect("the release succeeds");
         for key in keys.lines() {
             copy(&format!("before:{key}"), key);
         }
-        assert!(other.lock("lock").try_acquire().await.expect("an answer").is_none());
+        assert!(other.lock("lock").try_acquire().await.expect("a response").is_none());
         deployment.nodes()[0].kill();
         deployment.nodes()[0].start();
         let next = other.lock("lock").acquire().within(TEST_TIMEOUT).await;
-        next.expect("nobody has it").release().await.expect("it was held");
+        next.expect("the lock is free").release().await.expect("the release succeeds");
         held.check().expect("its lease was renewed");
     });
 }
 
 #[test]
 fn a_node_of_a_cluster_is_refused() {
-    // Its nodes speak to each other at a port of their own, which must be free as well.
+    // The cluster bus needs a second free port.
     let Some(other) = servers::redis() else { return };
     let port = other.addresses()[0].rsplit(':').next().expect("host:port").to_owned();
     drop(other);
@@ -186,11 +186,16 @@ fn a_node_of_a_cluster_is_refused() {
 }
 
 #[test]
-fn who_is_not_let_in_is_told_why() {
+fn authentication_and_acl_errors_name_their_cause() {
     on_redis(&["--requirepass", "secret"], async |deployment| {
         let address = &deployment.addresses()[0];
         let althing = try_open(&format!("redis://:secret@{address}/1")).await;
-        althing.expect("the password is right").kv().put("key", "").await.expect("it is written");
+        althing
+            .expect("the password is right")
+            .kv()
+            .put("key", "")
+            .await
+            .expect("the write succeeds");
         let users = "\
                      user ann on >pw ~{althing}* resetchannels &{althing}* \
                      +@all -@dangerous +info\n\
@@ -203,9 +208,10 @@ fn who_is_not_let_in_is_told_why() {
             all.extend(words);
             command(deployment, &all);
         }
-        let ann = try_open(&format!("redis://ann:pw@{address}")).await.expect("she may");
-        let guard = ann.lock("lock").acquire().await.expect("it is free");
-        guard.release().await.expect("it was held");
+        let ann =
+            try_open(&format!("redis://ann:pw@{address}")).await.expect("the user is allowed");
+        let guard = ann.lock("lock").acquire().await.expect("the lock is free");
+        guard.release().await.expect("the release succeeds");
         for (who, kind, named) in [
             ("", ErrorKind::Denied, "wants a password"),
             (":wrong@", ErrorKind::Denied, "does not accept"),
@@ -224,17 +230,17 @@ fn who_is_not_let_in_is_told_why() {
 }
 
 #[test]
-fn what_is_held_survives_a_full_memory() {
+fn held_locks_survive_maxmemory() {
     on_redis(&[], async |deployment| {
         let (one, other) = (open(deployment).await, open(deployment).await);
-        let guard = one.lock("held").acquire().lease(LEASE).await.expect("it is free");
+        let guard = one.lock("held").acquire().lease(LEASE).await.expect("the lock is free");
         command(deployment, &["CONFIG", "SET", "maxmemory", "1"]);
         let refused = other.kv().put("key", "value").await.expect_err("there is no room");
         assert_eq!(refused.kind(), ErrorKind::Server);
         assert!(refused.to_string().contains("no memory left"), "{refused}");
         assert_eq!(open(deployment).await.lines().await.expect("a list").len(), 1);
         sleep(2 * LEASE).await;
-        guard.release().await.expect("it was held all the time");
+        guard.release().await.expect("the lock was never lost");
     });
 }
 
@@ -242,14 +248,14 @@ fn what_is_held_survives_a_full_memory() {
 fn a_clock_that_goes_back_keeps_no_dead_holder_alive() {
     on_redis(&[], async |deployment| {
         let url = deployment.url();
-        // Where no other runtime is around that could give the lock back.
+        // Use a plain thread, so that no other runtime can release the lock.
         let dead = std::thread::spawn(|| hold_and_die(url, "lock")).join();
         move_clock_back(deployment, 3600);
         let althing = open(deployment).await;
         let wish = althing.lock("lock").acquire().within(TEST_TIMEOUT);
-        let guard = wish.await.expect("an hour is not waited for");
+        let guard = wish.await.expect("the lease does not last another hour");
         assert!(guard.token() > dead.expect("no panic"));
-        guard.release().await.expect("it was held");
+        guard.release().await.expect("the release succeeds");
     });
 }
 
@@ -257,11 +263,11 @@ fn a_clock_that_goes_back_keeps_no_dead_holder_alive() {
 fn a_holder_learns_that_the_clock_has_jumped_ahead() {
     on_redis(&[], async |deployment| {
         let (one, other) = (open(deployment).await, open(deployment).await);
-        let guard = one.lock("lock").acquire().await.expect("it is free");
+        let guard = one.lock("lock").acquire().await.expect("the lock is free");
         move_clock_back(deployment, -3600);
-        let next = other.lock("lock").acquire().await.expect("its lease has ended");
+        let next = other.lock("lock").acquire().await.expect("the lease has expired");
         assert!(next.token() > guard.token());
-        let loss = timeout(TEST_TIMEOUT, guard.lost()).await.expect("it learns of it");
+        let loss = timeout(TEST_TIMEOUT, guard.lost()).await.expect("the holder notices the loss");
         assert!(matches!(loss, Loss::LeaseEnded | Loss::Removed), "{loss:?}");
         next.check().expect("this one holds it");
     });
@@ -271,36 +277,40 @@ fn a_holder_learns_that_the_clock_has_jumped_ahead() {
 fn tokens_grow_though_the_server_forgets_everything() {
     on_redis(&[], async |deployment| {
         let (one, other) = (open(deployment).await, open(deployment).await);
-        let guard = one.lock("lock").acquire().lease(LEASE).await.expect("it is free");
-        let revision = one.kv().put("key", "").await.expect("it is written");
+        let guard = one.lock("lock").acquire().lease(LEASE).await.expect("the lock is free");
+        let revision = one.kv().put("key", "").await.expect("the write succeeds");
         command(deployment, &["FLUSHALL"]);
         command(deployment, &["SCRIPT", "FLUSH"]);
-        let next =
-            other.lock("lock").acquire().within(TEST_TIMEOUT).await.expect("it is free again");
+        let next = other
+            .lock("lock")
+            .acquire()
+            .within(TEST_TIMEOUT)
+            .await
+            .expect("the lock is free again");
         assert!(next.token() > guard.token());
-        assert!(other.kv().put("key", "").await.expect("it is written") > revision);
-        timeout(TEST_TIMEOUT, guard.lost()).await.expect("the first holder learns of it");
+        assert!(other.kv().put("key", "").await.expect("the write succeeds") > revision);
+        timeout(TEST_TIMEOUT, guard.lost()).await.expect("the first holder notices the loss");
     });
 }
 
-/// It asks again when something has changed, and then waits for the next time.
+/// A watcher reads again after a change, and then blocks until the next one.
 #[test]
-fn who_looks_on_leaves_the_server_in_peace() {
+fn an_idle_watcher_sends_no_requests() {
     on_redis(&[], async |deployment| {
         let althing = open(deployment).await;
         let group = althing.group("workers");
-        let membership = group.join("one").await.expect("anybody can join");
+        let membership = group.join("one").await.expect("the join succeeds");
         let mut watch = group.watch().expect("a good name");
         let (told, mut news) = tokio::sync::mpsc::unbounded_channel();
         let watching = tokio::spawn(async move {
             loop {
-                let members = watch.next().await.expect("it serves");
+                let members = watch.next().await.expect("the server is ready");
                 let _ = told.send(members[0].payload.clone());
             }
         });
         for word in ["two", "three"] {
             membership.proclaim(word).await.expect("it is a member");
-            while news.recv().await.expect("it looks on") != word.as_bytes() {}
+            while news.recv().await.expect("the watcher runs") != word.as_bytes() {}
         }
         let asked = || -> u64 {
             let stats = command(deployment, &["INFO", "stats"]);
@@ -312,29 +322,29 @@ fn who_looks_on_leaves_the_server_in_peace() {
         while quiet < 5 {
             let before = asked();
             sleep(Duration::from_millis(100)).await;
-            // One of them asked for this number.
+            // The INFO command itself is counted.
             quiet = if asked() - before <= 2 { quiet + 1 } else { 0 };
         }
         watching.abort();
     });
 }
 
-/// A thousand names that were used once must not fill a server for ever.
+/// Names that were used once must not accumulate on the server.
 #[test]
 fn nothing_is_left_behind() {
     on_redis(&[], async |deployment| {
         let althing = try_open(&format!("{}?prefix=shop", deployment.url())).await;
-        let althing = althing.expect("it serves");
+        let althing = althing.expect("the server is ready");
         for number in 0..3 {
             let lock = althing.rw_lock(&format!("lock-{number}"));
-            let guard = lock.write().await.expect("it is free");
+            let guard = lock.write().await.expect("the lock is free");
             let reader = tokio::spawn(async move { lock.read().await });
             let key = format!("key-{number}");
-            althing.kv().write(Write::put(&key, "").for_only(LEASE)).await.expect("an answer");
-            althing.kv().delete(&key).await.expect("it is there");
-            guard.release().await.expect("it was held");
-            let reader = reader.await.expect("no panic").expect("its turn comes");
-            reader.release().await.expect("it was held");
+            althing.kv().write(Write::put(&key, "").for_only(LEASE)).await.expect("a response");
+            althing.kv().delete(&key).await.expect("it exists");
+            guard.release().await.expect("the release succeeds");
+            let reader = reader.await.expect("no panic").expect("the waiter acquires");
+            reader.release().await.expect("the release succeeds");
         }
         let keys = command(deployment, &["KEYS", "*"]);
         assert!(keys.lines().all(|key| key.starts_with("{shop}:")), "{keys}");
@@ -344,91 +354,101 @@ fn nothing_is_left_behind() {
 }
 
 #[test]
-fn applications_with_prefixes_of_their_own_never_meet() {
+fn different_prefixes_are_isolated() {
     on_redis(&[], async |deployment| {
         let url = |prefix: &str| format!("{}?prefix={prefix}", deployment.url());
-        let one = try_open(&url("one")).await.expect("it serves");
-        let other = try_open(&url("other")).await.expect("it serves");
-        let _guard = one.lock("lock").acquire().await.expect("it is free");
-        let guard = other.lock("lock").try_acquire().await.expect("an answer");
+        let one = try_open(&url("one")).await.expect("the server is ready");
+        let other = try_open(&url("other")).await.expect("the server is ready");
+        let _guard = one.lock("lock").acquire().await.expect("the lock is free");
+        let guard = other.lock("lock").try_acquire().await.expect("a response");
         assert!(guard.is_some());
         let refused = refusal(&url("a%7Bb")).await;
         assert_eq!(refused.kind(), ErrorKind::Input);
     });
 }
 
-/// The way is there, but not for the connection that a client has: a router has forgotten it.
+/// A router has dropped the state of the client's connection, but new connections work.
 #[test]
 fn a_connection_that_hangs_loses_no_lock() {
     on_redis(&[], async |deployment| {
         let near = open(deployment).await;
         let proxy = Proxy::open(&deployment.addresses()[0]).await;
         let far = try_open(&deployment.url_through(&[proxy.address().to_string()])).await;
-        let far = far.expect("it serves");
+        let far = far.expect("the server is ready");
         let (held, wanted) = (far.lock("held"), far.lock("wanted"));
         let lease = Duration::from_secs(10);
-        let guard = held.acquire().lease(lease).await.expect("it is free");
-        let other = near.lock("wanted").acquire().await.expect("it is free");
+        let guard = held.acquire().lease(lease).await.expect("the lock is free");
+        let other = near.lock("wanted").acquire().await.expect("the lock is free");
         let waiting = tokio::spawn(async move { wanted.acquire().lease(lease).await });
         while near.places(althing::engine::Kind::Lock, "wanted").await.expect("places").len() < 2 {
             sleep(Duration::from_millis(10)).await;
         }
         proxy.strand();
         sleep(lease + LEASE).await;
-        guard.check().expect("it was renewed by another way");
-        other.release().await.expect("it was held");
-        let next = timeout(TEST_TIMEOUT, waiting).await.expect("it is told by another way");
-        next.expect("no panic").expect("its turn comes").release().await.expect("it was held");
-        guard.release().await.expect("it was held");
+        guard.check().expect("the lease was renewed on a new connection");
+        other.release().await.expect("the release succeeds");
+        let next = timeout(TEST_TIMEOUT, waiting)
+            .await
+            .expect("the waiter is notified on a new connection");
+        next.expect("no panic")
+            .expect("the waiter acquires")
+            .release()
+            .await
+            .expect("the release succeeds");
+        guard.release().await.expect("the release succeeds");
     });
 }
 
 #[test]
-fn a_release_whose_answer_is_lost_is_a_release() {
+fn a_release_succeeds_if_its_response_is_lost() {
     on_redis(&[], async |deployment| {
         let near = open(deployment).await;
         let proxy = Proxy::open(&deployment.addresses()[0]).await;
         let far = try_open(&deployment.url_through(&[proxy.address().to_string()])).await;
-        let guard = far.expect("it serves").lock("lock").acquire().await.expect("it is free");
+        let guard = far
+            .expect("the server is ready")
+            .lock("lock")
+            .acquire()
+            .await
+            .expect("the lock is free");
         proxy.mute();
         let releasing = tokio::spawn(guard.release());
         let next =
-            near.lock("lock").acquire().within(TEST_TIMEOUT).await.expect("it is given back");
+            near.lock("lock").acquire().within(TEST_TIMEOUT).await.expect("the lock was released");
         proxy.cut();
         proxy.mend();
-        let released =
-            timeout(TEST_TIMEOUT, releasing).await.expect("it gets an answer in the end");
-        released.expect("no panic").expect("it was held until then");
-        next.release().await.expect("it was held");
+        let released = timeout(TEST_TIMEOUT, releasing).await.expect("the release completes");
+        released.expect("no panic").expect("the release succeeds");
+        next.release().await.expect("the release succeeds");
     });
 }
 
-/// Others have stopped to renew once their connection was a new one.
+/// Other libraries have stopped renewing after a reconnect.
 #[test]
 fn leases_are_renewed_through_new_connections() {
     on_redis(&[], async |deployment| {
         let althing = open(deployment).await;
-        let guard = althing.lock("lock").acquire().lease(LEASE).await.expect("it is free");
+        let guard = althing.lock("lock").acquire().lease(LEASE).await.expect("the lock is free");
         let start = Instant::now();
         while start.elapsed() < 3 * LEASE {
             command(deployment, &["CLIENT", "KILL", "TYPE", "normal"]);
             command(deployment, &["CLIENT", "KILL", "TYPE", "pubsub"]);
             sleep(LEASE / 2).await;
         }
-        guard.release().await.expect("it was held all the time");
+        guard.release().await.expect("the lock was never lost");
     });
 }
 
 #[test]
-fn a_secret_way_leads_to_the_same() {
+fn locks_work_over_tls() {
     let Some(deployment) = servers::redis_with_tls() else { return };
     runtime().block_on(async {
         let althing = open(&deployment).await;
-        let guard = althing.lock("lock").acquire().await.expect("it is free");
-        guard.release().await.expect("it was held");
+        let guard = althing.lock("lock").acquire().await.expect("the lock is free");
+        guard.release().await.expect("the release succeeds");
         let url = deployment.url();
         let (without, _) = url.split_once('?').expect("it names the certificate");
-        let refused = Althing::connect(without).await.expect_err("nobody knows this server");
+        let refused = Althing::connect(without).await.expect_err("the certificate is not trusted");
         assert!(refused.to_string().contains("certificate"), "{refused}");
         let plain = without.replace("rediss:", "redis:");
         assert!(Althing::connect(&plain).await.is_err());
@@ -441,7 +461,7 @@ fn responses_are_not_bound_by_the_output_limit_of_subscribers() {
         let kv = open(deployment).await.kv();
         command(deployment, &["CONFIG", "SET", "client-output-buffer-limit", "pubsub 1mb 0 0"]);
         for number in 0..8 {
-            kv.put(&format!("key{number}"), vec![0; 500_000]).await.expect("it is written");
+            kv.put(&format!("key{number}"), vec![0; 500_000]).await.expect("the write succeeds");
         }
         assert_eq!(kv.list("key").await.expect("the whole response").len(), 8);
     });

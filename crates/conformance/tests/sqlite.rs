@@ -1,4 +1,4 @@
-//! The suite on a file of SQLite.
+//! Runs the suite on an SQLite file.
 
 use althing_conformance::{Deployment, run};
 

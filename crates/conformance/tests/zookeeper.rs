@@ -1,4 +1,4 @@
-//! The suite on ZooKeeper.
+//! Runs the suite on ZooKeeper.
 
 use althing_conformance::{run, servers};
 

@@ -3,7 +3,7 @@
 import assert from "node:assert";
 import { createRequire } from "node:module";
 
-// Its folder is named, since this file lies elsewhere.
+// The modules are installed elsewhere, so their folder is an argument.
 const { Etcd3, EventType } = createRequire(`${process.argv[2]}/`)("etcd3");
 const client = new Etcd3({ hosts: [`http://${process.argv[3]}`] });
 

@@ -1,4 +1,4 @@
-//! KV.
+//! Cases for the KV service.
 
 use althing_etcd_api::etcdserverpb as pb;
 use pb::compare::{CompareResult, CompareTarget, TargetUnion};
@@ -40,7 +40,7 @@ async fn puts(notes: &mut Notes, kv: &mut KvClient<tonic::transport::Channel>) {
     const CALL: &str = "KV.Put";
     notes.answer(CALL, "a new key", kv.put(put("a", "1")).await);
     let request = pb::PutRequest { prev_kv: true, ..put("a", "2") };
-    notes.answer(CALL, "with what was there before", kv.put(request).await);
+    notes.answer(CALL, "with prev_kv", kv.put(request).await);
     notes.answer(CALL, "no key", kv.put(put("", "1")).await);
     let request = pb::PutRequest { ignore_value: true, ..put("a", "") };
     notes.answer(CALL, "keeping the value", kv.put(request).await);
@@ -51,7 +51,7 @@ async fn puts(notes: &mut Notes, kv: &mut KvClient<tonic::transport::Channel>) {
     let request = pb::PutRequest { ignore_lease: true, lease: 1, ..put("a", "3") };
     notes.answer(CALL, "keeping the lease and giving one", kv.put(request).await);
     let request = pb::PutRequest { lease: 404, ..put("a", "3") };
-    notes.answer(CALL, "a lease that is not there", kv.put(request).await);
+    notes.answer(CALL, "an unknown lease", kv.put(request).await);
     let request = put("large", &"x".repeat(1_600_000));
     notes.answer(CALL, "larger than a request may be", kv.put(request).await);
     for key in ["b", "c", "d"] {
@@ -130,8 +130,7 @@ async fn txns(notes: &mut Notes, kv: &mut KvClient<tonic::transport::Channel>) {
     .await;
     note("nothing at all", pb::TxnRequest::default()).await;
     let lost = operation(Request::RequestPut(pb::PutRequest { lease: 404, ..put("x", "") }));
-    note("a lease that is not there", pb::TxnRequest { success: vec![lost], ..Default::default() })
-        .await;
+    note("an unknown lease", pb::TxnRequest { success: vec![lost], ..Default::default() }).await;
 }
 
 async fn compactions(notes: &mut Notes, kv: &mut KvClient<tonic::transport::Channel>) {
@@ -143,5 +142,5 @@ async fn compactions(notes: &mut Notes, kv: &mut KvClient<tonic::transport::Chan
     notes.answer(CALL, "the same again", again);
     notes.answer(CALL, "the future", future);
     let request = pb::RangeRequest { revision: 4, ..range("a", "") };
-    notes.answer("KV.Range", "what was compacted away", kv.range(request).await);
+    notes.answer("KV.Range", "a compacted revision", kv.range(request).await);
 }

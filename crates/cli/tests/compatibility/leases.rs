@@ -1,4 +1,4 @@
-//! Lease. The numbers are given, so that both systems have the same.
+//! Cases for the Lease service. Lease IDs are explicit, so that both systems use the same ones.
 
 use std::collections::BTreeSet;
 
@@ -38,7 +38,7 @@ pub(crate) async fn note(notes: &mut Notes) {
     let answer = client.lease_revoke(pb::LeaseRevokeRequest { id: 77 }).await;
     notes.answer("Lease.LeaseRevoke", "one with keys", answer);
     let answer = client.lease_revoke(pb::LeaseRevokeRequest { id: 77 }).await;
-    notes.answer("Lease.LeaseRevoke", "one that is not there", answer);
+    notes.answer("Lease.LeaseRevoke", "nonexistent", answer);
     let answer = client.lease_leases(pb::LeaseLeasesRequest {}).await;
     notes.answer("Lease.LeaseLeases", "none", answer);
     let gone = pb::RangeRequest { key: "leased/a".into(), ..Default::default() };
@@ -47,13 +47,13 @@ pub(crate) async fn note(notes: &mut Notes) {
 
 async fn times(notes: &mut Notes, client: &mut LeaseClient<tonic::transport::Channel>) {
     const CALL: &str = "Lease.LeaseTimeToLive";
-    for (case, id, keys) in [("with its keys", 77, true), ("one that is not there", 404, true)] {
+    for (case, id, keys) in [("with its keys", 77, true), ("nonexistent", 404, true)] {
         let answer = client.lease_time_to_live(pb::LeaseTimeToLiveRequest { id, keys }).await;
-        // What is left depends on when it is asked; that it is there does not.
+        // The remaining TTL depends on timing, so round it up.
         let answer = answer.map(|answer| {
             answer.map(|message| pb::LeaseTimeToLiveResponse {
                 ttl: if message.ttl > 900 { 1000 } else { message.ttl },
-                // etcd gives them in no order.
+                // etcd returns the keys in no fixed order.
                 keys: message.keys.into_iter().collect::<BTreeSet<_>>().into_iter().collect(),
                 ..message
             })
@@ -61,9 +61,9 @@ async fn times(notes: &mut Notes, client: &mut LeaseClient<tonic::transport::Cha
         notes.answer(CALL, case, answer);
     }
     const KEEP: &str = "Lease.LeaseKeepAlive";
-    for (case, id) in [("one", 77), ("one that is not there", 404)] {
+    for (case, id) in [("one", 77), ("nonexistent", 404)] {
         let (requests, stream) = mpsc::channel(1);
-        requests.send(pb::LeaseKeepAliveRequest { id }).await.expect("there is room");
+        requests.send(pb::LeaseKeepAliveRequest { id }).await.expect("the channel has capacity");
         drop(requests);
         let answers = client.lease_keep_alive(ReceiverStream::new(stream)).await;
         let mut answers = answers.expect("it is served").into_inner();

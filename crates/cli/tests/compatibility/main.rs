@@ -1,6 +1,7 @@
-//! The same calls to Althing and to Debian's etcd, and the answers side by side. Every difference
-//! is listed here with its reason, and `docs/etcd-compatibility.md` is what this test says; after a
-//! wanted change run it with `UPDATE_DOCUMENTS=1`.
+//! Sends the same requests to Althing and to Debian's etcd, and compares the responses.
+//!
+//! Every difference must be listed here with its reason. This test generates
+//! `docs/server/etcd-compatibility.md`. After an intended change, run it with `UPDATE_DOCUMENTS=1`.
 
 #[path = "../support/mod.rs"]
 mod support;
@@ -23,69 +24,69 @@ use support::{System, TEST_TIMEOUT};
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-/// Which calls are known to be answered otherwise, and why. Each says what Althing does.
+/// The known differences: call, case, and Althing's behaviour.
 const DIFFERENCES: &[(&str, &str, &str)] = &[
     (
         "Watch.Watch",
-        "what was compacted away",
-        "the answer also says why in words, and at which revision the store is",
+        "a compacted revision",
+        "the response also has a cancel reason and the current revision",
     ),
-    ("Lock.Lock", "with a lease that is not there", "the code is NotFound, as for a put"),
-    ("Election.Proclaim", "without saying as whom", "the code is InvalidArgument"),
-    ("Election.Resign", "without saying as whom", "the code is InvalidArgument"),
-    ("Cluster.MemberAdd", "a second learner", "added: there may be as many as there are members"),
+    ("Lock.Lock", "with an unknown lease", "the code is NotFound, as for a put"),
+    ("Election.Proclaim", "without a leader key", "the code is InvalidArgument"),
+    ("Election.Resign", "without a leader key", "the code is InvalidArgument"),
+    ("Cluster.MemberAdd", "a second learner", "accepted, up to the member limit"),
     ("Cluster.MemberUpdate", "a learner", "it stays a learner"),
-    ("Cluster.MemberRemove", "the only one", "the code is FailedPrecondition, as by etcd 3.5"),
-    ("Maintenance.Alarm", "none is raised", HEADER),
-    ("KV.Compact", "by a user", ROOT),
-    ("KV.Compact", "by nobody", ROOT),
-    ("KV.Txn", "that writes what may not be read, with what was there", AS_OUTSIDE),
-    ("KV.Txn", "within another, that reads what may not be read", AS_OUTSIDE),
-    ("KV.Txn", "within another, that writes what may not be written", AS_OUTSIDE),
-    ("KV.Txn", "a put to a lease with keys that may not be written", AS_OUTSIDE),
-    ("Lease.LeaseGrant", "by nobody", USERS),
-    ("Lease.LeaseTimeToLive", "with keys that may not be read", LATER),
-    ("Lease.LeaseTimeToLive", "by nobody", USERS),
-    ("Lease.LeaseLeases", "by nobody", USERS),
+    ("Cluster.MemberRemove", "the only member", "the code is FailedPrecondition, as in etcd 3.5"),
+    ("Maintenance.Alarm", "no active alarm", HEADER),
+    ("KV.Compact", "non-root user", ROOT),
+    ("KV.Compact", "anonymous", ROOT),
+    ("KV.Txn", "put of an unreadable key with prev_kv", AS_OUTSIDE),
+    ("KV.Txn", "nested get of an unreadable key", AS_OUTSIDE),
+    ("KV.Txn", "nested put of an unwritable key", AS_OUTSIDE),
+    ("KV.Txn", "put to a lease with unwritable keys", AS_OUTSIDE),
+    ("Lease.LeaseGrant", "anonymous", USERS),
+    ("Lease.LeaseTimeToLive", "with unreadable keys", LATER),
+    ("Lease.LeaseTimeToLive", "anonymous", USERS),
+    ("Lease.LeaseLeases", "anonymous", USERS),
     (
         "Watch.Watch",
-        "from a key on that alone may be read",
-        "refused, as a read of the same range is",
+        "open range with only its first key readable",
+        "denied, like a read of the same range",
     ),
-    ("Maintenance.Status", "by nobody", USERS),
-    ("Maintenance.Alarm", "by nobody", USERS),
-    ("Maintenance.Alarm", "by a user", HEADER),
-    ("Maintenance.Defragment", "by nobody", WORDS),
-    ("Maintenance.Defragment", "by a user", WORDS),
-    ("Maintenance.Hash", "by nobody", WORDS),
-    ("Maintenance.Hash", "by a user", WORDS),
-    ("Maintenance.HashKV", "by nobody", WORDS),
-    ("Maintenance.HashKV", "by a user", WORDS),
-    ("Auth.Authenticate", "a user without a password", "the words are those for a wrong password"),
+    ("Maintenance.Status", "anonymous", USERS),
+    ("Maintenance.Alarm", "anonymous", USERS),
+    ("Maintenance.Alarm", "non-root user", HEADER),
+    ("Maintenance.Defragment", "anonymous", WORDS),
+    ("Maintenance.Defragment", "non-root user", WORDS),
+    ("Maintenance.Hash", "anonymous", WORDS),
+    ("Maintenance.Hash", "non-root user", WORDS),
+    ("Maintenance.HashKV", "anonymous", WORDS),
+    ("Maintenance.HashKV", "non-root user", WORDS),
+    ("Auth.Authenticate", "a user without a password", "same error as for a wrong password"),
 ];
 
-/// What etcd 3.4 lets people do though users count.
-const USERS: &str = "refused: only users may";
-const ROOT: &str = "refused: only root may";
-const AS_OUTSIDE: &str = "refused, as outside of a transaction";
-const LATER: &str = "refused, as by etcd 3.4.26 and later";
-const HEADER: &str = "the answer has a header, as in etcd 3.5";
-const WORDS: &str = "code and words are those of the other services";
+/// For calls that etcd 3.4 allows anonymously although authentication is enabled.
+const USERS: &str = "denied, authentication is required";
+const ROOT: &str = "denied, root is required";
+const AS_OUTSIDE: &str = "denied, as outside a transaction";
+const LATER: &str = "denied, as in etcd 3.4.26 and later";
+const HEADER: &str = "the response has a header, as in etcd 3.5";
+const WORDS: &str = "same error code and message as in the other services";
 
-/// What a system said to every call, in the order of the calls.
+/// Records one system's responses in request order.
 struct Notes {
     channel: Channel,
-    /// Whether the revision in the header is left out.
+    /// Whether to mask the revision in response headers.
     forgets_revisions: bool,
     notes: Vec<Note>,
 }
 
-/// The answer to one call.
+/// The response to one request.
 #[derive(Debug, PartialEq, Eq)]
 struct Note {
-    /// The service and the call, as in `KV.Put`.
+    /// The service and method, such as `KV.Put`.
     call: &'static str,
-    /// What is special about it.
+    /// The name of the case.
     case: &'static str,
     answer: String,
 }
@@ -95,7 +96,7 @@ impl Notes {
         self.channel.clone()
     }
 
-    /// Notes the answer to a call that has one.
+    /// Records the response of a unary call.
     fn answer<T: Serialize>(
         &mut self,
         call: &'static str,
@@ -110,7 +111,7 @@ impl Notes {
         self.notes.push(Note { call, case, answer });
     }
 
-    /// Notes one of several answers, or that there are no more.
+    /// Records one message of a stream, or its end.
     fn message<T: Serialize>(
         &mut self,
         call: &'static str,
@@ -144,9 +145,9 @@ fn error(status: &Status) -> String {
     format!("{:?}: {}", status.code(), status.message())
 }
 
-/// Waits for an answer; that there is none is an answer too.
+/// Waits for a response. A timeout is recorded as an error.
 async fn in_time<T>(answer: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
-    let silence = || Err(Status::cancelled("no answer"));
+    let silence = || Err(Status::cancelled("no response"));
     tokio::time::timeout(Duration::from_secs(10), answer).await.unwrap_or_else(|_| silence())
 }
 
@@ -163,14 +164,13 @@ async fn everything(system: &System) -> Vec<Note> {
         users::note(&mut notes).await;
     };
     let ended = tokio::time::timeout(TEST_TIMEOUT, noting).await;
-    assert!(ended.is_ok(), "{system:?} never answered what follows {:?}", notes.notes.last());
+    assert!(ended.is_ok(), "{system:?} timed out on the request after {:?}", notes.notes.last());
     notes.notes
 }
 
 #[tokio::test]
-async fn answers_are_etcds_but_for_the_differences_that_are_listed() {
-    let Some(etcd) = System::etcd("answers_are_etcds_but_for_the_differences_that_are_listed")
-    else {
+async fn responses_match_etcd_except_for_the_listed_differences() {
+    let Some(etcd) = System::etcd("responses_match_etcd_except_for_the_listed_differences") else {
         return;
     };
     let etcds = everything(&etcd).await;
@@ -189,8 +189,10 @@ async fn answers_are_etcds_but_for_the_differences_that_are_listed() {
         }
         if !is_known {
             let (call, case) = place;
-            unknown +=
-                &format!("{call}, {case}:\n  ours: {}\n  etcd: {}\n", ours.answer, etcds.answer);
+            unknown += &format!(
+                "{call}, {case}:\n  Althing: {}\n  etcd:    {}\n",
+                ours.answer, etcds.answer
+            );
         }
         met.insert(place);
     }

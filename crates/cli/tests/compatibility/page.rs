@@ -1,22 +1,23 @@
-//! The page that says what was found.
+//! Generates the compatibility page.
 
 use std::collections::BTreeMap;
 use std::path::Path;
 
 use crate::{DIFFERENCES, Note};
 
-const PAGE: &str = "../../docs/etcd-compatibility.md";
+const PAGE: &str = "../../docs/server/etcd-compatibility.md";
 
 const INTRODUCTION: &str = "\
-# What etcd's clients find here
+# etcd compatibility
 
-Written by `cargo test -p althing-cli --test compatibility`, which makes the same calls to Althing
-and to Debian's etcd 3.4 and compares the answers, code and words of errors included. Fields whose
-values depend on the server are compared by presence. Althing's extra fields are numbered from 1000.
-A difference that is not in this table fails the test, and so does
-one that is in it and is none. After a wanted change, `UPDATE_DOCUMENTS=1` writes this page anew.
+A test sends the same requests to Althing and to Debian's etcd 3.4 and compares the responses,
+including error codes and messages. Fields whose values depend on the server are compared by
+presence. Althing's extra fields are numbered from 1000.
 
-| call | compared | differences |
+The test fails if this table is incomplete or out of date. To regenerate the page, run
+`UPDATE_DOCUMENTS=1 cargo test -p althing-cli --test compatibility`.
+
+| Call | Cases compared | Differences (case: Althing's behaviour) |
 |---|---:|---|
 ";
 
@@ -32,7 +33,7 @@ const TRANSPORTS: &str = "
 - `--cors` lists the allowed browser origins. The default is none, whereas etcd allows all.
 ";
 
-/// Holds the page against what was found, or writes it.
+/// Compares the page with the results. Rewrites it if `UPDATE_DOCUMENTS` is set.
 pub(crate) fn check(notes: &[Note]) {
     let mut calls: BTreeMap<&str, usize> = BTreeMap::new();
     for note in notes {
@@ -51,8 +52,5 @@ pub(crate) fn check(notes: &[Note]) {
         std::fs::write(&path, &page).expect("the page can be written");
     }
     let written = std::fs::read_to_string(&path).unwrap_or_default();
-    assert_eq!(
-        written, page,
-        "docs/etcd-compatibility.md is out of date; see the head of this test"
-    );
+    assert_eq!(written, page, "{PAGE} is out of date; run with UPDATE_DOCUMENTS=1");
 }

@@ -1,5 +1,5 @@
-//! Cluster and Maintenance. What the answers hold differs from system to system by nature; what is
-//! noted is which fields are set.
+//! Cases for the Cluster and Maintenance services. Most values are specific to a server, so only
+//! the presence of fields is compared.
 
 use althing_etcd_api::etcdserverpb as pb;
 use pb::cluster_client::ClusterClient;
@@ -32,12 +32,12 @@ async fn members(notes: &mut Notes) {
     notes.answer("Cluster.MemberList", "all", present(answer));
     let absent = pb::MemberRemoveRequest { id: 404 };
     let answer = cluster.member_remove(absent).await;
-    notes.answer("Cluster.MemberRemove", "one that is not there", answer);
+    notes.answer("Cluster.MemberRemove", "nonexistent", answer);
     let absent = pb::MemberUpdateRequest { id: 404, peer_ur_ls: vec!["http://127.0.0.1:1".into()] };
     let answer = cluster.member_update(absent).await;
-    notes.answer("Cluster.MemberUpdate", "one that is not there", answer);
-    // MemberPromote is not compared for a member that is not there: now and then etcd 3.4 never
-    // answers.
+    notes.answer("Cluster.MemberUpdate", "nonexistent", answer);
+    // MemberPromote of an unknown member is not compared, because etcd 3.4 sometimes never
+    // responds.
     let nowhere =
         pb::MemberAddRequest { peer_ur_ls: vec!["nonsense".into()], ..Default::default() };
     let answer = cluster.member_add(nowhere).await;
@@ -45,11 +45,11 @@ async fn members(notes: &mut Notes) {
     let answer = cluster.member_promote(pb::MemberPromoteRequest { id: only }).await;
     notes.answer("Cluster.MemberPromote", "one that votes", answer);
     let answer = cluster.member_remove(pb::MemberRemoveRequest { id: only }).await;
-    notes.answer("Cluster.MemberRemove", "the only one", answer);
+    notes.answer("Cluster.MemberRemove", "the only member", answer);
     learners(notes, cluster).await;
 }
 
-/// One that never starts.
+/// Adds, updates and removes a learner that never starts.
 async fn learners(notes: &mut Notes, mut cluster: ClusterClient<Channel>) {
     let at = |url: &str| pb::MemberAddRequest {
         peer_ur_ls: vec![url.into()],
@@ -90,7 +90,7 @@ async fn maintenance(notes: &mut Notes) {
     let leader = answer.as_ref().map_or(0, |answer| answer.get_ref().leader);
     notes.answer("Maintenance.Status", "any", present(answer));
     let answer = server.alarm(pb::AlarmRequest::default()).await;
-    notes.answer("Maintenance.Alarm", "none is raised", answer);
+    notes.answer("Maintenance.Alarm", "no active alarm", answer);
     note_alarms(notes, &mut server).await;
     let answer = server.defragment(pb::DefragmentRequest {}).await;
     notes.answer("Maintenance.Defragment", "any", present(answer));
@@ -101,7 +101,7 @@ async fn maintenance(notes: &mut Notes) {
     let answer = server.hash_kv(pb::HashKvRequest { revision: 100_000 }).await;
     notes.answer("Maintenance.HashKV", "the future", present(answer));
     let answer = server.move_leader(pb::MoveLeaderRequest { target_id: 404 }).await;
-    notes.answer("Maintenance.MoveLeader", "to nobody", answer);
+    notes.answer("Maintenance.MoveLeader", "to an unknown member", answer);
     let answer = server.move_leader(pb::MoveLeaderRequest { target_id: leader }).await;
     notes.answer("Maintenance.MoveLeader", "to the leader", answer);
     let answer = server.snapshot(pb::SnapshotRequest {}).await;
@@ -115,7 +115,7 @@ async fn maintenance(notes: &mut Notes) {
     notes.answer("Maintenance.Snapshot", "any", present(next.map(|_| Response::new(messages))));
 }
 
-/// With each alarm raised: what can still be done, and how it is cleared.
+/// Raises each alarm, records which requests still work, and clears it.
 async fn note_alarms(notes: &mut Notes, server: &mut MaintenanceClient<Channel>) {
     use pb::AlarmType::{Corrupt, Nospace};
     use pb::alarm_request::AlarmAction::{Activate, Deactivate};
@@ -154,7 +154,7 @@ async fn note_alarms(notes: &mut Notes, server: &mut MaintenanceClient<Channel>)
     }
 }
 
-/// The alarms of an answer, without its header.
+/// Strips the header from an alarm response.
 fn alarms(answer: Response<pb::AlarmResponse>) -> Response<Vec<pb::AlarmMember>> {
     answer.map(|answer| answer.alarms)
 }

@@ -1,4 +1,5 @@
-//! Auth, and what the other services say to whom. Last, for it changes who may do what.
+//! Cases for the Auth service, and for permissions in the other services. They run last, because
+//! they enable authentication.
 
 use althing_etcd_api::authpb::{Permission, UserAddOptions, permission::Type};
 use althing_etcd_api::etcdserverpb as pb;
@@ -18,7 +19,7 @@ use crate::{Notes, in_time};
 
 type Client = AuthClient<Channel>;
 
-/// A request with the token of somebody.
+/// Builds a request with an auth token. An empty token makes it anonymous.
 fn by<T>(token: &str, message: T) -> Request<T> {
     let mut request = Request::new(message);
     if !token.is_empty() {
@@ -55,7 +56,7 @@ pub(crate) async fn note(notes: &mut Notes) {
     tokens(notes, &root).await;
     management(notes, &mut client, &root, &ann).await;
     keys(notes, &ann).await;
-    // From here on etcd 3.4 writes what it should not, and is ahead.
+    // From here on etcd 3.4 accepts writes that Althing denies, so the revisions diverge.
     notes.forgets_revisions = true;
     nested(notes, &ann).await;
     leases(notes, &root, &ann).await;
@@ -79,7 +80,7 @@ async fn users(notes: &mut Notes, client: &mut Client) {
     notes.answer("Auth.UserList", "none", answer);
     for (case, name, password) in [
         ("a new one", "ann", "a"),
-        ("one that is there", "ann", "b"),
+        ("existing", "ann", "b"),
         ("without a name", "", "b"),
         ("with an empty password", "eve", ""),
     ] {
@@ -90,14 +91,14 @@ async fn users(notes: &mut Notes, client: &mut Client) {
     notes.answer("Auth.UserAdd", "without a password", client.user_add(request).await);
     let answer = client.user_list(pb::AuthUserListRequest {}).await;
     notes.answer("Auth.UserList", "some", answer);
-    for (case, name) in [("one that is there", "ann"), ("one that is not there", "zoe")] {
+    for (case, name) in [("existing", "ann"), ("nonexistent", "zoe")] {
         let answer = client.user_get(pb::AuthUserGetRequest { name: name.to_owned() }).await;
         notes.answer("Auth.UserGet", case, answer);
         let (name, password) = (name.to_owned(), "another".to_owned());
         let request = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
         notes.answer("Auth.UserChangePassword", case, client.user_change_password(request).await);
     }
-    for (case, name) in [("one that is there", "eve"), ("one that is not there", "eve")] {
+    for (case, name) in [("existing", "eve"), ("nonexistent", "eve")] {
         let answer = client.user_delete(pb::AuthUserDeleteRequest { name: name.to_owned() }).await;
         notes.answer("Auth.UserDelete", case, answer);
     }
@@ -106,7 +107,7 @@ async fn users(notes: &mut Notes, client: &mut Client) {
 async fn roles(notes: &mut Notes, client: &mut Client) {
     const GRANT: &str = "Auth.RoleGrantPermission";
     const REVOKE: &str = "Auth.RoleRevokePermission";
-    for (case, name) in [("a new one", "r"), ("one that is there", "r"), ("without a name", "")] {
+    for (case, name) in [("a new one", "r"), ("existing", "r"), ("without a name", "")] {
         let answer = client.role_add(pb::AuthRoleAddRequest { name: name.to_owned() }).await;
         notes.answer("Auth.RoleAdd", case, answer);
     }
@@ -122,8 +123,8 @@ async fn roles(notes: &mut Notes, client: &mut Client) {
         notes.answer(GRANT, case, client.role_grant_permission(request).await);
     }
     for (case, role, key, end) in [
-        ("one that is there", "r", "temporary", ""),
-        ("one that is not there", "r", "temporary", ""),
+        ("existing", "r", "temporary", ""),
+        ("nonexistent", "r", "temporary", ""),
         ("a part of a range", "r", "both/a", ""),
         ("of a role that is not there", "s", "read", ""),
     ] {
@@ -131,7 +132,7 @@ async fn roles(notes: &mut Notes, client: &mut Client) {
         let request = pb::AuthRoleRevokePermissionRequest { role: role.to_owned(), key, range_end };
         notes.answer(REVOKE, case, client.role_revoke_permission(request).await);
     }
-    for (case, role) in [("one with rights", "r"), ("one that is not there", "s")] {
+    for (case, role) in [("one with rights", "r"), ("nonexistent", "s")] {
         let answer = client.role_get(pb::AuthRoleGetRequest { role: role.to_owned() }).await;
         notes.answer("Auth.RoleGet", case, answer);
     }
@@ -148,7 +149,7 @@ async fn roles(notes: &mut Notes, client: &mut Client) {
     notes.answer("Auth.RoleList", "some", answer);
     client.role_add(pb::AuthRoleAddRequest { name: "gone".into() }).await.expect("it is new");
     client.user_grant_role(granted("ann", "gone")).await.expect("both are there");
-    for (case, role) in [("one that a user has", "gone"), ("one that is not there", "gone")] {
+    for (case, role) in [("one that a user has", "gone"), ("nonexistent", "gone")] {
         let answer = client.role_delete(pb::AuthRoleDeleteRequest { role: role.to_owned() }).await;
         notes.answer("Auth.RoleDelete", case, answer);
     }
@@ -169,14 +170,14 @@ async fn enabling(notes: &mut Notes, client: &mut Client) {
     let mut kv = KvClient::new(notes.channel());
     for key in ["read", "write", "both/1", "other", "read\0", "y"] {
         let request = pb::PutRequest { key: key.into(), value: "1".into(), ..Default::default() };
-        kv.put(request).await.expect("everybody may");
+        kv.put(request).await.expect("no permission is needed");
     }
     let sign_in = |name: &str, password: &str| pb::AuthenticateRequest {
         name: name.to_owned(),
         password: password.to_owned(),
     };
     let answer = client.authenticate(sign_in("ann", "another")).await;
-    notes.answer(AUTHENTICATE, "while users don't count", answer);
+    notes.answer(AUTHENTICATE, "with authentication disabled", answer);
     let answer = client.auth_enable(pb::AuthEnableRequest {}).await;
     notes.answer(CALL, "without a root", answer);
     client.user_add(user("root", "r")).await.expect("it is new");
@@ -186,7 +187,7 @@ async fn enabling(notes: &mut Notes, client: &mut Client) {
     notes.answer("Auth.UserGrantRole", "root to root", answer);
     notes.answer(CALL, "with root", client.auth_enable(pb::AuthEnableRequest {}).await);
     let answer = client.auth_enable(pb::AuthEnableRequest {}).await;
-    notes.answer(CALL, "again, by nobody", answer);
+    notes.answer(CALL, "again, anonymous", answer);
     for (case, name, password) in [
         ("a wrong password", "ann", "wrong"),
         ("a user that is not there", "zoe", "a"),
@@ -210,15 +211,15 @@ async fn tokens(notes: &mut Notes, root: &str) {
     const CALL: &str = "KV.Range";
     let mut kv = KvClient::new(notes.channel());
     let range = || pb::RangeRequest { key: "read".into(), ..Default::default() };
-    notes.answer(CALL, "by nobody", kv.range(range()).await);
+    notes.answer(CALL, "anonymous", kv.range(range()).await);
     notes.answer(CALL, "by root", kv.range(by(root, range())).await);
-    notes.answer(CALL, "with a token of nobody", kv.range(by("nonsense.1", range())).await);
+    notes.answer(CALL, "with an invalid token", kv.range(by("nonsense.1", range())).await);
     let mut request = Request::new(range());
     request.metadata_mut().insert("authorization", root.parse().expect("ASCII"));
     notes.answer(CALL, "with the token where the gateway has it", kv.range(request).await);
     let put = || pb::PutRequest { key: "read".into(), value: "1".into(), ..Default::default() };
-    notes.answer("KV.Put", "by nobody", kv.put(put()).await);
-    notes.answer("KV.Put", "with a token of nobody", kv.put(by("nonsense.1", put())).await);
+    notes.answer("KV.Put", "anonymous", kv.put(put()).await);
+    notes.answer("KV.Put", "with an invalid token", kv.put(by("nonsense.1", put())).await);
 }
 
 async fn management(notes: &mut Notes, client: &mut Client, root: &str, ann: &str) {
@@ -230,7 +231,7 @@ async fn management(notes: &mut Notes, client: &mut Client, root: &str, ann: &st
     notes.answer("Auth.UserRevokeRole", "root from root", answer);
     let answer = client.role_delete(by(root, pb::AuthRoleDeleteRequest { role: name() })).await;
     notes.answer("Auth.RoleDelete", "root", answer);
-    for (case, token) in [("by nobody", ""), ("by a user", ann)] {
+    for (case, token) in [("anonymous", ""), ("non-root user", ann)] {
         let answer = client.user_add(by(token, user("eve", "e"))).await;
         notes.answer("Auth.UserAdd", case, answer);
         let answer = client.user_grant_role(by(token, granted("ann", "root"))).await;
@@ -249,11 +250,11 @@ async fn management(notes: &mut Notes, client: &mut Client, root: &str, ann: &st
         let answer = client.auth_disable(by(token, pb::AuthDisableRequest {})).await;
         notes.answer("Auth.AuthDisable", case, answer);
     }
-    for (case, name) in [("oneself", "ann"), ("somebody else", "root")] {
+    for (case, name) in [("oneself", "ann"), ("another user", "root")] {
         let request = pb::AuthUserGetRequest { name: name.to_owned() };
         notes.answer("Auth.UserGet", case, client.user_get(by(ann, request)).await);
     }
-    for (case, role) in [("one's own", "r"), ("somebody else's", "root")] {
+    for (case, role) in [("own role", "r"), ("another user's role", "root")] {
         let request = pb::AuthRoleGetRequest { role: role.to_owned() };
         notes.answer("Auth.RoleGet", case, client.role_get(by(ann, request)).await);
     }
@@ -262,8 +263,8 @@ async fn management(notes: &mut Notes, client: &mut Client, root: &str, ann: &st
 async fn keys(notes: &mut Notes, ann: &str) {
     let mut kv = KvClient::new(notes.channel());
     for (case, key, end) in [
-        ("what may be read", "read", ""),
-        ("what may not be read", "other", ""),
+        ("a readable key", "read", ""),
+        ("an unreadable key", "other", ""),
         ("a range that may be read", "both/", "both0"),
         ("more than may be read", "both/", "both1"),
         ("from a key on that may be read", "y", "\0"),
@@ -274,28 +275,28 @@ async fn keys(notes: &mut Notes, ann: &str) {
         notes.answer("KV.Range", case, kv.range(by(ann, request)).await);
     }
     for (case, key, prev_kv) in [
-        ("what may be written", "write", false),
-        ("what may not be written", "read", false),
-        ("what may be written and not read, with what was there", "write", true),
-        ("what may be both, with what was there", "both/1", true),
+        ("a writable key", "write", false),
+        ("an unwritable key", "read", false),
+        ("a write-only key, with prev_kv", "write", true),
+        ("a read-write key, with prev_kv", "both/1", true),
     ] {
         let key = key.to_owned().into();
         let request = pb::PutRequest { key, prev_kv, value: "2".into(), ..Default::default() };
         notes.answer("KV.Put", case, kv.put(by(ann, request)).await);
     }
     for (case, key, end, prev_kv) in [
-        ("what may not be deleted", "read", "", false),
+        ("an unwritable key", "read", "", false),
         ("more than may be deleted", "both/", "both1", false),
-        ("what may be deleted and not read, with what was there", "write", "", true),
-        ("what may be deleted", "write", "", false),
+        ("a write-only key, with prev_kv", "write", "", true),
+        ("a writable key", "write", "", false),
     ] {
         let (key, range_end) = (key.to_owned().into(), end.to_owned().into());
         let request = pb::DeleteRangeRequest { key, range_end, prev_kv };
         notes.answer("KV.DeleteRange", case, kv.delete_range(by(ann, request)).await);
     }
     let compact = pb::CompactionRequest { revision: 404_404, physical: false };
-    notes.answer("KV.Compact", "by a user", kv.compact(by(ann, compact)).await);
-    notes.answer("KV.Compact", "by nobody", kv.compact(compact).await);
+    notes.answer("KV.Compact", "non-root user", kv.compact(by(ann, compact)).await);
+    notes.answer("KV.Compact", "anonymous", kv.compact(compact).await);
 }
 
 async fn nested(notes: &mut Notes, ann: &str) {
@@ -320,18 +321,14 @@ async fn nested(notes: &mut Notes, ann: &str) {
         ..Default::default()
     };
     for (case, request) in [
-        ("that reads what may be read", txn(read("read"))),
-        ("that reads what may not be read", txn(read("other"))),
-        ("that writes what may not be written", txn(write("other", false))),
-        ("that would write what may not be written", otherwise(write("other", false))),
-        ("that compares what may not be read", compared("other")),
-        ("that writes what may not be read, with what was there", txn(write("write", true))),
-        ("within another, that reads what may not be read", {
-            txn(Op::RequestTxn(txn(read("other"))))
-        }),
-        ("within another, that writes what may not be written", {
-            txn(Op::RequestTxn(txn(write("other", false))))
-        }),
+        ("get of a readable key", txn(read("read"))),
+        ("get of an unreadable key", txn(read("other"))),
+        ("put of an unwritable key", txn(write("other", false))),
+        ("put of an unwritable key in the failure branch", otherwise(write("other", false))),
+        ("comparison of an unreadable key", compared("other")),
+        ("put of an unreadable key with prev_kv", txn(write("write", true))),
+        ("nested get of an unreadable key", { txn(Op::RequestTxn(txn(read("other")))) }),
+        ("nested put of an unwritable key", { txn(Op::RequestTxn(txn(write("other", false)))) }),
     ] {
         notes.answer(CALL, case, kv.txn(by(ann, request)).await);
     }
@@ -340,8 +337,12 @@ async fn nested(notes: &mut Notes, ann: &str) {
 async fn leases(notes: &mut Notes, root: &str, ann: &str) {
     let mut client = LeaseClient::new(notes.channel());
     let grant = |id| pb::LeaseGrantRequest { ttl: 1000, id };
-    notes.answer("Lease.LeaseGrant", "by nobody", client.lease_grant(grant(202)).await);
-    notes.answer("Lease.LeaseGrant", "by a user", client.lease_grant(by(ann, grant(201))).await);
+    notes.answer("Lease.LeaseGrant", "anonymous", client.lease_grant(grant(202)).await);
+    notes.answer(
+        "Lease.LeaseGrant",
+        "non-root user",
+        client.lease_grant(by(ann, grant(201))).await,
+    );
     let mut kv = KvClient::new(notes.channel());
     let put = |key: &str, lease| {
         let key = key.to_owned().into();
@@ -349,29 +350,29 @@ async fn leases(notes: &mut Notes, root: &str, ann: &str) {
     };
     let answer = kv.put(by(ann, put("write", 201))).await;
     notes.answer("KV.Put", "to one's own lease", answer);
-    kv.put(by(root, put("other", 201))).await.expect("root may");
+    kv.put(by(root, put("other", 201))).await.expect("root has permission");
     let answer = kv.put(by(ann, put("write", 201))).await;
     notes.answer("KV.Put", "to a lease with keys that may not be written", answer);
     let op = pb::RequestOp { request: Some(Op::RequestPut(put("write", 201))) };
     let txn = pb::TxnRequest { success: vec![op], ..Default::default() };
     let answer = kv.txn(by(ann, txn)).await;
-    notes.answer("KV.Txn", "a put to a lease with keys that may not be written", answer);
+    notes.answer("KV.Txn", "put to a lease with unwritable keys", answer);
     let time = |id, keys| pb::LeaseTimeToLiveRequest { id, keys };
     let answer = client.lease_time_to_live(by(ann, time(201, true))).await;
     let answer = present(answer);
-    notes.answer("Lease.LeaseTimeToLive", "with keys that may not be read", answer);
+    notes.answer("Lease.LeaseTimeToLive", "with unreadable keys", answer);
     let answer = client.lease_time_to_live(time(201, false)).await;
     let answer = present(answer);
-    notes.answer("Lease.LeaseTimeToLive", "by nobody", answer);
+    notes.answer("Lease.LeaseTimeToLive", "anonymous", answer);
     let answer = client.lease_leases(by(ann, pb::LeaseLeasesRequest {})).await;
     let answer = present(answer);
-    notes.answer("Lease.LeaseLeases", "by a user", answer);
+    notes.answer("Lease.LeaseLeases", "non-root user", answer);
     let answer = client.lease_leases(pb::LeaseLeasesRequest {}).await;
     let answer = present(answer);
-    notes.answer("Lease.LeaseLeases", "by nobody", answer);
+    notes.answer("Lease.LeaseLeases", "anonymous", answer);
     let revoke = || pb::LeaseRevokeRequest { id: 201 };
     let answer = client.lease_revoke(revoke()).await;
-    notes.answer("Lease.LeaseRevoke", "by nobody", answer);
+    notes.answer("Lease.LeaseRevoke", "anonymous", answer);
     let answer = client.lease_revoke(by(ann, revoke())).await;
     notes.answer("Lease.LeaseRevoke", "with keys that may not be written", answer);
     let answer = client.lease_revoke(by(root, revoke())).await;
@@ -381,12 +382,12 @@ async fn leases(notes: &mut Notes, root: &str, ann: &str) {
 async fn watches(notes: &mut Notes, ann: &str) {
     const CALL: &str = "Watch.Watch";
     for (case, token, key, end) in [
-        ("what may be read", ann, "read", ""),
-        ("what may not be read", ann, "other", ""),
-        ("from a key on that alone may be read", ann, "read", "\0"),
+        ("a readable key", ann, "read", ""),
+        ("an unreadable key", ann, "other", ""),
+        ("open range with only its first key readable", ann, "read", "\0"),
         ("more than may be read", ann, "both/", "both1"),
-        ("by nobody", "", "read", ""),
-        ("with a token of nobody", "nonsense.1", "read", ""),
+        ("anonymous", "", "read", ""),
+        ("with an invalid token", "nonsense.1", "read", ""),
     ] {
         let mut client = WatchClient::new(notes.channel());
         let (requests, stream) = tokio::sync::mpsc::channel(1);
@@ -397,7 +398,7 @@ async fn watches(notes: &mut Notes, ann: &str) {
         };
         let union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
         let request = pb::WatchRequest { request_union: union };
-        requests.send(request).await.expect("there is room");
+        requests.send(request).await.expect("the channel has capacity");
         let answer = client.watch(by(token, ReceiverStream::new(stream))).await;
         let answer = match answer {
             Ok(answer) => in_time(answer.into_inner().message()).await,
@@ -408,7 +409,7 @@ async fn watches(notes: &mut Notes, ann: &str) {
 }
 
 async fn servers(notes: &mut Notes, ann: &str) {
-    for (case, token) in [("by nobody", ""), ("by a user", ann)] {
+    for (case, token) in [("anonymous", ""), ("non-root user", ann)] {
         let mut cluster = ClusterClient::new(notes.channel());
         let list = pb::MemberListRequest { linearizable: true };
         let answer = cluster.member_list(by(token, list)).await;
@@ -439,10 +440,10 @@ async fn revoked(notes: &mut Notes, client: &mut Client, root: &str, ann: &str) 
     let range = || pb::RangeRequest { key: "read".into(), ..Default::default() };
     let (role, key) = ("r".to_owned(), "read".into());
     let request = pb::AuthRoleRevokePermissionRequest { role, key, range_end: "".into() };
-    client.role_revoke_permission(by(root, request)).await.expect("it is there");
-    notes.answer(CALL, "what may no longer be read", kv.range(by(ann, range())).await);
+    client.role_revoke_permission(by(root, request)).await.expect("it exists");
+    notes.answer(CALL, "after the permission was revoked", kv.range(by(ann, range())).await);
     let (name, password) = ("ann".to_owned(), "third".to_owned());
     let request = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
-    client.user_change_password(by(root, request)).await.expect("it is there");
+    client.user_change_password(by(root, request)).await.expect("it exists");
     notes.answer(CALL, "after the password was changed", kv.range(by(ann, range())).await);
 }

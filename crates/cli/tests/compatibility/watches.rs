@@ -1,5 +1,5 @@
-//! Watch. Only what the protocol promises is noted: how many answers the events of several
-//! revisions come in is each server's own affair.
+//! Cases for the Watch service. The batching of events into responses is not compared, because the
+//! protocol does not specify it.
 
 use althing_etcd_api::etcdserverpb as pb;
 use althing_etcd_api::mvccpb::Event;
@@ -19,8 +19,8 @@ const CALL: &str = "Watch.Watch";
 struct Stream {
     requests: mpsc::Sender<pb::WatchRequest>,
     client: WatchClient<Channel>,
-    /// Until the first answer is wanted: etcd opens a stream only with its first answer, and so
-    /// only after the first request.
+    /// Holds the requests until the first read. etcd sends the stream's headers only with its first
+    /// response, so opening blocks until a request is sent.
     unopened: Option<ReceiverStream<pb::WatchRequest>>,
     answers: Option<Streaming<pb::WatchResponse>>,
 }
@@ -45,7 +45,7 @@ impl Stream {
         self.requests.send(request).await.expect("the stream is open");
     }
 
-    /// Asks, and notes the next answer.
+    /// Sends a request and records the next response.
     async fn note(&mut self, notes: &mut Notes, case: &'static str, request: RequestUnion) {
         self.ask(request).await;
         notes.message(CALL, case, self.next().await);
@@ -60,7 +60,7 @@ impl Stream {
         self.note(notes, case, RequestUnion::CreateRequest(request)).await;
     }
 
-    /// Notes so many events, however many answers they come in.
+    /// Records `count` events, however they are batched.
     async fn events(&mut self, notes: &mut Notes, case: &'static str, count: usize) {
         let mut events: Vec<Event> = Vec::new();
         while events.len() < count {
@@ -89,7 +89,7 @@ fn watch(key: &str, range_end: &str, start_revision: i64) -> pb::WatchCreateRequ
 async fn write(notes: &Notes, key: &str) -> i64 {
     let request =
         pb::PutRequest { key: key.to_owned().into(), value: "w".into(), ..Default::default() };
-    let answer = KvClient::new(notes.channel()).put(request).await.expect("it is written");
+    let answer = KvClient::new(notes.channel()).put(request).await.expect("the write succeeds");
     answer.into_inner().header.expect("a header").revision
 }
 
@@ -146,7 +146,8 @@ async fn management(notes: &mut Notes) {
     stream.note(notes, "progress", progress).await;
     let cancel = RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: 7 });
     stream.note(notes, "canceled", cancel).await;
-    // A cancellation of nothing has no answer; the next answer is to the next request.
+    // Cancelling an unknown watch has no response, so the next response belongs to the next
+    // request.
     let nothing = RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: 99 });
     stream.ask(nothing).await;
     stream.create(notes, "after a cancellation of nothing", watch("m", "", 0)).await;
@@ -174,7 +175,7 @@ async fn history(notes: &mut Notes) {
     stream.create(notes, "from before the compacted revision", watch("h", "", first)).await;
     let answer = stream.next().await.expect("the stream goes on");
     let answer = answer.expect("the stream goes on");
-    notes.message(CALL, "what was compacted away", Ok(Some(answer)));
+    notes.message(CALL, "a compacted revision", Ok(Some(answer)));
     let mut stream = Stream::open(notes);
     stream.create(notes, "from after the compacted revision", watch("h", "", deleted + 1)).await;
     stream.events(notes, "from after the compacted revision", 3).await;

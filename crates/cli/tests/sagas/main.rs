@@ -20,7 +20,7 @@ struct Service {
 impl Service {
     async fn start() -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let url = format!("http://{}/", listener.local_addr().expect("it is bound"));
+        let url = format!("http://{}/", listener.local_addr().expect("a local address"));
         let bodies = Arc::<Mutex<Vec<String>>>::default();
         let recorded = bodies.clone();
         let record = async move |body: String| recorded.lock().expect("no panic").push(body);

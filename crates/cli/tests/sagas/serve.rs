@@ -28,7 +28,7 @@ impl Server {
     }
 
     fn post(&self, path: &str, body: &str) -> u16 {
-        http(self.port, "POST", &format!("/v1/transactions{path}"), body).expect("an answer").0
+        http(self.port, "POST", &format!("/v1/transactions{path}"), body).expect("a response").0
     }
 
     fn submit(&self, id: &str, steps: &str) -> u16 {
@@ -82,9 +82,9 @@ async fn numbers_arrive_as_written() {
     let (r#do, undo) = (service.url.clone(), service.url.clone());
     let steps = vec![protocol::Step { r#do, undo, after: None, body: body("grpc") }];
     let saga = protocol::SubmitRequest { id: "d".to_owned(), steps, timeout_seconds: None };
-    client.expect("it listens").submit(saga).await.expect("it is valid");
+    client.expect("the server listens").submit(saga).await.expect("it is valid");
 
-    let (_, listed) = http(server.port, "GET", "/v1/transactions", "").expect("an answer");
+    let (_, listed) = http(server.port, "GET", "/v1/transactions", "").expect("a response");
     for way in ["file", "http", "tcc", "grpc"] {
         assert!(listed.contains(&body(way)), "{listed}");
         service.receives(&body(way)).await;
@@ -95,7 +95,7 @@ async fn numbers_arrive_as_written() {
 async fn bad_requests_get_the_documented_answer() {
     const JSON: (&str, &str) = ("content-type", "application/json");
     let server = Server::start(&[]);
-    let (_, description) = http(server.port, "GET", "/openapi.json", "").expect("an answer");
+    let (_, description) = http(server.port, "GET", "/openapi.json", "").expect("a response");
     let description: Value = serde_json::from_str(&description).expect("JSON");
     // Another test may have installed it.
     let _ = rustls::crypto::ring::default_provider().install_default();
@@ -124,7 +124,7 @@ async fn bad_requests_get_the_documented_answer() {
         let url = format!("http://127.0.0.1:{}{}", server.port, route.replace("{id}", id));
         let request = client.request(method.parse().expect("a method"), url);
         let answer = request.header(header.0, header.1).body(body.to_owned()).send().await;
-        let (answer, case) = (answer.expect("an answer"), format!("{method} {route} {body:.80}"));
+        let (answer, case) = (answer.expect("a response"), format!("{method} {route} {body:.80}"));
         assert_eq!(answer.status(), expected, "{case}");
         assert_eq!(answer.headers().contains_key("allow"), expected == 405, "{case}");
         assert!(answer.json::<Value>().await.expect(&case)["error"].is_string(), "{case}");

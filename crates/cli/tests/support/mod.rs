@@ -1,10 +1,10 @@
-//! Real clusters of real processes, for the tests.
+//! Starts clusters of real `althing serve` processes for the tests.
 
 #![allow(
     dead_code,
     unreachable_pub,
     unused_imports,
-    reason = "every test file uses its own part of this"
+    reason = "each test binary uses only part of this module"
 )]
 
 mod link;
@@ -44,7 +44,7 @@ impl Deref for Server {
     }
 }
 
-/// Several of them, and the folder of their data.
+/// The servers of a cluster, and the temporary folder with their data.
 #[derive(Debug)]
 pub struct Cluster {
     pub servers: Vec<Server>,
@@ -52,7 +52,7 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts so many nodes, with further arguments for each, and waits until all of them serve.
+    /// Starts `count` nodes with extra `arguments`, and waits until all are ready.
     pub fn start(count: usize, arguments: &[&str]) -> Self {
         let mut cluster = Self::plan(count, arguments);
         for server in &mut cluster.servers {
@@ -64,7 +64,7 @@ impl Cluster {
         cluster
     }
 
-    /// Lays out the nodes without starting them.
+    /// Assigns ports and folders to `count` nodes without starting them.
     pub fn plan(count: usize, arguments: &[&str]) -> Self {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let members = Member::numbered(count, folder.path());
@@ -75,7 +75,7 @@ impl Cluster {
         Self { servers, folder }
     }
 
-    /// As [`Self::start`], with links between the nodes that can be cut.
+    /// Like [`Self::start`], but routes peer traffic through links that can be cut.
     pub async fn start_linked(count: usize, arguments: &[&str]) -> (Self, Vec<Link>) {
         let mut cluster = Self::plan(count, arguments);
         let mut links = Vec::new();
@@ -96,7 +96,7 @@ impl Cluster {
         for server in &mut cluster.servers {
             server.start();
         }
-        // The links need this thread's runtime, so that it must not be blocked.
+        // Wait asynchronously, because the links run on this thread's runtime.
         for server in &cluster.servers {
             while server.status().await.is_none_or(|status| status.leader == 0) {
                 tokio::time::sleep(Duration::from_millis(10)).await;
@@ -105,7 +105,7 @@ impl Cluster {
         (cluster, links)
     }
 
-    /// Lays out a node that is to join, with further arguments, without starting it; its position.
+    /// Adds an unstarted node that joins the cluster, with extra `arguments`. Returns its index.
     pub fn plan_newcomer(&mut self, name: &str, arguments: &[&str]) -> usize {
         let members: Vec<Member> =
             self.servers.iter().map(|server| server.member.clone()).collect();
@@ -115,12 +115,12 @@ impl Cluster {
         self.servers.len() - 1
     }
 
-    /// Every node's client address, with commas between.
+    /// Returns all client addresses, separated by commas.
     pub fn endpoints(&self) -> String {
         self.servers.iter().map(|server| server.endpoint()).collect::<Vec<_>>().join(",")
     }
 
-    /// The position of the node that leads, as the nodes that run agree; `None` while they do not.
+    /// Returns the leader's index, or `None` unless all running nodes agree on one.
     pub async fn leader(&self) -> Option<usize> {
         let mut leaders = Vec::new();
         for server in self.servers.iter().filter(|server| server.is_running()) {
@@ -142,14 +142,14 @@ impl Cluster {
         None
     }
 
-    /// As [`Self::leader`], but waits for one.
+    /// Like [`Self::leader`], but waits until there is one.
     pub async fn wait_for_leader(&self) -> usize {
         let start = Instant::now();
         loop {
             if let Some(leader) = self.leader().await {
                 return leader;
             }
-            assert!(start.elapsed() < TEST_TIMEOUT, "nobody leads");
+            assert!(start.elapsed() < TEST_TIMEOUT, "timed out waiting for a leader");
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
@@ -173,7 +173,7 @@ impl Server {
         self.node.start();
     }
 
-    /// As [`Self::start`], in a process that may open only so many files.
+    /// Like [`Self::start`], with a limit on open files.
     pub fn start_limited(&mut self, files: u64) {
         let mut shell = althing_command("sh");
         shell.args(["-c", &format!("ulimit -n {files} && exec \"$0\" \"$@\"")]);
@@ -181,31 +181,30 @@ impl Server {
         self.start_with(shell);
     }
 
-    /// Puts its data elsewhere; before it is started.
+    /// Changes the data folder for the next start.
     pub fn move_data(&mut self, data: PathBuf) {
         self.set("--data", data.display().to_string());
         self.member.data = data;
     }
 
-    /// Changes an argument that it has; before it is started.
+    /// Changes the value of an existing flag for the next start.
     pub fn set(&mut self, name: &str, value: String) {
         let position = self.arguments.iter().position(|argument| argument == name);
-        self.arguments[position.expect("every server has one") + 1] = value;
+        self.arguments[position.expect("the server has this flag") + 1] = value;
     }
 
-    /// What it is told when it starts.
+    /// Returns the command-line arguments, beginning with `serve`.
     pub fn arguments(&self) -> &[String] {
         &self.arguments
     }
 
-    /// What it logged.
     pub fn log(&self) -> String {
         self.node.log()
     }
 
-    /// Runs it to its end, for a start that must fail.
+    /// Runs the server until it exits, for a start that must fail.
     pub fn run_to_the_end(&self) -> Output {
-        althing().args(&self.arguments).output().expect("the program was built")
+        althing().args(&self.arguments).output().expect("the binary starts")
     }
 
     /// Kills the process with SIGKILL, unless it has already exited.
@@ -217,12 +216,12 @@ impl Server {
         self.node.process().signal(signal);
     }
 
-    /// Adds arguments; before it is started.
+    /// Appends arguments for the next start.
     pub fn also(&mut self, arguments: &[&str]) {
         self.arguments.extend(arguments.iter().map(|argument| (*argument).to_owned()));
     }
 
-    /// Waits until it has said to the cluster where its clients find it.
+    /// Waits until the node has published its client URLs to the cluster.
     pub async fn wait_until_started(&self) {
         let start = Instant::now();
         loop {
@@ -235,7 +234,11 @@ impl Server {
             if members.iter().any(is_started) {
                 return;
             }
-            assert!(start.elapsed() < TEST_TIMEOUT, "{} does not say where it is", self.name);
+            assert!(
+                start.elapsed() < TEST_TIMEOUT,
+                "{} did not publish its client URLs",
+                self.name
+            );
             tokio::time::sleep(Duration::from_millis(20)).await;
         }
     }
@@ -244,12 +247,12 @@ impl Server {
         self.node.is_started()
     }
 
-    /// The process, to look at or to wait for.
+    /// Returns the process, for example to wait for its exit.
     pub fn process(&mut self) -> &mut Process {
         self.node.process_mut()
     }
 
-    /// Waits until it answers a linearizable read.
+    /// Waits until `/readyz` succeeds, which requires a linearizable read.
     pub fn wait_until_ready(&self) {
         let start = Instant::now();
         while http_get(self.client, "/readyz").is_none_or(|(status, _)| status != 200) {
@@ -282,12 +285,12 @@ pub fn althing() -> Command {
     althing_command(env!("CARGO_BIN_EXE_althing"))
 }
 
-/// One HTTP/1.1 request with an empty body; the status and the body, if anything answers.
+/// Like [`http`], for a GET request.
 pub fn http_get(port: u16, path: &str) -> Option<(u16, String)> {
     http(port, "GET", path, "")
 }
 
-/// One HTTP/1.1 request; the status and the body, if anything answers.
+/// Sends one HTTP/1.1 request. Returns the status and body, or `None` without a response.
 pub fn http(port: u16, method: &str, path: &str, body: &str) -> Option<(u16, String)> {
     use std::io::Read as _;
     let mut stream = std::net::TcpStream::connect(("127.0.0.1", port)).ok()?;

@@ -1,5 +1,4 @@
-//! Servers of the API: Althing, and Debian's etcd, between which the commands must see no
-//! difference.
+//! Runs commands against a single Althing or etcd node.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::os::unix::process::CommandExt as _;
@@ -15,13 +14,13 @@ use tonic::transport::{Channel, Endpoint};
 
 use super::{Cluster, TEST_TIMEOUT, althing, tool};
 
-/// One server of each kind, for tests that must see no difference between them; where etcd is not
-/// installed the test is skipped for that half.
+/// Starts one Althing node and one etcd node. If etcd is not installed, reports that half as
+/// skipped.
 pub fn systems(test: &str) -> Vec<System> {
     std::iter::once(System::althing()).chain(System::etcd(test)).collect()
 }
 
-/// One running node; killed, and its data removed, at the end of the test.
+/// One running node. On drop it is killed and its data is deleted.
 #[derive(Debug)]
 pub struct System {
     pub endpoint: String,
@@ -35,13 +34,12 @@ enum Backend {
 }
 
 impl System {
-    /// Althing.
     pub fn althing() -> Self {
         let cluster = Cluster::start(1, &[]);
         Self { endpoint: cluster.servers[0].endpoint(), backend: Backend::Althing(cluster) }
     }
 
-    /// etcd; where it is not installed, a note that says so.
+    /// Reports `test` as skipped and returns `None` if etcd is not installed.
     pub fn etcd(test: &str) -> Option<Self> {
         let etcd = tool(test, "etcd", "etcd-server")?;
         let data = tempfile::tempdir().expect("a temporary folder");
@@ -53,7 +51,7 @@ impl System {
         Some(system)
     }
 
-    /// Kills the server, as the machine would.
+    /// Kills the server with SIGKILL.
     pub fn kill(&mut self) {
         match &mut self.backend {
             Backend::Althing(cluster) => cluster.servers[0].kill(),
@@ -61,7 +59,7 @@ impl System {
         }
     }
 
-    /// Starts the server on the data that it has left behind, and waits until it serves.
+    /// Starts the server on its existing data, and waits until it is ready.
     pub fn start_again(&mut self) {
         match &mut self.backend {
             Backend::Althing(cluster) => {
@@ -73,19 +71,19 @@ impl System {
         wait_until("it becomes ready", || code(&self.run(&["status"])) == Some(0));
     }
 
-    /// Runs a command to its end.
+    /// Runs a command against this server and waits for its exit.
     pub fn run(&self, arguments: &[&str]) -> Output {
         run(&self.endpoint, arguments, b"")
     }
 
-    /// What a command that works prints.
+    /// Runs a command, asserts success, and returns stdout.
     pub fn prints(&self, arguments: &[&str]) -> String {
         let output = self.run(arguments);
         assert_eq!(code(&output), Some(0), "{arguments:?}: {output:?}");
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    /// The result of a command as JSON, with the exit code that is expected.
+    /// Runs a command with JSON output and asserts its exit code. Returns the result or the error.
     pub fn json(&self, expected: i32, arguments: &[&str], input: &[u8]) -> Value {
         let output = run(&self.endpoint, &with_json(arguments), input);
         assert_eq!(code(&output), Some(expected), "{arguments:?}: {output:?}");
@@ -93,12 +91,12 @@ impl System {
         serde_json::from_slice(&text).expect("one document of JSON")
     }
 
-    /// Starts a command that goes on by itself.
+    /// Starts a command in the background.
     pub fn start(&self, arguments: &[&str]) -> Background {
         Background::start(&self.endpoint, arguments)
     }
 
-    /// The same, by way of `env` with this option.
+    /// Like [`Self::start`], through `env` with this option.
     pub fn start_by_env(&self, option: &str, arguments: &[&str]) -> Background {
         let command = with_endpoints(&self.endpoint, arguments);
         let mut by_env = Command::new("env");
@@ -112,7 +110,7 @@ impl System {
         Background::of(by_env)
     }
 
-    /// Connects to it without the command.
+    /// Returns a direct gRPC channel to the server.
     pub fn channel(&self) -> Channel {
         Endpoint::from_shared(format!("http://{}", self.endpoint))
             .expect("an address")
@@ -120,10 +118,10 @@ impl System {
     }
 }
 
-/// How long the last words of a command that has ended are waited for.
+/// Maximum wait for each further stderr line after a command has exited.
 const LAST_WORDS: Duration = Duration::from_secs(3);
 
-/// A command that runs beside the test; killed when dropped.
+/// A background command whose output is read line by line. It is killed on drop.
 #[derive(Debug)]
 pub struct Background {
     process: Process,
@@ -132,7 +130,7 @@ pub struct Background {
 }
 
 impl Background {
-    /// Starts it with these endpoints.
+    /// Starts `althing` with these endpoints and arguments.
     pub fn start(endpoints: &str, arguments: &[&str]) -> Self {
         Self::of(with_endpoints(endpoints, arguments))
     }
@@ -140,65 +138,67 @@ impl Background {
     /// Starts any command.
     pub fn of(mut command: Command) -> Self {
         command
-            // As where there is no terminal, also for who runs the tests on one.
+            // A separate process group keeps the command out of the terminal's foreground.
             .process_group(0)
             .stdin(Stdio::null())
             .stdout(Stdio::piped())
             .stderr(Stdio::piped());
         let mut process = Process::spawn(&mut command);
-        let lines = lines_of(process.stdout.take().expect("it was asked for"));
-        let errors = lines_of(process.stderr.take().expect("it was asked for"));
+        let lines = lines_of(process.stdout.take().expect("the stream is piped"));
+        let errors = lines_of(process.stderr.take().expect("the stream is piped"));
         Self { process, lines, errors }
     }
 
-    /// The next line that it prints.
+    /// Waits for the next stdout line.
     pub fn line(&self) -> String {
-        self.lines.recv_timeout(TEST_TIMEOUT).expect("it prints another line")
+        self.lines.recv_timeout(TEST_TIMEOUT).expect("the command prints another line")
     }
 
-    /// The next line that it prints, as JSON.
+    /// Waits for the next stdout line and parses it as JSON.
     pub fn json(&self) -> Value {
         serde_json::from_str(&self.line()).expect("a line of JSON")
     }
 
-    /// A line, if there is one already.
+    /// Returns the next stdout line if it arrives within `time`.
     pub fn line_within(&self, time: Duration) -> Option<String> {
         self.lines.recv_timeout(time).ok()
     }
 
-    /// Waits for a line on the standard error that has this in it.
+    /// Waits for a stderr line that contains `part`.
     pub fn wait_for_error(&self, part: &str) -> String {
         loop {
-            let line = self.errors.recv_timeout(TEST_TIMEOUT).expect("it says so");
+            let line = self
+                .errors
+                .recv_timeout(TEST_TIMEOUT)
+                .expect("the command prints the expected error");
             if line.contains(part) {
                 return line;
             }
         }
     }
 
-    /// Waits until it has installed a handler for this signal.
+    /// Waits until the command has installed a handler for this signal.
     pub fn wait_for_handler(&self, signal: Signal) {
         let path = format!("/proc/{}/status", self.process.id());
         wait_until("it handles the signal", || {
-            let status = std::fs::read_to_string(&path).expect("it runs");
+            let status = std::fs::read_to_string(&path).expect("the process runs");
             let mask = status.lines().find_map(|line| line.strip_prefix("SigCgt:"));
-            let mask = u64::from_str_radix(mask.expect("Linux lists them").trim(), 16);
+            let mask = u64::from_str_radix(mask.expect("Linux reports SigCgt").trim(), 16);
             mask.expect("a mask") & 1 << (signal.as_raw() - 1) != 0
         });
     }
 
-    /// Sends it, and nobody else, a signal.
+    /// Sends a signal to the command, but not to its children.
     pub fn signal(&self, signal: Signal) {
         self.process.signal(signal);
     }
 
-    /// Waits for its end; the exit code, and what it said on the standard error since it was last
-    /// asked.
+    /// Waits for the exit. Returns the exit code and the unread part of stderr.
     pub fn ended(&mut self) -> (Option<i32>, String) {
         wait_until("it ends", || self.process.try_wait().expect("a child").is_some());
         let code = self.process.wait().expect("a child").code();
-        // Its last words may still be on their way here; whoever inherited its standard error and
-        // lives on would keep us waiting for the end of it.
+        // The last lines may still be in the pipe. Do not wait for end of file, because a surviving
+        // child may have inherited stderr.
         let mut rest = Vec::new();
         while let Ok(line) = self.errors.recv_timeout(LAST_WORDS) {
             rest.push(line);
@@ -207,7 +207,7 @@ impl Background {
     }
 }
 
-/// The lines of a stream, as they come.
+/// Reads lines on a thread and sends them to the returned channel.
 fn lines_of(stream: impl std::io::Read + Send + 'static) -> Receiver<String> {
     let (sender, receiver) = channel();
     std::thread::spawn(move || {
@@ -220,41 +220,41 @@ fn lines_of(stream: impl std::io::Read + Send + 'static) -> Receiver<String> {
     receiver
 }
 
-/// Waits for something that will be so if the program is right.
+/// Polls `is_so` until it returns `true`. Panics with `what` after [`TEST_TIMEOUT`].
 pub fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
     let start = Instant::now();
     while !is_so() {
-        assert!(start.elapsed() < TEST_TIMEOUT, "waited in vain until {what}");
+        assert!(start.elapsed() < TEST_TIMEOUT, "timed out waiting until {what}");
         std::thread::sleep(Duration::from_millis(20));
     }
 }
 
-/// Runs a command to its end, with this for it to read.
+/// Runs `althing` with `input` on stdin, and waits for its exit.
 pub fn run(endpoints: &str, arguments: &[&str], input: &[u8]) -> Output {
     feed(&mut with_endpoints(endpoints, arguments), input)
 }
 
-/// Runs any command to its end, with this for it to read.
+/// Runs any command with `input` on stdin, and waits for its exit.
 pub fn feed(command: &mut Command, input: &[u8]) -> Output {
     let mut process = command
         .stdin(Stdio::piped())
         .stdout(Stdio::piped())
         .stderr(Stdio::piped())
         .spawn()
-        .expect("the command was built");
-    let mut stdin = process.stdin.take().expect("it was asked for");
-    // A command that does not read its input closes it, which is its right.
+        .expect("the command starts");
+    let mut stdin = process.stdin.take().expect("the stream is piped");
+    // A command may close stdin without reading it.
     let _ = stdin.write_all(input);
     drop(stdin);
-    process.wait_with_output().expect("it ends")
+    process.wait_with_output().expect("it exits")
 }
 
-/// The exit code; `None` where a signal ended it.
+/// Returns the exit code, or `None` if a signal killed the process.
 pub fn code(output: &Output) -> Option<i32> {
     output.status.code()
 }
 
-/// The endpoints go before the arguments: behind `--` they would be another command's.
+/// The endpoints go first, because arguments after `--` belong to the child command.
 fn with_endpoints(endpoints: &str, arguments: &[&str]) -> Command {
     let mut command = althing();
     command.args(["--endpoints", endpoints]).args(arguments);

@@ -68,7 +68,7 @@ fn a_port_of_the_wrong_kind_is_named() {
     shell.reports(&["kv", "put", "k", "v"], 6, "peer port");
 
     let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
-    let other = listener.local_addr().expect("it is bound").to_string();
+    let other = listener.local_addr().expect("a local address").to_string();
     std::thread::spawn(move || {
         for mut stream in listener.incoming().flatten() {
             // The client may hang up at any point.

@@ -1,5 +1,4 @@
-//! Accounts in two databases, and money that goes from one to the other while everything dies:
-//! what is proven of transactions is proven here.
+//! A bank with accounts in two databases, for testing transfers while processes crash.
 
 mod teller;
 
@@ -15,32 +14,32 @@ pub use teller::{Teller, serve_if_asked};
 
 use crate::{Deployment, TEST_TIMEOUT, servers};
 
-/// In how many accounts each database keeps its money.
+/// Number of accounts in each database.
 pub const ACCOUNTS: u32 = 100;
 
-/// PostgreSQL and MariaDB, with accounts and a journal in both.
+/// A PostgreSQL and a MariaDB server, each with an accounts table and a journal table.
 #[derive(Debug)]
 pub struct Bank {
-    /// The first half.
+    /// The PostgreSQL server. Coordinators call it `east`.
     pub postgres: Deployment,
-    /// The second half.
+    /// The MariaDB server. Coordinators call it `west`.
     pub mysql: Deployment,
-    /// Where those who coordinate find the first half: at the server, or at something before it.
+    /// The URL that coordinators use for PostgreSQL. Tests may point it at a proxy.
     pub postgres_url: String,
-    /// The same for the second half.
+    /// The URL that coordinators use for MariaDB. Tests may point it at a proxy.
     pub mysql_url: String,
     folder: TempDir,
 }
 
-/// The tables, in words that both understand. The journal has a row for each transfer, in both
-/// databases or in none.
+/// The schema, valid in both dialects. Each transfer has a journal row in both databases or in
+/// neither.
 const TABLES: [&str; 2] = [
     "CREATE TABLE accounts (id INT PRIMARY KEY, sum BIGINT NOT NULL)",
     "CREATE TABLE journal (id VARCHAR(64) PRIMARY KEY, amount BIGINT NOT NULL)",
 ];
 
 impl Bank {
-    /// Starts both servers and opens the accounts; `None` where they are not installed.
+    /// Starts both servers and creates the accounts. Returns `None` if a server is not installed.
     pub async fn open() -> Option<Self> {
         let postgres = servers::postgres_with(&["max_prepared_transactions=400"])?;
         let mysql = servers::mysql()?;
@@ -56,28 +55,28 @@ impl Bank {
         Some(bank)
     }
 
-    /// A decision log on this machine, by a name.
+    /// Returns the URL of a file-based decision log with this name.
     pub fn log(&self, name: &str) -> String {
         format!("file:{}", self.folder.path().join(name).display())
     }
 
-    /// Both databases, as those who coordinate transactions see them.
+    /// Connects to both databases through the coordinators' URLs.
     pub async fn databases(&self) -> (Postgres, MySql) {
         let postgres = async || Postgres::connect("east", &self.postgres_url).await;
         let mysql = async || MySql::connect("west", &self.mysql_url).await;
         (insist(postgres).await, insist(mysql).await)
     }
 
-    /// Transactions over both, with this log.
+    /// Opens a coordinator for both databases on the decision log `log`.
     pub async fn transactions(&self, log: &str) -> Transactions {
         let (postgres, mysql) = self.databases().await;
         opening(log, &postgres, &mysql).open().await.unwrap_or_else(|error| panic!("{error}"))
     }
 
-    /// Waits until nothing is prepared anywhere.
+    /// Sweeps until no branch is prepared or in doubt. Returns the last report.
     ///
     /// # Panics
-    /// Something stays, which is told.
+    /// Panics if a branch is still prepared after [`TEST_TIMEOUT`].
     pub async fn settle(&self, transactions: &Transactions) -> Findings {
         let began = Instant::now();
         loop {
@@ -91,7 +90,7 @@ impl Bank {
         }
     }
 
-    /// What is prepared in both, by name.
+    /// Returns the names of the prepared transactions in both databases.
     pub async fn prepared(&self) -> Vec<String> {
         let mut names = self.in_postgres("SELECT gid FROM pg_prepared_xacts").await;
         let rows = self.in_mysql("XA RECOVER").await;
@@ -99,24 +98,24 @@ impl Bank {
         names
     }
 
-    /// Whether a transfer was made. Both halves say the same, or [`Bank::audit`] fails.
+    /// Returns whether PostgreSQL has the transfer. [`Bank::audit`] checks that MariaDB agrees.
     pub async fn has_transfer(&self, id: &str) -> bool {
         !self.in_postgres(&format!("SELECT id FROM journal WHERE id = '{id}'")).await.is_empty()
     }
 
-    /// As [`Bank::check`].
+    /// Like [`Bank::check`], but panics on failure.
     ///
     /// # Panics
-    /// Something is wrong.
+    /// Panics if a transfer is partial or the balances do not sum to zero.
     pub async fn audit(&self) -> usize {
         self.check().await.unwrap_or_else(|wrong| panic!("{wrong}"))
     }
 
-    /// Looks whether every transfer is in both halves or in none, and no money was made or lost;
-    /// how many there were.
+    /// Checks that every transfer is in both databases or in neither, and that the balances sum to
+    /// zero. Returns the number of transfers.
     ///
     /// # Errors
-    /// It is not so.
+    /// Describes the violated invariant.
     pub async fn check(&self) -> Result<usize, String> {
         const JOURNAL: &str = "SELECT CONCAT(id, ' ', amount) FROM journal";
         let east: BTreeSet<String> = self.in_postgres(JOURNAL).await.into_iter().collect();
@@ -132,14 +131,14 @@ impl Bank {
         Ok(east.len())
     }
 
-    /// What is in all accounts of each half.
+    /// Returns the sum of all balances in PostgreSQL and in MariaDB.
     pub async fn totals(&self) -> [i64; 2] {
         const TOTAL: &str = "SELECT CONCAT(SUM(sum), '') FROM accounts";
         let totals = [self.in_postgres(TOTAL).await, self.in_mysql(TOTAL).await];
         totals.map(|total| total.concat().parse().expect("a number"))
     }
 
-    /// Runs a statement in PostgreSQL; the first column of its rows.
+    /// Runs a statement in PostgreSQL and returns the first column of its rows.
     pub async fn in_postgres(&self, statement: &str) -> Vec<String> {
         let url = self.postgres.url();
         let connect = async || tokio_postgres::connect(&url, NoTls).await;
@@ -154,7 +153,7 @@ impl Bank {
         answer.into_iter().filter_map(row).collect()
     }
 
-    /// Runs a statement in MariaDB; the last column of its rows.
+    /// Runs a statement in MariaDB and returns the last column of its rows.
     pub async fn in_mysql(&self, statement: &str) -> Vec<String> {
         let url = self.mysql.url();
         let connect = async || mysql_async::Conn::from_url(&url).await;
@@ -172,36 +171,36 @@ fn opening(log: &str, postgres: &Postgres, mysql: &MySql) -> Opening {
         .sweeps_every(Duration::from_millis(500))
 }
 
-/// Tries until it works: a server that was killed or has just been started is not there at once.
+/// Retries `work` until it succeeds, for example while a server starts.
 ///
 /// # Panics
-/// It never works.
+/// Panics if it still fails after [`TEST_TIMEOUT`].
 pub async fn insist<T, E: std::fmt::Display>(work: impl AsyncFn() -> Result<T, E>) -> T {
     let began = Instant::now();
     loop {
         match work().await {
             Ok(done) => return done,
-            Err(error) => assert!(began.elapsed() < TEST_TIMEOUT, "it does not come back: {error}"),
+            Err(error) => assert!(began.elapsed() < TEST_TIMEOUT, "timed out retrying: {error}"),
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
 
-/// Who decides whether a transfer is committed.
+/// The participant that records the commit decision of a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Decider {
-    /// The log of whoever coordinates it.
+    /// The coordinator's decision log.
     Log,
-    /// The first half, as the last agent.
+    /// PostgreSQL, as the last agent.
     Postgres,
-    /// The second half, as the last agent.
+    /// MariaDB, as the last agent.
     MariaDb,
 }
 
-/// Moves money from an account in one half to one in the other.
+/// Moves a random amount between a random account in each database.
 ///
 /// # Errors
-/// It was not done, or nobody knows yet.
+/// Fails if the transfer was aborted or its outcome is unknown.
 pub async fn transfer(
     transactions: &Transactions,
     (postgres, mysql): (&Postgres, &MySql),

@@ -1,5 +1,5 @@
-//! A coordinator in a process of its own, which can be killed and paused: this very program,
-//! started once more with a word in its environment.
+//! A transaction coordinator in a child process that tests can kill and pause. The child is the
+//! current executable, started with a special environment variable.
 
 use std::io::{BufRead as _, BufReader, Read as _, Write as _};
 use std::process::{Command, ExitCode, Stdio};
@@ -19,10 +19,11 @@ use tracing::{Event, Metadata, Subscriber};
 use super::{Bank, Decider, insist, opening, transfer};
 use crate::TEST_TIMEOUT;
 
-/// The databases, the log, who decides, how many clients, and where to halt, with lines between.
+/// Holds the child's parameters, one per line: both database URLs, the decision log, the decider,
+/// the client count and the stage to halt at.
 const ORDERS: &str = "ALTHING_TELLER";
 
-/// Another process that moves money.
+/// A child process that makes transfers in a loop. It is killed on drop.
 #[derive(Debug)]
 pub struct Teller {
     process: Process,
@@ -30,8 +31,8 @@ pub struct Teller {
 }
 
 impl Teller {
-    /// Starts it, with so many clients. It stops itself, as if by SIGSTOP from outside, when a
-    /// transaction has come to a stage for the first time, if one is given.
+    /// Starts the process with `clients` concurrent clients. If `halts_at` names a stage, the
+    /// process sends itself SIGSTOP when a transaction first reaches that stage.
     pub fn start(
         bank: &Bank,
         log: &str,
@@ -48,12 +49,12 @@ impl Teller {
             halts_at.unwrap_or_default().to_owned(),
         ];
         let mut process = Process::spawn(
-            Command::new(std::env::current_exe().expect("it runs"))
+            Command::new(std::env::current_exe().expect("the path of this executable"))
                 .env(ORDERS, orders.join("\n"))
                 .stdin(Stdio::piped())
                 .stdout(Stdio::piped()),
         );
-        let output = BufReader::new(process.stdout.take().expect("it was asked for"));
+        let output = BufReader::new(process.stdout.take().expect("the stream is piped"));
         let (sender, lines) = unbounded_channel();
         std::thread::spawn(move || {
             let mut lines = output.lines().map_while(Result::ok);
@@ -62,10 +63,10 @@ impl Teller {
         Self { process, lines }
     }
 
-    /// Waits until it has halted; in which transaction.
+    /// Waits until the process has halted. Returns the ID of the halted transaction.
     pub async fn halts(&mut self) -> String {
         let line = self.says("halted ").await;
-        // It says so a moment before it stops.
+        // The process prints the line just before it stops.
         let id = self.process.pid();
         let stopped = move || waitpid(Some(id), WaitOptions::UNTRACED);
         let stopped = tokio::task::spawn_blocking(stopped).await.expect("no panic");
@@ -73,54 +74,58 @@ impl Teller {
         line.trim_start_matches("halted ").to_owned()
     }
 
-    /// Waits until it says something that begins with this.
+    /// Waits for an output line that starts with `beginning`, and returns it.
     pub async fn says(&mut self, beginning: &str) -> String {
         let said = async {
             loop {
-                let line = self.lines.recv().await.expect("it lives");
+                let line = self.lines.recv().await.expect("the coordinator is running");
                 if line.starts_with(beginning) {
                     return line;
                 }
             }
         };
-        timeout(TEST_TIMEOUT, said).await.unwrap_or_else(|_| panic!("it never says `{beginning}`"))
+        timeout(TEST_TIMEOUT, said)
+            .await
+            .unwrap_or_else(|_| panic!("timed out waiting for the line `{beginning}`"))
     }
 
-    /// Kills it, as the end of its machine would.
+    /// Kills the process with SIGKILL.
     pub fn kill(&mut self) {
         self.process.kill();
     }
 
-    /// Lets it go on after it has stopped.
+    /// Resumes the process with SIGCONT.
     pub fn resume(&self) {
         self.process.signal(Signal::CONT);
     }
 
-    /// Stops it where it stands.
+    /// Suspends the process with SIGSTOP.
     pub fn pause(&self) {
         self.process.signal(Signal::STOP);
     }
 
-    /// Lets it finish what it has begun, and waits until it has ended; what it said last.
+    /// Lets the process finish its transactions. Returns its last line, which counts the outcomes.
     pub async fn finish(mut self) -> String {
         drop(self.process.stdin.take());
         self.says("ended").await
     }
 }
 
-/// Does what [`Teller::start`] wants, if this process was started by it.
+/// Runs the coordinator if [`Teller::start`] started this process, and otherwise returns `None`.
+/// Call it first in `main`.
 pub fn serve_if_asked() -> Option<ExitCode> {
     let orders = std::env::var(ORDERS).ok()?;
     let orders: Vec<&str> = orders.split('\n').collect();
     let [postgres, mysql, log, decider, clients, halts_at] = orders[..] else {
-        panic!("these are no orders: {orders:?}");
+        panic!("malformed coordinator parameters: {orders:?}");
     };
     if !halts_at.is_empty() {
         let halt = Halt { stage: halts_at.to_owned(), has_halted: AtomicBool::new(false) };
-        tracing::subscriber::set_global_default(halt).expect("there is no other");
+        tracing::subscriber::set_global_default(halt).expect("no subscriber is installed yet");
     }
     let all = [Decider::Log, Decider::Postgres, Decider::MariaDb];
-    let decider = all.into_iter().find(|one| format!("{one:?}") == decider).expect("one of them");
+    let decider =
+        all.into_iter().find(|one| format!("{one:?}") == decider).expect("a known decider");
     let clients = clients.parse().expect("a number");
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(serve(postgres, mysql, log, decider, clients));
@@ -150,13 +155,13 @@ async fn serve(postgres: &str, mysql: &str, log: &str, decider: Decider, clients
                 };
                 counts[place].fetch_add(1, Ordering::Relaxed);
                 if place > 0 {
-                    // A server that is down answers quickly.
+                    // Avoid a busy loop: requests to a stopped server fail immediately.
                     tokio::time::sleep(Duration::from_millis(20)).await;
                 }
             }
         });
     }
-    // The end of the input is the end of the work.
+    // The parent closes stdin to stop the clients.
     let input = tokio::task::spawn_blocking(|| std::io::stdin().read_to_end(&mut Vec::new()));
     input.await.expect("no panic").expect("it can be read");
     is_over.store(true, Ordering::Relaxed);
@@ -169,12 +174,12 @@ async fn serve(postgres: &str, mysql: &str, log: &str, decider: Decider, clients
 
 fn say(line: &str) {
     let mut output = std::io::stdout().lock();
-    // Nobody may listen any more.
+    // The parent may have closed the pipe.
     let _ = writeln!(output, "{line}").and_then(|()| output.flush());
 }
 
-/// Listens to what the library tells of its transactions, and stops the process at a stage: what
-/// happens to it then happens in just that moment.
+/// A tracing subscriber that stops the process when a transaction reaches a given stage. A test can
+/// then inject a fault at exactly that point.
 struct Halt {
     stage: String,
     has_halted: AtomicBool,
@@ -190,8 +195,9 @@ impl Subscriber for Halt {
         event.record(&mut told);
         if told.stage == self.stage && !self.has_halted.swap(true, Ordering::Relaxed) {
             say(&format!("halted {}", told.transaction));
-            kill_process(getpid(), Signal::STOP).expect("it is this process");
-            // It takes the system a moment to stop all threads, in which this one must do nothing.
+            kill_process(getpid(), Signal::STOP).expect("a process can signal itself");
+            // The kernel takes a moment to stop all threads. This thread must not proceed
+            // meanwhile.
             std::thread::sleep(Duration::from_millis(50));
         }
     }
@@ -210,7 +216,7 @@ impl Subscriber for Halt {
     fn exit(&self, _: &Id) {}
 }
 
-/// What an event says.
+/// The fields of a transaction's trace event.
 #[derive(Default)]
 struct Told {
     stage: String,

@@ -1,3 +1,5 @@
+//! Cases that cut the network or kill servers.
+
 use std::future::IntoFuture as _;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,7 +11,7 @@ use tokio::time::timeout;
 use crate::site::connect;
 use crate::{Deployment, Proxy, Site, TEST_TIMEOUT};
 
-/// Proxies before every server, and the URL through them.
+/// Opens a proxy for each server. Returns the proxies and the engine URL through them.
 async fn proxies(deployment: &Deployment) -> (Vec<Proxy>, String) {
     let addresses = deployment.addresses();
     let proxies = join_all(addresses.iter().map(|address| Proxy::open(address))).await;
@@ -21,7 +23,7 @@ pub(super) async fn a_cut_connection_is_survived(site: Site, deployment: &mut De
     let (proxies, url) = proxies(deployment).await;
     let (far, near) = (connect(&url).await, site.connect().await);
     let lock = far.lock(&site.name("lock"));
-    let guard = lock.acquire().lease(Duration::from_secs(20)).await.expect("it is free");
+    let guard = lock.acquire().lease(Duration::from_secs(20)).await.expect("the lock is free");
     for _ in 0..2 {
         proxies.iter().for_each(Proxy::cut);
         tokio::time::sleep(Duration::from_millis(200)).await;
@@ -29,20 +31,20 @@ pub(super) async fn a_cut_connection_is_survived(site: Site, deployment: &mut De
         if site.guarantees().ends_with_connection {
             break;
         }
-        guard.check().expect("its lease is longer than that");
-        assert!(near.lock(&site.name("lock")).try_acquire().await.expect("an answer").is_none());
+        guard.check().expect("the lease outlasts the cut");
+        assert!(near.lock(&site.name("lock")).try_acquire().await.expect("a response").is_none());
     }
-    let released = timeout(TEST_TIMEOUT, guard.release()).await.expect("it gets through");
+    let released = timeout(TEST_TIMEOUT, guard.release()).await.expect("the release completes");
     match released {
         Err(error) if site.guarantees().ends_with_connection => assert!(error.is_lost(), "{error}"),
-        released => released.expect("it was held"),
+        released => released.expect("the release succeeds"),
     }
-    let wish = lock.acquire().within(TEST_TIMEOUT).await.expect("it is free");
-    wish.release().await.expect("it was held");
+    let wish = lock.acquire().within(TEST_TIMEOUT).await.expect("the lock is free");
+    wish.release().await.expect("the release succeeds");
 }
 
-/// The request for a place gets through, its answer does not, and the connection ends.
-pub(super) async fn a_place_whose_answer_was_lost_is_found_again(
+/// The `enter` request arrives, its response is lost, and the connection closes.
+pub(super) async fn a_retried_enter_finds_its_queue_member(
     site: Site,
     deployment: &mut Deployment,
 ) {
@@ -54,18 +56,18 @@ pub(super) async fn a_place_whose_answer_was_lost_is_found_again(
     let access = Access::Exclusive;
     let claim =
         Claim { line: line.clone(), id, lease, access, waits: true, payload: Arc::default() };
-    // Somebody was in the line before, so that one request is enough.
+    // Use the queue once beforehand, so that entering takes a single request.
     let before = Claim { id: ClaimId::new(rand::random()), ..claim.clone() };
-    far.enter(&before).await.expect("an answer");
-    assert!(far.leave(&before).await.expect("an answer"));
+    far.enter(&before).await.expect("a response");
+    assert!(far.leave(&before).await.expect("a response"));
     proxies.iter().for_each(Proxy::mute);
     let start = Instant::now();
     let unheard = tokio::spawn({
         let (far, claim) = (far.clone(), claim.clone());
         async move { far.enter(&claim).await }
     });
-    while near.places(&line).await.expect("an answer").is_empty() {
-        assert!(start.elapsed() < TEST_TIMEOUT, "the request does not get through");
+    while near.places(&line).await.expect("a response").is_empty() {
+        assert!(start.elapsed() < TEST_TIMEOUT, "the request never arrived");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
     unheard.abort();
@@ -75,37 +77,42 @@ pub(super) async fn a_place_whose_answer_was_lost_is_found_again(
     let standing = loop {
         match far.enter(&claim).await {
             Err(error) if error.is_transient() && start.elapsed() < TEST_TIMEOUT => {}
-            standing => break standing.expect("an answer").expect("it waits"),
+            standing => break standing.expect("a response").expect("the claim is queued"),
         }
         tokio::time::sleep(Duration::from_millis(50)).await;
     };
-    let places = near.places(&line).await.expect("an answer");
-    assert_eq!(places.len(), 1, "it has two places");
+    let places = near.places(&line).await.expect("a response");
+    assert_eq!(places.len(), 1, "the claim entered twice");
     assert_eq!((places[0].token, &*standing.ahead), (standing.token, &[][..]));
-    assert!(far.leave(&claim).await.expect("an answer"));
-    assert!(near.places(&line).await.expect("an answer").is_empty(), "it left one behind");
-    far.revoke(&claim.lease).await.expect("an answer");
+    assert!(far.leave(&claim).await.expect("a response"));
+    assert!(
+        near.places(&line).await.expect("a response").is_empty(),
+        "a queue member was left behind"
+    );
+    far.revoke(&claim.lease).await.expect("a response");
 }
 
-/// Nobody answers: that is another thing than a lock which another holds.
+/// An unreachable server must not be reported as a lock held by another client.
 pub(super) async fn a_silent_server_is_not_a_busy_lock(site: Site, deployment: &mut Deployment) {
     let (proxies, url) = proxies(deployment).await;
     let far = connect(&url).await;
     let lock = far.lock(&site.name("lock"));
-    lock.acquire().await.expect("it is free").release().await.expect("it was held");
+    lock.acquire().await.expect("the lock is free").release().await.expect("the release succeeds");
     proxies.iter().for_each(Proxy::cut);
-    let refused = timeout(TEST_TIMEOUT, lock.try_acquire()).await.expect("it gives up");
-    let refused = refused.expect_err("nobody answers");
+    let refused =
+        timeout(TEST_TIMEOUT, lock.try_acquire()).await.expect("the attempt fails in time");
+    let refused = refused.expect_err("the server is unreachable");
     assert!(refused.is_transient() || refused.is_lost(), "{refused}");
-    let refused = lock.acquire().within(Duration::from_secs(2)).await.expect_err("nobody answers");
+    let refused =
+        lock.acquire().within(Duration::from_secs(2)).await.expect_err("the server is unreachable");
     assert!(!refused.is_busy(), "{refused}");
     proxies.iter().for_each(Proxy::mend);
-    let guard = lock.acquire().within(TEST_TIMEOUT).await.expect("it works again");
-    guard.release().await.expect("it was held");
+    let guard = lock.acquire().within(TEST_TIMEOUT).await.expect("the engine recovers");
+    guard.release().await.expect("the release succeeds");
 }
 
-/// A service that is started before its server, or while that is being updated.
-pub(super) async fn whoever_waits_does_so_for_the_server_too(
+/// Covers a service that starts before its server, or during a server upgrade.
+pub(super) async fn a_waiter_waits_for_an_unreachable_server(
     site: Site,
     deployment: &mut Deployment,
 ) {
@@ -114,33 +121,35 @@ pub(super) async fn whoever_waits_does_so_for_the_server_too(
     proxies.iter().for_each(Proxy::cut);
     let wish = tokio::spawn(lock.acquire().within(TEST_TIMEOUT).into_future());
     tokio::time::sleep(Duration::from_secs(1)).await;
-    assert!(!wish.is_finished(), "it was given up: {:?}", wish.await);
+    assert!(!wish.is_finished(), "the acquire failed early: {:?}", wish.await);
     proxies.iter().for_each(Proxy::mend);
-    let guard = wish.await.expect("no panic").expect("it is free");
-    guard.release().await.expect("it was held");
+    let guard = wish.await.expect("no panic").expect("the lock is free");
+    guard.release().await.expect("the release succeeds");
 }
 
-/// A router has forgotten all connections that were open, and new ones work: for engines that keep
-/// several, of which one after the other would be tried. It takes as long as a lease.
+/// Checks that a lock survives when a router silently drops all open connections and new ones work.
+/// An engine with a connection pool must not try its dead connections one by one. The check takes
+/// one lease duration.
 ///
 /// # Panics
-/// A lock is lost by it.
+/// Panics if the lock is lost.
 pub async fn outlast_connections_that_hang(deployment: &Deployment) {
     let (proxies, url) = proxies(deployment).await;
     let far = connect(&url).await;
     let lease = Duration::from_secs(10);
-    let guard = far.lock("held").acquire().lease(lease).await.expect("it is free");
+    let guard = far.lock("held").acquire().lease(lease).await.expect("the lock is free");
     let kv = far.kv();
     for answer in join_all((0..64).map(|_| kv.get("key"))).await {
-        answer.expect("an answer");
+        answer.expect("a response");
     }
     proxies.iter().for_each(Proxy::strand);
     tokio::time::sleep(lease).await;
-    guard.check().expect("it was renewed by another way");
-    guard.release().await.expect("it was held");
+    guard.check().expect("the lease was renewed on a new connection");
+    guard.release().await.expect("the release succeeds");
 }
 
-/// The network stands still, and nobody closes a connection: the holder must find out by its clock.
+/// The network stalls and no connection closes, so the holder must detect the loss by its own
+/// clock.
 pub(super) async fn a_loss_is_noticed_before_another_holds(
     site: Site,
     deployment: &mut Deployment,
@@ -148,28 +157,31 @@ pub(super) async fn a_loss_is_noticed_before_another_holds(
     let (proxies, url) = proxies(deployment).await;
     let (far, near) = (connect(&url).await, site.connect().await);
     let name = site.name("lock");
-    let guard = far.lock(&name).acquire().lease(site.lease()).await.expect("it is free");
+    let guard = far.lock(&name).acquire().lease(site.lease()).await.expect("the lock is free");
     let token = guard.token();
     let noticed = tokio::spawn(async move {
         let stopped = guard.run(std::future::pending::<()>()).await;
-        assert!(stopped.expect_err("it never ends").is_lost());
+        assert!(stopped.expect_err("the work never finishes").is_lost());
         Instant::now()
     });
     proxies.iter().for_each(Proxy::stall);
-    let next = near.lock(&name).acquire().within(TEST_TIMEOUT).await.expect("its lease ends");
+    let next = near.lock(&name).acquire().within(TEST_TIMEOUT).await.expect("the lease expires");
     let taken = Instant::now();
-    let noticed = timeout(TEST_TIMEOUT, noticed).await.expect("it is noticed").expect("no panic");
-    assert!(noticed < taken, "two held it for {:?}", noticed - taken);
+    let noticed = timeout(TEST_TIMEOUT, noticed)
+        .await
+        .expect("the holder notices the loss")
+        .expect("no panic");
+    assert!(noticed < taken, "two clients held the lock for {:?}", noticed - taken);
     assert!(next.token() > token);
     proxies.iter().for_each(Proxy::mend);
-    next.release().await.expect("it was held");
-    let again = far.lock(&name).acquire().within(TEST_TIMEOUT).await.expect("it works again");
-    again.release().await.expect("it was held");
+    next.release().await.expect("the release succeeds");
+    let again = far.lock(&name).acquire().within(TEST_TIMEOUT).await.expect("the engine recovers");
+    again.release().await.expect("the release succeeds");
 }
 
-/// What the holder had on its way when it was cut off arrives as soon as the network is back, and
-/// so would the word that it gives the lock back.
-pub(super) async fn a_delay_outlasts_the_return_of_who_was_cut_off(
+/// Requests sent during a partition arrive when it heals. A late release must not cancel the lock
+/// delay.
+pub(super) async fn the_lock_delay_outlasts_a_healed_partition(
     site: Site,
     deployment: &mut Deployment,
 ) {
@@ -180,19 +192,20 @@ pub(super) async fn a_delay_outlasts_the_return_of_who_was_cut_off(
     let (far, near) = (connect(&url).await, site.connect().await);
     let name = site.name("lock");
     let (lease, delay) = (site.lease(), site.lease());
-    let guard = far.lock(&name).acquire().lease(lease).delay(delay).await.expect("it is free");
+    let guard =
+        far.lock(&name).acquire().lease(lease).delay(delay).await.expect("the lock is free");
     let began = Instant::now();
     proxies.iter().for_each(Proxy::stall);
     let stopped = guard.run(std::future::pending::<()>()).await;
-    assert!(stopped.expect_err("it never ends").is_lost());
+    assert!(stopped.expect_err("the work never finishes").is_lost());
     drop(guard);
     proxies.iter().for_each(Proxy::mend);
     tokio::time::sleep(lease / 4).await;
-    let taken = near.lock(&name).try_acquire().await.expect("an answer");
-    assert!(taken.is_none() || began.elapsed() > lease + delay, "nobody was kept away");
+    let taken = near.lock(&name).try_acquire().await.expect("a response");
+    assert!(taken.is_none() || began.elapsed() > lease + delay, "the lock delay was ignored");
     drop(taken);
     let next = near.lock(&name).acquire().within(TEST_TIMEOUT).await.expect("the delay is over");
-    next.release().await.expect("it was held");
+    next.release().await.expect("the release succeeds");
 }
 
 pub(super) async fn tokens_grow_over_a_restart(site: Site, deployment: &mut Deployment) {
@@ -200,18 +213,19 @@ pub(super) async fn tokens_grow_over_a_restart(site: Site, deployment: &mut Depl
     let name = site.name("lock");
     let mut last = None;
     for _ in 0..2 {
-        let guard = althing.lock(&name).acquire().within(TEST_TIMEOUT).await.expect("it is free");
+        let guard =
+            althing.lock(&name).acquire().within(TEST_TIMEOUT).await.expect("the lock is free");
         assert!(Some(guard.token()) > last, "{} after {last:?}", guard.token());
         last = Some(guard.token());
-        guard.release().await.expect("it was held");
+        guard.release().await.expect("the release succeeds");
         let held = althing.lock(&site.name("held")).acquire().lease(Duration::from_secs(30)).await;
-        let held = held.expect("it is free");
+        let held = held.expect("the lock is free");
         deployment.nodes().iter_mut().for_each(crate::Node::kill);
         deployment.nodes().iter_mut().for_each(crate::Node::start);
         let other = site.connect().await;
         if site.guarantees().durability >= Durability::Restart {
-            let taken = other.lock(&site.name("held")).try_acquire().await.expect("an answer");
-            assert!(taken.is_none() || held.check().is_err(), "a restart forgot who holds");
+            let taken = other.lock(&site.name("held")).try_acquire().await.expect("a response");
+            assert!(taken.is_none() || held.check().is_err(), "a restart lost a held lock");
         }
         drop(held);
     }
@@ -223,22 +237,22 @@ pub(super) async fn the_loss_of_one_server_is_survived(site: Site, deployment: &
     }
     let althing = site.connect().await;
     let held = althing.lock(&site.name("held")).acquire().lease(Duration::from_secs(30)).await;
-    let held = held.expect("it is free");
+    let held = held.expect("the lock is free");
     let mut last = None;
     for position in 0..deployment.nodes().len() {
         deployment.nodes()[position].kill();
         let wish = althing.lock(&site.name("lock")).acquire().within(TEST_TIMEOUT);
-        let guard = wish.await.expect("the others are enough");
+        let guard = wish.await.expect("a majority is running");
         assert!(Some(guard.token()) > last, "{} after {last:?}", guard.token());
         last = Some(guard.token());
         timeout(TEST_TIMEOUT, guard.release())
             .await
-            .expect("the others are enough")
-            .expect("it was held");
-        held.check().expect("what is held stays held");
+            .expect("a majority is running")
+            .expect("the release succeeds");
+        held.check().expect("the lock stays held");
         deployment.nodes()[position].start();
-        // A majority must have what is lost next.
+        // Let the restarted server catch up before the next one is killed.
         tokio::time::sleep(Duration::from_secs(2)).await;
     }
-    held.release().await.expect("it was held all the time");
+    held.release().await.expect("the lock was never lost");
 }

@@ -1,3 +1,5 @@
+//! Cases for lease renewal and expiry, crashed holders and runtime shutdown.
+
 use std::future::IntoFuture as _;
 use std::time::{Duration, Instant};
 
@@ -9,7 +11,7 @@ use tokio::runtime::Builder;
 use crate::runner::runtime;
 use crate::{Site, TEST_TIMEOUT};
 
-pub(super) async fn a_holder_that_is_killed_is_followed(site: Site) {
+pub(super) async fn the_lock_of_a_killed_holder_expires(site: Site) {
     if !site.has_processes() {
         return;
     }
@@ -17,14 +19,15 @@ pub(super) async fn a_holder_that_is_killed_is_followed(site: Site) {
     let mut holder = site.holder(&name);
     let token = holder.holds().await;
     let althing = site.connect().await;
-    assert!(althing.lock(&name).try_acquire().await.expect("an answer").is_none());
+    assert!(althing.lock(&name).try_acquire().await.expect("a response").is_none());
     holder.signal(Signal::KILL);
-    let guard = althing.lock(&name).acquire().within(TEST_TIMEOUT).await.expect("its lease ends");
+    let guard =
+        althing.lock(&name).acquire().within(TEST_TIMEOUT).await.expect("the lease expires");
     assert!(guard.token() > token);
 }
 
-/// Longer than its lease: another holds the lock when it goes on, and it must know at once.
-pub(super) async fn a_holder_that_is_paused_is_lost_before_it_goes_on(site: Site) {
+/// The pause outlasts the lease. On resuming, the holder must immediately report the loss.
+pub(super) async fn a_paused_holder_notices_its_loss_on_resume(site: Site) {
     if !site.has_processes() {
         return;
     }
@@ -33,77 +36,87 @@ pub(super) async fn a_holder_that_is_paused_is_lost_before_it_goes_on(site: Site
     let token = holder.holds().await;
     holder.signal(Signal::STOP);
     let althing = site.connect().await;
-    let guard = althing.lock(&name).acquire().within(TEST_TIMEOUT).await.expect("its lease ends");
+    let guard =
+        althing.lock(&name).acquire().within(TEST_TIMEOUT).await.expect("the lease expires");
     assert!(guard.token() > token);
     holder.signal(Signal::CONT);
     let said = holder.says().await;
-    assert!(said.starts_with("lost"), "it says `{said}`");
-    guard.check().expect("the one that was paused took nothing away");
+    assert!(said.starts_with("lost"), "unexpected output `{said}`");
+    guard.check().expect("the resumed holder does not affect the new one");
 }
 
 pub(super) async fn a_lease_is_renewed(site: Site) {
     let (one, other) = (site.connect().await, site.connect().await);
     let lock = one.lock(&site.name("lock"));
-    let guard = lock.acquire().lease(site.lease()).await.expect("it is free");
+    let guard = lock.acquire().lease(site.lease()).await.expect("the lock is free");
     let start = Instant::now();
     while start.elapsed() < site.lease() * 2 {
-        let taken = other.lock(&site.name("lock")).try_acquire().await.expect("an answer");
-        assert!(taken.is_none(), "a lock was taken away from a holder that lives");
+        let taken = other.lock(&site.name("lock")).try_acquire().await.expect("a response");
+        assert!(taken.is_none(), "a live holder lost its lock");
         tokio::time::sleep(site.lease() / 10).await;
     }
-    guard.release().await.expect("it was held all the time");
+    guard.release().await.expect("the lock was never lost");
 }
 
-/// Whoever asks for more than there is gets the longest, and not the shortest.
-pub(super) async fn the_longest_lease_is_as_long_as_the_engine_says(site: Site) {
+/// A lease above the engine's maximum is clamped to the maximum, not the minimum.
+pub(super) async fn a_long_lease_is_clamped_to_the_maximum(site: Site) {
     let lock = site.connect().await.lock(&site.name("lock"));
-    let guard = lock.acquire().lease(Duration::MAX).await.expect("it is free");
+    let guard = lock.acquire().lease(Duration::MAX).await.expect("the lock is free");
     let day = Duration::from_secs(86_400);
     let (remaining, longest) = (guard.remaining(), site.guarantees().lease.1);
     assert!(remaining >= longest.min(day) / 2, "{remaining:?} of {longest:?}");
-    guard.release().await.expect("it was held");
+    guard.release().await.expect("the release succeeds");
 }
 
-pub(super) async fn a_delay_keeps_others_away_after_a_death_only(site: Site) {
+pub(super) async fn the_lock_delay_applies_only_after_a_crash(site: Site) {
     let althing = site.connect().await;
     let name = site.name("lock");
     let (lease, delay) = (site.lease(), site.lease());
     let wish = althing.lock(&name).acquire().lease(lease).delay(delay);
     if site.guarantees().ends_with_connection {
-        let refused = wish.await.expect_err("it cannot");
+        let refused = wish.await.expect_err("the engine does not support it");
         assert_eq!(refused.kind(), ErrorKind::Unsupported, "{refused}");
         return;
     }
-    wish.await.expect("it is free").release().await.expect("it was held");
+    wish.await.expect("the lock is free").release().await.expect("the release succeeds");
     let released = althing.lock(&name).acquire().at_once().await;
-    released.expect("who gives it back keeps nobody away").release().await.expect("it was held");
+    released
+        .expect("a release causes no lock delay")
+        .release()
+        .await
+        .expect("the release succeeds");
 
     let wish = |althing: &Althing| althing.lock(&name).acquire().lease(lease).delay(delay);
     hold_and_die(&site, move |althing| wish(&althing)).await;
     let death = Instant::now();
-    let guard = althing.lock(&name).acquire().within(TEST_TIMEOUT).await.expect("its lease ends");
-    // The last renewal was a quarter of the lease ago at most, or a little more on a busy machine.
-    assert!(death.elapsed() > delay + lease / 4, "the next one came after {:?}", death.elapsed());
+    let guard =
+        althing.lock(&name).acquire().within(TEST_TIMEOUT).await.expect("the lease expires");
+    // The last renewal was at most a quarter of the lease ago, or slightly more on a busy machine.
+    assert!(death.elapsed() > delay + lease / 4, "the lock was free after {:?}", death.elapsed());
     drop(guard);
 }
 
-pub(super) async fn a_dead_waiter_holds_nobody_up(site: Site) {
+pub(super) async fn a_crashed_waiter_does_not_block_the_queue(site: Site) {
     if !site.has_processes() {
         return;
     }
     let althing = site.connect().await;
     let name = site.name("lock");
     let line = Resource::new(Kind::Lock, &name).expect("a name");
-    let guard = althing.lock(&name).acquire().await.expect("it is free");
+    let guard = althing.lock(&name).acquire().await.expect("the lock is free");
     let dead = site.holder(&name);
     site.wait_for(&althing, &line, 2).await;
     let lock = site.connect().await.lock(&name);
     let last = tokio::spawn(async move { lock.acquire().await });
     site.wait_for(&althing, &line, 3).await;
     dead.signal(Signal::KILL);
-    guard.release().await.expect("it was held");
-    let last = tokio::time::timeout(TEST_TIMEOUT, last).await.expect("its turn comes");
-    last.expect("no panic").expect("it holds the lock").release().await.expect("it was held");
+    guard.release().await.expect("the release succeeds");
+    let last = tokio::time::timeout(TEST_TIMEOUT, last).await.expect("the waiter acquires");
+    last.expect("no panic")
+        .expect("it holds the lock")
+        .release()
+        .await
+        .expect("the release succeeds");
 }
 
 pub(super) async fn two_processes_take_turns(site: Site) {
@@ -126,11 +139,11 @@ pub(super) async fn two_processes_take_turns(site: Site) {
 pub(super) async fn closing_frees_everything(site: Site) {
     let (one, other) = (site.connect().await, site.connect().await);
     let name = site.name("lock");
-    let guard = one.lock(&name).acquire().await.expect("it is free");
+    let guard = one.lock(&name).acquire().await.expect("the lock is free");
     one.close().await;
-    assert!(guard.check().is_err(), "what was closed is held no longer");
-    let free = other.lock(&name).try_acquire().await.expect("an answer");
-    assert!(free.is_some(), "others had to wait for a lease");
+    assert!(guard.check().is_err(), "closing the client invalidates its guards");
+    let free = other.lock(&name).try_acquire().await.expect("a response");
+    assert!(free.is_some(), "closing the client did not release the lock");
 }
 
 pub(super) async fn a_guard_dropped_at_the_end_of_main_is_released(site: Site) {
@@ -149,7 +162,7 @@ async fn ends_free(site: &Site, mut builder: Builder, name: String) -> bool {
     let (lock, site) = (site.connect().await.lock(&name), site.clone());
     let main = async move {
         let guard = site.connect().await.lock(&name).acquire().lease(TEST_TIMEOUT).await;
-        guard.expect("it is free").remaining()
+        guard.expect("the lock is free").remaining()
     };
     let program = move || builder.enable_all().build().expect("a runtime").block_on(main);
     let lease = tokio::task::spawn_blocking(program).await.expect("no panic");
@@ -157,7 +170,7 @@ async fn ends_free(site: &Site, mut builder: Builder, name: String) -> bool {
     next.release().await.is_ok()
 }
 
-/// As a test has it that shares a client with others, each of which has a runtime of its own.
+/// Covers tests that share one client while each has its own runtime.
 pub(super) async fn a_client_outlives_the_runtime_that_it_was_opened_on(site: Site) {
     let runtime = runtime();
     let (former, name) = (site.clone(), site.name("lock"));
@@ -167,23 +180,26 @@ pub(super) async fn a_client_outlives_the_runtime_that_it_was_opened_on(site: Si
         althing
     });
     let althing = opened.await.expect("no panic");
-    tokio::task::spawn_blocking(|| drop(runtime)).await.expect("it ends");
-    // Connections end with their runtime, and nothing may be asked on one of them then.
-    let absent = althing.kv().get(&site.name("key")).await.expect("an answer");
+    tokio::task::spawn_blocking(|| drop(runtime)).await.expect("it exits");
+    // Connections close with their runtime and must not be reused afterwards.
+    let absent = althing.kv().get(&site.name("key")).await.expect("a response");
     assert_eq!(absent, None);
     let name = site.name("lock");
     hand_over(&site, &althing, &name).await;
     let lock = althing.lock(&name);
-    let guard = lock.acquire().lease(site.lease()).at_once().await.expect("it is free");
+    let guard = lock.acquire().lease(site.lease()).at_once().await.expect("the lock is free");
     tokio::time::sleep(site.lease() * 2).await;
     guard.check().expect("its lease is renewed");
     drop(guard);
     let next = lock.acquire().lease(site.lease()).within(TEST_TIMEOUT).await;
-    next.expect("what was dropped is given back").release().await.expect("it was held");
+    next.expect("dropping the guard releases the lock")
+        .release()
+        .await
+        .expect("the release succeeds");
 }
 
-/// As tests have it that run at once, each with a runtime of its own, and share a client.
-pub(super) async fn the_end_of_another_runtime_takes_nothing_away(site: Site) {
+/// Covers concurrent tests that share one client while each has its own runtime.
+pub(super) async fn a_lock_survives_the_shutdown_of_another_runtime(site: Site) {
     let (althing, other) = (site.connect().await, runtime());
     let wish = |name: &str| {
         althing
@@ -193,29 +209,29 @@ pub(super) async fn the_end_of_another_runtime_takes_nothing_away(site: Site) {
             .within(TEST_TIMEOUT)
             .into_future()
     };
-    // The first one opens whatever can be shared.
+    // The first acquire opens all shared connections and sessions.
     let first = wish("first");
-    let held = other.spawn(async move { first.await.expect("it is free").release().await });
-    held.await.expect("no panic").expect("it was held");
-    let guard = wish("second").await.expect("it is free");
-    tokio::task::spawn_blocking(|| drop(other)).await.expect("it ends");
+    let held = other.spawn(async move { first.await.expect("the lock is free").release().await });
+    held.await.expect("no panic").expect("the release succeeds");
+    let guard = wish("second").await.expect("the lock is free");
+    tokio::task::spawn_blocking(|| drop(other)).await.expect("it exits");
     tokio::time::sleep(site.lease() * 2).await;
     guard.check().expect("its own runtime renews its lease");
-    guard.release().await.expect("it was held");
+    guard.release().await.expect("the release succeeds");
 }
 
-/// One holds the lock while another waits for it.
+/// Passes the lock from a holder to a waiter.
 async fn hand_over(site: &Site, althing: &Althing, name: &str) {
     let wish = || althing.lock(name).acquire().lease(site.lease()).within(TEST_TIMEOUT);
-    let holder = wish().await.expect("it is free");
+    let holder = wish().await.expect("the lock is free");
     let waiter = tokio::spawn(wish().into_future());
     site.wait_for(althing, &Resource::new(Kind::Lock, name).expect("a name"), 2).await;
-    holder.release().await.expect("it was held");
-    let next = waiter.await.expect("no panic").expect("it is free again");
-    next.release().await.expect("it was held");
+    holder.release().await.expect("the release succeeds");
+    let next = waiter.await.expect("no panic").expect("the lock is free again");
+    next.release().await.expect("the release succeeds");
 }
 
-/// Holds something and dies with it: all that would renew its lease, or give it back, is gone.
+/// Acquires, then simulates a crash: drops the runtime that would renew the lease or release it.
 pub(super) async fn hold_and_die(
     site: &Site,
     wish: impl FnOnce(Althing) -> althing::Acquire + Send,
@@ -225,10 +241,10 @@ pub(super) async fn hold_and_die(
     let althing = runtime.spawn(async move { site.connect().await }).await.expect("no panic");
     let wish = wish(althing);
     let guard = runtime.spawn(async move { wish.await }).await.expect("no panic");
-    let guard = guard.expect("it is free");
+    let guard = guard.expect("the lock is free");
     let token = guard.token();
-    tokio::task::spawn_blocking(|| drop(runtime)).await.expect("it ends");
-    // A guard that is dropped now is not released, unless another runtime is around.
+    tokio::task::spawn_blocking(|| drop(runtime)).await.expect("it exits");
+    // Drop the guard outside any runtime, so that it is not released.
     std::thread::spawn(|| drop(guard)).join().expect("no panic");
     token
 }

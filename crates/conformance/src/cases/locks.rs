@@ -1,3 +1,5 @@
+//! Cases for exclusive locks.
+
 use std::future::{IntoFuture as _, poll_fn};
 use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -21,12 +23,12 @@ pub(super) async fn one_holds_at_a_time_and_tokens_grow(site: Site) {
         let (lock, inside, tokens) = (althing.lock(&name), inside.clone(), tokens.clone());
         tokio::spawn(async move {
             for _ in 0..ROUNDS {
-                let guard = lock.acquire().await.expect("its turn comes");
-                assert_eq!(inside.fetch_add(1, Ordering::SeqCst), 0, "two hold one lock");
+                let guard = lock.acquire().await.expect("the waiter acquires");
+                assert_eq!(inside.fetch_add(1, Ordering::SeqCst), 0, "two clients hold one lock");
                 tokens.lock().expect("no panic").push(guard.token());
                 tokio::task::yield_now().await;
                 inside.fetch_sub(1, Ordering::SeqCst);
-                guard.release().await.expect("it was held");
+                guard.release().await.expect("the release succeeds");
             }
         })
     });
@@ -35,58 +37,59 @@ pub(super) async fn one_holds_at_a_time_and_tokens_grow(site: Site) {
     }
     let tokens = tokens.lock().expect("no panic");
     assert_eq!(tokens.len(), 9 * ROUNDS);
-    assert!(tokens.is_sorted_by(|a, b| a < b), "a later holder has a greater token: {tokens:?}");
+    assert!(tokens.is_sorted_by(|a, b| a < b), "tokens must increase: {tokens:?}");
 }
 
-pub(super) async fn a_busy_lock_is_refused_at_once_or_in_time(site: Site) {
+pub(super) async fn a_busy_lock_fails_immediately_or_at_the_timeout(site: Site) {
     let (one, other) = (site.connect().await, site.connect().await);
     let name = site.name("lock");
-    let guard = one.lock(&name).acquire().await.expect("it is free");
-    assert!(other.lock(&name).try_acquire().await.expect("an answer").is_none());
+    let guard = one.lock(&name).acquire().await.expect("the lock is free");
+    assert!(other.lock(&name).try_acquire().await.expect("a response").is_none());
     let mut limit = Duration::from_millis(200);
     loop {
-        let refused = other.lock(&name).acquire().within(limit).await.expect_err("it is held");
+        let refused =
+            other.lock(&name).acquire().within(limit).await.expect_err("the lock is held");
         if refused.kind() == ErrorKind::Busy {
             break;
         }
-        // A busy machine may not have said by then that another holds it.
+        // On a busy machine the timeout may pass before the server reports that the lock is held.
         assert_eq!(refused.kind(), ErrorKind::Unknown, "{refused}");
         limit *= 4;
         assert!(limit < TEST_TIMEOUT, "{refused}");
     }
-    guard.release().await.expect("it was held");
-    let guard = other.lock(&name).acquire().within(TEST_TIMEOUT).await.expect("it is free");
-    guard.release().await.expect("it was held");
+    guard.release().await.expect("the release succeeds");
+    let guard = other.lock(&name).acquire().within(TEST_TIMEOUT).await.expect("the lock is free");
+    guard.release().await.expect("the release succeeds");
 }
 
-pub(super) async fn whoever_waits_is_served_in_order(site: Site) {
+pub(super) async fn waiters_acquire_in_fifo_order(site: Site) {
     if !site.guarantees().is_fair {
         return;
     }
     let althing = site.connect().await;
     let name = site.name("lock");
     let line = Resource::new(Kind::Lock, &name).expect("a name");
-    let guard = althing.lock(&name).acquire().await.expect("it is free");
+    let guard = althing.lock(&name).acquire().await.expect("the lock is free");
     let served = Arc::new(Mutex::new(Vec::new()));
     let mut waiting = Vec::new();
     for number in 0..5 {
         let (client, name, served) = (site.connect().await, name.clone(), served.clone());
         waiting.push(tokio::spawn(async move {
-            let guard = client.lock(&name).acquire().await.expect("its turn comes");
+            let guard = client.lock(&name).acquire().await.expect("the waiter acquires");
             served.lock().expect("no panic").push(number);
-            guard.release().await.expect("it was held");
+            guard.release().await.expect("the release succeeds");
         }));
         site.wait_for(&althing, &line, number + 2).await;
     }
-    guard.release().await.expect("it was held");
+    guard.release().await.expect("the release succeeds");
     for waiter in waiting {
         waiter.await.expect("no panic");
     }
     assert_eq!(*served.lock().expect("no panic"), [0, 1, 2, 3, 4]);
 }
 
-/// Drops the wish for a lock after every number of steps, until it has what it wants. The client
-/// that does so lives on, and with it its lease: a place that it leaves behind would never go.
+/// Cancels an acquire after 1, 2, 3 ... polls, until one completes. The client keeps renewing its
+/// lease, so a leaked queue member would never expire.
 pub(super) async fn a_wait_that_is_cancelled_anywhere_leaves_nothing(site: Site) {
     let (one, other) = (site.connect().await, site.connect().await);
     let name = site.name("lock");
@@ -104,16 +107,19 @@ pub(super) async fn a_wait_that_is_cancelled_anywhere_leaves_nothing(site: Site)
                         Poll::Pending => Poll::Pending,
                     }
                 });
-                // One that waits for the holder takes no further step.
+                // An acquire that waits for the holder is not polled again, hence the timeout.
                 tokio::time::timeout(Duration::from_millis(20 * steps), some_steps).await
             };
             if let Some(held) = held {
-                held.release().await.expect("it was held");
+                held.release().await.expect("the release succeeds");
             }
             let was_got = matches!(got, Ok(Some(_)));
             drop(got);
             let free = other.lock(&name).acquire().within(TEST_TIMEOUT).await;
-            free.expect("nothing is left behind").release().await.expect("it was held");
+            free.expect("no queue member was leaked")
+                .release()
+                .await
+                .expect("the release succeeds");
             if was_got || is_held && steps > 12 {
                 break;
             }
@@ -128,35 +134,35 @@ pub(super) async fn a_release_wakes_few(site: Site) {
     let waiters = Althing::with_engine(counted.clone());
     let name = site.name("lock");
     let line = Resource::new(Kind::Lock, &name).expect("a name");
-    let guard = holder.lock(&name).acquire().await.expect("it is free");
+    let guard = holder.lock(&name).acquire().await.expect("the lock is free");
     let waiting = (0..WAITERS).map(|_| {
         let lock = waiters.lock(&name);
         tokio::spawn(async move { lock.acquire().await })
     });
     let waiting: Vec<_> = waiting.collect();
-    // Whoever shares a client with them sees them all.
+    // Only a client that shares the waiters' engine sees all of them.
     site.wait_for(&watcher, &line, WAITERS + 1).await;
-    // All of them ask once more whether they must wait before they do.
+    // Each waiter checks its position once more before it blocks. Wait until that is over.
     let mut before = 0;
     while before < counted.questions() {
         before = counted.questions();
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
-    guard.release().await.expect("it was held");
+    guard.release().await.expect("the release succeeds");
     let (next, _, others) = futures_util::future::select_all(waiting).await;
-    let next = next.expect("no panic").expect("its turn comes");
+    let next = next.expect("no panic").expect("the waiter acquires");
     let questions = counted.questions() - before;
     assert!(
         questions < WAITERS / 2,
-        "one release led to {questions} questions of {WAITERS} waiters"
+        "one release caused {questions} queries from {WAITERS} waiters"
     );
     for other in others {
         other.abort();
     }
-    next.release().await.expect("it was held");
+    next.release().await.expect("the release succeeds");
 }
 
-pub(super) async fn names_are_told_apart_byte_by_byte(site: Site) {
+pub(super) async fn names_are_compared_byte_by_byte(site: Site) {
     let althing = site.connect().await;
     let longest = "n".repeat(Resource::NAME_BYTES_MAX - site.name("").len());
     let names = [
@@ -178,67 +184,67 @@ pub(super) async fn names_are_told_apart_byte_by_byte(site: Site) {
     let mut guards = Vec::new();
     for name in names {
         let guard = althing.lock(&site.name(name)).try_acquire().await.expect(name);
-        guards.push(guard.unwrap_or_else(|| panic!("{name:?} is taken for another")));
+        guards.push(guard.unwrap_or_else(|| panic!("{name:?} collides with another name")));
         assert!(althing.lock(&site.name(name)).try_acquire().await.expect(name).is_none());
     }
     if site.guarantees().ends_with_connection {
-        let refused = althing.lines().await.expect_err("they have no names");
+        let refused = althing.lines().await.expect_err("advisory locks have no names");
         assert_eq!(refused.kind(), ErrorKind::Unsupported, "{refused}");
         return;
     }
     let lines = althing.lines().await.expect("they can be read");
     for name in names {
         let line = Resource::new(Kind::Lock, &site.name(name)).expect("a name");
-        assert!(lines.contains(&line), "{line} is not among the lines");
+        assert!(lines.contains(&line), "{line} is not listed");
     }
 }
 
-pub(super) async fn names_that_cannot_be_are_refused(site: Site) {
+pub(super) async fn invalid_names_are_rejected(site: Site) {
     let althing = site.connect().await;
     let too_long = "n".repeat(Resource::NAME_BYTES_MAX + 1);
     for name in ["", "a\0b", "a\nb", &too_long] {
-        let refused = althing.lock(name).acquire().await.expect_err("no such name");
+        let refused = althing.lock(name).acquire().await.expect_err("the name is invalid");
         assert_eq!(refused.kind(), ErrorKind::Input, "{name:?}");
     }
 }
 
-pub(super) async fn an_owner_holds_twice_and_gives_back_once(site: Site) {
+pub(super) async fn a_lock_is_reentrant_for_its_owner(site: Site) {
     let althing = site.connect().await;
     let lock = althing.lock(&site.name("lock"));
-    let first = lock.acquire().owner("ann").await.expect("it is free");
-    let second = lock.acquire().owner("ann").await.expect("it is hers");
+    let first = lock.acquire().owner("ann").await.expect("the lock is free");
+    let second = lock.acquire().owner("ann").await.expect("the owner re-enters");
     assert_eq!(first.token(), second.token());
     assert!(lock.acquire().owner("ben").at_once().await.is_err_and(|error| error.is_busy()));
-    first.release().await.expect("it was held");
-    second.check().expect("she holds on");
+    first.release().await.expect("the release succeeds");
+    second.check().expect("the second guard still holds the lock");
     assert!(lock.acquire().owner("ben").at_once().await.is_err_and(|error| error.is_busy()));
     let token = second.token();
-    second.release().await.expect("it was held");
-    let third = lock.acquire().owner("ann").within(TEST_TIMEOUT).await.expect("it is free");
-    assert!(third.token() > token, "a new holding is a new token");
+    second.release().await.expect("the release succeeds");
+    let third = lock.acquire().owner("ann").within(TEST_TIMEOUT).await.expect("the lock is free");
+    assert!(third.token() > token, "a new acquisition gets a new token");
 }
 
 pub(super) async fn a_dropped_guard_frees_the_lock(site: Site) {
     let (one, other) = (site.connect().await, site.connect().await);
     let name = site.name("lock");
-    drop(one.lock(&name).acquire().await.expect("it is free"));
-    let guard = other.lock(&name).acquire().within(TEST_TIMEOUT).await.expect("it is free again");
-    guard.release().await.expect("it was held");
+    drop(one.lock(&name).acquire().await.expect("the lock is free"));
+    let guard =
+        other.lock(&name).acquire().within(TEST_TIMEOUT).await.expect("the lock is free again");
+    guard.release().await.expect("the release succeeds");
 }
 
-/// A release that fails is one that is tried again, and not a lock that is stuck; until it
-/// succeeds, and no longer.
-pub(super) async fn a_release_that_is_refused_is_tried_again(site: Site) {
+/// A failed release is retried until it succeeds, and no longer.
+pub(super) async fn a_failed_release_is_retried(site: Site) {
     let (one, other) = (site.connect().await, site.connect().await);
     let between = Between::new(one.engine().clone());
     let althing = Althing::with_engine(between.clone());
     let wish = |name| althing.lock(&site.name(name)).acquire().lease(site.lease());
-    let held = wish("held").await.expect("it is free");
-    let guard = wish("lock").await.expect("it is free");
+    let held = wish("held").await.expect("the lock is free");
+    let guard = wish("lock").await.expect("the lock is free");
     between.plan(Mischief::RefuseToLeave(2));
     assert_eq!(guard.release().await.expect_err("it is refused").kind(), ErrorKind::Server);
     let free = other.lock(&site.name("lock")).acquire().within(TEST_TIMEOUT).await;
-    free.expect("it was tried again").release().await.expect("it was held");
+    free.expect("the release was retried").release().await.expect("the release succeeds");
     let start = Instant::now();
     loop {
         let (farewells, renewals) = (between.farewells(), between.renewals());
@@ -248,54 +254,58 @@ pub(super) async fn a_release_that_is_refused_is_tried_again(site: Site) {
         if between.farewells() == farewells {
             break;
         }
-        assert!(start.elapsed() < TEST_TIMEOUT, "it is given up for ever");
+        assert!(start.elapsed() < TEST_TIMEOUT, "the release is retried forever");
     }
-    held.release().await.expect("its lease lived on");
+    held.release().await.expect("the lease is still live");
 }
 
-/// A request that was thought to be lost gets a place when its owner has left, on a lease that
-/// lives on.
-pub(super) async fn a_request_that_arrives_too_late_holds_nothing(site: Site) {
+/// A delayed `enter` request arrives after its claim has left, while the lease is still live.
+pub(super) async fn a_delayed_enter_does_not_hold_the_lock(site: Site) {
     let (one, other) = (site.connect().await, site.connect().await);
     let between = Between::new(one.engine().clone());
     let althing = Althing::with_engine(between.clone());
     let wish = |name| althing.lock(&site.name(name)).acquire().lease(site.lease());
-    let held = wish("held").await.expect("it is free");
+    let held = wish("held").await.expect("the lock is free");
     between.plan(Mischief::EnterLate);
-    wish("lock").await.expect("it asks again").release().await.expect("it was held");
+    wish("lock")
+        .await
+        .expect("the request is retried")
+        .release()
+        .await
+        .expect("the release succeeds");
     let free = other.lock(&site.name("lock")).acquire().within(TEST_TIMEOUT).await;
-    free.expect("nobody holds it").release().await.expect("it was held");
-    held.release().await.expect("its lease lived on");
+    free.expect("the lock is free").release().await.expect("the release succeeds");
+    held.release().await.expect("the lease is still live");
 }
 
-/// A farewell that was thought to be lost arrives when the next one of the same client holds.
-pub(super) async fn a_farewell_that_arrives_too_late_takes_nothing_away(site: Site) {
+/// A delayed `leave` request arrives while the same client's next claim holds the lock.
+pub(super) async fn a_delayed_leave_does_not_release_the_next_claim(site: Site) {
     let between = Between::new(site.connect().await.engine().clone());
     let althing = Althing::with_engine(between.clone());
     let wish = || althing.lock(&site.name("lock")).acquire().lease(site.lease());
-    let first = wish().await.expect("it is free");
+    let first = wish().await.expect("the lock is free");
     between.plan(Mischief::LeaveLate);
-    first.release().await.expect("it was held");
-    let second = wish().await.expect("it is free");
-    second.release().await.expect("nobody took it away");
+    first.release().await.expect("the release succeeds");
+    let second = wish().await.expect("the lock is free");
+    second.release().await.expect("the late request did not remove this claim");
 }
 
-pub(super) async fn who_stands_in_line_can_be_seen(site: Site) {
+pub(super) async fn holders_and_waiters_are_listed(site: Site) {
     let (one, other) = (site.connect().await, site.connect().await);
     let name = site.name("lock");
     let line = Resource::new(Kind::Lock, &name).expect("a name");
-    let guard = one.lock(&name).acquire().owner("ann").await.expect("it is free");
+    let guard = one.lock(&name).acquire().owner("ann").await.expect("the lock is free");
     let lock = other.lock(&name);
     let waiting = tokio::spawn(async move { lock.acquire().owner("ben").await });
     site.wait_for(&other, &line, 2).await;
     let places = other.places(Kind::Lock, &name).await.expect("they can be read");
     assert_eq!([&*places[0].payload, &*places[1].payload], [b"ann", b"ben"]);
     assert_eq!(places[0].token, guard.token());
-    guard.release().await.expect("it was held");
-    let guard = waiting.await.expect("no panic").expect("his turn comes");
+    guard.release().await.expect("the release succeeds");
+    let guard = waiting.await.expect("no panic").expect("the waiter acquires");
     if site.guarantees().ends_with_connection {
-        assert!(guard.token() > places[0].token, "it is drawn when the lock is held");
-        assert!(guard.token() < places[1].token, "a place that waits is after all that hold");
+        assert!(guard.token() > places[0].token, "the token is assigned on acquisition");
+        assert!(guard.token() < places[1].token, "waiters sort after all holders");
     } else {
         assert_eq!(guard.token(), places[1].token);
     }

@@ -1,4 +1,4 @@
-//! What must hold, one function each. Its name is the sentence.
+//! The conformance cases. Each is a function named after the property that it checks.
 
 mod faults;
 mod keys;
@@ -15,13 +15,13 @@ use futures_util::future::BoxFuture;
 
 use crate::{Deployment, Site};
 
-/// Something that must hold.
+/// A case that shares its servers with other cases.
 pub(crate) struct Case {
     pub(crate) name: &'static str,
     pub(crate) run: fn(Site) -> BoxFuture<'static, ()>,
 }
 
-/// Something that must hold while the servers or the way to them fail.
+/// A case that injects server or network faults.
 pub(crate) struct Fault {
     pub(crate) name: &'static str,
     pub(crate) run: for<'a> fn(Site, &'a mut Deployment) -> BoxFuture<'a, ()>,
@@ -45,67 +45,67 @@ macro_rules! faults {
     };
 }
 
-/// All cases that harm nobody, so that they can run at once.
+/// The cases that inject no server faults, and so can run in parallel.
 pub(crate) const CASES: &[Case] = cases! {
     locks:
         one_holds_at_a_time_and_tokens_grow
-        a_busy_lock_is_refused_at_once_or_in_time
-        whoever_waits_is_served_in_order
+        a_busy_lock_fails_immediately_or_at_the_timeout
+        waiters_acquire_in_fifo_order
         a_wait_that_is_cancelled_anywhere_leaves_nothing
         a_release_wakes_few
-        names_are_told_apart_byte_by_byte
-        names_that_cannot_be_are_refused
-        an_owner_holds_twice_and_gives_back_once
+        names_are_compared_byte_by_byte
+        invalid_names_are_rejected
+        a_lock_is_reentrant_for_its_owner
         a_dropped_guard_frees_the_lock
-        a_release_that_is_refused_is_tried_again
-        a_request_that_arrives_too_late_holds_nothing
-        a_farewell_that_arrives_too_late_takes_nothing_away
-        who_stands_in_line_can_be_seen;
+        a_failed_release_is_retried
+        a_delayed_enter_does_not_hold_the_lock
+        a_delayed_leave_does_not_release_the_next_claim
+        holders_and_waiters_are_listed;
     leases:
-        a_holder_that_is_killed_is_followed
-        a_holder_that_is_paused_is_lost_before_it_goes_on
+        the_lock_of_a_killed_holder_expires
+        a_paused_holder_notices_its_loss_on_resume
         a_lease_is_renewed
-        the_longest_lease_is_as_long_as_the_engine_says
-        a_delay_keeps_others_away_after_a_death_only
-        a_dead_waiter_holds_nobody_up
+        a_long_lease_is_clamped_to_the_maximum
+        the_lock_delay_applies_only_after_a_crash
+        a_crashed_waiter_does_not_block_the_queue
         two_processes_take_turns
         closing_frees_everything
         a_guard_dropped_at_the_end_of_main_is_released
         a_client_outlives_the_runtime_that_it_was_opened_on
-        the_end_of_another_runtime_takes_nothing_away;
+        a_lock_survives_the_shutdown_of_another_runtime;
     others:
         readers_share_and_a_writer_is_alone
-        an_owner_who_reads_does_not_write
-        a_writer_gets_its_turn
-        a_semaphore_has_so_many_permits
+        a_read_lock_cannot_be_upgraded
+        readers_do_not_starve_a_writer
+        a_semaphore_limits_concurrent_holders
         permits_of_a_dead_holder_come_back
-        one_leads_and_all_can_see_who
-        a_group_is_who_is_there
-        a_barrier_opens_when_all_have_come;
+        observers_see_each_leader
+        a_group_tracks_its_members
+        a_barrier_opens_when_all_parties_arrive;
     places:
-        a_claim_that_is_made_twice_has_one_place
-        who_does_not_want_to_wait_takes_no_place
-        a_waiter_whose_lease_has_ended_is_not_admitted
-        a_lease_that_nobody_renews_ends
-        a_long_line_is_seen_right;
+        entering_twice_creates_one_member
+        a_no_wait_claim_does_not_join_the_queue
+        a_waiter_with_an_expired_lease_is_not_admitted
+        an_unrenewed_lease_expires
+        blockers_are_correct_in_a_long_queue;
     keys:
         a_key_holds_what_was_written_last
-        a_condition_decides_who_writes
-        revisions_grow_also_over_a_deletion
-        keys_are_listed_by_their_beginning
-        a_lock_is_no_entry
-        an_entry_ends_by_itself
-        a_watch_tells_the_latest;
+        conditional_writes_are_atomic
+        revisions_grow_across_a_deletion
+        keys_are_listed_by_prefix
+        locks_are_not_listed_as_keys
+        a_key_with_a_ttl_expires
+        a_watch_reports_the_latest_state;
 };
 
-/// All cases that harm the servers or the way to them.
+/// The cases that inject server or network faults.
 pub(crate) const FAULTS: &[Fault] = faults! {
     a_cut_connection_is_survived
-    a_place_whose_answer_was_lost_is_found_again
+    a_retried_enter_finds_its_queue_member
     a_silent_server_is_not_a_busy_lock
-    whoever_waits_does_so_for_the_server_too
+    a_waiter_waits_for_an_unreachable_server
     a_loss_is_noticed_before_another_holds
-    a_delay_outlasts_the_return_of_who_was_cut_off
+    the_lock_delay_outlasts_a_healed_partition
     tokens_grow_over_a_restart
     the_loss_of_one_server_is_survived
 };

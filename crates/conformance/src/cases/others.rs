@@ -1,3 +1,5 @@
+//! Cases for read-write locks, semaphores, elections, groups and barriers.
+
 use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -17,61 +19,61 @@ pub(super) async fn readers_share_and_a_writer_is_alone(site: Site) {
     }
     let (one, other) = (site.connect().await, site.connect().await);
     let (one, other) = (one.rw_lock(&site.name("lock")), other.rw_lock(&site.name("lock")));
-    let first = one.read().await.expect("it is free");
+    let first = one.read().await.expect("the lock is free");
     let second = other.read().at_once().await.expect("readers share");
     assert!(other.write().at_once().await.is_err_and(|error| error.is_busy()));
-    first.release().await.expect("it was held");
+    first.release().await.expect("the release succeeds");
     assert!(one.write().at_once().await.is_err_and(|error| error.is_busy()));
-    second.release().await.expect("it was held");
-    let writer = one.write().at_once().await.expect("nobody reads");
+    second.release().await.expect("the release succeeds");
+    let writer = one.write().at_once().await.expect("all readers have released");
     assert!(other.read().at_once().await.is_err_and(|error| error.is_busy()));
     assert!(other.write().at_once().await.is_err_and(|error| error.is_busy()));
-    writer.release().await.expect("it was held");
+    writer.release().await.expect("the release succeeds");
 }
 
-pub(super) async fn an_owner_who_reads_does_not_write(site: Site) {
+pub(super) async fn a_read_lock_cannot_be_upgraded(site: Site) {
     if site.refuses(Kind::ReadWriteLock).await {
         return;
     }
     let lock = site.connect().await.rw_lock(&site.name("lock"));
-    let reader = lock.read().owner("ann").await.expect("it is free");
-    let refused = lock.write().owner("ann").await.expect_err("others may read too");
+    let reader = lock.read().owner("ann").await.expect("the lock is free");
+    let refused = lock.write().owner("ann").await.expect_err("a read lock cannot be upgraded");
     assert_eq!(refused.kind(), ErrorKind::Input, "{refused}");
-    reader.release().await.expect("it was held");
-    let writer = lock.write().owner("ann").within(TEST_TIMEOUT).await.expect("it is free");
-    let reader = lock.read().owner("ann").await.expect("who writes may read");
+    reader.release().await.expect("the release succeeds");
+    let writer = lock.write().owner("ann").within(TEST_TIMEOUT).await.expect("the lock is free");
+    let reader = lock.read().owner("ann").await.expect("the writer may also read");
     assert_eq!(reader.token(), writer.token());
 }
 
-pub(super) async fn a_writer_gets_its_turn(site: Site) {
+pub(super) async fn readers_do_not_starve_a_writer(site: Site) {
     if site.refuses(Kind::ReadWriteLock).await {
         return;
     }
     let althing = site.connect().await;
     let lock = althing.rw_lock(&site.name("lock"));
     let line = Resource::new(Kind::ReadWriteLock, &site.name("lock")).expect("a name");
-    let reader = lock.read().await.expect("it is free");
+    let reader = lock.read().await.expect("the lock is free");
     let writer = tokio::spawn({
         let lock = lock.clone();
         async move { lock.write().await }
     });
     site.wait_for(&althing, &line, 2).await;
-    assert!(lock.read().at_once().await.is_err(), "a reader passed a writer that waits");
+    assert!(lock.read().at_once().await.is_err(), "a reader overtook a waiting writer");
     let late = tokio::spawn({
         let lock = lock.clone();
         async move { lock.read().await }
     });
     site.wait_for(&althing, &line, 3).await;
-    reader.release().await.expect("it was held");
-    let writer = timeout(TEST_TIMEOUT, writer).await.expect("its turn comes");
+    reader.release().await.expect("the release succeeds");
+    let writer = timeout(TEST_TIMEOUT, writer).await.expect("the waiter acquires");
     let writer = writer.expect("no panic").expect("it writes");
-    assert!(!late.is_finished(), "it reads while another writes");
-    writer.release().await.expect("it was held");
-    let late = timeout(TEST_TIMEOUT, late).await.expect("its turn comes").expect("no panic");
-    late.expect("it reads").release().await.expect("it was held");
+    assert!(!late.is_finished(), "a reader holds the lock with a writer");
+    writer.release().await.expect("the release succeeds");
+    let late = timeout(TEST_TIMEOUT, late).await.expect("the waiter acquires").expect("no panic");
+    late.expect("it reads").release().await.expect("the release succeeds");
 }
 
-pub(super) async fn a_semaphore_has_so_many_permits(site: Site) {
+pub(super) async fn a_semaphore_limits_concurrent_holders(site: Site) {
     const PERMITS: usize = 3;
     if site.refuses(Kind::Semaphore).await {
         return;
@@ -84,24 +86,25 @@ pub(super) async fn a_semaphore_has_so_many_permits(site: Site) {
         let (inside, most) = (inside.clone(), most.clone());
         tokio::spawn(async move {
             for _ in 0..4 {
-                let permit = semaphore.acquire().await.expect("its turn comes");
+                let permit = semaphore.acquire().await.expect("the waiter acquires");
                 let now = inside.fetch_add(1, Ordering::SeqCst) + 1;
                 most.fetch_max(now, Ordering::SeqCst);
-                // Until as many have come as may, and a little longer, so that one more would show.
+                // Hold until all permits are in use, and slightly longer, so that an extra holder
+                // would show.
                 let start = Instant::now();
                 while most.load(Ordering::SeqCst) < PERMITS && start.elapsed() < TEST_TIMEOUT {
                     tokio::time::sleep(Duration::from_millis(1)).await;
                 }
                 tokio::time::sleep(Duration::from_millis(20)).await;
                 inside.fetch_sub(1, Ordering::SeqCst);
-                permit.release().await.expect("it was held");
+                permit.release().await.expect("the release succeeds");
             }
         })
     });
     for task in join_all(tasks).await {
         task.expect("no panic");
     }
-    assert_eq!(most.load(Ordering::SeqCst), PERMITS, "the most that held at once");
+    assert_eq!(most.load(Ordering::SeqCst), PERMITS, "the maximum number of concurrent holders");
 }
 
 pub(super) async fn permits_of_a_dead_holder_come_back(site: Site) {
@@ -116,59 +119,61 @@ pub(super) async fn permits_of_a_dead_holder_come_back(site: Site) {
             .await;
     }
     let semaphore = site.connect().await.semaphore(&name, permits);
-    let first = semaphore.acquire().within(TEST_TIMEOUT).await.expect("a lease ends");
-    let second = semaphore.acquire().within(TEST_TIMEOUT).await.expect("the other one ends");
-    assert!(semaphore.try_acquire().await.expect("an answer").is_none());
+    let first = semaphore.acquire().within(TEST_TIMEOUT).await.expect("the first lease expires");
+    let second = semaphore.acquire().within(TEST_TIMEOUT).await.expect("the second lease expires");
+    assert!(semaphore.try_acquire().await.expect("a response").is_none());
     drop((first, second));
 }
 
-pub(super) async fn one_leads_and_all_can_see_who(site: Site) {
+pub(super) async fn observers_see_each_leader(site: Site) {
     if site.refuses(Kind::Election).await {
         return;
     }
     let (one, other) = (site.connect().await, site.connect().await);
     let (one, other) = (one.election(&site.name("seat")), other.election(&site.name("seat")));
     let mut observer = other.observe().expect("a name");
-    assert_eq!(observer.next().await.expect("an answer"), None);
-    let leadership = one.campaign("ann").await.expect("nobody leads");
+    assert_eq!(observer.next().await.expect("a response"), None);
+    let leadership = one.campaign("ann").await.expect("there is no leader");
     let seen =
-        timeout(TEST_TIMEOUT, observer.next()).await.expect("it is told").expect("an answer");
-    let seen = seen.expect("somebody leads");
+        timeout(TEST_TIMEOUT, observer.next()).await.expect("a notification").expect("a response");
+    let seen = seen.expect("there is a leader");
     assert_eq!((&*seen.payload, seen.token), (&b"ann"[..], leadership.token()));
     let next = tokio::spawn({
         let other = other.clone();
         async move { other.campaign("ben").await }
     });
-    leadership.proclaim("ann, still").await.expect("she leads");
+    leadership.proclaim("ann, still").await.expect("ann leads");
     let seen =
-        timeout(TEST_TIMEOUT, observer.next()).await.expect("it is told").expect("an answer");
-    assert_eq!(seen.expect("somebody leads").payload, b"ann, still");
-    leadership.release().await.expect("she led");
-    let next = timeout(TEST_TIMEOUT, next).await.expect("his turn comes").expect("no panic");
-    let next = next.expect("he leads");
+        timeout(TEST_TIMEOUT, observer.next()).await.expect("a notification").expect("a response");
+    assert_eq!(seen.expect("there is a leader").payload, b"ann, still");
+    leadership.release().await.expect("ann was the leader");
+    let next = timeout(TEST_TIMEOUT, next).await.expect("the waiter acquires").expect("no panic");
+    let next = next.expect("ben leads");
     loop {
-        let seen =
-            timeout(TEST_TIMEOUT, observer.next()).await.expect("it is told").expect("an answer");
+        let seen = timeout(TEST_TIMEOUT, observer.next())
+            .await
+            .expect("a notification")
+            .expect("a response");
         if seen.is_some_and(|leader| leader.payload == b"ben" && leader.token == next.token()) {
             break;
         }
     }
-    assert_eq!(one.leader().await.expect("an answer").expect("he leads").payload, b"ben");
+    assert_eq!(one.leader().await.expect("a response").expect("ben leads").payload, b"ben");
 }
 
-pub(super) async fn a_group_is_who_is_there(site: Site) {
+pub(super) async fn a_group_tracks_its_members(site: Site) {
     if site.refuses(Kind::Group).await {
         return;
     }
     let (one, other) = (site.connect().await, site.connect().await);
     let group = one.group(&site.name("workers"));
     let mut watch = other.group(&site.name("workers")).watch().expect("a name");
-    assert!(watch.next().await.expect("an answer").is_empty());
-    let ann = group.join("ann").await.expect("everybody may");
-    let ben = group.join("ben").await.expect("everybody may");
+    assert!(watch.next().await.expect("a response").is_empty());
+    let ann = group.join("ann").await.expect("no permission is needed");
+    let ben = group.join("ben").await.expect("no permission is needed");
     loop {
         let members =
-            timeout(TEST_TIMEOUT, watch.next()).await.expect("it is told").expect("an answer");
+            timeout(TEST_TIMEOUT, watch.next()).await.expect("a notification").expect("a response");
         let said: Vec<&[u8]> = members.iter().map(|member| &*member.payload).collect();
         match said[..] {
             [b"ann", b"ben"] => break,
@@ -176,14 +181,14 @@ pub(super) async fn a_group_is_who_is_there(site: Site) {
             _ => panic!("{said:?}"),
         }
     }
-    ann.release().await.expect("she was there");
+    ann.release().await.expect("ann was a member");
     let members =
-        timeout(TEST_TIMEOUT, watch.next()).await.expect("it is told").expect("an answer");
+        timeout(TEST_TIMEOUT, watch.next()).await.expect("a notification").expect("a response");
     assert_eq!(members[0].token, ben.token());
-    assert_eq!(group.members().await.expect("an answer").len(), 1);
+    assert_eq!(group.members().await.expect("a response").len(), 1);
 }
 
-pub(super) async fn a_barrier_opens_when_all_have_come(site: Site) {
+pub(super) async fn a_barrier_opens_when_all_parties_arrive(site: Site) {
     const PARTIES: usize = 3;
     if site.refuses(Kind::Barrier).await {
         return;
@@ -198,8 +203,11 @@ pub(super) async fn a_barrier_opens_when_all_have_come(site: Site) {
                 let come = come.clone();
                 tokio::spawn(async move {
                     come.fetch_add(1, Ordering::SeqCst);
-                    barrier.wait().await.expect("all come");
-                    assert!(come.load(Ordering::SeqCst) >= round * PARTIES, "it opened too early");
+                    barrier.wait().await.expect("all parties arrive");
+                    assert!(
+                        come.load(Ordering::SeqCst) >= round * PARTIES,
+                        "the barrier opened too early"
+                    );
                 })
             })
             .collect();
@@ -208,5 +216,8 @@ pub(super) async fn a_barrier_opens_when_all_have_come(site: Site) {
         }
     }
     let alone = althing.barrier(&site.name("gate"), parties);
-    assert!(timeout(site.lease() / 4, alone.wait()).await.is_err(), "one is not three");
+    assert!(
+        timeout(site.lease() / 4, alone.wait()).await.is_err(),
+        "the barrier opened for one of three parties"
+    );
 }

@@ -1,3 +1,5 @@
+//! Starts an Althing cluster.
+
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -5,7 +7,7 @@ use althing_testbed::{Member, althing_command};
 
 use crate::Deployment;
 
-/// Three nodes of Althing that agree by this protocol: `raft` or `paxos`.
+/// Starts three Althing nodes. `consensus` is `raft` or `paxos`.
 pub fn althing(consensus: &str) -> Deployment {
     let program = program();
     let folder = tempfile::tempdir().expect("a temporary folder");
@@ -19,17 +21,17 @@ pub fn althing(consensus: &str) -> Deployment {
     Deployment::start(folder, nodes, |addresses| format!("etcd://{}", addresses.join(",")))
 }
 
-/// The program `althing`, which lies beside the folder of the tests. Whoever tests the whole
-/// workspace has built it by now; for whoever runs this test alone it is built here.
+/// Returns the path of the `althing` binary in the target folder. Builds it if it is missing, which
+/// happens if only this crate is tested.
 fn program() -> PathBuf {
-    let test = std::env::current_exe().expect("it runs");
-    let folder = test.ancestors().nth(2).expect("a test is two folders deep in that of the target");
+    let test = std::env::current_exe().expect("the path of this executable");
+    let folder = test.ancestors().nth(2).expect("test binaries are in target/PROFILE/deps");
     let program = folder.join(format!("althing{}", std::env::consts::EXE_SUFFIX));
     if !program.is_file() {
-        println!("building {}, which this test starts", program.display());
+        println!("building {}, which this test needs", program.display());
         let mut build = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
         build.args(["build", "--package", "althing-cli", "--target-dir"]);
-        build.arg(folder.parent().expect("the folder of the profile is in that of the target"));
+        build.arg(folder.parent().expect("the profile folder has a parent"));
         if folder.ends_with("release") {
             build.arg("--release");
         }

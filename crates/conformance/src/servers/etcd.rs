@@ -1,9 +1,11 @@
+//! Starts an etcd cluster.
+
 use althing_testbed::Member;
 
 use super::tool;
 use crate::Deployment;
 
-/// Three members of etcd; `None` where it is not installed.
+/// Starts three etcd members. Returns `None` if etcd is not installed.
 pub fn etcd() -> Option<Deployment> {
     let program = tool("etcd", "etcd-server")?;
     let folder = tempfile::tempdir().expect("a temporary folder");

@@ -1,5 +1,4 @@
-//! The real servers that the engines are tried on: those that Debian has, started on loopback with
-//! their data in a temporary folder.
+//! Starts real servers from Debian's packages on loopback, with their data in a temporary folder.
 
 mod cluster;
 
@@ -27,14 +26,15 @@ pub fn tool(name: &str, package: &str) -> Option<PathBuf> {
     althing_testbed::tool(&suite_name(), name, package)
 }
 
-/// The user and the group of a server that refuses to run as root; `None` where we are not root.
+/// Returns the user and group ID of the account `name`, for a server that refuses to run as root.
+/// Returns `None` if this process is not root.
 pub(crate) fn account(name: &str) -> Option<(u32, u32)> {
     if !rustix::process::geteuid().is_root() {
         return None;
     }
-    let accounts = std::fs::read_to_string("/etc/passwd").expect("every system has it");
+    let accounts = std::fs::read_to_string("/etc/passwd").expect("/etc/passwd is readable");
     let account = accounts.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(":x:"));
-    let mut numbers = account.expect("its package has made it").split(':');
+    let mut numbers = account.expect("the server's package created its account").split(':');
     let mut number = || numbers.next()?.parse().ok();
     Some((number().expect("a user"), number().expect("a group")))
 }

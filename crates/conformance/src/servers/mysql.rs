@@ -1,4 +1,4 @@
-//! MariaDB, as Debian installs it.
+//! Starts MariaDB from Debian's package.
 
 use std::os::unix::fs::chown;
 use std::os::unix::process::CommandExt as _;
@@ -8,25 +8,25 @@ use std::process::Command;
 use super::{account, tool};
 use crate::{Deployment, Node, free_port};
 
-/// One server with an empty database.
+/// Starts one server with an empty database. Returns `None` if MariaDB is not installed.
 pub fn mysql() -> Option<Deployment> {
     mysql_with(&[])
 }
 
-/// One server with these options.
+/// Like [`mysql`], with extra command-line options.
 pub fn mysql_with(options: &[&str]) -> Option<Deployment> {
     mysql_on(&std::env::temp_dir(), options)
 }
 
-/// The same with its data in a folder below this one.
+/// Like [`mysql_with`], with the data in a temporary folder below `parent`.
 pub fn mysql_on(parent: &Path, options: &[&str]) -> Option<Deployment> {
     let install = tool("mariadb-install-db", "mariadb-server")?;
     let program = tool("mariadbd", "mariadb-server")?;
     let folder = tempfile::TempDir::new_in(parent).expect("a temporary folder");
-    // It refuses to run as root.
+    // The server refuses to run as root.
     let account = account("mysql");
     if let Some((user, group)) = account {
-        chown(folder.path(), Some(user), Some(group)).expect("root may");
+        chown(folder.path(), Some(user), Some(group)).expect("root has permission");
     }
     let command = |program| {
         let mut command = Command::new(program);
@@ -35,7 +35,7 @@ pub fn mysql_on(parent: &Path, options: &[&str]) -> Option<Deployment> {
         }
         let data = folder.path().join("data");
         command.arg("--no-defaults").arg(format!("--datadir={}", data.display()));
-        // One that starts deletes what others have there.
+        // A starting server deletes other servers' files in a shared tmpdir.
         command.arg(format!("--tmpdir={}", folder.path().display()));
         command
     };
@@ -45,7 +45,7 @@ pub fn mysql_on(parent: &Path, options: &[&str]) -> Option<Deployment> {
         .expect("mariadb-install-db runs");
     assert!(made.status.success(), "{}", String::from_utf8_lossy(&made.stderr));
     let first = folder.path().join("first.sql");
-    std::fs::write(&first, "CREATE DATABASE IF NOT EXISTS app;\n").expect("room for a line");
+    std::fs::write(&first, "CREATE DATABASE IF NOT EXISTS app;\n").expect("the file is written");
     let port = free_port();
     let mut server = command(program);
     server

@@ -1,4 +1,4 @@
-//! PostgreSQL, as Debian installs it.
+//! Starts PostgreSQL and PgBouncer from Debian's packages.
 
 use std::os::unix::fs::chown;
 use std::os::unix::process::CommandExt as _;
@@ -10,23 +10,23 @@ use tempfile::TempDir;
 use super::{account, skip, tool};
 use crate::{Deployment, Node, free_port};
 
-/// One server with an empty database.
+/// Starts one server with an empty database. Returns `None` if PostgreSQL is not installed.
 pub fn postgres() -> Option<Deployment> {
     postgres_with(&[])
 }
 
-/// The same, where locks are advisory locks.
+/// Like [`postgres`], with `mode=advisory` in the URL.
 pub fn postgres_advisory() -> Option<Deployment> {
     let deployment = postgres()?;
     Some(deployment.with_url(|addresses| format!("{}?mode=advisory", url(&addresses[0]))))
 }
 
-/// One server with these settings, each as `name=value`.
+/// Like [`postgres`], with extra settings, each `name=value`.
 pub fn postgres_with(settings: &[&str]) -> Option<Deployment> {
     postgres_on(&std::env::temp_dir(), settings)
 }
 
-/// The same with its data in a folder below this one.
+/// Like [`postgres_with`], with the data in a temporary folder below `parent`.
 pub fn postgres_on(parent: &Path, settings: &[&str]) -> Option<Deployment> {
     if programs().is_none() {
         skip("postgres is not installed (Debian: apt-get install postgresql)");
@@ -39,7 +39,7 @@ pub fn postgres_on(parent: &Path, settings: &[&str]) -> Option<Deployment> {
     Some(start(folder, settings))
 }
 
-/// A server that follows another one, and only reads.
+/// Starts a read-only streaming standby of `primary`.
 pub fn postgres_standby(primary: &Deployment) -> Deployment {
     let folder = own_folder();
     let address = &primary.addresses()[0];
@@ -49,8 +49,8 @@ pub fn postgres_standby(primary: &Deployment) -> Deployment {
     start(folder, &[])
 }
 
-/// A pooler before a server, which gives each transaction another connection; with one more line in
-/// its settings.
+/// Starts PgBouncer in transaction pooling mode in front of `deployment`. `setting` is one extra
+/// configuration line.
 pub fn pgbouncer(deployment: &Deployment, setting: &str) -> Option<Deployment> {
     let program = tool("pgbouncer", "pgbouncer")?;
     let folder = own_folder();
@@ -59,14 +59,14 @@ pub fn pgbouncer(deployment: &Deployment, setting: &str) -> Option<Deployment> {
     let (host, target) = address.rsplit_once(':').expect("an address");
     let users = folder.path().join("users");
     let settings = folder.path().join("settings");
-    std::fs::write(&users, "\"postgres\" \"\"\n").expect("room for a line");
+    std::fs::write(&users, "\"postgres\" \"\"\n").expect("the file is written");
     let text = format!(
         "[databases]\n* = host={host} port={target}\n[pgbouncer]\npool_mode = transaction\n\
          listen_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\n\
          auth_type = trust\nauth_file = {}\n{setting}\n",
         users.display()
     );
-    std::fs::write(&settings, text).expect("room for a few lines");
+    std::fs::write(&settings, text).expect("the file is written");
     let mut server = command(&program);
     server.arg(&settings);
     let node = Node::new(folder.path(), "pgbouncer", format!("127.0.0.1:{port}"), server);
@@ -90,8 +90,9 @@ fn start(folder: TempDir, settings: &[&str]) -> Deployment {
     Deployment::start(folder, vec![node], |addresses| url(&addresses[0]))
 }
 
-/// The children of a server that is killed end a little after it, and no other one starts before
-/// that. They are known by the folder that they work in.
+/// A shell script that waits for the backends of a killed server, then runs its arguments. The
+/// backends exit shortly after the postmaster, and a new server cannot start until then. They are
+/// found by their working directory.
 const BEGIN: &str = r#"
     while [ -n "$(find /proc -maxdepth 2 -name cwd -lname "$0" 2>/dev/null)" ]; do sleep 0.05; done
     exec "$@""#;
@@ -100,7 +101,8 @@ fn data(folder: &TempDir) -> PathBuf {
     folder.path().join("data")
 }
 
-/// A folder that belongs to whom the servers run as, for they refuse to run as root.
+/// Returns a temporary folder owned by the account that the servers run as, because they refuse to
+/// run as root.
 fn own_folder() -> TempDir {
     own_folder_in(&std::env::temp_dir())
 }
@@ -108,7 +110,7 @@ fn own_folder() -> TempDir {
 fn own_folder_in(parent: &Path) -> TempDir {
     let folder = TempDir::new_in(parent).expect("a temporary folder");
     if let Some((user, group)) = account("postgres") {
-        chown(folder.path(), Some(user), Some(group)).expect("root may");
+        chown(folder.path(), Some(user), Some(group)).expect("root has permission");
     }
     folder
 }
@@ -128,10 +130,10 @@ fn run(command: &mut Command) {
 }
 
 fn program(name: &str) -> PathBuf {
-    programs().expect("it was found before").join(name)
+    programs().expect("the server is installed").join(name)
 }
 
-/// The folder of the newest version.
+/// Returns the `bin` folder of the newest installed version.
 fn programs() -> Option<PathBuf> {
     let versions = std::fs::read_dir("/usr/lib/postgresql").ok()?;
     let folders = versions.filter_map(|version| Some(version.ok()?.path().join("bin")));

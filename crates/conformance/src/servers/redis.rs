@@ -1,4 +1,4 @@
-//! Redis, as Debian has it.
+//! Starts Redis from Debian's package.
 
 use std::path::Path;
 use std::process::Command;
@@ -9,12 +9,12 @@ use crate::free_port;
 use crate::servers::tool;
 use crate::{Deployment, Node};
 
-/// One server that forgets nothing; `None` where it is not installed.
+/// Starts one server that fsyncs every write. Returns `None` if Redis is not installed.
 pub fn redis() -> Option<Deployment> {
     redis_with(&[])
 }
 
-/// The same with settings of your own, as on its command line.
+/// Like [`redis`], with extra command-line arguments.
 pub fn redis_with(settings: &[&str]) -> Option<Deployment> {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let port = free_port();
@@ -23,7 +23,7 @@ pub fn redis_with(settings: &[&str]) -> Option<Deployment> {
     Some(start(folder, port, node, |address| format!("redis://{address}")))
 }
 
-/// One that speaks TLS only, with a certificate of its own that the URL names.
+/// Starts a TLS-only server with a self-signed certificate, which the URL names as its CA.
 pub fn redis_with_tls() -> Option<Deployment> {
     let folder = tempfile::tempdir().expect("a temporary folder");
     let port = free_port();
@@ -43,7 +43,7 @@ pub fn redis_with_tls() -> Option<Deployment> {
     Some(start(folder, port, node, move |address| format!("rediss://{address}?ca={ca}")))
 }
 
-/// What all of them have in common.
+/// Returns the command with the options that all servers share.
 fn server(folder: &Path) -> Option<Command> {
     let mut command = Command::new(tool("redis-server", "redis-server")?);
     command.current_dir(folder).args(["--bind", "127.0.0.1", "--save", ""]);

@@ -1,3 +1,5 @@
+//! Starts a ZooKeeper ensemble from Debian's package.
+
 use std::path::Path;
 use std::process::Command;
 
@@ -5,19 +7,19 @@ use crate::{Deployment, Node, free_port};
 
 use super::{skip, tool};
 
-/// What Debian's package has; the names of what it needs stand in it.
+/// Debian's jar. Its manifest lists the dependencies.
 const PROGRAM: &str = "/usr/share/java/zookeeper.jar";
 
-/// Three servers of ZooKeeper; `None` where it is not installed.
+/// Starts three servers. Returns `None` if ZooKeeper is not installed.
 pub fn zookeeper() -> Option<Deployment> {
     zookeeper_with(3, "")
 }
 
-/// An ensemble of `count` servers with further lines of configuration.
+/// Starts `count` servers with extra configuration lines.
 pub fn zookeeper_with(count: usize, settings: &str) -> Option<Deployment> {
     let java = tool("java", "default-jre-headless")?;
     if !Path::new(PROGRAM).is_file() {
-        skip(&format!("{PROGRAM} is not there (Debian: apt-get install zookeeper)"));
+        skip(&format!("{PROGRAM} is missing (Debian: apt-get install zookeeper)"));
         return None;
     }
     let folder = tempfile::tempdir().expect("a temporary folder");

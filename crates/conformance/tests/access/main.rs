@@ -39,6 +39,7 @@ async fn administer(deployment: &Deployment, statements: &str) -> Vec<Vec<String
 /// A folder that servers can use under their own accounts.
 fn shared_folder() -> TempDir {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    std::fs::set_permissions(&folder, std::fs::Permissions::from_mode(0o1777)).expect("it is ours");
+    std::fs::set_permissions(&folder, std::fs::Permissions::from_mode(0o1777))
+        .expect("the test owns it");
     folder
 }

@@ -19,9 +19,10 @@ async fn a_replaced_server_ends_the_lease() {
         let (Some(old), Some(new)) = (start(), start()) else { continue };
         let proxy = Proxy::open(&old.addresses()[0]).await;
         // Both stores have the same history, so a lease ID from a counter would exist in both.
-        let rival = connect(&new.url()).await.lock("lock").acquire().await.expect("it is free");
+        let rival =
+            connect(&new.url()).await.lock("lock").acquire().await.expect("the lock is free");
         let lock = connect(&old.url_through(&[proxy.address().to_string()])).await.lock("lock");
-        let guard = lock.acquire().lease(Duration::from_secs(3)).await.expect("it is free");
+        let guard = lock.acquire().lease(Duration::from_secs(3)).await.expect("the lock is free");
         proxy.redirect(&new.addresses()[0]);
         drop(old);
         insist(async || guard.check().err().ok_or_else(|| format!("held on {}", new.url()))).await;

@@ -27,7 +27,7 @@ async fn use_everything(server: &Deployment, url: &str) {
     let proxy = Proxy::open(address).await;
     let near = connect(&url.replace("HOST", address)).await;
     let far = connect(&url.replace("HOST", &proxy.address().to_string())).await;
-    let guard = near.lock("lock").acquire().await.expect("it is free");
+    let guard = near.lock("lock").acquire().await.expect("the lock is free");
     let waiting = tokio::spawn(far.lock("lock").acquire().within(TEST_TIMEOUT).into_future());
     let places = async || near.places(Kind::Lock, "lock").await.expect("a list");
     insist(async || places().await.into_iter().nth(1).ok_or("no waiter")).await;
@@ -43,8 +43,14 @@ async fn use_everything(server: &Deployment, url: &str) {
         assert_eq!(near.lines().await.expect("a list").len(), 1);
     }
     timeout(TEST_TIMEOUT, use_other_primitives(&near)).await.expect("every watch fires");
-    guard.release().await.expect("it was held");
-    waiting.await.expect("no panic").expect("its turn").release().await.expect("it was held");
+    guard.release().await.expect("the release succeeds");
+    waiting
+        .await
+        .expect("no panic")
+        .expect("its turn")
+        .release()
+        .await
+        .expect("the release succeeds");
     near.close().await;
 }
 
@@ -55,7 +61,7 @@ async fn use_other_primitives(althing: &Althing) {
         althing.semaphore("semaphore", one).acquire(),
         althing.group("group").join("member"),
     ] {
-        acquire.await.expect("it is free").release().await.expect("it was held");
+        acquire.await.expect("the lock is free").release().await.expect("the release succeeds");
     }
     althing.barrier("barrier", one).wait().await.expect("it opens");
     let election = althing.election("election");
@@ -84,7 +90,7 @@ async fn etcd_and_althing_need_readwrite_on_the_prefix() {
     for server in servers::etcd().into_iter().chain(ours) {
         // The user may not inspect this lease.
         let other = connect(&server.url()).await.lock("other");
-        let _held = other.acquire().lease(10 * TEST_TIMEOUT).await.expect("it is free");
+        let _held = other.acquire().lease(10 * TEST_TIMEOUT).await.expect("the lock is free");
         let users = ["user add root:pw", "user grant-role root root", "user add app:pw"];
         for line in users.into_iter().chain(documented("etcdctl").lines()).chain(["auth enable"]) {
             let mut command = Command::new(&etcdctl);

@@ -75,7 +75,7 @@ async fn read_only_can_be_a_word_as_in_mariadb_12() {
     connect(&server.url()).await;
     for (word, expected) in [("OFF", Ok(())), ("NO_LOCK", Err(ErrorKind::Unreachable))] {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
-        let address = listener.local_addr().expect("it is bound");
+        let address = listener.local_addr().expect("a local address");
         tokio::spawn(rewrite_read_only(listener, server.addresses().remove(0), word));
         let url = server.url_through(&[format!("{address},{address}")]);
         assert_eq!(lock_once(&url).await, expected, "{word}");
@@ -112,7 +112,7 @@ async fn zookeeper_clients_need_one_connection_each() {
         for _ in 0..3 {
             let guard = client.lock("lock").acquire().within(TEST_TIMEOUT).await.expect("its turn");
             client.kv().put("key", "value").await.expect("a write on the same connection");
-            guard.release().await.expect("it was held");
+            guard.release().await.expect("the release succeeds");
         }
     };
     join_all(clients.iter().map(take_turns)).await;

@@ -89,7 +89,7 @@ async fn mysql_verifies_against_ssl_ca() {
     let Some(folder) = certificates() else { return };
     let path = folder.path().display();
     let readable = std::fs::Permissions::from_mode(0o644);
-    std::fs::set_permissions(format!("{path}/server.key"), readable).expect("it is ours");
+    std::fs::set_permissions(format!("{path}/server.key"), readable).expect("the test owns it");
     let authority = std::fs::read_to_string(format!("{path}/ca.pem")).expect("a file");
     let saved_on_windows = format!("\u{feff}{}", authority.replace('\n', "\r\n"));
     std::fs::write(format!("{path}/windows.pem"), saved_on_windows).expect("a write");

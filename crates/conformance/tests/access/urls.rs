@@ -35,7 +35,7 @@ async fn a_refused_connection_has_one_cause_and_a_next_step() {
     for scheme in ["postgres", "mysql", "redis", "zookeeper", "etcd"] {
         let path = if scheme == "mysql" { "/app" } else { "" };
         let error = Althing::connect(&format!("{scheme}://127.0.0.1:1{path}")).await;
-        let error = error.expect_err("no server listens there");
+        let error = error.expect_err("no server listens on port 1");
         assert_eq!(error.kind(), ErrorKind::Unreachable, "{error}");
         assert!(error.next_step().is_some() && !error.message().contains("os error"), "{error}");
     }

@@ -1,4 +1,4 @@
-//! Who dies at which moment. The table of it in `docs/transactions.md` is written here.
+//! Kills each participant at each stage of a commit. Generates the table in `docs/transactions.md`.
 
 use std::fmt::Write as _;
 use std::os::unix::fs::FileExt as _;
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use althing_conformance::bank::{Bank, Decider, Teller};
 
-/// Who dies.
+/// The processes to kill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Victim {
     Coordinator,
@@ -18,19 +18,20 @@ enum Victim {
 
 use Victim::{Coordinator, Databases, Everybody, MariaDb, Postgres};
 
-/// How it must end: committed, rolled back, or one of them.
+/// The required outcome: committed, rolled back, or `None` for either.
 type Ending = Option<bool>;
 
 const COMMITTED: Ending = Some(true);
 const ROLLED_BACK: Ending = Some(false);
 const EITHER: Ending = None;
 
-/// A crash point, the moment as the library tells of it, and how it ends for each of [`VICTIMS`].
+/// A crash point's ID, the stage name in the library's debug log, and the required outcome for each
+/// of [`VICTIMS`].
 type Point = (&'static str, &'static str, [Ending; VICTIMS.len()]);
 
 const VICTIMS: [Victim; 5] = [Coordinator, Postgres, MariaDb, Databases, Everybody];
 
-/// The moments in the life of a transaction.
+/// The stages of a two-phase commit.
 const POINTS: [Point; 6] = [
     ("C0", "a part has begun", [ROLLED_BACK; 5]),
     ("C1, C7", "a part has voted", [ROLLED_BACK, EITHER, EITHER, EITHER, ROLLED_BACK]),
@@ -40,15 +41,16 @@ const POINTS: [Point; 6] = [
     ("C6", "all have committed", [COMMITTED; 5]),
 ];
 
-pub(crate) async fn whoever_dies_nothing_is_half_done(mut bank: Bank) {
-    let mut table = "| point | moment | who dies | afterwards |\n|---|---|---|---|\n".to_owned();
+pub(crate) async fn commits_are_atomic_at_every_crash_point(mut bank: Bank) {
+    let mut table = "| Point | Stage | Killed | Outcome |\n|---|---|---|---|\n".to_owned();
     let mut row = |point: &str, moment: &str, victim: &str, ending: Ending| {
         let ending = match ending {
             COMMITTED => "committed",
             ROLLED_BACK => "rolled back",
-            EITHER => "the same in both, whichever it is",
+            EITHER => "either, but the same in both",
         };
-        writeln!(table, "| {point} | {moment} | {victim} | {ending} |").expect("a string takes it");
+        writeln!(table, "| {point} | {moment} | {victim} | {ending} |")
+            .expect("writing to a string succeeds");
     };
     for (point, moment, endings) in POINTS {
         for (victim, ending) in VICTIMS.into_iter().zip(endings) {
@@ -63,16 +65,16 @@ pub(crate) async fn whoever_dies_nothing_is_half_done(mut bank: Bank) {
             row(point, moment, victim, ending);
         }
     }
-    forget_what_was_decided(&bank).await;
-    die_while_it_decides(&bank).await;
+    lose_a_logged_decision(&bank).await;
+    crash_during_the_decision_write(&bank).await;
     row("C3", "half of the decision is written", "the coordinator", ROLLED_BACK);
     check_page(&table);
 }
 
-pub(crate) async fn the_decision_of_a_last_agent_is_found_again(mut bank: Bank) {
+pub(crate) async fn the_decision_of_a_last_agent_is_recovered(mut bank: Bank) {
     for (decider, agent) in [(Decider::Postgres, Postgres), (Decider::MariaDb, MariaDb)] {
         for victim in VICTIMS {
-            // Only the other one has prepared, and can do without its connection.
+            // Only the other database has prepared, and its branch survives a lost connection.
             let is_other = matches!(victim, Postgres | MariaDb) && victim != agent;
             let moment = "all others are prepared";
             die(&mut bank, decider, moment, victim, Some(is_other)).await;
@@ -81,7 +83,7 @@ pub(crate) async fn the_decision_of_a_last_agent_is_found_again(mut bank: Bank) 
     }
 }
 
-/// Kills somebody at just this moment of a transaction, and looks how it ended when all are back.
+/// Kills `victim` at this stage of a transaction, restarts it, and checks the outcome.
 async fn die(bank: &mut Bank, decider: Decider, moment: &str, victim: Victim, ending: Ending) {
     let log = bank.log("crashes");
     let mut teller = Teller::start(bank, &log, decider, 1, Some(moment));
@@ -110,9 +112,9 @@ async fn die(bank: &mut Bank, decider: Decider, moment: &str, victim: Victim, en
     assert!(ending.is_none_or(|ending| ending == is_committed), "{moment}, {victim:?}");
 }
 
-/// The record of the decision did not get to the disk whole, as when power is lost in the middle of
-/// it. Nobody was told of it.
-async fn die_while_it_decides(bank: &Bank) {
+/// Simulates a torn write of the decision record, as in a power failure. No participant has
+/// received the decision.
+async fn crash_during_the_decision_write(bank: &Bank) {
     let log = bank.log("torn");
     let mut teller = Teller::start(bank, &log, Decider::Log, 1, Some("the decision is written"));
     let id = teller.halts().await;
@@ -121,11 +123,11 @@ async fn die_while_it_decides(bank: &Bank) {
     let transactions = bank.transactions(&log).await;
     bank.settle(&transactions).await;
     bank.audit().await;
-    assert!(!bank.has_transfer(&id).await, "nobody decided that");
+    assert!(!bank.has_transfer(&id).await, "a torn decision must roll back");
 }
 
-/// The log is put back to an earlier state when one database has committed its part already.
-async fn forget_what_was_decided(bank: &Bank) {
+/// The log loses a decision after one database has already committed its branch.
+async fn lose_a_logged_decision(bank: &Bank) {
     let log = bank.log("forgetful");
     let mut teller = Teller::start(bank, &log, Decider::Log, 1, Some("the decision is written"));
     let id = teller.halts().await;
@@ -135,10 +137,10 @@ async fn forget_what_was_decided(bank: &Bank) {
     let transactions = bank.transactions(&log).await;
     bank.settle(&transactions).await;
     bank.audit().await;
-    assert!(bank.has_transfer(&id).await, "it was committed");
+    assert!(bank.has_transfer(&id).await, "a committed branch must commit the others");
 }
 
-/// The file that the log in this folder is written to.
+/// Returns the segment file that the log currently appends to.
 pub(crate) fn newest_segment(log: &str) -> PathBuf {
     let folder = Path::new(log.trim_start_matches("file:"));
     let files = std::fs::read_dir(folder).expect("the log is a folder").flatten();
@@ -148,23 +150,23 @@ pub(crate) fn newest_segment(log: &str) -> PathBuf {
     segments.max().expect("it has a file")
 }
 
-/// Takes away the end of what was written last.
+/// Zeroes the end of the last record.
 fn tear(segment: &Path) {
     let bytes = std::fs::read(segment).expect("it can be read");
     let end = bytes.iter().rposition(|byte| *byte != 0).expect("something was written");
     let file = std::fs::OpenOptions::new().write(true).open(segment).expect("it can be written");
-    file.write_all_at(&[0; 16], end as u64 - 15).expect("there is room");
+    file.write_all_at(&[0; 16], end as u64 - 15).expect("the write succeeds");
 }
 
-/// Holds the table against the page, or writes it there where `UPDATE_GOLDENFILES` is set.
+/// Compares the table with the page. Rewrites the page if `UPDATE_GOLDENFILES` is set.
 fn check_page(table: &str) {
     const PAGE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/transactions.md");
-    let page = std::fs::read_to_string(PAGE).expect("this is the checkout");
+    let page = std::fs::read_to_string(PAGE).expect("the page is in the checkout");
     if page.contains(table) {
         return;
     }
     assert!(std::env::var_os("UPDATE_GOLDENFILES").is_some(), "{PAGE} lacks this:\n{table}");
-    let start = page.find("| point | moment |").expect("the page has the table");
+    let start = page.find("| Point | Stage |").expect("the page has the table");
     let rows: usize =
         page[start..].lines().take_while(|line| line.starts_with('|')).map(|l| l.len() + 1).sum();
     let page = format!("{}{table}{}", &page[..start], &page[start + rows..]);

@@ -1,4 +1,4 @@
-//! What cannot prepare decides for the others.
+//! A participant that cannot prepare acts as the last agent.
 
 use std::time::{Duration, Instant};
 
@@ -19,14 +19,14 @@ pub(crate) async fn a_file_decides_for_a_server(bank: Bank) {
     }
     let url = bank.log("notes").replace("file:", "sqlite:");
     let file = &Sqlite::connect("notes", &url).await.unwrap_or_else(|error| panic!("{error}"));
-    let own = &rusqlite::Connection::open(url.trim_start_matches("sqlite:")).expect("it is there");
-    own.execute_batch("CREATE TABLE notes (id TEXT)").expect("there is room");
+    let own = &rusqlite::Connection::open(url.trim_start_matches("sqlite:")).expect("it exists");
+    own.execute_batch("CREATE TABLE notes (id TEXT)").expect("the write succeeds");
     let opening = Transactions::with_log(bank.log("file")).database(file);
     let write = async |transaction: &mut Transaction| {
         let id = transaction.id().to_string();
         let part = transaction.on(file).await?;
         let insert = "INSERT INTO notes VALUES (?)";
-        transaction[part].file().execute(insert, [id]).expect("there is room");
+        transaction[part].file().execute(insert, [id]).expect("the write succeeds");
         Ok(())
     };
     let has = async |id: &str| {
@@ -36,21 +36,21 @@ pub(crate) async fn a_file_decides_for_a_server(bank: Bank) {
     };
     decides_for_a_server(&bank, opening, write, has).await;
 
-    // Whoever ends the transaction by hand is told, and the others do not follow.
+    // A manual COMMIT is detected and reported as an error.
     let transactions = Transactions::with_log(bank.log("by hand")).database(file);
     let transactions = transactions.open().await.expect("a new log");
     let mut transaction = transactions.begin(Protocol::TwoPhase);
-    let part = transaction.on(file).await.expect("it begins");
-    transaction[part].file().execute_batch("COMMIT; BEGIN").expect("nobody hinders it");
+    let part = transaction.on(file).await.expect("the branch begins");
+    transaction[part].file().execute_batch("COMMIT; BEGIN").expect("the statement succeeds");
     let refused = transaction.commit().await.expect_err("it is another transaction");
     assert!(refused.next_step().is_some_and(|hint| hint.contains("of your own")), "{refused}");
-    // One that only reads cannot write, and the next one can.
+    // A read-only branch cannot write, and the next branch can.
     let mut transaction = transactions.begin(Protocol::TwoPhase);
-    let part = transaction.reading(file).await.expect("it begins");
+    let part = transaction.reading(file).await.expect("the branch begins");
     transaction[part].file().execute_batch("DELETE FROM notes").expect_err("it only reads");
     transaction.rollback().await;
     let mut transaction = transactions.begin(Protocol::TwoPhase);
-    let part = transaction.on(file).await.expect("it begins");
+    let part = transaction.on(file).await.expect("the branch begins");
     transaction[part].file().execute_batch("DELETE FROM notes").expect("it writes");
     transaction.commit().await.unwrap_or_else(|error| panic!("{error}"));
 }
@@ -69,17 +69,18 @@ pub(crate) async fn a_cluster_decides_for_a_server(bank: Bank) {
     let reader = &reader.open().await.expect("a new log");
     let has = async |id: &str| {
         let mut transaction = reader.begin(Protocol::TwoPhase);
-        let part = transaction.on_keys(keyspace).expect("it is known");
+        let part = transaction.on_keys(keyspace).expect("the keyspace is registered");
         let found = transaction[part].get(id).await.unwrap_or_else(|error| panic!("{error}"));
         found.is_some()
     };
     decides_for_a_server(&bank, opening, write, has).await;
 
-    // What was read must still be so.
+    // A commit fails if a key that it read has changed.
     for reads_only in [false, true] {
         let [mut first, mut second] = [(); 2].map(|()| reader.begin(Protocol::TwoPhase));
         let (one, two) = (first.on_keys(keyspace), second.on_keys(keyspace));
-        let (one, two) = (one.expect("it is known"), two.expect("it is known"));
+        let (one, two) =
+            (one.expect("the keyspace is registered"), two.expect("the keyspace is registered"));
         first[one].get("stock").await.expect("it can be read");
         second[two].get("stock").await.expect("it can be read");
         second[two].put("stock", "7");
@@ -88,15 +89,15 @@ pub(crate) async fn a_cluster_decides_for_a_server(bank: Bank) {
         if !reads_only {
             first[one].delete("stock");
         }
-        let refused = first.commit().await.expect_err("it was written since");
+        let refused = first.commit().await.expect_err("the key changed after the read");
         assert_eq!(refused.kind(), ErrorKind::Aborted, "{refused}");
     }
-    nobody_comes_between_a_read_and_the_decision(&bank, keyspace).await;
-    witnesses_go_when_the_cluster_says_so(reader, keyspace).await;
+    a_write_between_read_and_decision_aborts(&bank, keyspace).await;
+    commit_markers_expire_by_the_cluster_clock(reader, keyspace).await;
 }
 
-/// A server takes its time to prepare, and somebody else writes what was read.
-async fn nobody_comes_between_a_read_and_the_decision(bank: &Bank, keyspace: &Keyspace) {
+/// While a server prepares slowly, another transaction overwrites a key that was read.
+async fn a_write_between_read_and_decision_aborts(bank: &Bank, keyspace: &Keyspace) {
     const SLOWLY: &str = "
         CREATE FUNCTION wait_for_the_lock() RETURNS trigger LANGUAGE plpgsql AS
             $$ BEGIN PERFORM pg_advisory_xact_lock_shared(7); RETURN NULL; END $$;
@@ -105,53 +106,57 @@ async fn nobody_comes_between_a_read_and_the_decision(bank: &Bank, keyspace: &Ke
     const WAITING: &str = "SELECT 1 FROM pg_locks WHERE locktype = 'advisory' AND NOT granted";
     bank.in_postgres(SLOWLY).await;
     let (holder, connection) =
-        tokio_postgres::connect(&bank.postgres.url(), NoTls).await.expect("it is there");
+        tokio_postgres::connect(&bank.postgres.url(), NoTls).await.expect("it exists");
     tokio::spawn(connection);
-    holder.batch_execute("SELECT pg_advisory_lock(7)").await.expect("it is free");
+    holder.batch_execute("SELECT pg_advisory_lock(7)").await.expect("the lock is free");
     let server = &insist(async || Postgres::connect("server", &bank.postgres.url()).await).await;
     let opening = Transactions::with_log(bank.log("between")).keyspace(keyspace).database(server);
     let transactions = opening.open().await.expect("a new log");
     let mut transaction = transactions.begin(Protocol::LastAgent);
     let id = transaction.id().to_string();
-    let keys = transaction.on_keys(keyspace).expect("it is known");
+    let keys = transaction.on_keys(keyspace).expect("the keyspace is registered");
     transaction[keys].get("price").await.expect("it can be read");
-    let journal = transaction.on(server).await.expect("it begins");
+    let journal = transaction.on(server).await.expect("the branch begins");
     let insert = format!("INSERT INTO journal VALUES ('{id}', 0)");
-    transaction[journal].batch_execute(&insert).await.expect("there is room");
+    transaction[journal].batch_execute(&insert).await.expect("the write succeeds");
     let committing = tokio::spawn(transaction.commit());
     let began = Instant::now();
     while bank.in_postgres(WAITING).await.is_empty() {
-        assert!(began.elapsed() < TEST_TIMEOUT, "it does not prepare");
+        assert!(began.elapsed() < TEST_TIMEOUT, "the server never began to prepare");
     }
     let mut other = transactions.begin(Protocol::LastAgent);
-    let keys = other.on_keys(keyspace).expect("it is known");
+    let keys = other.on_keys(keyspace).expect("the keyspace is registered");
     other[keys].put("price", "8");
     other.commit().await.unwrap_or_else(|error| panic!("{error}"));
-    holder.batch_execute("SELECT pg_advisory_unlock(7)").await.expect("it was held");
-    let refused = committing.await.expect("no panic").expect_err("the price is another one");
+    holder.batch_execute("SELECT pg_advisory_unlock(7)").await.expect("the release succeeds");
+    let refused =
+        committing.await.expect("no panic").expect_err("the price changed after the read");
     assert_eq!(refused.kind(), ErrorKind::Aborted, "{refused}");
     assert!(!bank.has_transfer(&id).await);
     bank.in_postgres("DROP TRIGGER slowly ON journal; DROP FUNCTION wait_for_the_lock").await;
 }
 
-/// The clocks of those who ask for it do not count.
-async fn witnesses_go_when_the_cluster_says_so(transactions: &Transactions, keyspace: &Keyspace) {
+/// Commit markers age by the cluster's clock, not by the clients' clocks.
+async fn commit_markers_expire_by_the_cluster_clock(
+    transactions: &Transactions,
+    keyspace: &Keyspace,
+) {
     let commit = async |work: &dyn Fn(&mut Keys)| {
         let mut transaction = transactions.begin(Protocol::LastAgent);
         let id = transaction.id();
-        let keys = transaction.on_keys(keyspace).expect("it is known");
+        let keys = transaction.on_keys(keyspace).expect("the keyspace is registered");
         work(&mut transaction[keys]);
         transaction.commit().await.unwrap_or_else(|error| panic!("{error}"));
         id
     };
-    let sweep = async || transactions.sweep().await.expect("the log is there");
+    let sweep = async || transactions.sweep().await.expect("the sweep succeeds");
     let has = async |name: &str| {
         let mut transaction = transactions.begin(Protocol::LastAgent);
-        let keys = transaction.on_keys(keyspace).expect("it is known");
+        let keys = transaction.on_keys(keyspace).expect("the keyspace is registered");
         let key = format!("althing/transactions/{name}");
         transaction[keys].get(&key).await.expect("it can be read").is_some()
     };
-    // As when nobody has swept yet.
+    // Simulate a keyspace that was never swept.
     let old = commit(&|keys| {
         for name in ["hourglass", "milestone"] {
             keys.delete(&format!("althing/transactions/{name}"));
@@ -163,7 +168,7 @@ async fn witnesses_go_when_the_cluster_says_so(transactions: &Transactions, keys
         assert!(has(&format!("{old}:last")).await, "a month has not passed");
     }
     let young = commit(&|keys| keys.put("age", "young")).await;
-    // As when an hour is over, and then the last one of the month.
+    // Simulate the end of an hour, and then of the month's last hour.
     commit(&|keys| keys.delete("althing/transactions/hourglass")).await;
     for _ in 0..3 {
         sweep().await;
@@ -182,8 +187,8 @@ async fn witnesses_go_when_the_cluster_says_so(transactions: &Transactions, keys
     assert!(has("hourglass").await && has("milestone").await, "the next month has begun");
 }
 
-/// Notes transactions in a server and in what decides, while the network of the server is lost at
-/// each message. Both must have the same notes.
+/// Writes each transaction to a server and to the last agent, and cuts the server's network at each
+/// message in turn. Both must end with the same writes.
 async fn decides_for_a_server(
     bank: &Bank,
     opening: Opening,
@@ -215,9 +220,9 @@ async fn decides_for_a_server(
         println!("{here}, {there}: {told:?}");
         assert_eq!(here, there, "{told:?}");
         match told {
-            Ok(()) => assert!(here, "it was said to be done"),
+            Ok(()) => assert!(here, "a reported commit is missing"),
             Err(error) if error.kind() == ErrorKind::Unknown => {}
-            Err(error) => assert!(!here, "it was said to fail: {error}"),
+            Err(error) => assert!(!here, "a reported failure was committed: {error}"),
         }
     };
     at_each_message(&proxy, transactions, work, check).await;

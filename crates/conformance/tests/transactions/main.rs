@@ -1,5 +1,5 @@
-//! Transactions over PostgreSQL and MariaDB, while their coordinator, the databases and the network
-//! fail at every moment that there is.
+//! Transactions over PostgreSQL and MariaDB while the coordinator, the databases and the network
+//! fail.
 
 mod cancelled;
 mod crashes;
@@ -17,7 +17,7 @@ use althing_conformance::bank::{Bank, serve_if_asked};
 use libtest_mimic::{Arguments, Trial};
 use tokio::runtime::{Builder, Runtime};
 
-/// A test, in a bank of its own or in one that it shares with others.
+/// A test with its own servers, or on servers shared with other tests.
 enum Test {
     Alone(fn(&Runtime, Bank)),
     Together(fn(&Runtime, &Bank)),
@@ -33,36 +33,36 @@ macro_rules! tests {
 }
 
 const TESTS: &[(&str, Test)] = tests![
-    Alone crashes::whoever_dies_nothing_is_half_done,
-    Alone crashes::the_decision_of_a_last_agent_is_found_again,
-    Alone network::lost_answers_are_no_answers,
+    Alone crashes::commits_are_atomic_at_every_crash_point,
+    Alone crashes::the_decision_of_a_last_agent_is_recovered,
+    Alone network::lost_requests_and_responses_are_recovered,
     Alone network::a_connection_that_died_unnoticed_is_replaced,
     Alone network::the_network_is_lost_at_each_message,
     Alone network::a_paused_coordinator_decides_nothing_after_another_took_over,
     Alone traps::the_last_agent_waits_for_its_disk,
-    Alone traps::old_witnesses_go_unless_somebody_may_ask,
+    Alone traps::old_commit_markers_are_deleted_unless_needed,
     Alone deciders::a_file_decides_for_a_server,
     Alone deciders::a_cluster_decides_for_a_server,
-    Together refusals::a_server_without_room_for_prepared_transactions_says_so,
-    Together refusals::what_a_branch_cannot_do_aborts_it_and_nothing_else,
-    Together refusals::a_server_that_can_forget_is_told_of,
-    Together refusals::what_a_session_ends_with_refuses_nothing,
-    Together refusals::databases_have_names_of_their_own,
+    Together refusals::exhausted_max_prepared_transactions_is_reported,
+    Together refusals::a_statement_that_cannot_be_prepared_aborts,
+    Together refusals::non_durable_settings_are_reported,
+    Together refusals::a_terminated_session_is_not_a_statement_error,
+    Together refusals::database_names_and_logs_are_validated,
     Together traps::money_is_moved_and_outcomes_are_known,
     Together traps::an_error_that_was_swallowed_is_found_at_the_end,
     Together traps::a_transaction_that_was_ended_by_hand_is_noticed,
-    Together traps::nothing_is_written_where_no_transaction_has_begun,
+    Together traps::nothing_is_written_outside_a_transaction,
     Together traps::a_session_that_was_reset_is_replaced,
-    Together traps::a_branch_whose_connection_is_still_there_is_not_done,
-    Together traps::databases_of_one_server_are_told_apart,
+    Together traps::a_branch_with_an_open_connection_stays_in_doubt,
+    Together traps::databases_on_one_server_are_distinguished,
     Together traps::readers_leave_without_being_prepared,
-    Together traps::a_part_that_is_lost_is_reported_and_not_forgotten,
+    Together traps::a_lost_branch_is_reported_until_resolved,
     Together traps::sweeps_leave_live_transactions_alone,
-    Together traps::what_is_prepared_after_a_sweep_is_found_by_the_next,
+    Together traps::a_late_prepare_is_found_by_the_next_sweep,
     Together traps::a_log_resolves_nothing_but_its_own,
     Together traps::a_hole_in_the_log_stops_everything,
     Together traps::connections_of_other_pools_take_part,
-    Together traps::errors_of_later_statements_are_told,
+    Together traps::errors_of_later_statements_are_reported,
     Together traps::databases_of_sqlx_take_part,
     Together traps::a_barrier_lets_each_call_through_once,
     Alone cancelled::a_cancelled_statement_affects_no_other_transaction,
@@ -95,12 +95,12 @@ fn main() -> ExitCode {
         })
     };
     let mut arguments = Arguments::from_args();
-    // Most of the time they wait for a disk or for one that was killed.
+    // The tests mostly wait for a disk or a restarting server.
     arguments.test_threads.get_or_insert(4);
     let trials = TESTS.iter().map(trial).collect();
     let run = || libtest_mimic::run(&arguments, trials).exit_code();
     let conclusion = catch_unwind(AssertUnwindSafe(run));
-    // The servers end with the bank, whatever happened.
+    // Stop the shared servers even after a panic.
     drop(shared);
     conclusion.unwrap_or_else(|panic| resume_unwind(panic))
 }

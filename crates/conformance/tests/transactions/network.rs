@@ -1,4 +1,4 @@
-//! Messages that get lost, and coordinators that think they are alone.
+//! Lost messages, and coordinators that were replaced without noticing.
 
 use std::time::{Duration, Instant};
 
@@ -8,9 +8,8 @@ use althing_conformance::bank::{Bank, Decider, Teller, transfer};
 use althing_conformance::{Proxy, TEST_TIMEOUT, servers};
 use tokio::time::timeout;
 
-/// C9 and C10 of the notes on crash points: PostgreSQL does what it is asked, and its answer is
-/// lost.
-pub(crate) async fn lost_answers_are_no_answers(mut bank: Bank) {
+/// Crash points C9 and C10: a request to PostgreSQL or its response is lost.
+pub(crate) async fn lost_requests_and_responses_are_recovered(mut bank: Bank) {
     let proxy = Proxy::open(&bank.postgres.addresses()[0]).await;
     bank.postgres_url = bank.postgres.url_through(&[proxy.address().to_string()]);
     for (moment, is_committed) in [("a part has begun", false), ("the decision is written", true)] {
@@ -20,7 +19,7 @@ pub(crate) async fn lost_answers_are_no_answers(mut bank: Bank) {
         if is_committed {
             proxy.mute();
             teller.resume();
-            // The commit gets through, and nobody hears of it.
+            // The commit arrives, but its response does not.
             until(async || bank.has_transfer(&id).await).await;
         } else {
             proxy.stall();
@@ -38,8 +37,8 @@ pub(crate) async fn lost_answers_are_no_answers(mut bank: Bank) {
     }
 }
 
-/// A connection that was used a moment ago is not asked whether it is alive. One that was not may
-/// have been forgotten by a router since.
+/// A recently used connection is reused without a health check. An idle one is checked, because a
+/// router may have dropped it.
 pub(crate) async fn a_connection_that_died_unnoticed_is_replaced(mut bank: Bank) {
     let proxy = Proxy::open(&bank.postgres.addresses()[0]).await;
     bank.postgres_url = bank.postgres.url_through(&[proxy.address().to_string()]);
@@ -47,7 +46,7 @@ pub(crate) async fn a_connection_that_died_unnoticed_is_replaced(mut bank: Bank)
     let (postgres, _) = bank.databases().await;
     for is_stranded in [false, true] {
         if is_stranded {
-            // In this order: a sweep may have used the connection just before.
+            // Sleep after stranding, because a sweep may have just used the connection.
             proxy.strand();
             tokio::time::sleep(Duration::from_millis(1100)).await;
         }
@@ -56,14 +55,14 @@ pub(crate) async fn a_connection_that_died_unnoticed_is_replaced(mut bank: Bank)
         let east = transaction.on(&postgres).await.expect("there is another connection");
         let statement = format!("INSERT INTO journal VALUES ('{id}', 0)");
         let answered = timeout(TEST_TIMEOUT, transaction[east].execute(&statement, &[])).await;
-        answered.expect("the connection is alive").expect("there is room");
+        answered.expect("the connection is alive").expect("the write succeeds");
         transaction.commit().await.expect("the connection is alive");
         assert!(bank.has_transfer(&id.to_string()).await);
     }
 }
 
-/// The network is lost once at every message between a coordinator and each of the databases:
-/// requests, and answers. Whatever the coordinator says of the transfer is so.
+/// Cuts the network at each request and response between the coordinator and each database. The
+/// reported outcome must match the databases.
 pub(crate) async fn the_network_is_lost_at_each_message(mut bank: Bank) {
     let postgres = Proxy::open(&bank.postgres.addresses()[0]).await;
     let mysql = Proxy::open(&bank.mysql.addresses()[0]).await;
@@ -82,9 +81,11 @@ pub(crate) async fn the_network_is_lost_at_each_message(mut bank: Bank) {
                 let after = bank.audit().await;
                 println!("{decider:?}: {before}, {after}: {told:?}");
                 match told {
-                    Ok(()) => assert_eq!(after, before + 1, "it was said to be done"),
+                    Ok(()) => assert_eq!(after, before + 1, "a reported commit is missing"),
                     Err(error) if error.kind() == ErrorKind::Unknown => {}
-                    Err(error) => assert_eq!(after, before, "it was said to fail: {error}"),
+                    Err(error) => {
+                        assert_eq!(after, before, "a reported failure was committed: {error}")
+                    }
                 }
             };
             at_each_message(proxy, transactions, work, check).await;
@@ -92,8 +93,8 @@ pub(crate) async fn the_network_is_lost_at_each_message(mut bank: Bank) {
     }
 }
 
-/// Does something again and again, and loses the network after one message more each time, until
-/// there are no more messages. What is told of it is looked at when the network is back.
+/// Repeats `work`, and cuts the network one message later each time, until it completes without a
+/// cut. Passes each result to `check` after the network is restored.
 pub(crate) async fn at_each_message<T>(
     proxy: &Proxy,
     transactions: &Transactions,
@@ -104,7 +105,7 @@ pub(crate) async fn at_each_message<T>(
         proxy.cut_after(messages);
         let told = tokio::select! {
             told = work() => told,
-            () = mend_later(proxy) => unreachable!("it goes on"),
+            () = mend_later(proxy) => unreachable!("`mend_later` never returns"),
         };
         tokio::select! {
             () = proxy.is_cut() => {}
@@ -114,13 +115,13 @@ pub(crate) async fn at_each_message<T>(
         proxy.mend();
         check(told).await;
         if is_over {
-            assert!(messages > 5, "it takes more than {messages}");
+            assert!(messages > 5, "a commit takes more than {messages} messages");
             return;
         }
     }
 }
 
-/// The network comes back while a coordinator that could not do without it still waits.
+/// Restores the network shortly after the cut, because the coordinator may be blocked on it.
 async fn mend_later(proxy: &Proxy) {
     proxy.is_cut().await;
     tokio::time::sleep(Duration::from_millis(300)).await;
@@ -128,8 +129,8 @@ async fn mend_later(proxy: &Proxy) {
     std::future::pending().await
 }
 
-/// C13: a coordinator is stopped when everybody has voted. Another one takes its log over and rolls
-/// back what it finds. The first one wakes up and still believes that it decides.
+/// Crash point C13: a coordinator is paused after all votes. Another one takes over its log and
+/// rolls back the prepared branches. The first one resumes and still acts as the coordinator.
 pub(crate) async fn a_paused_coordinator_decides_nothing_after_another_took_over(bank: Bank) {
     let cluster = servers::althing("raft");
     let log = format!("{}/bank", cluster.url());
@@ -139,7 +140,7 @@ pub(crate) async fn a_paused_coordinator_decides_nothing_after_another_took_over
     let second = bank.transactions(&log).await;
     bank.settle(&second).await;
     first.resume();
-    // It goes on trying, and no more comes of that.
+    // The old coordinator keeps trying, without effect.
     tokio::time::sleep(Duration::from_millis(300)).await;
     println!("the first one: {}", first.finish().await);
     bank.settle(&second).await;
@@ -151,7 +152,7 @@ pub(crate) async fn a_paused_coordinator_decides_nothing_after_another_took_over
     assert!(second.settle(TEST_TIMEOUT).await);
     assert_eq!(bank.audit().await, 1);
 
-    // The same the other way round: what the first one has decided is carried through.
+    // The reverse case: the successor completes a decision that its predecessor has logged.
     drop(second);
     let moment = Some("the decision is written");
     let mut third = Teller::start(&bank, &log, Decider::Log, 1, moment);
@@ -161,7 +162,7 @@ pub(crate) async fn a_paused_coordinator_decides_nothing_after_another_took_over
     assert!(bank.has_transfer(&id).await, "it was committed before");
     third.kill();
     bank.audit().await;
-    let own = fourth.outcome(id.parse().expect("a name")).await.expect("all can be asked");
+    let own = fourth.outcome(id.parse().expect("a name")).await.expect("all databases respond");
     assert_eq!(own, althing::transaction::Outcome::Committed);
     let foreign = bank.transactions(&bank.log("other")).await;
     let refused = foreign.outcome(id.parse().expect("a name")).await.expect_err("not its own");
@@ -171,7 +172,7 @@ pub(crate) async fn a_paused_coordinator_decides_nothing_after_another_took_over
 async fn until(is_so: impl AsyncFn() -> bool) {
     let began = Instant::now();
     while !is_so().await {
-        assert!(began.elapsed() < TEST_TIMEOUT, "it never happens");
+        assert!(began.elapsed() < TEST_TIMEOUT, "timed out waiting for the condition");
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
 }
