@@ -17,9 +17,9 @@ use crate::process::cpu_seconds_of;
 use crate::system::System;
 
 /// Maximum time for a new cluster to accept writes.
-const READY_IN: Duration = Duration::from_secs(30);
+const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum time for a connect, status or probe request.
-const ANSWER_IN: Duration = Duration::from_secs(5);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A running cluster. Dropping it kills its processes and deletes its data.
 #[derive(Debug)]
@@ -39,11 +39,11 @@ pub(crate) struct Usage {
 
 impl Cluster {
     /// Starts three nodes with their data below `parent`, and waits until each accepts writes.
-    pub(crate) async fn start(system: &System, place: &Path) -> Result<Self> {
+    pub(crate) async fn start(system: &System, parent: &Path) -> Result<Self> {
         let folder = tempfile::Builder::new()
             .prefix("althing-bench-")
-            .tempdir_in(place)
-            .with_context(|| format!("cannot create a folder in {}", place.display()))?;
+            .tempdir_in(parent)
+            .with_context(|| format!("cannot create a folder in {}", parent.display()))?;
         let members = Member::numbered(3, folder.path());
         let nodes = members.iter().map(|member| member.node(system.command(member, &members)));
         let mut cluster = Self { nodes: nodes.collect(), _folder: folder };
@@ -76,7 +76,8 @@ impl Cluster {
     async fn leader(&self) -> Result<usize> {
         for (position, node) in self.nodes.iter().enumerate() {
             let mut client = MaintenanceClient::new(connect(node).await?);
-            let status = timeout(ANSWER_IN, client.status(StatusRequest {})).await??.into_inner();
+            let status =
+                timeout(REQUEST_TIMEOUT, client.status(StatusRequest {})).await??.into_inner();
             let id = status.header.map_or(0, |header| header.member_id);
             if id != 0 && id == status.leader {
                 return Ok(position);
@@ -90,7 +91,7 @@ impl Cluster {
         for node in &mut self.nodes {
             while let Err(error) = probe(node).await {
                 let has_exited = !matches!(node.process_mut().try_wait(), Ok(None));
-                if has_exited || start.elapsed() > READY_IN {
+                if has_exited || start.elapsed() > READY_TIMEOUT {
                     bail!("{error:#}; end of its log:\n{}", node.log_tail(5).trim_end());
                 }
                 sleep(Duration::from_millis(50)).await;
@@ -102,7 +103,7 @@ impl Cluster {
 
 async fn connect(node: &Node) -> Result<Channel> {
     let endpoint = Endpoint::from_shared(format!("http://{}", node.address()))?;
-    let endpoint = endpoint.tcp_nodelay(true).connect_timeout(ANSWER_IN);
+    let endpoint = endpoint.tcp_nodelay(true).connect_timeout(REQUEST_TIMEOUT);
     endpoint.connect().await.with_context(|| format!("cannot reach {}", node.address()))
 }
 
@@ -110,6 +111,6 @@ async fn connect(node: &Node) -> Result<Channel> {
 async fn probe(node: &Node) -> Result<()> {
     let mut client = KvClient::new(connect(node).await?);
     let request = PutRequest { key: "ready".into(), ..PutRequest::default() };
-    timeout(ANSWER_IN, client.put(request)).await??;
+    timeout(REQUEST_TIMEOUT, client.put(request)).await??;
     Ok(())
 }

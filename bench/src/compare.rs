@@ -38,13 +38,13 @@ pub(crate) async fn run(plan: &Plan) -> Result<Measured> {
         None => vec![Name::Althing, Name::Etcd],
     };
     let systems = names.iter().map(|name| System::find(*name, plan)).collect::<Result<Vec<_>>>()?;
-    let place = match &plan.data {
-        Some(place) => place.clone(),
-        None => beside_us()?,
+    let parent = match &plan.data {
+        Some(parent) => parent.clone(),
+        None => next_to_executable()?,
     };
-    let file_system = file_system(&place);
+    let file_system = file_system(&parent);
     if matches!(&*file_system, "tmpfs" | "ramfs") {
-        eprintln!("warning: {} is in memory, so fsync costs nothing", place.display());
+        eprintln!("warning: {} is in memory, so fsync costs nothing", parent.display());
     }
     let load_before = load_average().unwrap_or(0.0);
     if load_before > 0.5 {
@@ -58,7 +58,7 @@ pub(crate) async fn run(plan: &Plan) -> Result<Measured> {
             systems.reverse();
         }
         for system in systems {
-            let runs = one_system(plan, round, &system, &place).await;
+            let runs = one_system(plan, round, &system, &parent).await;
             let name = system.name.text();
             measured.runs.extend(runs.with_context(|| format!("round {round}, {name}"))?);
         }
@@ -67,8 +67,8 @@ pub(crate) async fn run(plan: &Plan) -> Result<Measured> {
 }
 
 /// Measures one system at every client count on a fresh cluster.
-async fn one_system(plan: &Plan, round: u32, system: &System, place: &Path) -> Result<Vec<Run>> {
-    let cluster = Cluster::start(system, place).await?;
+async fn one_system(plan: &Plan, round: u32, system: &System, parent: &Path) -> Result<Vec<Run>> {
+    let cluster = Cluster::start(system, parent).await?;
     let mut runs = Vec::new();
     for clients in &plan.clients {
         let load = Load {
@@ -94,9 +94,9 @@ async fn one_system(plan: &Plan, round: u32, system: &System, place: &Path) -> R
     Ok(runs)
 }
 
-fn beside_us() -> Result<PathBuf> {
-    let us = std::env::current_exe().context("cannot find the path of this program")?;
-    Ok(us.parent().unwrap_or_else(|| Path::new(".")).to_owned())
+fn next_to_executable() -> Result<PathBuf> {
+    let executable = std::env::current_exe().context("cannot find the path of this program")?;
+    Ok(executable.parent().unwrap_or_else(|| Path::new(".")).to_owned())
 }
 
 fn load_average() -> Option<f64> {
@@ -104,14 +104,14 @@ fn load_average() -> Option<f64> {
 }
 
 /// Returns the file system type of `path`, taken from the longest matching mount point.
-fn file_system(place: &Path) -> String {
-    let place = place.canonicalize().unwrap_or_else(|_| place.to_owned());
+fn file_system(path: &Path) -> String {
+    let path = path.canonicalize().unwrap_or_else(|_| path.to_owned());
     let mounts = std::fs::read_to_string("/proc/mounts").unwrap_or_default();
     let mounts = mounts.lines().filter_map(|line| {
         let mut fields = line.split(' ').skip(1);
         Some((Path::new(fields.next()?), fields.next()?))
     });
-    let above = mounts.filter(|(path, _)| place.starts_with(path));
+    let above = mounts.filter(|(path, _)| path.starts_with(path));
     above
         .max_by_key(|(path, _)| path.as_os_str().len())
         .map_or_else(|| "unknown".to_owned(), |(_, kind)| kind.to_owned())

@@ -16,9 +16,9 @@ use crate::figures::Figures;
 use crate::process::own_cpu_seconds;
 
 /// Maximum duration of a put. A slower put fails the run.
-const PUT_IN: Duration = Duration::from_secs(30);
+const PUT_TIMEOUT: Duration = Duration::from_secs(30);
 /// Maximum duration of each read that verifies the acknowledged writes.
-const CHECK_IN: Duration = Duration::from_secs(60);
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Parameters of one run.
 #[derive(Clone, Debug)]
@@ -41,7 +41,7 @@ enum Phase {
 
 /// The counts and latencies recorded by one client.
 #[derive(Debug, Default)]
-struct Seen {
+struct ClientStats {
     /// Number of acknowledged puts, including the warm-up.
     acknowledged: u64,
     /// Latency in microseconds of each put that began and ended in the measured phase.
@@ -59,25 +59,25 @@ pub(crate) async fn run(cluster: &Cluster, load: &Load) -> Result<Figures> {
         clients.spawn_local(client(stub, number, load.clone(), phase.clone()));
     }
 
-    let mut seen = Seen::default();
-    watch(&mut clients, load.warm_up, &mut seen).await?;
+    let mut stats = ClientStats::default();
+    sleep_unless_failed(&mut clients, load.warm_up, &mut stats).await?;
     phase.set(Phase::Measured);
-    let (before, start) = (Spent::now(cluster)?, Instant::now());
-    watch(&mut clients, load.measured, &mut seen).await?;
+    let (before, start) = (UsageSample::now(cluster)?, Instant::now());
+    sleep_unless_failed(&mut clients, load.measured, &mut stats).await?;
     phase.set(Phase::Over);
-    let (elapsed, after) = (start.elapsed(), Spent::now(cluster)?);
+    let (elapsed, after) = (start.elapsed(), UsageSample::now(cluster)?);
     while let Some(client) = clients.join_next().await {
-        seen.add(client.context("a client panicked")??);
+        stats.add(client.context("a client panicked")??);
     }
 
-    check(channels[0].clone(), load, seen.acknowledged).await?;
-    let puts = seen.latencies_us.len() as u64;
+    check(channels[0].clone(), load, stats.acknowledged).await?;
+    let puts = stats.latencies_us.len() as u64;
     ensure!(puts > 0, "no put completed in {elapsed:?}");
     let log_syncs = after.servers.log_syncs.zip(before.servers.log_syncs);
     Ok(Figures::new(
         puts,
         elapsed,
-        seen.latencies_us,
+        stats.latencies_us,
         after.servers.cpu_seconds - before.servers.cpu_seconds,
         log_syncs.map(|(after, before)| after - before),
         after.own_cpu_seconds - before.own_cpu_seconds,
@@ -85,18 +85,18 @@ pub(crate) async fn run(cluster: &Cluster, load: &Load) -> Result<Figures> {
 }
 
 /// Resource usage of the servers and the load generator at one moment.
-struct Spent {
+struct UsageSample {
     servers: Usage,
     own_cpu_seconds: f64,
 }
 
-impl Spent {
+impl UsageSample {
     fn now(cluster: &Cluster) -> Result<Self> {
         Ok(Self { servers: cluster.usage()?, own_cpu_seconds: own_cpu_seconds()? })
     }
 }
 
-impl Seen {
+impl ClientStats {
     fn add(&mut self, other: Self) {
         self.acknowledged += other.acknowledged;
         self.latencies_us.extend(other.latencies_us);
@@ -104,16 +104,16 @@ impl Seen {
 }
 
 /// Sleeps for `time`, but fails immediately if a client exits.
-async fn watch(
-    clients: &mut tokio::task::JoinSet<Result<Seen>>,
+async fn sleep_unless_failed(
+    clients: &mut tokio::task::JoinSet<Result<ClientStats>>,
     time: Duration,
-    seen: &mut Seen,
+    stats: &mut ClientStats,
 ) -> Result<()> {
     tokio::select! {
         () = sleep(time) => Ok(()),
         Some(client) = clients.join_next() => {
             // A client exits before the last phase only on failure.
-            seen.add(client.context("a client panicked")??);
+            stats.add(client.context("a client panicked")??);
             bail!("a client ended early")
         }
     }
@@ -124,26 +124,27 @@ async fn client(
     number: u32,
     load: Load,
     phase: Rc<Cell<Phase>>,
-) -> Result<Seen> {
-    let mut seen = Seen { acknowledged: 0, latencies_us: Vec::with_capacity(4096) };
+) -> Result<ClientStats> {
+    let mut stats = ClientStats { acknowledged: 0, latencies_us: Vec::with_capacity(4096) };
     let mut began_in = phase.get();
     while began_in != Phase::Over {
-        let key = format!("{}{number:05}/{:010}", load.prefix, seen.acknowledged);
+        let key = format!("{}{number:05}/{:010}", load.prefix, stats.acknowledged);
         let (key, value) = (key.into(), load.value.clone());
         let request = PutRequest { key, value, ..PutRequest::default() };
         let start = Instant::now();
-        let answer = timeout(PUT_IN, stub.put(request)).await;
-        let answer = answer.with_context(|| format!("a put timed out after {PUT_IN:?}"))?;
-        answer.context("a put failed")?;
+        let response = timeout(PUT_TIMEOUT, stub.put(request)).await;
+        let response =
+            response.with_context(|| format!("a put timed out after {PUT_TIMEOUT:?}"))?;
+        response.context("a put failed")?;
         let latency = start.elapsed();
-        seen.acknowledged += 1;
+        stats.acknowledged += 1;
         let ended_in = phase.get();
         if began_in == Phase::Measured && ended_in == Phase::Measured {
-            seen.latencies_us.push(u32::try_from(latency.as_micros()).unwrap_or(u32::MAX));
+            stats.latencies_us.push(u32::try_from(latency.as_micros()).unwrap_or(u32::MAX));
         }
         began_in = ended_in;
     }
-    Ok(seen)
+    Ok(stats)
 }
 
 /// Verifies that the store has every acknowledged write. All keys differ, so a count suffices.
@@ -156,16 +157,17 @@ async fn check(channel: Channel, load: &Load, acknowledged: u64) -> Result<()> {
         count_only: true,
         ..RangeRequest::default()
     };
-    let answer = timeout(CHECK_IN, KvClient::new(channel.clone()).range(request.clone())).await;
-    let found = answer.context("timed out counting the written keys")??.into_inner().count;
+    let response =
+        timeout(VERIFY_TIMEOUT, KvClient::new(channel.clone()).range(request.clone())).await;
+    let found = response.context("timed out counting the written keys")??.into_inner().count;
     ensure!(
         u64::try_from(found) == Ok(acknowledged),
         "{acknowledged} writes were acknowledged but {found} were found; results discarded"
     );
     // The count does not cover the values, so check a sample of them.
     let request = RangeRequest { count_only: false, limit: 1000, ..request };
-    let answer = timeout(CHECK_IN, KvClient::new(channel).range(request)).await;
-    let pairs = answer.context("timed out reading the written values")??.into_inner().kvs;
+    let response = timeout(VERIFY_TIMEOUT, KvClient::new(channel).range(request)).await;
+    let pairs = response.context("timed out reading the written values")??.into_inner().kvs;
     let are_right = pairs.iter().all(|pair| pair.value == load.value && pair.version == 1);
     ensure!(
         are_right && !pairs.is_empty(),

@@ -42,11 +42,11 @@ use tokio::signal::unix::{SignalKind, signal};
 )]
 struct Arguments {
     #[command(subcommand)]
-    against: Against,
+    benchmark: Benchmark,
 }
 
 #[derive(Debug, Subcommand)]
-enum Against {
+enum Benchmark {
     /// Compare with etcd: puts from 1, 64 and 256 clients
     #[command(after_help = "\
 Build both first: cargo build --release -p althing-cli -p althing-bench
@@ -55,7 +55,8 @@ Example: cargo run --release -p althing-bench -- etcd --rounds 5 -o json > figur
     /// Compare the ring with other crates: lookup, replicas, build, add, balance
     #[cfg(feature = "ring")]
     #[command(after_help = "\
-Example: cargo run --release -p althing-bench --features ring -- ring --plots docs/benchmarks/ring")]
+Example:
+  cargo run --release -p althing-bench --features ring -- ring --plots docs/benchmarks/ring")]
     Ring(ring::Plan),
     /// Compare locks on each engine with the usual ones: uncontended and handover latency
     #[cfg(feature = "locks")]
@@ -129,14 +130,14 @@ impl Plan {
 }
 
 fn main() -> ExitCode {
-    let result = match Arguments::parse().against {
-        Against::Etcd(plan) => run(&plan),
+    let result = match Arguments::parse().benchmark {
+        Benchmark::Etcd(plan) => run(&plan),
         #[cfg(feature = "ring")]
-        Against::Ring(plan) => ring::run(&plan),
+        Benchmark::Ring(plan) => ring::run(&plan),
         #[cfg(feature = "locks")]
-        Against::Locks(plan) => locks::run(&plan),
+        Benchmark::Locks(plan) => locks::run(&plan),
         #[cfg(feature = "transactions")]
-        Against::Transactions(plan) => transactions::run(&plan),
+        Benchmark::Transactions(plan) => transactions::run(&plan),
     };
     match result {
         Ok(()) => ExitCode::SUCCESS,

@@ -42,7 +42,7 @@ impl System {
         let program = match name {
             Name::Althing => match &plan.althing {
                 Some(program) => program.clone(),
-                None => beside_us("althing")?,
+                None => next_to_executable("althing")?,
             },
             Name::Etcd => plan.etcd.clone().unwrap_or_else(|| "etcd".into()),
         };
@@ -84,7 +84,7 @@ impl System {
     }
 }
 
-fn beside_us(program: &str) -> Result<PathBuf> {
-    let us = std::env::current_exe().context("cannot find the path of this program")?;
-    Ok(us.with_file_name(program))
+fn next_to_executable(program: &str) -> Result<PathBuf> {
+    let executable = std::env::current_exe().context("cannot find the path of this program")?;
+    Ok(executable.with_file_name(program))
 }

@@ -48,24 +48,25 @@ const WARM_UP: Duration = Duration::from_millis(500);
 
 /// A way to commit a transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Way {
-    Apart,
+enum Method {
+    Independent,
     Serial,
     Ours,
-    Everywhere,
-    ByLog,
+    WaitForAll,
+    LogDecides,
 }
 
-impl Way {
-    const ALL: [Self; 5] = [Self::Apart, Self::Serial, Self::Ours, Self::Everywhere, Self::ByLog];
+impl Method {
+    const ALL: [Self; 5] =
+        [Self::Independent, Self::Serial, Self::Ours, Self::WaitForAll, Self::LogDecides];
 
     const fn name(self) -> &'static str {
         match self {
-            Self::Apart => "two commits, not atomic",
+            Self::Independent => "two commits, not atomic",
             Self::Serial => "2PC one by one, log synced for each",
             Self::Ours => "althing",
-            Self::Everywhere => "althing, until all have committed",
-            Self::ByLog => "althing, the log decides",
+            Self::WaitForAll => "althing, until all have committed",
+            Self::LogDecides => "althing, the log decides",
         }
     }
 }
@@ -73,14 +74,14 @@ impl Way {
 /// The result for one method and client count.
 struct Run {
     clients: u32,
-    way: Way,
+    method: Method,
     figures: Figures,
     /// WAL fsyncs of both servers per transfer.
     syncs: f64,
 }
 
 /// Both servers, and the decision log of the serial baseline.
-struct Site {
+struct Setup {
     servers: [Deployment; 2],
     log: Arc<Mutex<File>>,
     folder: tempfile::TempDir,
@@ -99,24 +100,24 @@ pub(crate) fn run(plan: &Plan) -> Result<()> {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build()?;
     let runs = runtime.block_on(async {
-        let site = Site::open().await?;
+        let setup = Setup::open().await?;
         let mut runs = Vec::new();
         for clients in &plan.clients {
-            let mut figures = vec![Vec::new(); Way::ALL.len()];
-            let mut syncs = vec![0.0; Way::ALL.len()];
+            let mut figures = vec![Vec::new(); Method::ALL.len()];
+            let mut syncs = vec![0.0; Method::ALL.len()];
             for _ in 0..plan.rounds {
-                for (place, way) in Way::ALL.into_iter().enumerate() {
-                    let before = site.syncs().await?;
-                    let (found, count) = site.load(way, *clients, plan.seconds).await?;
-                    syncs[place] += (site.syncs().await? - before) / count as f64;
-                    figures[place].extend(found);
+                for (index, method) in Method::ALL.into_iter().enumerate() {
+                    let before = setup.syncs().await?;
+                    let (found, count) = setup.load(method, *clients, plan.seconds).await?;
+                    syncs[index] += (setup.syncs().await? - before) / count as f64;
+                    figures[index].extend(found);
                 }
             }
-            for ((way, figures), syncs) in Way::ALL.into_iter().zip(&figures).zip(syncs) {
+            for ((method, figures), syncs) in Method::ALL.into_iter().zip(&figures).zip(syncs) {
                 let figures = Figures::median(figures).context("no transfer completed")?;
-                eprintln!("{clients} clients, {}: {figures:?}", way.name());
+                eprintln!("{clients} clients, {}: {figures:?}", method.name());
                 let syncs = syncs / f64::from(plan.rounds);
-                runs.push(Run { clients: *clients, way, figures, syncs });
+                runs.push(Run { clients: *clients, method, figures, syncs });
             }
         }
         anyhow::Ok(runs)
@@ -128,7 +129,7 @@ pub(crate) fn run(plan: &Plan) -> Result<()> {
     Ok(())
 }
 
-impl Site {
+impl Setup {
     async fn open() -> Result<Self> {
         let start = || servers::postgres_with(&["max_prepared_transactions=100"]);
         let servers =
@@ -163,24 +164,29 @@ impl Site {
     }
 
     /// Runs transfers for `seconds`. Returns the results and the total number of transfers.
-    async fn load(&self, way: Way, clients: u32, seconds: u64) -> Result<(Option<Figures>, usize)> {
+    async fn load(
+        &self,
+        method: Method,
+        clients: u32,
+        seconds: u64,
+    ) -> Result<(Option<Figures>, usize)> {
         let ours = self.ours().await?;
-        let mut movers = Vec::new();
+        let mut transfers = Vec::new();
         for _ in 0..clients {
-            movers.push(self.mover(way, &ours).await?);
+            transfers.push(self.transfer_fn(method, &ours).await?);
         }
         let start = Instant::now() + WARM_UP;
         let end = start + Duration::from_secs(seconds);
         let mut tasks = JoinSet::new();
-        for mut mover in movers {
+        for mut transfer_fn in transfers {
             tasks.spawn(async move {
                 let (mut times, mut count) = (Vec::new(), 0);
                 while Instant::now() < end {
-                    let asked = Instant::now();
-                    mover().await?;
+                    let began = Instant::now();
+                    transfer_fn().await?;
                     count += 1;
-                    if asked >= start {
-                        times.push(asked.elapsed());
+                    if began >= start {
+                        times.push(began.elapsed());
                     }
                 }
                 anyhow::Ok((times, count))
@@ -201,24 +207,24 @@ impl Site {
     }
 
     /// Returns a closure that makes one transfer per call.
-    async fn mover(
+    async fn transfer_fn(
         &self,
-        way: Way,
+        method: Method,
         ours: &Ours,
     ) -> Result<Box<dyn FnMut() -> BoxFuture<'static, Result<()>> + Send>> {
-        if matches!(way, Way::Apart | Way::Serial) {
+        if matches!(method, Method::Independent | Method::Serial) {
             let clients = Arc::new([dial(&self.servers[0]).await?, dial(&self.servers[1]).await?]);
             let log = self.log.clone();
             return Ok(Box::new(move || {
                 let (clients, log) = (clients.clone(), log.clone());
-                match way {
-                    Way::Apart => Box::pin(apart(clients)),
+                match method {
+                    Method::Independent => Box::pin(independent(clients)),
                     _ => Box::pin(serial(clients, log)),
                 }
             }));
         }
         let ours = ours.clone();
-        Ok(Box::new(move || Box::pin(atomic(ours.clone(), way))))
+        Ok(Box::new(move || Box::pin(atomic(ours.clone(), method))))
     }
 
     /// Returns the total number of WAL fsyncs of both servers.
@@ -254,7 +260,7 @@ fn update(amount: i32) -> String {
 }
 
 /// Commits both updates concurrently. If one commit fails, money is lost.
-async fn apart(clients: Arc<[Client; 2]>) -> Result<()> {
+async fn independent(clients: Arc<[Client; 2]>) -> Result<()> {
     let commit = async |client: &Client, amount| {
         client.batch_execute("BEGIN").await?;
         client.batch_execute(&update(amount)).await?;
@@ -286,9 +292,10 @@ async fn serial(clients: Arc<[Client; 2]>, log: Arc<Mutex<File>>) -> Result<()> 
     Ok(())
 }
 
-async fn atomic(ours: Ours, way: Way) -> Result<()> {
+async fn atomic(ours: Ours, method: Method) -> Result<()> {
     let Ours { databases, transactions } = ours;
-    let protocol = if way == Way::ByLog { Protocol::TwoPhase } else { Protocol::default() };
+    let protocol =
+        if method == Method::LogDecides { Protocol::TwoPhase } else { Protocol::default() };
     let mut transaction = transactions.begin(protocol);
     let (from, to) = transaction.on_both(&databases[0], &databases[1]).await?;
     let statements = [update(-1), update(1)];
@@ -298,7 +305,7 @@ async fn atomic(ours: Ours, way: Way) -> Result<()> {
     )
     .await?;
     let committed = transaction.commit().await?;
-    if way == Way::Everywhere {
+    if method == Method::WaitForAll {
         committed.everywhere().await?;
     }
     Ok(())
@@ -312,7 +319,7 @@ fn table(runs: &[Run]) -> String {
         let Figures { per_second, p50_us, p99_us } = run.figures;
         table.add_row([
             run.clients.to_string(),
-            run.way.name().to_owned(),
+            run.method.name().to_owned(),
             format!("{per_second:.0}"),
             format!("{p50_us:.0}"),
             format!("{p99_us:.0}"),
@@ -331,7 +338,7 @@ fn json(runs: &[Run]) -> serde_json::Value {
     let run = |run: &Run| {
         json!({
             "clients": run.clients,
-            "transfer": run.way.name(),
+            "transfer": run.method.name(),
             "per_second": run.figures.per_second,
             "p50_us": run.figures.p50_us,
             "p99_us": run.figures.p99_us,

@@ -51,12 +51,12 @@ const PLANTED: [&str; 13] = [
 /// Server tests whose result may depend on the consensus protocol. They run on Raft, then again
 /// with `ALTHING_CONSENSUS=paxos`.
 const ON_PAXOS: [&str; 16] = [
+    "crates/cli/tests/bootstrap.rs",
     "crates/cli/tests/catch_up.rs",
     "crates/cli/tests/coordination.rs",
     "crates/cli/tests/corruption.rs",
     "crates/cli/tests/elect.rs",
     "crates/cli/tests/etcdctl.rs",
-    "crates/cli/tests/founding.rs",
     "crates/cli/tests/kill.rs",
     "crates/cli/tests/lease.rs",
     "crates/cli/tests/lock.rs",

@@ -22,7 +22,7 @@ pub(crate) enum Contestant {
     /// Plain `pg_advisory_lock`, with one connection per client. It has no lease or fencing token.
     Advisory(String),
     /// A Python library's lock. The script `peers.py` measures it.
-    Python { python: PathBuf, word: &'static str, servers: String },
+    Python { python: PathBuf, library: &'static str, servers: String },
 }
 
 /// A client that repeatedly acquires and releases the lock.
@@ -33,17 +33,17 @@ pub(crate) trait Client: Send {
 }
 
 impl Contestant {
-    pub(crate) fn ours(url: &str, machines: &[Runtime]) -> Result<Self> {
+    pub(crate) fn ours(url: &str, runtimes: &[Runtime]) -> Result<Self> {
         // The servers may still be starting.
-        machines[0].block_on(althing_conformance::connect(url));
-        let connect = |machine: &Runtime| machine.block_on(Althing::connect(url));
-        Ok(Self::Ours(machines.iter().map(connect).collect::<Result<_, _>>()?))
+        runtimes[0].block_on(althing_conformance::connect(url));
+        let connect = |runtime: &Runtime| runtime.block_on(Althing::connect(url));
+        Ok(Self::Ours(runtimes.iter().map(connect).collect::<Result<_, _>>()?))
     }
 
-    pub(crate) fn lock_service(addresses: &[String], machines: &[Runtime]) -> Result<Self> {
+    pub(crate) fn lock_service(addresses: &[String], runtimes: &[Runtime]) -> Result<Self> {
         let connect =
-            |(machine, address): (&Runtime, &String)| machine.block_on(peers::dial(address));
-        let channels = machines.iter().zip(addresses.iter().cycle()).map(connect);
+            |(runtime, address): (&Runtime, &String)| runtime.block_on(peers::connect(address));
+        let channels = runtimes.iter().zip(addresses.iter().cycle()).map(connect);
         Ok(Self::LockService(channels.collect::<Result<_>>()?))
     }
 
@@ -51,8 +51,8 @@ impl Contestant {
         Self::Advisory(url.to_owned())
     }
 
-    pub(crate) fn python(python: &Path, word: &'static str, addresses: &[String]) -> Self {
-        Self::Python { python: python.to_owned(), word, servers: addresses.join(",") }
+    pub(crate) fn python(python: &Path, library: &'static str, addresses: &[String]) -> Self {
+        Self::Python { python: python.to_owned(), library, servers: addresses.join(",") }
     }
 
     pub(crate) fn name(&self) -> &'static str {
@@ -60,14 +60,14 @@ impl Contestant {
             Self::Ours(_) => "althing",
             Self::LockService(_) => "etcd's lock service",
             Self::Advisory(_) => "pg_advisory_lock",
-            Self::Python { word, .. } => word,
+            Self::Python { library, .. } => library,
         }
     }
 
     /// Runs the load once. Returns `None` if this implementation is not measured at this load.
-    pub(crate) fn run(&self, load: Load, machines: &[Runtime]) -> Result<Option<Figures>> {
-        if let Self::Python { python, word, servers } = self {
-            return peers::python(python, word, servers, load);
+    pub(crate) fn run(&self, load: Load, runtimes: &[Runtime]) -> Result<Option<Figures>> {
+        if let Self::Python { python, library, servers } = self {
+            return peers::python(python, library, servers, load);
         }
         // PostgreSQL runs deadlock detection for each session that has waited for a second, and
         // grants no lock meanwhile.
@@ -75,19 +75,19 @@ impl Contestant {
             return Ok(None);
         }
         let count = load.waiters as usize + 1;
-        let client = |(index, machine): (_, &Runtime)| machine.block_on(self.client(index));
-        let clients = machines.iter().enumerate().cycle().take(count).map(client);
+        let client = |(index, runtime): (_, &Runtime)| runtime.block_on(self.client(index));
+        let clients = runtimes.iter().enumerate().cycle().take(count).map(client);
         let clients = clients.collect::<Result<_>>()?;
-        measure::run(load, machines, clients).with_context(|| self.name())
+        measure::run(load, runtimes, clients).with_context(|| self.name())
     }
 
     /// Creates a client for the runtime with this index.
-    async fn client(&self, machine: usize) -> Result<Box<dyn Client>> {
+    async fn client(&self, runtime: usize) -> Result<Box<dyn Client>> {
         Ok(match self {
             Self::Ours(connections) => {
-                Box::new(Ours { lock: connections[machine].lock("bench"), guard: None })
+                Box::new(Ours { lock: connections[runtime].lock("bench"), guard: None })
             }
-            Self::LockService(channels) => Box::new(peers::lock_service(&channels[machine]).await?),
+            Self::LockService(channels) => Box::new(peers::lock_service(&channels[runtime]).await?),
             Self::Advisory(url) => Box::new(peers::advisory(url).await?),
             Self::Python { .. } => unreachable!("the Python script creates its own clients"),
         })

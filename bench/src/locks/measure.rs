@@ -20,14 +20,14 @@ pub(crate) struct Load {
 
 /// Returns the runtimes that the clients are spread over. Each has its own thread, so the previous
 /// holder does not delay the next one by occupying its thread.
-pub(crate) fn machines() -> Result<Vec<Runtime>> {
+pub(crate) fn runtimes() -> Result<Vec<Runtime>> {
     const COUNT: usize = 4;
-    let machine = || Builder::new_multi_thread().worker_threads(1).enable_all().build();
-    Ok((0..COUNT).map(|_| machine()).collect::<Result<_, _>>()?)
+    let runtime = || Builder::new_multi_thread().worker_threads(1).enable_all().build();
+    Ok((0..COUNT).map(|_| runtime()).collect::<Result<_, _>>()?)
 }
 
 /// Unmeasured time at the start of a run. Some clients connect only on first use.
-const WARMING: Duration = Duration::from_millis(500);
+const WARM_UP: Duration = Duration::from_millis(500);
 
 /// Runs the load on connected clients, each on its own runtime.
 ///
@@ -35,36 +35,36 @@ const WARMING: Duration = Duration::from_millis(500);
 /// the start of a release until the next client holds the lock.
 pub(crate) fn run(
     load: Load,
-    machines: &[Runtime],
+    runtimes: &[Runtime],
     clients: Vec<Box<dyn Client>>,
 ) -> Result<Option<Figures>> {
-    let start = Instant::now() + WARMING;
+    let start = Instant::now() + WARM_UP;
     let end = start + Duration::from_secs(load.seconds);
     let is_alone = load.waiters == 0;
-    let given_back = Arc::new(Mutex::new(None::<Instant>));
-    let begin = |(mut client, machine): (Box<dyn Client>, &Runtime)| {
-        let given_back = given_back.clone();
-        let task = machine.spawn(async move {
+    let released_at = Arc::new(Mutex::new(None::<Instant>));
+    let begin = |(mut client, runtime): (Box<dyn Client>, &Runtime)| {
+        let released_at = released_at.clone();
+        let task = runtime.spawn(async move {
             let mut times = Vec::new();
             while Instant::now() < end {
-                let asked = Instant::now();
+                let began = Instant::now();
                 client.acquire().await?;
-                let before = given_back.lock().expect("no panic").take();
+                let before = released_at.lock().expect("no panic").take();
                 let before = before.filter(|before| *before >= start);
                 if !is_alone {
                     times.extend(before.map(|before| before.elapsed()));
-                    *given_back.lock().expect("no panic") = Some(Instant::now());
+                    *released_at.lock().expect("no panic") = Some(Instant::now());
                 }
                 client.release().await?;
-                if is_alone && asked >= start {
-                    times.push(asked.elapsed());
+                if is_alone && began >= start {
+                    times.push(began.elapsed());
                 }
             }
             anyhow::Ok(times)
         });
         async { task.await.context("a client panicked")? }
     };
-    let tasks: Vec<_> = clients.into_iter().zip(machines.iter().cycle()).map(begin).collect();
-    let times = machines[0].block_on(try_join_all(tasks))?;
+    let tasks: Vec<_> = clients.into_iter().zip(runtimes.iter().cycle()).map(begin).collect();
+    let times = runtimes[0].block_on(try_join_all(tasks))?;
     Ok(Figures::new(times.concat(), start.elapsed()))
 }

@@ -72,11 +72,11 @@ struct Run {
 
 pub(crate) fn run(plan: &Plan) -> Result<()> {
     warn_if_debug();
-    let machines = measure::machines()?;
+    let runtimes = measure::runtimes()?;
     let mut runs = Vec::new();
     for engine in &plan.engines {
         let Some(deployment) = engine.start() else { continue };
-        let contestants = engine.contestants(&deployment, plan, &machines)?;
+        let contestants = engine.contestants(&deployment, plan, &runtimes)?;
         for waiters in &plan.waiters {
             let load = Load { waiters: *waiters, seconds: plan.seconds };
             // Interleave the implementations, so that changes in machine load affect all of them.
@@ -88,7 +88,7 @@ pub(crate) fn run(plan: &Plan) -> Result<()> {
                     turns.reverse();
                 }
                 for (contestant, figures) in turns {
-                    figures.extend(contestant.run(load, &machines)?);
+                    figures.extend(contestant.run(load, &runtimes)?);
                 }
             }
             for (contestant, figures) in contestants.iter().zip(&figures) {
@@ -126,18 +126,18 @@ impl Engine {
         self,
         deployment: &Deployment,
         plan: &Plan,
-        machines: &[Runtime],
+        runtimes: &[Runtime],
     ) -> Result<Vec<Contestant>> {
         let url = deployment.url();
         let mode = if self == Self::Advisory { "?mode=advisory" } else { "" };
-        let ours = Contestant::ours(&format!("{url}{mode}"), machines);
+        let ours = Contestant::ours(&format!("{url}{mode}"), runtimes);
         let ours = ours.context("cannot connect Althing's client")?;
-        let python = |word| Contestant::python(&plan.python, word, &deployment.addresses());
+        let python = |library| Contestant::python(&plan.python, library, &deployment.addresses());
         Ok(match self {
             Self::Redis => vec![ours, python("redis-py")],
             Self::Zookeeper => vec![ours, python("kazoo")],
             Self::Advisory => vec![ours, Contestant::advisory(&url)],
-            Self::Etcd => vec![ours, Contestant::lock_service(&deployment.addresses(), machines)?],
+            Self::Etcd => vec![ours, Contestant::lock_service(&deployment.addresses(), runtimes)?],
             Self::Postgres | Self::Mysql | Self::Sqlite => vec![ours],
         })
     }

@@ -16,7 +16,7 @@ use super::contestant::Client;
 use super::measure::Load;
 use crate::times::Figures;
 
-pub(crate) async fn dial(address: &str) -> Result<Channel> {
+pub(crate) async fn connect(address: &str) -> Result<Channel> {
     Ok(Endpoint::from_shared(format!("http://{address}"))?.connect().await?)
 }
 
@@ -58,7 +58,7 @@ pub(crate) async fn advisory(url: &str) -> Result<impl Client + use<>> {
 }
 
 /// The advisory lock key.
-const NUMBER: i64 = 7;
+const LOCK_KEY: i64 = 7;
 
 struct Advisory {
     client: tokio_postgres::Client,
@@ -69,12 +69,12 @@ struct Advisory {
 #[async_trait]
 impl Client for Advisory {
     async fn acquire(&mut self) -> Result<()> {
-        self.client.query_one(&self.lock, &[&NUMBER]).await?;
+        self.client.query_one(&self.lock, &[&LOCK_KEY]).await?;
         Ok(())
     }
 
     async fn release(&mut self) -> Result<()> {
-        self.client.query_one(&self.unlock, &[&NUMBER]).await?;
+        self.client.query_one(&self.unlock, &[&LOCK_KEY]).await?;
         Ok(())
     }
 }
@@ -83,7 +83,7 @@ impl Client for Advisory {
 /// would dominate the result.
 pub(crate) fn python(
     python: &Path,
-    word: &str,
+    library: &str,
     servers: &str,
     load: Load,
 ) -> Result<Option<Figures>> {
@@ -91,13 +91,13 @@ pub(crate) fn python(
         return Ok(None);
     }
     let output = std::process::Command::new(python)
-        .args(["-c", include_str!("peers.py"), word, servers])
+        .args(["-c", include_str!("peers.py"), library, servers])
         .args([load.waiters.to_string(), load.seconds.to_string()])
         .output()
         .with_context(|| format!("cannot run {}", python.display()))?;
     if !output.status.success() {
         let error = String::from_utf8_lossy(&output.stderr);
-        eprintln!("skipping {word}: {}", error.lines().last().unwrap_or_default());
+        eprintln!("skipping {library}: {}", error.lines().last().unwrap_or_default());
         return Ok(None);
     }
     let text = String::from_utf8(output.stdout)?;

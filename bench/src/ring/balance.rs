@@ -1,6 +1,6 @@
 //! Measures how evenly keys are distributed over the nodes.
 
-use super::contestant::{Bound, Contestant, Key, Visitor, keys, wanted};
+use super::contestant::{Contestant, Key, LowerBound, Visitor, keys, wanted};
 use super::{Figure, Plan, peers};
 
 const KEYS: u64 = 1_000_000;
@@ -9,27 +9,27 @@ const KEYS: u64 = 1_000_000;
 /// over several node sets, because the result for one set is mostly chance.
 pub(super) fn measure(plan: &Plan, nodes: u32) -> Vec<Figure> {
     let keys = keys(KEYS);
-    let mut gather = Gather { plan, nodes, keys: &keys, figures: Vec::new() };
-    peers::all(&mut gather);
-    gather.figures
+    let mut collector = Collector { plan, nodes, keys: &keys, figures: Vec::new() };
+    peers::all(&mut collector);
+    collector.figures
 }
 
-struct Gather<'a> {
+struct Collector<'a> {
     plan: &'a Plan,
     nodes: u32,
     keys: &'a [Key],
     figures: Vec<Figure>,
 }
 
-impl Visitor for Gather<'_> {
+impl Visitor for Collector<'_> {
     fn visit<C: Contestant>(&mut self) {
-        if C::NAME == Bound::NAME || !wanted::<C>(&self.plan.only, self.nodes) {
+        if C::NAME == LowerBound::NAME || !wanted::<C>(&self.plan.only, self.nodes) {
             return;
         }
         let sets = (2_000 / self.nodes).clamp(2, 40);
         let (mut peaks, mut deviations) = (0.0, 0.0);
         for set in 1..=sets {
-            let (peak, deviation) = share_out::<C>(set * 1_000_000, self.nodes, self.keys);
+            let (peak, deviation) = distribution::<C>(set * 1_000_000, self.nodes, self.keys);
             peaks += peak / f64::from(sets);
             deviations += deviation / f64::from(sets);
         }
@@ -40,7 +40,7 @@ impl Visitor for Gather<'_> {
     }
 }
 
-fn share_out<C: Contestant>(first: u32, nodes: u32, keys: &[Key]) -> (f64, f64) {
+fn distribution<C: Contestant>(first: u32, nodes: u32, keys: &[Key]) -> (f64, f64) {
     let contestant = C::build(first, nodes);
     let mut loads = vec![0_u32; nodes as usize];
     for key in keys {

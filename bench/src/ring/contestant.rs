@@ -24,7 +24,7 @@ pub(super) trait Contestant: Sized + 'static {
     fn owner(&self, key: &Key) -> u32;
 
     /// Returns three distinct nodes for `key`, or `None` if replicas are not supported.
-    fn three(&self, _key: &Key) -> Option<[u32; 3]> {
+    fn three_replicas(&self, _key: &Key) -> Option<[u32; 3]> {
         None
     }
 
@@ -55,7 +55,7 @@ impl Contestant for Althing {
     }
 
     #[inline(always)]
-    fn three(&self, key: &Key) -> Option<[u32; 3]> {
+    fn three_replicas(&self, key: &Key) -> Option<[u32; 3]> {
         let [one, two, three] = self.0.replica_array(key);
         Some([*one?, *two?, *three?])
     }
@@ -67,9 +67,9 @@ impl Contestant for Althing {
 }
 
 /// The lower bound for any hash-based lookup: one hash and one memory load.
-pub(super) struct Bound(Vec<u32>);
+pub(super) struct LowerBound(Vec<u32>);
 
-impl Contestant for Bound {
+impl Contestant for LowerBound {
     const NAME: &'static str = "bound: hash and one load";
 
     fn build(_first: u32, _nodes: u32) -> Self {
@@ -83,7 +83,7 @@ impl Contestant for Bound {
     }
 }
 
-impl Bound {
+impl LowerBound {
     #[inline(always)]
     pub(super) fn load(&self, hash: u64) -> u32 {
         self.0[(hash >> 32) as usize & (self.0.len() - 1)]

@@ -44,14 +44,14 @@ fn step(points: u32) -> Step {
     }
     let ring = build(0);
     let keys = keys(500_000);
-    let turn = |_| {
+    let pass = |_| {
         let start = Instant::now();
         for key in &keys {
             black_box(ring.owner(key));
         }
         start.elapsed().as_nanos() as f64 / keys.len() as f64
     };
-    let lookup_ns = median((0..9).map(turn).collect());
+    let lookup_ns = median((0..9).map(pass).collect());
     let kib_per_node = ring.circle().heap_bytes() as f64 / 1024.0 / f64::from(NODES);
     Step { points, peak, deviation, lookup_ns, kib_per_node }
 }

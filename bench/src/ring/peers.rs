@@ -6,11 +6,11 @@ use std::net::{Ipv4Addr, SocketAddr};
 
 use maglev::ConsistentHasher as _;
 
-use super::contestant::{Althing, Bound, Contestant, Key, POINTS, Visitor};
+use super::contestant::{Althing, Contestant, Key, LowerBound, POINTS, Visitor};
 
 /// Visits every implementation: the bound first, then Althing, then the others.
 pub(super) fn all(visitor: &mut impl Visitor) {
-    visitor.visit::<Bound>();
+    visitor.visit::<LowerBound>();
     visitor.visit::<Althing>();
     visitor.visit::<Pingora>();
     visitor.visit::<Hashring>();
@@ -90,7 +90,7 @@ impl Contestant for ConsistentHashRing {
     }
 
     #[inline(always)]
-    fn three(&self, key: &Key) -> Option<[u32; 3]> {
+    fn three_replicas(&self, key: &Key) -> Option<[u32; 3]> {
         let mut nodes = self.0.replicas(key);
         Some([*nodes.next()?, *nodes.next()?, *nodes.next()?])
     }
@@ -120,7 +120,7 @@ impl Contestant for ConsistentHash {
     }
 
     #[inline(always)]
-    fn three(&self, key: &Key) -> Option<[u32; 3]> {
+    fn three_replicas(&self, key: &Key) -> Option<[u32; 3]> {
         let mut nodes = self.0.calc_candidates(key);
         Some([nodes.next()?.key, nodes.next()?.key, nodes.next()?.key])
     }
@@ -207,7 +207,7 @@ impl Contestant for Mpchash {
     }
 
     #[inline(always)]
-    fn three(&self, key: &Key) -> Option<[u32; 3]> {
+    fn three_replicas(&self, key: &Key) -> Option<[u32; 3]> {
         let nodes = self.0.replicas(key, 3);
         Some([*nodes.first()?.node(), *nodes.get(1)?.node(), *nodes.get(2)?.node()])
     }

@@ -6,7 +6,7 @@ use std::io;
 use std::path::Path;
 
 use super::Figure;
-use super::contestant::{Althing, Bound, Contestant as _};
+use super::contestant::{Althing, Contestant as _, LowerBound};
 use super::curve::{NODES, Step};
 
 const WIDTH: f64 = 760.0;
@@ -27,8 +27,8 @@ struct Series {
 /// A chart with both axes logarithmic.
 struct Chart {
     title: &'static str,
-    across: &'static str,
-    up: &'static str,
+    x_label: &'static str,
+    y_label: &'static str,
     series: Vec<Series>,
 }
 
@@ -37,8 +37,8 @@ pub(super) fn write(folder: &Path, figures: &[Figure], curve: &[Step]) -> io::Re
     fs::create_dir_all(folder)?;
     let chart = Chart {
         title: "Key lookup, 160 points per node",
-        across: "nodes",
-        up: "nanoseconds per lookup",
+        x_label: "nodes",
+        y_label: "nanoseconds per lookup",
         series: lookups(figures),
     };
     fs::write(folder.join("lookup.svg"), chart.svg())?;
@@ -51,8 +51,8 @@ pub(super) fn write(folder: &Path, figures: &[Figure], curve: &[Step]) -> io::Re
     };
     let chart = Chart {
         title: "Effect of points per node, 100 nodes",
-        across: "points per node",
-        up: "percent; nanoseconds; KiB",
+        x_label: "points per node",
+        y_label: "percent; nanoseconds; KiB",
         series: vec![
             line("peak above mean, %", |step| (step.peak - 1.0) * 100.0),
             line("deviation, %", |step| step.deviation * 100.0),
@@ -126,8 +126,8 @@ impl Chart {
              <text transform=\"translate(18 {height}) rotate(-90)\" text-anchor=\"middle\">\
              {}</text>",
             HEIGHT - 12.0,
-            self.across,
-            self.up
+            self.x_label,
+            self.y_label
         );
     }
 }
@@ -135,11 +135,11 @@ impl Chart {
 /// Draws a series and labels its end, moving the label to avoid earlier ones.
 fn draw(svg: &mut String, series: &Series, number: usize, x: &Axis, y: &Axis, ends: &mut Vec<f64>) {
     let colour = match series.name.as_str() {
-        Bound::NAME => "#000",
+        LowerBound::NAME => "#000",
         _ => COLOURS[number % COLOURS.len()],
     };
     let width = if series.name == Althing::NAME { 3.5 } else { 1.5 };
-    let dashes = if series.name == Bound::NAME { " stroke-dasharray=\"5 4\"" } else { "" };
+    let dashes = if series.name == LowerBound::NAME { " stroke-dasharray=\"5 4\"" } else { "" };
     let mut path = String::new();
     for (place, point) in series.points.iter().enumerate() {
         let step = if place == 0 { 'M' } else { 'L' };

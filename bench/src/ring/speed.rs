@@ -3,21 +3,21 @@
 use std::hint::black_box;
 use std::time::Instant;
 
-use super::contestant::{Bound, Contestant, Key, Visitor, keys, wanted};
+use super::contestant::{Contestant, Key, LowerBound, Visitor, keys, wanted};
 use super::{Figure, Plan, median, peers};
 
 /// Number of keys. Slower implementations use fewer per pass.
 const KEYS: u64 = 1_000_000;
 /// Target duration of one timed pass, in nanoseconds.
-const TURN_NS: f64 = 40e6;
+const PASS_NS: f64 = 40e6;
 
 /// Runs one timed pass and returns nanoseconds per lookup.
-type Turn = Box<dyn FnMut(&[Key]) -> f64>;
+type Pass = Box<dyn FnMut(&[Key]) -> f64>;
 
 /// One implementation's time in each round, and its ratio to the bound in that round.
 struct Series {
     name: &'static str,
-    turn: Turn,
+    pass: Pass,
     times: Vec<f64>,
     ratios: Vec<f64>,
 }
@@ -26,14 +26,14 @@ struct Series {
 pub(super) fn measure(plan: &Plan, nodes: u32) -> Vec<Figure> {
     let keys = keys(KEYS);
     let mut figures = Vec::new();
-    for (measure, ratio, turns) in [
-        ("lookup", "lookup/bound", Turns::Independent),
-        ("lookup, one after the other", "", Turns::Dependent),
-        ("three copies", "", Turns::Copies),
+    for (measure, ratio, kind) in [
+        ("lookup", "lookup/bound", LookupKind::Independent),
+        ("lookup, one after the other", "", LookupKind::Dependent),
+        ("three copies", "", LookupKind::Copies),
     ] {
-        let mut gather = Gather { plan, nodes, turns, keys: &keys, series: Vec::new() };
-        peers::all(&mut gather);
-        for series in rounds(gather.series, plan.rounds, &keys) {
+        let mut collector = Collector { plan, nodes, kind, keys: &keys, series: Vec::new() };
+        peers::all(&mut collector);
+        for series in rounds(collector.series, plan.rounds, &keys) {
             let figure = |measure, unit, values| Figure {
                 measure,
                 unit,
@@ -55,7 +55,7 @@ fn rounds(mut all: Vec<Series>, rounds: u32, keys: &[Key]) -> Vec<Series> {
     for _ in 0..rounds {
         let mut bound = f64::NAN;
         for (place, series) in all.iter_mut().enumerate() {
-            let time = (series.turn)(keys);
+            let time = (series.pass)(keys);
             if place == 0 {
                 bound = time;
             }
@@ -67,7 +67,7 @@ fn rounds(mut all: Vec<Series>, rounds: u32, keys: &[Key]) -> Vec<Series> {
 }
 
 #[derive(Clone, Copy)]
-enum Turns {
+enum LookupKind {
     /// The CPU can overlap the lookups.
     Independent,
     /// Each key depends on the result of the previous lookup.
@@ -77,31 +77,31 @@ enum Turns {
 }
 
 /// Builds each implementation and wraps it in a timed pass.
-struct Gather<'a> {
+struct Collector<'a> {
     plan: &'a Plan,
     nodes: u32,
-    turns: Turns,
+    kind: LookupKind,
     keys: &'a [Key],
     series: Vec<Series>,
 }
 
-impl Visitor for Gather<'_> {
+impl Visitor for Collector<'_> {
     fn visit<C: Contestant>(&mut self) {
-        if C::NAME != Bound::NAME && !wanted::<C>(&self.plan.only, self.nodes) {
+        if C::NAME != LowerBound::NAME && !wanted::<C>(&self.plan.only, self.nodes) {
             return;
         }
         let contestant = C::build(0, self.nodes);
-        let turn: fn(&C, &[Key]) = match self.turns {
-            Turns::Independent => independent,
-            Turns::Dependent => dependent,
-            Turns::Copies if contestant.three(&self.keys[0]).is_some() => copies,
-            Turns::Copies => return,
+        let pass: fn(&C, &[Key]) = match self.kind {
+            LookupKind::Independent => independent,
+            LookupKind::Dependent => dependent,
+            LookupKind::Copies if contestant.three_replicas(&self.keys[0]).is_some() => copies,
+            LookupKind::Copies => return,
         };
-        let pilot = nanoseconds(&contestant, turn, &self.keys[..1_000]);
-        let count = ((TURN_NS / pilot) as usize).clamp(1_000, self.keys.len());
+        let pilot = nanoseconds(&contestant, pass, &self.keys[..1_000]);
+        let count = ((PASS_NS / pilot) as usize).clamp(1_000, self.keys.len());
         self.series.push(Series {
             name: C::NAME,
-            turn: Box::new(move |keys| nanoseconds(&contestant, turn, &keys[..count])),
+            pass: Box::new(move |keys| nanoseconds(&contestant, pass, &keys[..count])),
             times: Vec::new(),
             ratios: Vec::new(),
         });
@@ -109,10 +109,10 @@ impl Visitor for Gather<'_> {
 }
 
 /// Returns nanoseconds per lookup, after an untimed pass that warms the caches.
-fn nanoseconds<C>(contestant: &C, turn: fn(&C, &[Key]), keys: &[Key]) -> f64 {
-    turn(contestant, keys);
+fn nanoseconds<C>(contestant: &C, pass: fn(&C, &[Key]), keys: &[Key]) -> f64 {
+    pass(contestant, keys);
     let start = Instant::now();
-    turn(contestant, keys);
+    pass(contestant, keys);
     start.elapsed().as_nanos() as f64 / keys.len() as f64
 }
 
@@ -132,6 +132,6 @@ fn dependent<C: Contestant>(contestant: &C, keys: &[Key]) {
 
 fn copies<C: Contestant>(contestant: &C, keys: &[Key]) {
     for key in keys {
-        black_box(contestant.three(key));
+        black_box(contestant.three_replicas(key));
     }
 }

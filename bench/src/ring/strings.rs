@@ -6,7 +6,7 @@ use std::time::Instant;
 
 use althing_ring::{KeyHasher as _, RapidHash};
 
-use super::contestant::{Althing, Bound, Contestant, keys};
+use super::contestant::{Althing, Contestant, LowerBound, keys};
 use super::{Figure, Plan, median};
 
 const KEYS: u64 = 1_000_000;
@@ -15,13 +15,13 @@ const KEYS: u64 = 1_000_000;
 pub(super) fn measure(plan: &Plan, nodes: u32) -> [Figure; 2] {
     let strings: Vec<String> =
         keys(KEYS).iter().map(|key| String::from_utf8_lossy(key).into_owned()).collect();
-    let (bound, ring) = (Bound::build(0, nodes), Althing::build(0, nodes));
+    let (bound, ring) = (LowerBound::build(0, nodes), Althing::build(0, nodes));
     let (mut bounds, mut rings) = (Vec::new(), Vec::new());
     for _ in 0..plan.rounds {
         bounds.push(nanoseconds(&strings, |key| bound.load(RapidHash.hash_bytes(key))));
         rings.push(nanoseconds(&strings, |key| *ring.0.owner(key).expect("there are nodes")));
     }
-    [(Bound::NAME, bounds), (Althing::NAME, rings)].map(|(contestant, times)| Figure {
+    [(LowerBound::NAME, bounds), (Althing::NAME, rings)].map(|(contestant, times)| Figure {
         measure: "lookup of a string",
         unit: "ns",
         contestant,
@@ -33,13 +33,13 @@ pub(super) fn measure(plan: &Plan, nodes: u32) -> [Figure; 2] {
 /// Returns nanoseconds per lookup, after an untimed warm-up pass.
 #[inline(always)]
 fn nanoseconds(strings: &[String], owner: impl Fn(&[u8]) -> u32) -> f64 {
-    let turn = || {
+    let pass = || {
         for key in strings {
             black_box(owner(key.as_bytes()));
         }
     };
-    turn();
+    pass();
     let start = Instant::now();
-    turn();
+    pass();
     start.elapsed().as_nanos() as f64 / strings.len() as f64
 }

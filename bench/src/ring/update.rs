@@ -3,50 +3,52 @@
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
-use super::contestant::{Althing, Bound, Contestant, Visitor, check, keys, wanted};
+use super::contestant::{Althing, Contestant, LowerBound, Visitor, check, keys, wanted};
 use super::{Figure, Plan, median, peers};
 
 /// Maximum number of repetitions.
-const TIMES: u32 = 21;
+const REPETITIONS_MAX: u32 = 21;
 /// No further build is started after this time.
-const ENOUGH: Duration = Duration::from_millis(500);
+const BUILD_TIME_MAX: Duration = Duration::from_millis(500);
 
 /// Measures a full build, adding one node, and Althing's memory per point.
 pub(super) fn measure(plan: &Plan, nodes: u32) -> Vec<Figure> {
-    let mut gather = Gather { plan, nodes, figures: Vec::new() };
-    peers::all(&mut gather);
+    let mut collector = Collector { plan, nodes, figures: Vec::new() };
+    peers::all(&mut collector);
     let ring = Althing::build(0, nodes);
     check(&ring, &keys(1_000));
-    gather.push(
+    collector.push(
         "memory",
         "bytes/point",
         Althing::NAME,
         ring.0.circle().heap_bytes() as f64 / ring.0.circle().len() as f64,
     );
-    gather.figures
+    collector.figures
 }
 
-struct Gather<'a> {
+struct Collector<'a> {
     plan: &'a Plan,
     nodes: u32,
     figures: Vec<Figure>,
 }
 
-impl Gather<'_> {
+impl Collector<'_> {
     fn push(&mut self, measure: &'static str, unit: &'static str, name: &'static str, value: f64) {
         let nodes = self.nodes;
         self.figures.push(Figure { measure, unit, contestant: name, nodes, value });
     }
 }
 
-impl Visitor for Gather<'_> {
+impl Visitor for Collector<'_> {
     fn visit<C: Contestant>(&mut self) {
-        if C::NAME == Bound::NAME || !wanted::<C>(&self.plan.only, self.nodes) {
+        if C::NAME == LowerBound::NAME || !wanted::<C>(&self.plan.only, self.nodes) {
             return;
         }
         let begin = Instant::now();
         let mut builds = Vec::new();
-        while builds.len() < TIMES as usize && (builds.is_empty() || begin.elapsed() < ENOUGH) {
+        while builds.len() < REPETITIONS_MAX as usize
+            && (builds.is_empty() || begin.elapsed() < BUILD_TIME_MAX)
+        {
             let start = Instant::now();
             let built = black_box(C::build(0, self.nodes));
             builds.push(start.elapsed().as_secs_f64());
@@ -55,7 +57,7 @@ impl Visitor for Gather<'_> {
         let build = median(builds);
         let mut ring = C::build(0, self.nodes);
         let mut adds = Vec::new();
-        for node in self.nodes..self.nodes + TIMES {
+        for node in self.nodes..self.nodes + REPETITIONS_MAX {
             let start = Instant::now();
             if !ring.add(node) {
                 break;

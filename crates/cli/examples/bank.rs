@@ -9,7 +9,7 @@
 use std::process::ExitCode;
 use std::time::{Duration, Instant};
 
-use althing_conformance::bank::{Bank, Decider, Teller, serve_if_asked};
+use althing_conformance::bank::{Bank, CoordinatorProcess, Decider, run_coordinator_if_child};
 use althing_conformance::{Deployment, TEST_TIMEOUT};
 use clap::Parser;
 
@@ -31,7 +31,7 @@ struct Arguments {
 }
 
 fn main() -> ExitCode {
-    if let Some(code) = serve_if_asked() {
+    if let Some(code) = run_coordinator_if_child() {
         return code;
     }
     let arguments = Arguments::parse();
@@ -65,8 +65,9 @@ async fn run(arguments: &Arguments) -> ExitCode {
         _ => Decider::Log,
     };
     let log = bank.log("decisions");
-    let start = |bank: &Bank| Teller::start(bank, &log, decider, arguments.clients, None);
-    let mut teller = start(&bank);
+    let start =
+        |bank: &Bank| CoordinatorProcess::start(bank, &log, decider, arguments.clients, None);
+    let mut coordinator = start(&bank);
     let began = Instant::now();
     let duration = Duration::from_secs(arguments.seconds);
     let mut kills = [0; 3];
@@ -78,8 +79,8 @@ async fn run(arguments: &Arguments) -> ExitCode {
             kills[victim] += 1;
             match victim {
                 0 => {
-                    teller.kill();
-                    teller = start(&bank);
+                    coordinator.kill();
+                    coordinator = start(&bank);
                 }
                 1 => restart(&mut bank.postgres),
                 _ => restart(&mut bank.mysql),
@@ -101,7 +102,7 @@ async fn run(arguments: &Arguments) -> ExitCode {
             println!("{:>4} s: {} transfers", began.elapsed().as_secs(), transfers(&bank).await);
         }
     }
-    println!("the last coordinator: {}", teller.finish().await);
+    println!("the last coordinator: {}", coordinator.finish().await);
     let transactions = bank.transactions(&log).await;
     bank.settle(&transactions).await;
     let [coordinator, postgres, mysql] = kills;

@@ -41,7 +41,7 @@ fn assert_served(server: &Server, when: &str) {
 
 /// Raises the open-file limit. Skips the test and returns `false` if it is too low for
 /// `connections`.
-fn room_for(test: &str, connections: u64) -> bool {
+fn raise_file_limit(test: &str, connections: u64) -> bool {
     let limit = getrlimit(Resource::Nofile);
     let raised = Rlimit { current: limit.maximum, maximum: limit.maximum };
     let has_room = setrlimit(Resource::Nofile, raised).is_ok()
@@ -52,24 +52,24 @@ fn room_for(test: &str, connections: u64) -> bool {
     has_room
 }
 
-fn connect(server: &Server, said: &[u8]) -> TcpStream {
+fn connect(server: &Server, printed: &[u8]) -> TcpStream {
     let mut stream = TcpStream::connect(("127.0.0.1", server.client)).expect("the server listens");
-    stream.write_all(said).expect("the write succeeds");
+    stream.write_all(printed).expect("the write succeeds");
     stream
 }
 
 /// The HTTP/2 connection preface with an empty SETTINGS frame.
-const HELLO: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
+const HTTP2_PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0";
 
 #[test]
 fn ten_thousand_idle_connections_are_tolerated() {
     const COUNT: usize = 10_000;
-    if !room_for("ten_thousand_idle_connections_are_tolerated", COUNT as u64) {
+    if !raise_file_limit("ten_thousand_idle_connections_are_tolerated", COUNT as u64) {
         return;
     }
     let mut cluster = Cluster::start(1, &[]);
     let server = &mut cluster.servers[0];
-    let heads = [&b""[..], b"GET /version HTTP/1.1\r\n", HELLO];
+    let heads = [&b""[..], b"GET /version HTTP/1.1\r\n", HTTP2_PREFACE];
     let crowd: Vec<TcpStream> = (0..COUNT).map(|n| connect(server, heads[n % 3])).collect();
     assert_served(server, "among 10,000 idle connections");
     assert_bounded(server, "with 10,000 idle connections");
@@ -81,12 +81,12 @@ fn idle_connections_at_the_limit_do_not_block_new_clients() {
     const COUNT: usize = 3000;
     let mut cluster = Cluster::plan(1, &[]);
     // The connection limit is derived from the open-file limit.
-    cluster.servers[0].start_limited(1000);
+    cluster.servers[0].start_with_file_limit(1000);
     cluster.servers[0].wait_until_ready();
     let server = &mut cluster.servers[0];
     let mut crowd = Vec::new();
     for _ in 0..COUNT {
-        crowd.push(connect(server, HELLO));
+        crowd.push(connect(server, HTTP2_PREFACE));
     }
     // The newest connections are protected from eviction for one second.
     let start = std::time::Instant::now();
@@ -119,9 +119,9 @@ fn unfinished_bodies_share_a_memory_budget() {
     let mut refused = 0;
     for stream in &mut crowd {
         stream.set_read_timeout(Some(Duration::from_millis(1))).expect("a valid timeout");
-        let mut answer = [0; 12];
-        let told = stream.read(&mut answer).is_ok_and(|count| count > 0);
-        refused += usize::from(told && answer.ends_with(b"429"));
+        let mut response = [0; 12];
+        let printed = stream.read(&mut response).is_ok_and(|count| count > 0);
+        refused += usize::from(printed && response.ends_with(b"429"));
     }
     assert!(refused > 0, "no request was rejected with 429");
     drop(crowd);
@@ -155,13 +155,13 @@ async fn unread_responses_share_a_memory_budget() {
         let request = pb::RangeRequest { key, range_end, ..Default::default() };
         let path = PathAndQuery::from_static("/etcdserverpb.KV/Range");
         let codec = FittedCodec::<_, pb::RangeResponse>::default();
-        let answer = client.server_streaming(tonic::Request::new(request), path, codec).await;
-        answer.map(tonic::Response::into_inner)
+        let response = client.server_streaming(tonic::Request::new(request), path, codec).await;
+        response.map(tonic::Response::into_inner)
     };
-    let (mut answers, mut refused) = (Vec::new(), 0);
+    let (mut responses, mut refused) = (Vec::new(), 0);
     for _ in 0..ANSWERS {
         match ask().await {
-            Ok(answer) => answers.push(answer),
+            Ok(response) => responses.push(response),
             Err(status) => {
                 assert_eq!(status.code(), tonic::Code::Unknown, "{status}");
                 refused += 1;
@@ -171,7 +171,7 @@ async fn unread_responses_share_a_memory_budget() {
     assert_bounded(server, "with 2 GiB of unread responses");
     assert!(0 < refused && refused < ANSWERS, "{refused} requests were rejected");
     assert_served(server, "with unread responses");
-    drop(answers);
+    drop(responses);
     let start = std::time::Instant::now();
     while ask().await.is_err() {
         assert!(start.elapsed() < TEST_TIMEOUT, "the memory budget is not released");
@@ -185,8 +185,8 @@ fn deep_nesting_is_rejected() {
     let server = &mut cluster.servers[0];
     let depth = 100_000;
     let text = "{\"success\":[{\"request_txn\":".repeat(depth) + "{}" + &"}]}".repeat(depth);
-    let (status, answer) = http(server.client, "POST", "/v3/kv/txn", &text).expect("a response");
-    assert_eq!(status, 400, "{answer}");
+    let (status, response) = http(server.client, "POST", "/v3/kv/txn", &text).expect("a response");
+    assert_eq!(status, 400, "{response}");
 
     // The same in protobuf: transactions nested through their operations.
     let mut message: Vec<u8> = Vec::new();
@@ -216,9 +216,9 @@ fn deep_nesting_is_rejected() {
         .as_bytes(),
     );
     stream.write_all(&framed).expect("it reads");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("a response");
-    assert!(answer.contains("recursion%20limit"), "{answer}");
+    let mut response = String::new();
+    stream.read_to_string(&mut response).expect("a response");
+    assert!(response.contains("recursion%20limit"), "{response}");
     assert_served(server, "after deeply nested requests");
 }
 
@@ -324,8 +324,8 @@ async fn a_gibibyte_that_no_watcher_reads_costs_no_memory() {
     // The first watcher starts to read and must get every event.
     let mut seen = 0;
     while seen < PUTS {
-        let answer = streams[0].message().await.expect("it continues").expect("an event");
-        for event in answer.events {
+        let response = streams[0].message().await.expect("it continues").expect("an event");
+        for event in response.events {
             let value = event.kv.expect("a put").value;
             assert!(value.len() == VALUE && value[0] as usize == seen, "event {seen}");
             seen += 1;

@@ -81,8 +81,8 @@ fn denials_are_rate_limited_in_the_audit_log() {
     cluster.servers[0].wait_until_ready();
     let port = cluster.servers[0].client;
     let refused = || {
-        let answer = support::http(port, "POST", "/v3/kv/range", r#"{"key": "YQ=="}"#);
-        assert!(answer.is_some_and(|(status, _)| status != 200));
+        let response = support::http(port, "POST", "/v3/kv/range", r#"{"key": "YQ=="}"#);
+        assert!(response.is_some_and(|(status, _)| status != 200));
     };
     let count = 6000;
     let start = std::time::Instant::now();

@@ -27,8 +27,8 @@ async fn held(server: &Server) -> Vec<(Vec<u8>, i64, usize)> {
         serializable: true,
         ..pb::RangeRequest::default()
     };
-    let answer = server.kv().range(request).await;
-    let kvs = answer.map(|answer| answer.into_inner().kvs).unwrap_or_default();
+    let response = server.kv().range(request).await;
+    let kvs = response.map(|response| response.into_inner().kvs).unwrap_or_default();
     kvs.into_iter().map(|kv| (kv.key.to_vec(), kv.mod_revision, kv.value.len())).collect()
 }
 

@@ -43,8 +43,8 @@ fn works(test: &str, interpreter: &Path, script: &str, words: &[&str]) {
             std::thread::sleep(std::time::Duration::from_millis(10));
         }
         let output = program.wait_with_output().expect("it has ended");
-        let said = String::from_utf8_lossy(&output.stdout);
-        assert!(output.status.success() && said.ends_with("ok\n"), "{system:?}: {output:?}");
+        let printed = String::from_utf8_lossy(&output.stdout);
+        assert!(output.status.success() && printed.ends_with("ok\n"), "{system:?}: {output:?}");
     }
 }
 

@@ -40,9 +40,9 @@ const PAUSE: Duration = Duration::from_millis(2500);
 
 /// One gRPC channel per node.
 #[derive(Clone)]
-struct Ways(Vec<Channel>);
+struct Channels(Vec<Channel>);
 
-impl Ways {
+impl Channels {
     fn to(cluster: &Cluster) -> Self {
         Self(cluster.servers.iter().map(Server::channel).collect())
     }
@@ -108,7 +108,7 @@ impl Shared {
     }
 }
 
-async fn write(writer: usize, ways: Ways, shared: Arc<Shared>) {
+async fn write(writer: usize, channels: Channels, shared: Arc<Shared>) {
     let mut number = 0_usize;
     while !shared.is_over() {
         number += 1;
@@ -117,9 +117,9 @@ async fn write(writer: usize, ways: Ways, shared: Arc<Shared>) {
             value: number.to_string().into(),
             ..Default::default()
         };
-        match in_time(KvClient::new(ways.turn(number)).put(request)).await {
-            Some(answer) => {
-                let revision = answer.into_inner().header.expect("a header").revision;
+        match in_time(KvClient::new(channels.turn(number)).put(request)).await {
+            Some(response) => {
+                let revision = response.into_inner().header.expect("a header").revision;
                 shared.written.fetch_max(revision, Ordering::Relaxed);
                 tokio::time::sleep(Duration::from_millis(2)).await;
             }
@@ -129,17 +129,17 @@ async fn write(writer: usize, ways: Ways, shared: Arc<Shared>) {
 }
 
 /// The events that one watcher received: revision, key and value.
-type Told = Vec<(i64, String, Option<String>)>;
+type Events = Vec<(i64, String, Option<String>)>;
 
 /// Watches all keys from the first revision, rotating through the nodes, until it has received
 /// revision `until`.
 async fn watch(
     mut turn: usize,
-    ways: Ways,
+    channels: Channels,
     until: impl Fn() -> Option<i64>,
     shared: Arc<Shared>,
-) -> Told {
-    let (mut told, mut next): (Told, i64) = (Vec::new(), 2);
+) -> Events {
+    let (mut events, mut next): (Events, i64) = (Vec::new(), 2);
     while until().is_none_or(|until| next <= until) {
         turn += 1;
         let create = pb::WatchCreateRequest {
@@ -152,18 +152,18 @@ async fn watch(
         // The stream stays open until the sender is dropped.
         let (requests, stream) = mpsc::channel(1);
         requests.send(pb::WatchRequest { request_union }).await.expect("the channel has capacity");
-        let mut client = WatchClient::new(ways.turn(turn));
-        let Some(answers) = in_time(client.watch(ReceiverStream::new(stream))).await else {
+        let mut client = WatchClient::new(channels.turn(turn));
+        let Some(responses) = in_time(client.watch(ReceiverStream::new(stream))).await else {
             tokio::time::sleep(Duration::from_millis(20)).await;
             continue;
         };
-        let mut answers = answers.into_inner();
+        let mut responses = responses.into_inner();
         // A paused node sends nothing, so switch to another node after a timeout.
-        while let Ok(Ok(Some(answer))) =
-            tokio::time::timeout(Duration::from_secs(1), answers.message()).await
+        while let Ok(Ok(Some(response))) =
+            tokio::time::timeout(Duration::from_secs(1), responses.message()).await
         {
-            assert!(!answer.canceled, "{answer:?}");
-            for event in answer.events {
+            assert!(!response.canceled, "{response:?}");
+            for event in response.events {
                 let is_put = event.r#type() == EventType::Put;
                 let kv = event.kv.expect("a key");
                 assert!(
@@ -172,11 +172,11 @@ async fn watch(
                     kv.mod_revision
                 );
                 let key = String::from_utf8(kv.key.to_vec()).expect("text");
-                judge_end(&shared, &key, is_put);
+                check_expiry(&shared, &key, is_put);
                 let value = is_put.then(|| String::from_utf8(kv.value.to_vec()).expect("text"));
-                told.push((kv.mod_revision, key, value));
+                events.push((kv.mod_revision, key, value));
             }
-            if let Some((revision, ..)) = told.last() {
+            if let Some((revision, ..)) = events.last() {
                 next = next.max(revision + 1);
             }
             if until().is_some_and(|until| next > until) {
@@ -184,11 +184,11 @@ async fn watch(
             }
         }
     }
-    told
+    events
 }
 
 /// Asserts that the key of an abandoned lease was not deleted before its TTL.
-fn judge_end(shared: &Shared, key: &str, is_put: bool) {
+fn check_expiry(shared: &Shared, key: &str, is_put: bool) {
     if is_put {
         return;
     }
@@ -198,100 +198,108 @@ fn judge_end(shared: &Shared, key: &str, is_put: bool) {
     }
 }
 
-async fn grant(ways: &Ways, turn: usize) -> Option<i64> {
+async fn grant(channels: &Channels, turn: usize) -> Option<i64> {
     let request = pb::LeaseGrantRequest { ttl: TTL.as_secs() as i64, id: 0 };
-    let mut client = LeaseClient::new(ways.turn(turn));
+    let mut client = LeaseClient::new(channels.turn(turn));
     Some(in_time(client.lease_grant(request)).await?.into_inner().id)
 }
 
 /// Grants leases and abandons them.
-async fn leave(ways: Ways, shared: Arc<Shared>) {
+async fn abandon_leases(channels: Channels, shared: Arc<Shared>) {
     let mut number = 0_usize;
     while !shared.is_over() {
         number += 1;
         tokio::time::sleep(Duration::from_millis(200)).await;
         let asked = Instant::now();
-        let Some(lease) = grant(&ways, number).await else { continue };
+        let Some(lease) = grant(&channels, number).await else { continue };
         let key = format!("left/{number}");
         shared.left.lock().expect("no panic").insert(key.clone(), asked);
         let request = pb::PutRequest { key: key.into(), lease, ..Default::default() };
         // If this fails, the key may be missing. The lease expires anyway.
-        let _ = in_time(KvClient::new(ways.turn(number + 1)).put(request)).await;
+        let _ = in_time(KvClient::new(channels.turn(number + 1)).put(request)).await;
     }
 }
 
 /// Renews a lease once. Returns its new expiry by the client's clock.
-async fn keep_alive(ways: &Ways, turn: usize, lease: i64) -> Option<Instant> {
+async fn keep_alive(channels: &Channels, turn: usize, lease: i64) -> Option<Instant> {
     let asked = Instant::now();
     let (requests, stream) = mpsc::channel(1);
     requests.send(pb::LeaseKeepAliveRequest { id: lease }).await.expect("the channel has capacity");
     drop(requests);
-    let mut client = LeaseClient::new(ways.turn(turn));
-    let answers = in_time(client.lease_keep_alive(ReceiverStream::new(stream))).await?;
-    let answer = in_time(answers.into_inner().message()).await??;
-    (answer.ttl > 0).then(|| asked + Duration::from_secs(answer.ttl as u64))
+    let mut client = LeaseClient::new(channels.turn(turn));
+    let responses = in_time(client.lease_keep_alive(ReceiverStream::new(stream))).await?;
+    let response = in_time(responses.into_inner().message()).await??;
+    (response.ttl > 0).then(|| asked + Duration::from_secs(response.ttl as u64))
 }
 
 /// Repeatedly acquires the lock, holds it briefly, and releases or abandons it.
-async fn lock(locker: usize, ways: Ways, shared: Arc<Shared>) {
+async fn lock(locker: usize, channels: Channels, shared: Arc<Shared>) {
     let mut turn = locker;
     while !shared.is_over() {
         turn += 1;
         let asked = Instant::now();
-        let Some(lease) = grant(&ways, turn).await else { continue };
+        let Some(lease) = grant(&channels, turn).await else { continue };
         let until = Arc::new(Mutex::new(asked + TTL));
         let keeping = {
-            let (ways, until) = (ways.clone(), Arc::clone(&until));
+            let (channels, until) = (channels.clone(), Arc::clone(&until));
             tokio::spawn(async move {
                 for turn in turn.. {
-                    if let Some(later) = keep_alive(&ways, turn, lease).await {
+                    if let Some(later) = keep_alive(&channels, turn, lease).await {
                         *until.lock().expect("no panic") = later;
                     }
                     tokio::time::sleep(TTL / 10).await;
                 }
             })
         };
-        hold(turn, &ways, &shared, lease, &until).await;
+        hold(turn, &channels, &shared, lease, &until).await;
         keeping.abort();
         // Every third round abandons the lock, so its lease has to expire.
         if !turn.is_multiple_of(3) {
             let request = pb::LeaseRevokeRequest { id: lease };
-            let _ = in_time(LeaseClient::new(ways.turn(turn + 1)).lease_revoke(request)).await;
+            let _ = in_time(LeaseClient::new(channels.turn(turn + 1)).lease_revoke(request)).await;
         }
     }
 }
 
-async fn hold(turn: usize, ways: &Ways, shared: &Shared, lease: i64, until: &Mutex<Instant>) {
-    let believed = || *until.lock().expect("no panic");
+async fn hold(
+    turn: usize,
+    channels: &Channels,
+    shared: &Shared,
+    lease: i64,
+    until: &Mutex<Instant>,
+) {
+    let lease_end = || *until.lock().expect("no panic");
     let request = LockRequest { name: "lock".into(), lease };
-    let mut client = LockClient::new(ways.turn(turn));
+    let mut client = LockClient::new(channels.turn(turn));
     let waited = tokio::time::timeout(TTL * 2, client.lock(request)).await;
-    let Ok(Ok(answer)) = waited else { return };
-    let key = answer.into_inner().key;
+    let Ok(Ok(response)) = waited else { return };
+    let key = response.into_inner().key;
     let request = pb::RangeRequest { key: key.clone(), ..Default::default() };
-    let Some(found) = in_time(KvClient::new(ways.turn(turn)).range(request)).await else { return };
+    let Some(found) = in_time(KvClient::new(channels.turn(turn)).range(request)).await else {
+        return;
+    };
     let Some(kv) = found.into_inner().kvs.pop() else { return };
     let token = kv.create_revision;
     // Do not count as a holder if the lease may have expired while the token was read.
-    if Instant::now() >= believed() {
+    if Instant::now() >= lease_end() {
         return;
     }
-    shared.holds(token, believed());
+    shared.holds(token, lease_end());
     for _ in 0..5 {
         tokio::time::sleep(Duration::from_millis(20)).await;
-        shared.extends(token, believed());
+        shared.extends(token, lease_end());
     }
     if turn.is_multiple_of(3) {
         return;
     }
-    if Instant::now() < believed() {
+    if Instant::now() < lease_end() {
         shared.extends(token, Instant::now());
     }
     let _ = in_time(client.unlock(UnlockRequest { key })).await;
 }
 
 /// Waits for progress: keys are written, and the lock changes hands, also after it was abandoned.
-async fn wait_for_work(shared: &Shared) {
+async fn wait_for_progress(shared: &Shared) {
     let written = shared.written.load(Ordering::Relaxed);
     let grants = shared.grants.load(Ordering::Relaxed);
     let works = || {
@@ -312,8 +320,8 @@ async fn cut_off(cluster: &Cluster, links: &[Link], shared: &Shared) {
     let its = || links.iter().filter(|link| link.from == leader || link.to == leader);
     its().for_each(Link::cut);
     tokio::time::sleep(PAUSE).await;
-    its().for_each(Link::mend);
-    wait_for_work(shared).await;
+    its().for_each(Link::heal);
+    wait_for_progress(shared).await;
 }
 
 async fn disturb(cluster: &mut Cluster, links: &[Link], shared: &Shared) {
@@ -321,7 +329,7 @@ async fn disturb(cluster: &mut Cluster, links: &[Link], shared: &Shared) {
         cut_off(cluster, links, shared).await;
         let leader = cluster.wait_for_leader().await;
         cluster.servers[leader].kill();
-        wait_for_work(shared).await;
+        wait_for_progress(shared).await;
         cluster.servers[leader].start();
         cluster.servers[leader].wait_until_ready();
 
@@ -329,19 +337,19 @@ async fn disturb(cluster: &mut Cluster, links: &[Link], shared: &Shared) {
         cluster.servers[leader].signal(Signal::STOP);
         tokio::time::sleep(PAUSE).await;
         cluster.servers[leader].signal(Signal::CONT);
-        wait_for_work(shared).await;
+        wait_for_progress(shared).await;
 
         let leader = cluster.wait_for_leader().await;
         let follower = (leader + 1 + round % 2) % cluster.servers.len();
         cluster.servers[follower].kill();
-        wait_for_work(shared).await;
+        wait_for_progress(shared).await;
         cluster.servers[follower].start();
         cluster.servers[follower].wait_until_ready();
     }
 }
 
 /// Waits until every abandoned lease has expired.
-async fn wait_for_the_ends(ways: &Ways) {
+async fn wait_for_expiries(channels: &Channels) {
     let request = pb::RangeRequest {
         key: "left/".into(),
         range_end: "left0".into(),
@@ -349,7 +357,7 @@ async fn wait_for_the_ends(ways: &Ways) {
         ..Default::default()
     };
     let start = Instant::now();
-    while KvClient::new(ways.turn(0))
+    while KvClient::new(channels.turn(0))
         .range(request.clone())
         .await
         .expect("it is up")
@@ -365,7 +373,7 @@ async fn wait_for_the_ends(ways: &Ways) {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn watches_leases_and_locks_survive_kills_pauses_and_cuts() {
     let (mut cluster, links) = Cluster::start_linked(3, &[]).await;
-    let ways = Ways::to(&cluster);
+    let channels = Channels::to(&cluster);
     let shared = Arc::new(Shared::default());
     let last = Arc::new(AtomicI64::new(i64::MAX));
     let until = |last: &Arc<AtomicI64>| {
@@ -374,43 +382,44 @@ async fn watches_leases_and_locks_survive_kills_pauses_and_cuts() {
     };
     let mut watchers = JoinSet::new();
     for turn in 0..WATCHERS {
-        watchers.spawn(watch(turn, ways.clone(), until(&last), Arc::clone(&shared)));
+        watchers.spawn(watch(turn, channels.clone(), until(&last), Arc::clone(&shared)));
     }
     let mut tasks = JoinSet::new();
     for writer in 0..WRITERS {
-        tasks.spawn(write(writer, ways.clone(), Arc::clone(&shared)));
+        tasks.spawn(write(writer, channels.clone(), Arc::clone(&shared)));
     }
     for locker in 0..LOCKERS {
-        tasks.spawn(lock(locker, ways.clone(), Arc::clone(&shared)));
+        tasks.spawn(lock(locker, channels.clone(), Arc::clone(&shared)));
     }
-    tasks.spawn(leave(ways.clone(), Arc::clone(&shared)));
+    tasks.spawn(abandon_leases(channels.clone(), Arc::clone(&shared)));
 
     disturb(&mut cluster, &links, &shared).await;
     shared.is_over.store(true, Ordering::Relaxed);
     while let Some(ended) = tasks.join_next().await {
         ended.expect("no client task panicked");
     }
-    wait_for_the_ends(&ways).await;
+    wait_for_expiries(&channels).await;
 
     // A final write marks the end of the history.
     let request = pb::PutRequest { key: "the end".into(), ..Default::default() };
-    let answer = KvClient::new(ways.turn(0)).put(request).await.expect("all are up").into_inner();
-    let end = answer.header.expect("a header").revision;
+    let response =
+        KvClient::new(channels.turn(0)).put(request).await.expect("all are up").into_inner();
+    let end = response.header.expect("a header").revision;
     last.store(end, Ordering::Relaxed);
     // A request that timed out on its client may still be applied after the marker.
-    let until_the_end = |told: Told| -> Told {
-        told.into_iter().take_while(|(revision, ..)| *revision <= end).collect()
+    let until_the_end = |events: Events| -> Events {
+        events.into_iter().take_while(|(revision, ..)| *revision <= end).collect()
     };
-    let told: Vec<Told> = watchers.join_all().await.into_iter().map(until_the_end).collect();
-    let truth = until_the_end(watch(0, ways, move || Some(end), Arc::clone(&shared)).await);
+    let events: Vec<Events> = watchers.join_all().await.into_iter().map(until_the_end).collect();
+    let truth = until_the_end(watch(0, channels, move || Some(end), Arc::clone(&shared)).await);
     assert_eq!(
         truth.last().map(|(revision, key, _)| (*revision, key.as_str())),
         Some((end, "the end"))
     );
-    for (watcher, told) in told.iter().enumerate() {
-        let differs = told.iter().zip(&truth).find(|(told, truth)| told != truth);
+    for (watcher, events) in events.iter().enumerate() {
+        let differs = events.iter().zip(&truth).find(|(events, truth)| events != truth);
         assert_eq!(differs, None, "watcher {watcher} received different events");
-        assert_eq!(told.len(), truth.len(), "watcher {watcher} missed events");
+        assert_eq!(events.len(), truth.len(), "watcher {watcher} missed events");
     }
     let left = shared.left.lock().expect("no panic").len();
     let grants = shared.grants.load(Ordering::Relaxed);

@@ -44,15 +44,15 @@ fn a_divergent_member_raises_an_alarm_that_stops_writes() {
     // A member restored from another backup would get another cluster ID, so keep its identity
     // files.
     let deviant = &cluster.servers[1];
-    let passports = ["identity", "origin"].map(|name| {
+    let identity_files = ["identity", "origin"].map(|name| {
         let file = deviant.data.join(name);
-        let passport = fs::read(&file).expect("it was restored");
-        (file, passport)
+        let content = fs::read(&file).expect("it was restored");
+        (file, content)
     });
     fs::remove_dir_all(&deviant.data).expect("the test owns it");
     restore(deviant, &wrong);
-    for (file, passport) in passports {
-        fs::write(file, passport).expect("the write succeeds");
+    for (file, content) in identity_files {
+        fs::write(file, content).expect("the write succeeds");
     }
     cluster.servers.iter_mut().for_each(Server::start);
     let endpoints = cluster.endpoints();

@@ -66,8 +66,8 @@ fn put(port: u16, key: &str, value: &str) {
     use base64::Engine as _;
     let encode = |text: &str| base64::engine::general_purpose::STANDARD.encode(text);
     let body = format!("{{\"key\": \"{}\", \"value\": \"{}\"}}", encode(key), encode(value));
-    let (status, answer) = http(port, "POST", "/v3/kv/put", &body).expect("a response");
-    assert_eq!(status, 200, "{answer}");
+    let (status, response) = http(port, "POST", "/v3/kv/put", &body).expect("a response");
+    assert_eq!(status, 200, "{response}");
 }
 
 #[test]
@@ -76,8 +76,8 @@ fn a_cluster_starts_serves_and_ends_with_control_c() {
     put(dev.ports()[0], "a", "b");
     println!("from the start of the process to readiness: {:?}", dev.ready);
     assert_eq!(dev.about["nodes"].as_array().map(Vec::len), Some(3));
-    let is_told = |node: &Value| node["leads"].is_boolean();
-    assert!(dev.about["nodes"].as_array().expect("nodes").iter().all(is_told));
+    let has_role = |node: &Value| node["leads"].is_boolean();
+    assert!(dev.about["nodes"].as_array().expect("nodes").iter().all(has_role));
     let data = dev.about["nodes"][0]["data"].as_str().expect("a folder").to_owned();
     assert!(std::path::Path::new(&data).is_dir());
     assert_eq!(dev.interrupt(), Some(0));
@@ -119,8 +119,8 @@ fn a_multi_paxos_cluster_restarts_only_as_multi_paxos() {
         .args(["dev", "--data", &data, "--ports", "random"])
         .output()
         .expect("the process runs");
-    let told = String::from_utf8_lossy(&other.stderr);
-    assert!(other.status.code() == Some(1) && told.contains("--consensus paxos"), "{told}");
+    let stderr = String::from_utf8_lossy(&other.stderr);
+    assert!(other.status.code() == Some(1) && stderr.contains("--consensus paxos"), "{stderr}");
     let again = Dev::start(&["--consensus", "paxos", "--data", &data]);
     let got = althing()
         .args(["kv", "get", "kept", "-o", "raw", "--endpoints", &again.endpoints()])

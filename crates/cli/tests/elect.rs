@@ -16,8 +16,8 @@ fn candidates(system: &System) -> usize {
 fn the_next_candidate_leads_when_the_leader_exits() {
     for system in systems("the_next_candidate_leads_when_the_leader_exits") {
         let leader = ["elect", "boss", "--leader"];
-        let told = system.json(3, &leader, b"");
-        assert_eq!(told["message"], json!("nobody leads the election `boss`"));
+        let printed = system.json(3, &leader, b"");
+        assert_eq!(printed["message"], json!("nobody leads the election `boss`"));
         let observer = system.start(&["elect", "boss", "--observe", "-o", "json"]);
 
         let mut first = system.start(&["elect", "boss", "ann", "-o", "json"]);
@@ -55,9 +55,9 @@ fn a_deposed_leader_reports_the_loss() {
         let mut leader = system.start(&sleep);
         leader.line();
         system.prints(&["kv", "del", "--prefix", "boss/"]);
-        let (code, told) = leader.ended();
-        assert_eq!(code, Some(9), "{told}");
-        assert!(told.contains("the leadership of `boss` was lost"), "{told}");
+        let (code, printed) = leader.ended();
+        assert_eq!(code, Some(9), "{printed}");
+        assert!(printed.contains("the leadership of `boss` was lost"), "{printed}");
     }
 }
 
@@ -69,7 +69,7 @@ fn leaders_are_observed_across_a_server_crash() {
         assert_eq!(observer.line(), "ann");
         system.kill();
         observer.wait_for_error("goes on from revision");
-        system.start_again();
+        system.restart();
         leader.signal(Signal::INT);
         assert_eq!(observer.line(), "");
         system.start(&["elect", "boss", "bob"]).line();

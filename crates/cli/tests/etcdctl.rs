@@ -192,12 +192,12 @@ fn etcdctl_adds_promotes_moves_and_removes_members() {
     let test = "etcdctl_adds_promotes_moves_and_removes_members";
     let Some(program) = tool(test, "etcdctl", "etcd-client") else { return };
     let mut cluster = Cluster::start(1, &[]);
-    let newcomer = cluster.plan_newcomer("n2", &[]);
+    let newcomer = cluster.plan_joining_node("n2", &[]);
     let url = format!("http://127.0.0.1:{}", cluster.servers[newcomer].peer);
     let first = Etcdctl { program: &program, endpoint: cluster.servers[0].endpoint() };
     let added = first.run(&["member", "add", "n2", "--learner", "--peer-urls", &url], "");
-    let told = String::from_utf8_lossy(&added.stdout).into_owned();
-    assert!(added.status.success() && told.contains("ETCD_INITIAL_CLUSTER="), "{added:?}");
+    let printed = String::from_utf8_lossy(&added.stdout).into_owned();
+    assert!(added.status.success() && printed.contains("ETCD_INITIAL_CLUSTER="), "{added:?}");
     let members = first.json(&["member", "list"]);
     let learner = &members["members"].as_array().expect("members")[..];
     let learner = learner.iter().find(|member| member["isLearner"] == true).expect("it exists");
@@ -208,8 +208,8 @@ fn etcdctl_adds_promotes_moves_and_removes_members() {
         assert!(output.status.success(), "{what:?}: {output:?}");
         String::from_utf8_lossy(&output.stdout).into_owned()
     };
-    let told = member(&["update", &id, "--peer-urls", &url]);
-    assert!(told.contains(&format!("{id} updated in cluster")), "{told}");
+    let printed = member(&["update", &id, "--peer-urls", &url]);
+    assert!(printed.contains(&format!("{id} updated in cluster")), "{printed}");
 
     cluster.servers[newcomer].start();
     cluster.servers[newcomer].wait_until_ready();
@@ -217,12 +217,12 @@ fn etcdctl_adds_promotes_moves_and_removes_members() {
     while !first.run(&["member", "promote", &id], "").status.success() {
         assert!(start.elapsed() < support::TEST_TIMEOUT, "the learner was not promoted");
     }
-    let told = first.run(&["move-leader", &id], "");
-    let told = String::from_utf8_lossy(&told.stdout).into_owned();
-    assert!(told.contains("transferred from") && told.contains(&id), "{told}");
+    let printed = first.run(&["move-leader", &id], "");
+    let printed = String::from_utf8_lossy(&printed.stdout).into_owned();
+    assert!(printed.contains("transferred from") && printed.contains(&id), "{printed}");
     first.prints(&["put", "a", "b"], "OK");
-    let told = member(&["remove", &id]);
-    assert!(told.contains(&format!("{id} removed from cluster")), "{told}");
+    let printed = member(&["remove", &id]);
+    assert!(printed.contains(&format!("{id} removed from cluster")), "{printed}");
     first.fails(&["member", "remove", &id], "member not found");
     first.prints(&["get", "a"], "a\nb");
 }

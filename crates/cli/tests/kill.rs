@@ -68,14 +68,14 @@ async fn read(reader: usize, clients: Vec<KvClient<Channel>>, ledger: Arc<Ledger
         let last = ledger.last[writer].load(Ordering::SeqCst);
         let key = key_of(writer, last);
         let request = pb::RangeRequest { key: key.clone().into(), ..pb::RangeRequest::default() };
-        let answer = match client.range(request).await {
-            Ok(answer) if last > 0 => answer.into_inner(),
+        let response = match client.range(request).await {
+            Ok(response) if last > 0 => response.into_inner(),
             _ => {
                 tokio::time::sleep(Duration::from_millis(5)).await;
                 continue;
             }
         };
-        assert_eq!(answer.kvs.len(), 1, "a stale read: {key} was acknowledged before it began");
+        assert_eq!(response.kvs.len(), 1, "a stale read: {key} was acknowledged before it began");
         ledger.reads.fetch_add(1, Ordering::Relaxed);
     }
 }

@@ -56,15 +56,18 @@ fn a_missing_lease_is_exit_code_3() {
             &["lease", "keep-alive", "abc"],
             &["lease", "keep-alive", "--once", "abc"],
         ] {
-            let told = system.json(3, arguments, b"");
-            assert_eq!(told["message"], json!("there is no lease 0000000000000abc"));
+            let printed = system.json(3, arguments, b"");
+            assert_eq!(printed["message"], json!("there is no lease 0000000000000abc"));
         }
-        let told = system.json(3, &["kv", "put", "--lease", "abc", "a", "b"], b"");
-        assert_eq!(told["message"], json!("there is no such lease"));
+        let printed = system.json(3, &["kv", "put", "--lease", "abc", "a", "b"], b"");
+        assert_eq!(printed["message"], json!("there is no such lease"));
 
         system.prints(&["lease", "grant", "60s", "--id", "abc"]);
-        let told = system.json(1, &["lease", "grant", "60s", "--id", "abc"], b"");
-        assert!(told["message"].as_str().is_some_and(|m| m.contains("already exists")), "{told}");
+        let printed = system.json(1, &["lease", "grant", "60s", "--id", "abc"], b"");
+        assert!(
+            printed["message"].as_str().is_some_and(|m| m.contains("already exists")),
+            "{printed}"
+        );
         for arguments in [
             &["lease", "grant", "soon"][..],
             &["lease", "grant", "60s", "--id", "0"],
@@ -110,7 +113,7 @@ fn keep_alive_survives_a_server_restart() {
         let keeper = system.start(&["lease", "keep-alive", &lease]);
         keeper.line();
         system.kill();
-        system.start_again();
+        system.restart();
         // A lease survives a server restart.
         system.prints(&once);
         keeper.line();

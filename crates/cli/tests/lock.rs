@@ -105,8 +105,8 @@ fn the_exit_code_is_the_commands() {
         }
         let output = system.run(&["lock", "job", "--", "/nowhere/nothing"]);
         assert_eq!(code(&output), Some(127), "{output:?}");
-        let told = String::from_utf8_lossy(&output.stderr);
-        assert!(told.contains("cannot run `/nowhere/nothing`"), "{told}");
+        let printed = String::from_utf8_lossy(&output.stderr);
+        assert!(printed.contains("cannot run `/nowhere/nothing`"), "{printed}");
         assert_eq!(queue(&system), 0);
     }
 }
@@ -117,10 +117,10 @@ fn an_abandoned_wait_leaves_nothing_behind() {
         let free = ["lock", "job", "--no-wait", "--", "true"];
         system.prints(&free);
         let holder = Holder::start(&system, "10s", STAY);
-        let told = system.json(10, &free, b"");
-        assert_eq!(told["message"], json!("the lock `job` is held by another"));
-        let told = system.json(10, &["lock", "job", "--wait", "3s", "--", "true"], b"");
-        assert_eq!(told["message"], json!("the lock `job` was not obtained in 3s"));
+        let printed = system.json(10, &free, b"");
+        assert_eq!(printed["message"], json!("the lock `job` is held by another"));
+        let printed = system.json(10, &["lock", "job", "--wait", "3s", "--", "true"], b"");
+        assert_eq!(printed["message"], json!("the lock `job` was not obtained in 3s"));
 
         // Interrupt a waiter.
         let mut waiter = system.start(&["lock", "job", "--", "true"]);
@@ -156,9 +156,9 @@ fn a_holder_that_was_paused_too_long_kills_its_command() {
         assert!(token > holder.token, "{token}");
         assert!(!holder.command_is_gone(), "a paused holder cannot kill its command");
         holder.lock.signal(Signal::CONT);
-        let (code, told) = holder.lock.ended();
-        assert_eq!(code, Some(9), "{told}");
-        assert!(told.contains("the lock `job` was lost"), "{told}");
+        let (code, printed) = holder.lock.ended();
+        assert_eq!(code, Some(9), "{printed}");
+        assert!(printed.contains("the lock `job` was lost"), "{printed}");
         assert!(holder.command_is_gone());
     }
 }
@@ -174,8 +174,8 @@ fn a_lost_lock_kills_a_command_that_ignores_sigterm() {
             } else {
                 system.prints(&["lease", "revoke", &holder.lease]);
             }
-            let (code, told) = holder.lock.ended();
-            assert_eq!(code, Some(9), "{told}");
+            let (code, printed) = holder.lock.ended();
+            assert_eq!(code, Some(9), "{printed}");
             assert!(holder.command_is_gone());
             wait_until("its lease is gone", || system.prints(&["lease", "list"]).is_empty());
         }
@@ -188,9 +188,9 @@ fn a_holder_without_servers_gives_up_by_its_own_clock() {
         let stubborn = format!("trap '' TERM; {STAY}");
         let mut holder = Holder::start(&system, "3s", &stubborn);
         system.kill();
-        let (code, told) = holder.lock.ended();
-        assert_eq!(code, Some(9), "{told}");
-        assert!(told.contains("no server confirmed its lease"), "{told}");
+        let (code, printed) = holder.lock.ended();
+        assert_eq!(code, Some(9), "{printed}");
+        assert!(printed.contains("no server confirmed its lease"), "{printed}");
         assert!(holder.command_is_gone());
     }
 }
@@ -206,8 +206,8 @@ fn a_command_that_has_ended_without_servers_keeps_its_exit_code() {
         let mut holder = Holder::start(&system, "5s", &wait);
         system.kill();
         std::fs::write(&flag, "").expect("writable");
-        let (code, told) = holder.lock.ended();
-        assert_eq!(code, Some(7), "{told}");
+        let (code, printed) = holder.lock.ended();
+        assert_eq!(code, Some(7), "{printed}");
     }
 }
 
@@ -218,7 +218,7 @@ fn a_lock_outlives_a_server_that_comes_back() {
         let mut waiter = system.start(&["lock", "job", "--", "echo", "mine"]);
         wait_until("it waits", || queue(&system) == 2);
         system.kill();
-        system.start_again();
+        system.restart();
         assert_eq!(waiter.line_within(Duration::from_millis(300)), None);
         assert!(!holder.command_is_gone());
         holder.lock.signal(Signal::TERM);
@@ -232,12 +232,12 @@ fn a_loss_is_noticed_also_after_the_server_came_back() {
     for mut system in systems("a_loss_is_noticed_also_after_the_server_came_back") {
         let mut holder = Holder::start(&system, "60s", STAY);
         system.kill();
-        system.start_again();
+        system.restart();
         assert!(!holder.command_is_gone());
         assert_eq!(system.prints(&["kv", "del", "--prefix", "job/"]), "1\n");
-        let (code, told) = holder.lock.ended();
-        assert_eq!(code, Some(9), "{told}");
-        assert!(told.contains("its place was taken away"), "{told}");
+        let (code, printed) = holder.lock.ended();
+        assert_eq!(code, Some(9), "{printed}");
+        assert!(printed.contains("its place was taken away"), "{printed}");
     }
 }
 
@@ -261,7 +261,7 @@ fn sighup_is_forwarded_unless_it_is_ignored() {
         let polite = format!("trap 'exit 4' HUP; trap 'exit 5' TERM; {STAY}");
         let command = ["lock", "job", "--", "sh", "-c", &polite];
         for (option, expected) in [("--default-signal=HUP", 4), ("--ignore-signal=HUP", 5)] {
-            let mut lock = system.start_by_env(option, &command);
+            let mut lock = system.start_with_env(option, &command);
             // After these three lines the script's traps are installed.
             (0..3).for_each(|_| drop(lock.line()));
             lock.signal(Signal::HUP);
@@ -320,8 +320,8 @@ async fn clients_of_the_lock_service_share_the_queue() {
         let mut service = LockClient::new(system.channel());
         let request = LockRequest { name: b"job".as_slice().into(), lease };
         let waiting = tokio::spawn(async move {
-            let answer = service.lock(request).await.expect("it locks");
-            (service, answer.into_inner().key)
+            let response = service.lock(request).await.expect("it locks");
+            (service, response.into_inner().key)
         });
         wait_until("it waits", || queue(&system) == 2);
         assert!(!waiting.is_finished(), "two holders");
@@ -345,7 +345,7 @@ fn a_wait_covers_a_server_that_is_not_running_yet() {
     let waiters = [&["lock", "job"][..], &["elect", "boss", "me", "--engine", &engine]]
         .map(|command| system.start(&[command, &["--wait", "5m", "--", "echo", "ran"]].concat()));
     waiters.iter().for_each(|waiter| drop(waiter.wait_for_error("retrying")));
-    system.start_again();
+    system.restart();
     waiters.iter().for_each(|waiter| assert_eq!(waiter.line(), "ran"));
 }
 
@@ -369,7 +369,7 @@ fn holder_with_a_child(system: &System, command: &[&str], traps: &str) -> (Backg
     let script =
         format!("ulimit -c 0; {traps} sleep 120 & echo $!; while kill -0 $!; do sleep 0.02; done");
     let arguments = [command, &["--ttl", "10m", "--", "sh", "-c", &script]].concat();
-    let holder = system.start_by_env("--default-signal", &arguments);
+    let holder = system.start_with_env("--default-signal", &arguments);
     let child = holder.line().parse().ok().and_then(Pid::from_raw).expect("a number");
     (holder, child)
 }

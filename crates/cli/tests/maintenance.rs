@@ -42,8 +42,8 @@ fn health_reports_every_endpoint() {
     for mut system in systems("health_reports_every_endpoint") {
         let health = system.json(0, &["health"], b"");
         assert_eq!(health["endpoints"][0]["healthy"], json!(true), "{health}");
-        let nobody = format!("{},127.0.0.1:1", system.endpoint);
-        let output = run(&nobody, &["health", "-o", "raw"], b"");
+        let with_dead = format!("{},127.0.0.1:1", system.endpoint);
+        let output = run(&with_dead, &["health", "-o", "raw"], b"");
         assert_eq!(code(&output), Some(1), "{output:?}");
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
         assert!(

@@ -31,29 +31,30 @@ const PAUSE: Duration = Duration::from_millis(2500);
 /// TTL in seconds of the lease that is renewed throughout. No change takes this long.
 const TTL: i64 = 20;
 /// Maximum wait for a response before a client tries another node.
-const ANSWER: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 async fn in_time<T>(request: impl Future<Output = Result<T, Status>>) -> Option<T> {
-    tokio::time::timeout(ANSWER, request).await.ok()?.ok()
+    tokio::time::timeout(RESPONSE_TIMEOUT, request).await.ok()?.ok()
 }
 
 /// Shared state of the clients of a cluster whose members change.
 #[derive(Default)]
 struct Clients {
-    ways: Mutex<Vec<Channel>>,
+    channels: Mutex<Vec<Channel>>,
     acknowledged: Mutex<BTreeMap<String, i64>>,
     is_over: AtomicBool,
 }
 
 impl Clients {
     /// Directs the clients to these servers, round-robin.
-    fn go_to<'a>(&self, servers: impl IntoIterator<Item = &'a Server>) {
-        *self.ways.lock().expect("no panic") = servers.into_iter().map(Server::channel).collect();
+    fn use_servers<'a>(&self, servers: impl IntoIterator<Item = &'a Server>) {
+        *self.channels.lock().expect("no panic") =
+            servers.into_iter().map(Server::channel).collect();
     }
 
-    fn way(&self, turn: usize) -> Channel {
-        let ways = self.ways.lock().expect("no panic");
-        ways[turn % ways.len()].clone()
+    fn channel(&self, turn: usize) -> Channel {
+        let channels = self.channels.lock().expect("no panic");
+        channels[turn % channels.len()].clone()
     }
 
     fn is_over(&self) -> bool {
@@ -65,7 +66,7 @@ impl Clients {
     }
 
     /// Waits for 20 more acknowledged writes, which is several per endpoint.
-    async fn wait_for_work(&self) {
+    async fn wait_for_progress(&self) {
         let (written, start) = (self.written(), Instant::now());
         while self.written() < written + 20 {
             assert!(start.elapsed() < TEST_TIMEOUT, "writes make no progress");
@@ -79,9 +80,9 @@ impl Clients {
             number += 1;
             let key = format!("w/{writer}/{number}");
             let request = pb::PutRequest { key: key.clone().into(), ..Default::default() };
-            match in_time(KvClient::new(self.way(number)).put(request)).await {
-                Some(answer) => {
-                    let revision = answer.into_inner().header.expect("a header").revision;
+            match in_time(KvClient::new(self.channel(number)).put(request)).await {
+                Some(response) => {
+                    let revision = response.into_inner().header.expect("a header").revision;
                     self.acknowledged.lock().expect("no panic").insert(key, revision);
                 }
                 None => tokio::time::sleep(Duration::from_millis(20)).await,
@@ -91,7 +92,7 @@ impl Clients {
 
     /// Watches all writes from the first revision to the end marker. Returns each key's revision.
     async fn watch(self: Arc<Self>) -> BTreeMap<String, i64> {
-        let (mut told, mut next, mut turn) = (BTreeMap::new(), 1_i64, 0_usize);
+        let (mut events, mut next, mut turn) = (BTreeMap::new(), 1_i64, 0_usize);
         loop {
             turn += 1;
             let create = pb::WatchCreateRequest {
@@ -106,15 +107,17 @@ impl Clients {
                 .send(pb::WatchRequest { request_union })
                 .await
                 .expect("the channel has capacity");
-            let mut client = WatchClient::new(self.way(turn));
-            let Some(answers) = in_time(client.watch(ReceiverStream::new(stream))).await else {
+            let mut client = WatchClient::new(self.channel(turn));
+            let Some(responses) = in_time(client.watch(ReceiverStream::new(stream))).await else {
                 tokio::time::sleep(Duration::from_millis(20)).await;
                 continue;
             };
-            let mut answers = answers.into_inner();
-            while let Ok(Ok(Some(answer))) = tokio::time::timeout(ANSWER, answers.message()).await {
-                assert!(!answer.canceled, "{answer:?}");
-                for kv in answer.events.into_iter().filter_map(|event| event.kv) {
+            let mut responses = responses.into_inner();
+            while let Ok(Ok(Some(response))) =
+                tokio::time::timeout(RESPONSE_TIMEOUT, responses.message()).await
+            {
+                assert!(!response.canceled, "{response:?}");
+                for kv in response.events.into_iter().filter_map(|event| event.kv) {
                     assert!(
                         kv.mod_revision >= next,
                         "revision {} was delivered twice",
@@ -122,10 +125,10 @@ impl Clients {
                     );
                     next = kv.mod_revision + 1;
                     let key = String::from_utf8(kv.key.to_vec()).expect("text");
-                    told.insert(key, kv.mod_revision);
+                    events.insert(key, kv.mod_revision);
                 }
-                if told.contains_key("w/end") {
-                    return told;
+                if events.contains_key("w/end") {
+                    return events;
                 }
             }
         }
@@ -142,12 +145,12 @@ impl Clients {
                 .await
                 .expect("the channel has capacity");
             drop(requests);
-            let mut client = LeaseClient::new(self.way(turn));
-            if let Some(answers) =
+            let mut client = LeaseClient::new(self.channel(turn));
+            if let Some(responses) =
                 in_time(client.lease_keep_alive(ReceiverStream::new(stream))).await
-                && let Some(Some(answer)) = in_time(answers.into_inner().message()).await
+                && let Some(Some(response)) = in_time(responses.into_inner().message()).await
             {
-                assert!(answer.ttl > 0, "the lease expired although it was renewed");
+                assert!(response.ttl > 0, "the lease expired although it was renewed");
             }
             tokio::time::sleep(Duration::from_millis(200)).await;
         }
@@ -156,10 +159,11 @@ impl Clients {
     /// Starts the writers, the watcher and the lease renewal. [`Load::end`] checks the results.
     async fn start(self: &Arc<Self>) -> Load {
         let request = pb::LeaseGrantRequest { ttl: TTL, id: 0 };
-        let granted = LeaseClient::new(self.way(0)).lease_grant(request).await.expect("it leads");
+        let granted =
+            LeaseClient::new(self.channel(0)).lease_grant(request).await.expect("it leads");
         let lease = granted.into_inner().id;
         let request = pb::PutRequest { key: "kept".into(), lease, ..Default::default() };
-        KvClient::new(self.way(0)).put(request).await.expect("it leads");
+        KvClient::new(self.channel(0)).put(request).await.expect("it leads");
         let mut tasks = JoinSet::new();
         for writer in 0..WRITERS {
             tasks.spawn(Arc::clone(self).write(writer));
@@ -185,7 +189,7 @@ impl Load {
         while let Some(ended) = self.tasks.join_next().await {
             ended.expect("no client task panicked");
         }
-        let mut kv = KvClient::new(self.clients.way(0)).max_decoding_message_size(64 << 20);
+        let mut kv = KvClient::new(self.clients.channel(0)).max_decoding_message_size(64 << 20);
         let request = pb::PutRequest { key: "w/end".into(), ..Default::default() };
         let end = kv.put(request).await.expect("the cluster is healthy").into_inner();
         let all = |key: &str, range_end: &str| pb::RangeRequest {
@@ -205,8 +209,8 @@ impl Load {
         for (key, revision) in &acknowledged {
             assert_eq!(found.get(key), Some(revision), "{key} was acknowledged and is lost");
         }
-        let told = self.watcher.await.expect("the watcher did not panic");
-        assert_eq!(told, found, "the watched events differ from the stored keys");
+        let events = self.watcher.await.expect("the watcher did not panic");
+        assert_eq!(events, found, "the watched events differ from the stored keys");
         let kept = kv.range(all("kept", "")).await.expect("the cluster is healthy").into_inner();
         assert_eq!(kept.kvs.len(), 1, "the lease expired although it was renewed");
         println!("{} acknowledged writes, all stored and watched once", acknowledged.len());
@@ -221,8 +225,8 @@ async fn list(server: &Server) -> Vec<pb::Member> {
     let request = pb::MemberListRequest { linearizable: true };
     let start = Instant::now();
     loop {
-        if let Some(answer) = in_time(cluster_of(server).member_list(request)).await {
-            return answer.into_inner().members;
+        if let Some(response) = in_time(cluster_of(server).member_list(request)).await {
+            return response.into_inner().members;
         }
         assert!(start.elapsed() < TEST_TIMEOUT, "{} does not list the members", server.name);
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -243,8 +247,8 @@ async fn add(via: &Server, newcomer: &Server, is_learner: bool) -> u64 {
             is_learner,
             ..Default::default()
         };
-        let answer = in_time(cluster_of(via).member_add(request)).await;
-        if let Some(member) = answer.and_then(|answer| answer.into_inner().member) {
+        let response = in_time(cluster_of(via).member_add(request)).await;
+        if let Some(member) = response.and_then(|response| response.into_inner().member) {
             return member.id;
         }
         // A request that timed out may have succeeded.
@@ -279,7 +283,7 @@ async fn id_of(via: &Server, name: &str) -> u64 {
     }
 }
 
-async fn wait_for_vote(via: &Server, id: u64) {
+async fn wait_for_promotion(via: &Server, id: u64) {
     let start = Instant::now();
     while !list(via).await.iter().any(|member| member.id == id && !member.is_learner) {
         assert!(start.elapsed() < TEST_TIMEOUT, "{id:x} was not promoted");
@@ -289,15 +293,15 @@ async fn wait_for_vote(via: &Server, id: u64) {
 
 /// Adds a member through `via`, starts it and waits for its promotion. Returns its index.
 async fn grow(cluster: &mut Cluster, via: usize, name: &str) -> usize {
-    let newcomer = cluster.plan_newcomer(name, &[]);
+    let newcomer = cluster.plan_joining_node(name, &[]);
     let id = add(&cluster.servers[via], &cluster.servers[newcomer], false).await;
     cluster.servers[newcomer].start();
-    wait_for_vote(&cluster.servers[via], id).await;
+    wait_for_promotion(&cluster.servers[via], id).await;
     newcomer
 }
 
 /// Waits until a removed node exits, and checks its exit code and log.
-async fn wait_for_the_end(server: &mut Server) {
+async fn wait_for_removal_exit(server: &mut Server) {
     let start = Instant::now();
     let status = loop {
         if let Some(status) = server.process().try_wait().expect("the child's status") {
@@ -315,15 +319,15 @@ async fn wait_for_the_end(server: &mut Server) {
 async fn a_cluster_grows_to_five_and_every_member_is_replaced_while_clients_work() {
     let mut cluster = Cluster::start(1, &[]);
     let clients = Arc::new(Clients::default());
-    clients.go_to(&cluster.servers);
+    clients.use_servers(&cluster.servers);
     let load = clients.start().await;
     while clients.written() < HISTORY {
-        clients.wait_for_work().await;
+        clients.wait_for_progress().await;
     }
     for (via, name) in ["n2", "n3", "n4", "n5"].into_iter().enumerate() {
         grow(&mut cluster, via, name).await;
-        clients.go_to(&cluster.servers);
-        clients.wait_for_work().await;
+        clients.use_servers(&cluster.servers);
+        clients.wait_for_progress().await;
     }
     let voters = list(&cluster.servers[4]).await;
     assert!(voters.iter().all(|member| !member.is_learner) && voters.len() == 5, "{voters:?}");
@@ -332,27 +336,27 @@ async fn a_cluster_grows_to_five_and_every_member_is_replaced_while_clients_work
     // dies before publishing its name is listed only by ID.
     let dead = id_of(&cluster.servers[2], "n2").await;
     cluster.servers[1].kill();
-    clients.go_to(cluster.servers.iter().filter(|server| server.is_running()));
+    clients.use_servers(cluster.servers.iter().filter(|server| server.is_running()));
     remove(&cluster.servers[2], dead).await;
     grow(&mut cluster, 3, "n2").await;
-    let anew = id_of(&cluster.servers[3], "n2").await;
-    assert_ne!(anew, dead, "a replacement must not inherit the old member's ID and votes");
-    clients.go_to(cluster.servers.iter().filter(|server| server.is_running()));
-    clients.wait_for_work().await;
+    let replacement = id_of(&cluster.servers[3], "n2").await;
+    assert_ne!(replacement, dead, "a replacement must not inherit the old member's ID and votes");
+    clients.use_servers(cluster.servers.iter().filter(|server| server.is_running()));
+    clients.wait_for_progress().await;
 
     // Remove the initial member, and then the current leader, until two members are left.
-    let founder = id_of(&cluster.servers[4], "n1").await;
-    let mut leaver = (0, founder);
+    let initial_member = id_of(&cluster.servers[4], "n1").await;
+    let mut leaver = (0, initial_member);
     for _ in 0..3 {
         let (position, id) = leaver;
         let stays = |(other, server): &(usize, &Server)| *other != position && server.is_running();
         let others: Vec<usize> =
             cluster.servers.iter().enumerate().filter(stays).map(|(other, _)| other).collect();
-        clients.go_to(others.iter().map(|other| &cluster.servers[*other]));
+        clients.use_servers(others.iter().map(|other| &cluster.servers[*other]));
         remove(&cluster.servers[others[0]], id).await;
-        wait_for_the_end(&mut cluster.servers[position]).await;
+        wait_for_removal_exit(&mut cluster.servers[position]).await;
         cluster.servers[position].kill();
-        clients.wait_for_work().await;
+        clients.wait_for_progress().await;
         let next = cluster.wait_for_leader().await;
         let name = cluster.servers[next].name.clone();
         leaver = (next, id_of(&cluster.servers[next], &name).await);
@@ -366,43 +370,43 @@ async fn a_cluster_grows_to_five_and_every_member_is_replaced_while_clients_work
 async fn a_membership_change_is_atomic_if_the_leader_is_killed_or_paused() {
     let mut cluster = Cluster::start(3, &[]);
     let clients = Arc::new(Clients::default());
-    clients.go_to(&cluster.servers);
+    clients.use_servers(&cluster.servers);
     let load = clients.start().await;
     for round in 0..4 {
         let leader = cluster.wait_for_leader().await;
         let via = (leader + 1) % 3;
         let name = format!("m{round}");
-        let newcomer = cluster.plan_newcomer(&name, &[]);
+        let newcomer = cluster.plan_joining_node(&name, &[]);
         cluster.servers[newcomer].start();
         // Kill or pause the leader while the change is in progress.
         let id = {
             let (one, other) = (&cluster.servers[via], &cluster.servers[newcomer]);
             let leader = &cluster.servers[leader];
-            let strike = async {
+            let fault = async {
                 tokio::time::sleep(Duration::from_millis(round * 3)).await;
                 let how = if round % 2 == 0 { Signal::KILL } else { Signal::STOP };
                 leader.signal(how);
                 tokio::time::sleep(PAUSE).await;
             };
-            tokio::join!(add(one, other, false), strike).0
+            tokio::join!(add(one, other, false), fault).0
         };
-        wake(&mut cluster.servers[leader], round % 2 == 0);
-        wait_for_vote(&cluster.servers[via], id).await;
-        clients.wait_for_work().await;
+        revive(&mut cluster.servers[leader], round % 2 == 0);
+        wait_for_promotion(&cluster.servers[via], id).await;
+        clients.wait_for_progress().await;
 
         let leader = cluster.wait_for_leader().await;
         let via = (0..3).find(|position| *position != leader).expect("a follower");
-        let strike = async {
+        let fault = async {
             tokio::time::sleep(Duration::from_millis(round * 3)).await;
             let leader = &cluster.servers[leader];
             leader.signal(Signal::STOP);
             tokio::time::sleep(PAUSE).await;
             leader.signal(Signal::CONT);
         };
-        tokio::join!(remove(&cluster.servers[via], id), strike);
-        wait_for_the_end(&mut cluster.servers[newcomer]).await;
+        tokio::join!(remove(&cluster.servers[via], id), fault);
+        wait_for_removal_exit(&mut cluster.servers[newcomer]).await;
         cluster.servers[newcomer].kill();
-        clients.wait_for_work().await;
+        clients.wait_for_progress().await;
     }
     let members = list(&cluster.servers[0]).await;
     assert_eq!(members.len(), 3, "{members:?}");
@@ -413,28 +417,28 @@ async fn a_membership_change_is_atomic_if_the_leader_is_killed_or_paused() {
 async fn a_membership_change_is_atomic_if_the_leader_is_partitioned() {
     let (mut cluster, links) = Cluster::start_linked(3, &[]).await;
     let clients = Arc::new(Clients::default());
-    clients.go_to(&cluster.servers);
+    clients.use_servers(&cluster.servers);
     let load = clients.start().await;
     for round in 0..2 {
         let leader = cluster.wait_for_leader().await;
-        let newcomer = cluster.plan_newcomer(&format!("m{round}"), &[]);
+        let newcomer = cluster.plan_joining_node(&format!("m{round}"), &[]);
         cluster.servers[newcomer].start();
         let via = &cluster.servers[(leader + 1) % 3];
         let (id, ()) = tokio::join!(
             add(via, &cluster.servers[newcomer], false),
             cut_off(leader, &links, round * 3)
         );
-        wait_for_vote(via, id).await;
-        clients.wait_for_work().await;
+        wait_for_promotion(via, id).await;
+        clients.wait_for_progress().await;
 
         let leader = cluster.wait_for_leader().await;
         // The new member may be the leader, and its connections do not use the links.
-        let struck = if leader == newcomer { 0 } else { leader };
-        let via = &cluster.servers[(struck + 1) % 3];
-        tokio::join!(remove(via, id), cut_off(struck, &links, round * 3));
-        wait_for_the_end(&mut cluster.servers[newcomer]).await;
+        let target = if leader == newcomer { 0 } else { leader };
+        let via = &cluster.servers[(target + 1) % 3];
+        tokio::join!(remove(via, id), cut_off(target, &links, round * 3));
+        wait_for_removal_exit(&mut cluster.servers[newcomer]).await;
         cluster.servers[newcomer].kill();
-        clients.wait_for_work().await;
+        clients.wait_for_progress().await;
     }
     let members = list(&cluster.servers[0]).await;
     assert_eq!(members.len(), 3, "{members:?}");
@@ -447,11 +451,11 @@ async fn cut_off(node: usize, links: &[Link], milliseconds: u64) {
     let its = || links.iter().filter(|link| link.from == node || link.to == node);
     its().for_each(Link::cut);
     tokio::time::sleep(PAUSE).await;
-    its().for_each(Link::mend);
+    its().for_each(Link::heal);
 }
 
 /// Restarts a killed node or resumes a paused one.
-fn wake(server: &mut Server, was_killed: bool) {
+fn revive(server: &mut Server, was_killed: bool) {
     if was_killed {
         server.kill();
         server.start();
@@ -464,9 +468,9 @@ fn wake(server: &mut Server, was_killed: bool) {
 async fn an_unstarted_or_partitioned_new_member_does_not_block_writes() {
     let mut cluster = Cluster::start(1, &[]);
     let clients = Arc::new(Clients::default());
-    clients.go_to(&cluster.servers);
+    clients.use_servers(&cluster.servers);
     let load = clients.start().await;
-    let newcomer = cluster.plan_newcomer("n2", &[]);
+    let newcomer = cluster.plan_joining_node("n2", &[]);
     // Route the initial member's connection to the new node through a link that can be cut.
     let target = format!("127.0.0.1:{}", cluster.servers[newcomer].peer);
     let link = Link::open(0, 1, target).await;
@@ -475,34 +479,39 @@ async fn an_unstarted_or_partitioned_new_member_does_not_block_writes() {
             peer_ur_ls: vec![format!("http://{}", link.address)],
             ..Default::default()
         };
-        let answer = cluster_of(&cluster.servers[0]).member_add(request).await;
-        answer.expect("a single voter commits alone").into_inner().member.expect("it was added").id
+        let response = cluster_of(&cluster.servers[0]).member_add(request).await;
+        response
+            .expect("a single voter commits alone")
+            .into_inner()
+            .member
+            .expect("it was added")
+            .id
     };
-    clients.wait_for_work().await;
+    clients.wait_for_progress().await;
     let promotion = pb::MemberPromoteRequest { id };
     let refused = cluster_of(&cluster.servers[0]).member_promote(promotion).await;
     let refused = refused.expect_err("it never started");
     assert!(refused.message().contains("in sync with leader"), "{refused:?}");
 
     link.cut();
-    cluster.servers[newcomer].also(&["--advertise-peer", &link.address.to_string()]);
+    cluster.servers[newcomer].add_arguments(&["--advertise-peer", &link.address.to_string()]);
     cluster.servers[newcomer].start();
-    clients.wait_for_work().await;
+    clients.wait_for_progress().await;
     tokio::time::sleep(PAUSE).await;
     assert!(list(&cluster.servers[0]).await.iter().any(|member| member.is_learner));
-    link.mend();
-    wait_for_vote(&cluster.servers[0], id).await;
-    clients.wait_for_work().await;
+    link.heal();
+    wait_for_promotion(&cluster.servers[0], id).await;
+    clients.wait_for_progress().await;
 
     // With two voters, both are needed for a quorum.
     cluster.servers[newcomer].kill();
-    let founder = id_of(&cluster.servers[newcomer - 1], "n1");
-    let lost = tokio::time::timeout(Duration::from_millis(500), founder).await;
+    let initial_member = id_of(&cluster.servers[newcomer - 1], "n1");
+    let lost = tokio::time::timeout(Duration::from_millis(500), initial_member).await;
     assert!(lost.is_err(), "one of two voters is not a quorum");
     cluster.servers[newcomer].start();
-    clients.wait_for_work().await;
+    clients.wait_for_progress().await;
     remove(&cluster.servers[0], id).await;
-    wait_for_the_end(&mut cluster.servers[newcomer]).await;
+    wait_for_removal_exit(&mut cluster.servers[newcomer]).await;
     load.end().await;
 }
 
@@ -532,19 +541,19 @@ async fn a_removed_member_or_one_without_its_data_cannot_rejoin() {
     let third = grow(&mut cluster, 0, "n3").await;
     cluster.servers[newcomer].kill();
     std::fs::rename(&data, &aside).expect("the folder is renamed");
-    let pretender = cluster.servers[newcomer].run_to_the_end();
-    let told = String::from_utf8_lossy(&pretender.stderr).into_owned();
-    assert_eq!(pretender.status.code(), Some(1), "{told}");
-    assert!(told.contains("has started before, and its data is not here"), "{told}");
+    let pretender = cluster.servers[newcomer].run_until_exit();
+    let stderr = String::from_utf8_lossy(&pretender.stderr).into_owned();
+    assert_eq!(pretender.status.code(), Some(1), "{stderr}");
+    assert!(stderr.contains("has started before, and its data is not here"), "{stderr}");
 
     std::fs::remove_dir_all(&data).expect("it was made again");
     std::fs::rename(&aside, &data).expect("the folder is renamed");
     remove(&cluster.servers[third], id).await;
-    let back = cluster.servers[newcomer].run_to_the_end();
-    let told = String::from_utf8_lossy(&back.stderr).into_owned();
-    assert_eq!(back.status.code(), Some(11), "{told}");
-    assert!(told.contains("the cluster removed this node, for good"), "{told}");
-    assert!(told.contains("an empty --data"), "{told}");
+    let back = cluster.servers[newcomer].run_until_exit();
+    let stderr = String::from_utf8_lossy(&back.stderr).into_owned();
+    assert_eq!(back.status.code(), Some(11), "{stderr}");
+    assert!(stderr.contains("the cluster removed this node, for good"), "{stderr}");
+    assert!(stderr.contains("an empty --data"), "{stderr}");
 }
 
 /// After the restart, neither node knows a commit index, and one does not know that the other is a
@@ -556,7 +565,7 @@ async fn a_new_member_and_one_that_missed_its_addition_form_a_quorum() {
     cluster.servers[2].kill();
     let newcomer = grow(&mut cluster, 0, "n4").await;
     remove(&cluster.servers[0], second).await;
-    wait_for_the_end(&mut cluster.servers[1]).await;
+    wait_for_removal_exit(&mut cluster.servers[1]).await;
     cluster.servers[0].kill();
     cluster.servers[newcomer].kill();
 
@@ -581,15 +590,15 @@ async fn the_command_that_adds_a_member_prints_the_one_that_starts_it() {
             .args(arguments)
             .output()
             .expect("the binary starts");
-        let told = String::from_utf8_lossy(&output.stderr).into_owned();
+        let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
         let text = String::from_utf8_lossy(&output.stdout).into_owned();
-        (output.status.code().expect("an exit code"), text, told)
+        (output.status.code().expect("an exit code"), text, stderr)
     };
     let (peer, client) = (support::free_port(), support::free_port());
     let (peer, at) = (format!("127.0.0.1:{peer}"), format!("127.0.0.1:{client}"));
     let add = ["member", "add", "n2", "--peer", &peer, "--client", &at, "--learner", "-o", "json"];
-    let (code, text, told) = run(&add);
-    assert_eq!(code, 0, "{told}");
+    let (code, text, stderr) = run(&add);
+    assert_eq!(code, 0, "{stderr}");
     let added: serde_json::Value = serde_json::from_str(&text).expect("JSON");
     assert_eq!(added["member"]["role"], "learner");
     let words: Vec<String> = added["command"]
@@ -607,7 +616,7 @@ async fn the_command_that_adds_a_member_prints_the_one_that_starts_it() {
         althing().args(&words[1..]).current_dir(data.path()).stderr(std::process::Stdio::null()),
     );
     let start = Instant::now();
-    let (code, text, told) = loop {
+    let (code, text, stderr) = loop {
         let promoted = run(&["member", "promote", "n2", "-o", "json"]);
         if promoted.0 == 0 || start.elapsed() > TEST_TIMEOUT {
             break promoted;
@@ -615,19 +624,19 @@ async fn the_command_that_adds_a_member_prints_the_one_that_starts_it() {
         assert!([1, 3].contains(&promoted.0), "{promoted:?}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     };
-    assert_eq!(code, 0, "{told}");
+    assert_eq!(code, 0, "{stderr}");
     let members: serde_json::Value = serde_json::from_str(&text).expect("JSON");
     assert_eq!(members["members"][1]["role"], "voter", "{members}");
-    let (code, _, told) = run(&["member", "promote", "n2"]);
-    assert!(code == 1 && told.contains("it votes already"), "{told}");
-    let (code, _, told) = run(&["member", "lead", "n2"]);
-    assert_eq!(code, 0, "{told}");
-    let (code, _, told) = run(&["member", "add", "n3", "--peer", &peer]);
-    assert!(code == 1 && told.contains("another member is there"), "{told}");
-    let (code, _, told) = run(&["member", "remove", "n9"]);
-    assert!(code == 3 && told.contains("althing member list"), "{told}");
-    let (code, text, told) = run(&["member", "remove", "n2"]);
-    assert!(code == 0 && text.lines().count() == 1, "{text}{told}");
+    let (code, _, stderr) = run(&["member", "promote", "n2"]);
+    assert!(code == 1 && stderr.contains("it votes already"), "{stderr}");
+    let (code, _, stderr) = run(&["member", "lead", "n2"]);
+    assert_eq!(code, 0, "{stderr}");
+    let (code, _, stderr) = run(&["member", "add", "n3", "--peer", &peer]);
+    assert!(code == 1 && stderr.contains("another member is there"), "{stderr}");
+    let (code, _, stderr) = run(&["member", "remove", "n9"]);
+    assert!(code == 3 && stderr.contains("althing member list"), "{stderr}");
+    let (code, text, stderr) = run(&["member", "remove", "n2"]);
+    assert!(code == 0 && text.lines().count() == 1, "{text}{stderr}");
     cluster.servers[0].kill();
 }
 

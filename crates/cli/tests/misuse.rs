@@ -69,8 +69,8 @@ fn a_read_uses_its_whole_timeout() {
     let output = run(&endpoints, &["kv", "get", "a", "--timeout", "900ms"], b"");
     assert!(began.elapsed() >= TIME, "{output:?}");
     assert_eq!(code(&output), Some(6), "{output:?}");
-    let said = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(said.contains(&format!("{address} did not answer in 900ms")), "{said}");
+    let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(printed.contains(&format!("{address} did not answer in 900ms")), "{printed}");
 }
 
 /// None of these commands reaches a server.
@@ -79,8 +79,8 @@ fn mistaken_command_lines_are_rejected() {
     let refused = |arguments: &[&str], why: &str| {
         let output = run("127.0.0.1:1", arguments, b"");
         assert_eq!(code(&output), Some(2), "{arguments:?}: {output:?}");
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(said.contains(why), "{arguments:?}: {said}");
+        let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(printed.contains(why), "{arguments:?}: {printed}");
     };
     refused(&["kv", "put", "greeting", "--prv"], "--prv");
     refused(&["compact", "-o", "json"], "<REVISION");
@@ -101,8 +101,8 @@ fn connecting_to_an_engine_respects_the_timeout() {
     for limits in [["--timeout", "300ms"], ["--wait", "300ms"]] {
         let lock = [&["lock", "--engine", &engine][..], &limits, &["job", "--", "true"]].concat();
         let output = run("127.0.0.1:1", &lock, b"");
-        let said = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(said.contains("no server has answered in 300ms"), "{limits:?}: {said}");
+        let printed = String::from_utf8_lossy(&output.stderr).into_owned();
+        assert!(printed.contains("no server has answered in 300ms"), "{limits:?}: {printed}");
         assert_eq!(code(&output), Some(5), "{limits:?}: {output:?}");
     }
 }
@@ -117,11 +117,11 @@ async fn garbage_and_half_open_connections_do_not_affect_clients() {
             // The node may close the connection before all bytes are written.
             let _ = stream.write_all(garbage);
             stream.set_read_timeout(Some(TEST_TIMEOUT)).expect("a socket");
-            let mut answer = Vec::new();
-            let ended = stream.read_to_end(&mut answer);
+            let mut response = Vec::new();
+            let ended = stream.read_to_end(&mut response);
             let lasts = |error: &Error| [WouldBlock, TimedOut].contains(&error.kind());
             assert!(!ended.is_err_and(|error| lasts(&error)), "the node keeps the connection open");
-            assert!(answer.is_empty(), "the node responded to garbage: {answer:?}");
+            assert!(response.is_empty(), "the node responded to garbage: {response:?}");
         }
     }
     // Open silent and half-finished connections to both ports of every node.
@@ -177,10 +177,10 @@ fn a_folder_of_another_node_is_refused() {
     cluster.servers[0].wait_until_ready();
     cluster.servers[0].kill();
     cluster.servers[1].move_data(folder);
-    let output = cluster.servers[1].run_to_the_end();
-    let told = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(1), "{told}");
-    assert!(told.contains("the data folder belongs to node"), "{told}");
+    let output = cluster.servers[1].run_until_exit();
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(1), "{stderr}");
+    assert!(stderr.contains("the data folder belongs to node"), "{stderr}");
 }
 
 #[test]
@@ -203,12 +203,12 @@ fn log_corruption_stops_the_node_and_names_the_offset() {
     bytes[3 * 4096 + 60] ^= 1;
     std::fs::write(&segment, bytes).expect("writable");
 
-    let output = server.run_to_the_end();
-    let told = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(1), "{told}");
+    let output = server.run_until_exit();
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(1), "{stderr}");
     let name = segment.file_name().expect("it has one").to_string_lossy().into_owned();
-    assert!(told.contains(&name), "the file is not named: {told}");
-    assert!(told.contains("at byte 12288"), "the offset is not named: {told}");
+    assert!(stderr.contains(&name), "the file is not named: {stderr}");
+    assert!(stderr.contains("at byte 12288"), "the offset is not named: {stderr}");
 }
 
 #[tokio::test]
@@ -233,9 +233,9 @@ async fn a_full_disk_stops_one_node_and_loses_nothing() {
             written += 1;
         }
     }
-    let told = cluster.servers[2].log();
-    assert!(told.contains("no space left"), "{told}");
-    assert!(told.contains("try:"), "no next step: {told}");
+    let stderr = cluster.servers[2].log();
+    assert!(stderr.contains("no space left"), "{stderr}");
+    assert!(stderr.contains("try:"), "no next step: {stderr}");
 
     // The other nodes keep working and have every acknowledged write.
     assert_serves(&cluster.servers[0]).await;
@@ -261,9 +261,9 @@ fn an_invalid_flag_gets_a_suggestion() {
         (&["dev", "--ports", "99999"], "random"),
     ] {
         let output = althing().args(arguments).output().expect("the process runs");
-        let told = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(2), "{arguments:?}: {told}");
-        assert!(told.contains(expected), "{arguments:?}: {told}");
+        let stderr = String::from_utf8_lossy(&output.stderr);
+        assert_eq!(output.status.code(), Some(2), "{arguments:?}: {stderr}");
+        assert!(stderr.contains(expected), "{arguments:?}: {stderr}");
     }
 }
 
@@ -273,18 +273,18 @@ fn a_port_that_is_taken_is_named() {
     let port = taken.local_addr().expect("bound").port();
     let output =
         althing().args(["dev", "--ports", &port.to_string()]).output().expect("the process runs");
-    let told = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(output.status.code(), Some(1), "{told}");
-    assert!(told.contains(&port.to_string()) && told.contains("--ports random"), "{told}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(1), "{stderr}");
+    assert!(stderr.contains(&port.to_string()) && stderr.contains("--ports random"), "{stderr}");
 }
 
 /// The interval between checks of a process.
-const LOOK: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 impl Server {
     /// Returns whether the process has not exited.
     fn is_alive(&mut self) -> bool {
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
         self.process().try_wait().expect("the child's status").is_none()
     }
 }

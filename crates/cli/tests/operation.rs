@@ -109,8 +109,8 @@ fn the_systemd_unit_is_valid() {
     let path = folder.path().join("althing.service");
     fs::write(&path, unit.join("\n")).expect("writable");
     let output = Command::new(analyze).arg("verify").arg(&path).output().expect("the process runs");
-    let told = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(!told.contains("althing.service"), "{told}");
+    let stderr = String::from_utf8_lossy(&output.stderr).into_owned();
+    assert!(!stderr.contains("althing.service"), "{stderr}");
 }
 
 #[test]

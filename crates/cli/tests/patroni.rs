@@ -144,8 +144,8 @@ fn programs() -> Option<PathBuf> {
 
 fn folder() -> TempDir {
     let folder = tempfile::tempdir().expect("a temporary folder");
-    let everybody = fs::Permissions::from_mode(0o777);
-    fs::set_permissions(folder.path(), everybody).expect("the test owns it");
+    let world_writable = fs::Permissions::from_mode(0o777);
+    fs::set_permissions(folder.path(), world_writable).expect("the test owns it");
     folder
 }
 

@@ -12,10 +12,10 @@ const PAIRS: [[&str; 2]; 2] = [["raft", "paxos"], ["paxos", "raft"]];
 
 /// Asserts that a start failed, and that the error names both protocols and a next step.
 fn assert_refused(output: &Output, protocols: [&str; 2], what_to_do: &str) {
-    let told = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(code(output), Some(1), "{told}");
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(code(output), Some(1), "{stderr}");
     for part in [protocols[0], protocols[1], what_to_do] {
-        assert!(told.contains(part), "{part} is missing: {told}");
+        assert!(stderr.contains(part), "{part} is missing: {stderr}");
     }
 }
 
@@ -33,7 +33,7 @@ fn a_folder_of_the_other_protocol_is_not_opened() {
         start_and_stop(server);
         server.set("--consensus", theirs.to_owned());
         let what_to_do = format!("go on with --consensus {ours}");
-        assert_refused(&server.run_to_the_end(), [ours, theirs], &what_to_do);
+        assert_refused(&server.run_until_exit(), [ours, theirs], &what_to_do);
         server.set("--consensus", ours.to_owned());
         start_and_stop(server);
     }
@@ -47,7 +47,7 @@ fn a_node_with_another_protocol_cannot_bootstrap() {
         cluster.servers[1].start();
         cluster.servers[0].wait_until_ready();
         cluster.servers[2].set("--consensus", theirs.to_owned());
-        let refused = cluster.servers[2].run_to_the_end();
+        let refused = cluster.servers[2].run_until_exit();
         let [ours, theirs] = [format!("the other one {ours}/"), format!("speaks {theirs}/")];
         assert_refused(&refused, [&ours, &theirs], "the cluster's --consensus");
     }
@@ -57,8 +57,8 @@ fn a_node_with_another_protocol_cannot_bootstrap() {
 fn a_node_with_another_protocol_cannot_join() {
     for [ours, theirs] in PAIRS {
         let mut cluster = Cluster::start(1, &["--consensus", ours]);
-        let newcomer = cluster.plan_newcomer("n2", &["--consensus", theirs]);
-        let refused = cluster.servers[newcomer].run_to_the_end();
+        let newcomer = cluster.plan_joining_node("n2", &["--consensus", theirs]);
+        let refused = cluster.servers[newcomer].run_until_exit();
         let [ours, theirs] = [format!("the other one {ours}/"), format!("speaks {theirs}/")];
         assert_refused(&refused, [&ours, &theirs], "the cluster's --consensus");
     }
@@ -70,7 +70,7 @@ fn running_members_log_a_protocol_mismatch() {
     let mut cluster = Cluster::plan(2, &[]);
     let mut alone = Vec::new();
     for (server, protocol) in cluster.servers.iter_mut().zip(["raft", "paxos"]) {
-        server.also(&["--consensus", protocol]);
+        server.add_arguments(&["--consensus", protocol]);
         alone.push(format!("{}=127.0.0.1:{}", server.name, server.peer));
     }
     let folder = tempfile::tempdir().expect("a temporary folder");

@@ -56,7 +56,7 @@ async fn write(mut client: KvClient<Channel>, shared: Arc<Shared>) {
         let put = pb::RequestOp { request: Some(Request::RequestPut(put)) };
         let change = pb::TxnRequest { compare: vec![is_less], success: vec![put], failure: vec![] };
         match in_time(client.txn(change)).await {
-            Some(answer) if answer.get_ref().succeeded => {
+            Some(response) if response.get_ref().succeeded => {
                 shared.written.fetch_max(number, Ordering::SeqCst);
             }
             _ => tokio::time::sleep(Duration::from_millis(5)).await,
@@ -69,8 +69,8 @@ async fn write(mut client: KvClient<Channel>, shared: Arc<Shared>) {
 async fn read(client: &mut KvClient<Channel>, shared: &Shared) -> Option<()> {
     let written = shared.written.load(Ordering::SeqCst);
     let request = pb::RangeRequest { key: KEY.into(), ..Default::default() };
-    let answer = in_time(client.range(request)).await?.into_inner();
-    let value = String::from_utf8(answer.kvs[0].value.to_vec()).expect("text");
+    let response = in_time(client.range(request)).await?.into_inner();
+    let value = String::from_utf8(response.kvs[0].value.to_vec()).expect("text");
     let found: u64 = value.parse().expect("a number");
     assert!(found >= written, "a stale read: {found}, and {written} was acknowledged before");
     shared.reads.fetch_add(1, Ordering::Relaxed);
@@ -103,7 +103,7 @@ async fn cut_off(cluster: &Cluster, links: &[Link], shared: &Shared) -> bool {
     tokio::time::sleep(SETTLED).await;
     let read_alone = read(&mut cluster.servers[leader].kv(), shared).await.is_some();
     tokio::time::sleep(PAUSE).await;
-    its().for_each(Link::mend);
+    its().for_each(Link::heal);
     wait_for_writes(shared).await;
     read_alone
 }

@@ -57,7 +57,7 @@ impl Nginx {
         let mut stream = TcpStream::connect(("127.0.0.1", self.port)).expect("the server listens");
         stream.set_read_timeout(Some(TEST_TIMEOUT)).expect("a socket");
         stream.set_nodelay(true).expect("a socket");
-        let mut answers = BufReader::new(stream.try_clone().expect("a socket"));
+        let mut responses = BufReader::new(stream.try_clone().expect("a socket"));
         let mut owners = Vec::new();
         for key in keys {
             let mut request =
@@ -69,7 +69,7 @@ impl Nginx {
             loop {
                 let mut line = String::new();
                 assert_ne!(
-                    answers.read_line(&mut line).expect("a response"),
+                    responses.read_line(&mut line).expect("a response"),
                     0,
                     "nginx closed the connection"
                 );

@@ -32,7 +32,7 @@ fn run(arguments: &[&str], input: &[u8]) -> Output {
 }
 
 /// Runs the command, asserts success, and returns stdout.
-fn told(arguments: &[&str], input: &[u8]) -> Vec<u8> {
+fn printed(arguments: &[&str], input: &[u8]) -> Vec<u8> {
     let output = run(arguments, input);
     assert!(output.status.success(), "{arguments:?}: {output:?}");
     output.stdout
@@ -107,17 +107,17 @@ fn every_key_of_every_vector_agrees() {
                 .expect("writing to a string succeeds");
         }
         assert_eq!(expected.lines().count(), 200, "{format}");
-        let told = told(&["--format", format, "--nodes", &nodes], keys.as_bytes());
-        assert_eq!(String::from_utf8_lossy(&told), expected, "{format}");
+        let printed = printed(&["--format", format, "--nodes", &nodes], keys.as_bytes());
+        assert_eq!(String::from_utf8_lossy(&printed), expected, "{format}");
     }
 }
 
 #[test]
 fn keys_are_bytes_with_any_line_ending() {
     let nodes = ["--format", "nginx", "--nodes", "a:1"];
-    assert_eq!(told(&nodes, b"\xff\x01 x\r\ny"), b"\xff\x01 x a:1\ny a:1\n");
-    assert_eq!(told(&nodes, b""), b"");
-    let json = told(&[&nodes[..], &["-o", "json"]].concat(), b"\xff\nk\n");
+    assert_eq!(printed(&nodes, b"\xff\x01 x\r\ny"), b"\xff\x01 x a:1\ny a:1\n");
+    assert_eq!(printed(&nodes, b""), b"");
+    let json = printed(&[&nodes[..], &["-o", "json"]].concat(), b"\xff\nk\n");
     let lines: Vec<Value> = json
         .split_inclusive(|byte| *byte == b'\n')
         .map(|line| serde_json::from_slice(line).expect("a line is an object"))
@@ -163,8 +163,8 @@ fn invalid_nodes_are_a_usage_error_with_a_cause() {
     ] {
         let (code, error) = refused(&["--format", "nginx", "--nodes", nodes], b"key\n");
         assert_eq!(code, 2, "{nodes}: {error}");
-        let told = error["cause"].as_str().expect("a cause");
-        assert!(told.contains(cause), "{nodes}: {told}");
+        let printed = error["cause"].as_str().expect("a cause");
+        assert!(printed.contains(cause), "{nodes}: {printed}");
     }
     let (code, error) = refused(&["--format", "twemproxy-md5", "--nodes", "a"], b"");
     assert_eq!(code, 2);
@@ -201,8 +201,8 @@ fn more_nodes_than_fit_on_a_command_line_come_from_a_file() {
     }
     std::fs::write(&path, &list).expect("a temporary file");
     let path = path.to_str().expect("text");
-    let told = told(&["--format", "nginx", "--nodes-file", path], b"key\n");
-    let owner = String::from_utf8(told).expect("text");
+    let printed = printed(&["--format", "nginx", "--nodes-file", path], b"key\n");
+    let owner = String::from_utf8(printed).expect("text");
     assert!(list.contains(owner.trim_end().trim_start_matches("key ")), "{owner}");
 
     let (code, error) = refused(&["--nodes-file", "/nowhere/at/all"], b"");
@@ -217,7 +217,7 @@ fn althings_own_ring_gives_each_node_its_share_without_the_traps_of_the_others()
     let nodes: Vec<String> = (0..25).map(|number| format!("n{number}@10.0.0.{number}:1")).collect();
     let keys: String = (0..50_000).map(|number| format!("user:{number}\n")).collect();
     let told_by = |nodes: &[String]| {
-        String::from_utf8(told(&["--nodes", &nodes.join(",")], keys.as_bytes())).expect("text")
+        String::from_utf8(printed(&["--nodes", &nodes.join(",")], keys.as_bytes())).expect("text")
     };
     let forward = told_by(&nodes);
     let mut reversed = nodes.clone();
@@ -238,7 +238,7 @@ fn althings_own_ring_gives_each_node_its_share_without_the_traps_of_the_others()
     }
 
     // A node with weight 0 owns nothing, and cannot form a ring alone.
-    let drained = told(&["--nodes", "a:1=0,b:1"], b"x\ny\nz\n");
+    let drained = printed(&["--nodes", "a:1=0,b:1"], b"x\ny\nz\n");
     assert_eq!(drained, b"x b:1\ny b:1\nz b:1\n");
     let (code, error) = refused(&["--nodes", "a:1=0"], b"");
     assert_eq!(code, 2, "{error}");
@@ -276,7 +276,7 @@ fn hostile_arguments_and_files_get_an_error() {
 
     // A very long node name must be shortened in the error.
     let long = format!("{}:1", "x".repeat(100_000));
-    assert_eq!(told(&["--nodes", &long], b"k\n").len(), 100_000 + 5);
+    assert_eq!(printed(&["--nodes", &long], b"k\n").len(), 100_000 + 5);
     let (code, error) = refused(&["--nodes", &format!("{long}=x")], b"");
     assert_eq!(code, 2);
     assert!(error["message"].as_str().expect("a message").len() < 200, "{error}");

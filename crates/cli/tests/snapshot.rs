@@ -16,7 +16,7 @@ fn prints(endpoint: &str, arguments: &[&str]) -> String {
     String::from_utf8_lossy(&output.stdout).into_owned()
 }
 
-fn told(output: &Output) -> String {
+fn stderr_of(output: &Output) -> String {
     String::from_utf8_lossy(&output.stderr).into_owned()
 }
 
@@ -180,8 +180,8 @@ fn a_damaged_or_truncated_backup_is_rejected() {
         if position.is_multiple_of(100) {
             let output = snapshot(&["status", &wrong.display().to_string()]);
             assert_eq!(code(&output), Some(1), "byte {position}: {output:?}");
-            assert!(told(&output).contains("cannot use"), "{output:?}");
-            assert!(told(&output).contains("make one with"), "{output:?}");
+            assert!(stderr_of(&output).contains("cannot use"), "{output:?}");
+            assert!(stderr_of(&output).contains("make one with"), "{output:?}");
         }
     }
     for length in [0, 10, 31, 32, 33, whole.len() - 1] {
@@ -237,7 +237,7 @@ fn an_etcd_snapshot_is_rejected() {
     let file = folder.path().join("backup");
     let output = etcd.run(&["snapshot", "save", &file.display().to_string()]);
     assert_eq!(code(&output), Some(1), "{output:?}");
-    assert!(told(&output).contains("not a backup that this build can read"), "{output:?}");
+    assert!(stderr_of(&output).contains("not a backup that this build can read"), "{output:?}");
     assert!(
         fs::read_dir(folder.path()).expect("the test owns it").next().is_none(),
         "nothing is left behind"
@@ -262,11 +262,11 @@ fn a_restarted_node_without_a_leader_serves_no_stale_state() {
     }
     assert!(!file.exists());
     let data = cluster.servers[0].data.display().to_string();
-    let salvage = ["save", save[2], "--data", &data];
-    let output = snapshot(&salvage);
-    assert!(told(&output).contains("in use"), "the node is running: {output:?}");
+    let offline_save = ["save", save[2], "--data", &data];
+    let output = snapshot(&offline_save);
+    assert!(stderr_of(&output).contains("in use"), "the node is running: {output:?}");
     cluster.servers[0].kill();
-    let output = snapshot(&salvage);
+    let output = snapshot(&offline_save);
     assert_eq!(code(&output), Some(0), "{output:?}");
     assert_eq!(status(&file)["keys"], json!(1), "the backup has every entry of the log");
     cluster.servers[0].start();

@@ -225,8 +225,8 @@ fn no_client_is_served_before_authentication_is_enabled() {
         command.args(["--password-file", &path]);
         code(&command.output().expect("the binary starts")) == Some(0)
     });
-    let nobody = to(&endpoint, &["kv", "get", "a"]).output().expect("the binary starts");
-    assert_eq!(code(&nobody), Some(8), "{nobody:?}");
+    let anonymous = to(&endpoint, &["kv", "get", "a"]).output().expect("the binary starts");
+    assert_eq!(code(&anonymous), Some(8), "{anonymous:?}");
 }
 
 #[test]
@@ -360,7 +360,7 @@ fn unusable_files_are_named() {
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
     let mut cluster = Cluster::plan(1, &arguments);
     cluster.servers[0].set("--tls-key", certificates.text("app.key"));
-    let output = cluster.servers[0].run_to_the_end();
+    let output = cluster.servers[0].run_until_exit();
     assert_eq!(code(&output), Some(1), "{output:?}");
     assert!(errors(&output).contains("app.key cannot be used together"), "{output:?}");
 

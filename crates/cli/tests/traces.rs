@@ -78,7 +78,7 @@ fn request_spans_nest_under_the_clients_span() {
     // A client passes its trace context in the `traceparent` header.
     let (trace, parent) = ("0af7651916cd43dd8448eb211c80319c", "b7ad6b7169203331");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let answer = runtime.expect("a runtime").block_on(async {
+    let response = runtime.expect("a runtime").block_on(async {
         let channel = cluster.servers[0].channel();
         let mut kv = althing_etcd_api::etcdserverpb::kv_client::KvClient::new(channel);
         let mut request = Request::new(althing_etcd_api::etcdserverpb::RangeRequest::default());
@@ -86,7 +86,7 @@ fn request_spans_nest_under_the_clients_span() {
         request.metadata_mut().insert("traceparent", header.parse().expect("it is text"));
         kv.range(request).await
     });
-    assert_eq!(answer.map_err(|status| status.code()).err(), Some(tonic::Code::InvalidArgument));
+    assert_eq!(response.map_err(|status| status.code()).err(), Some(tonic::Code::InvalidArgument));
 
     wait_until("both spans are exported", || {
         !collector.named("etcdserverpb.KV/Put").is_empty()

@@ -230,17 +230,17 @@ fn commands_report_their_result_as_json() {
     let step = json!({ "do": "http://127.0.0.1:1/do", "undo": "http://127.0.0.1:1/undo" });
     std::fs::write(&plan, json!({ "steps": [step] }).to_string()).expect("the write succeeds");
     let plan = plan.to_str().expect("a plain path");
-    let told = |arguments: &[&str]| {
+    let printed = |arguments: &[&str]| {
         let output = run(&[&["txn"], arguments, &["--engine", &engine, "-o", "json"]].concat());
-        let said = if output.status.success() { &output.stdout } else { &output.stderr };
-        (output.status.code(), serde_json::from_slice::<Value>(said).expect("JSON"))
+        let printed = if output.status.success() { &output.stdout } else { &output.stderr };
+        (output.status.code(), serde_json::from_slice::<Value>(printed).expect("JSON"))
     };
-    assert_eq!(told(&["submit", "trip", plan]), (Some(0), json!({ "submitted": "trip" })));
-    assert_eq!(told(&["cancel", "trip"]), (Some(0), json!({ "cancelled": "trip" })));
-    let (code, failure) = told(&["forget", "trip"]);
+    assert_eq!(printed(&["submit", "trip", plan]), (Some(0), json!({ "submitted": "trip" })));
+    assert_eq!(printed(&["cancel", "trip"]), (Some(0), json!({ "cancelled": "trip" })));
+    let (code, failure) = printed(&["forget", "trip"]);
     assert_eq!((code, &failure["message"]), (Some(10), &json!("trip has not ended")));
     for word in ["cancel", "forget", "show"] {
-        let (code, failure) = told(&[word, "nothing"]);
+        let (code, failure) = printed(&[word, "nothing"]);
         assert_eq!((code, &failure["code"]), (Some(3), &json!(3)), "{word}: {failure}");
     }
 }
@@ -260,9 +260,9 @@ async fn reservations_are_confirmed_or_cancelled_over_http() {
         let began = Instant::now();
         loop {
             match client.post(format!("{base}{path}")).json(&body).send().await {
-                Ok(answer) => {
-                    let status = answer.status().as_u16();
-                    return (status, answer.json::<Value>().await.expect("JSON"));
+                Ok(response) => {
+                    let status = response.status().as_u16();
+                    return (status, response.json::<Value>().await.expect("JSON"));
                 }
                 Err(error) => assert!(began.elapsed() < TEST_TIMEOUT, "{error}"),
             }
@@ -273,8 +273,8 @@ async fn reservations_are_confirmed_or_cancelled_over_http() {
         assert_eq!(ask("", json!({ "kind": "tcc", "id": name })).await.0, 201);
         for branch in 0..2 {
             let reservation = json!({ "confirm": service, "cancel": service });
-            let (status, answer) = ask(&format!("/{name}/reservations"), reservation).await;
-            assert_eq!((status, &answer["branch"]), (200, &json!(branch)));
+            let (status, response) = ask(&format!("/{name}/reservations"), reservation).await;
+            assert_eq!((status, &response["branch"]), (200, &json!(branch)));
         }
         assert_eq!(ask(&format!("/{name}/{decision}"), json!({})).await.0, 200);
         let other = if decision == "confirm" { "cancel" } else { "confirm" };
@@ -437,8 +437,8 @@ fn the_bank_of_the_readme_loses_nothing() {
     let output =
         Command::new(example).args(["--seconds", "3", "--clients", "10", "--chaos"]).output();
     let output = output.expect("the process runs");
-    let said = String::from_utf8_lossy(&output.stdout);
-    println!("{said}");
+    let printed = String::from_utf8_lossy(&output.stdout);
+    println!("{printed}");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    assert!(said.contains("no money was made or lost"));
+    assert!(printed.contains("no money was made or lost"));
 }

@@ -93,8 +93,8 @@ fn permissions_are_enforced() {
 fn watches_and_locks(system: &System) {
     let shell = Shell { endpoints: &system.endpoint };
     let seen = ["watch", "a/", "--prefix", "--revision", "2", "--events", "1"];
-    let told = run_as(&system.endpoint, "ann", "ann", &seen, "");
-    assert_eq!(code(&told), Some(0), "{told:?}");
+    let printed = run_as(&system.endpoint, "ann", "ann", &seen, "");
+    assert_eq!(code(&printed), Some(0), "{printed:?}");
     let grant = ["role", "grant-permission", "reader", "readwrite", "lock/", "--prefix"];
     shell.done("root", &grant, "");
     let held = run_as(&system.endpoint, "ann", "ann", &["lock", "lock/x", "--", "true"], "");

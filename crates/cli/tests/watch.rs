@@ -9,8 +9,8 @@ use serde_json::{Value, json};
 use support::{Background, System, free_port, systems};
 
 fn put(system: &System, key: &str, value: &str) -> i64 {
-    let answer = system.json(0, &["kv", "put", key, value], b"");
-    answer["revision"].as_i64().expect("a number")
+    let response = system.json(0, &["kv", "put", key, value], b"");
+    response["revision"].as_i64().expect("a number")
 }
 
 fn compact(system: &System, revision: i64) {
@@ -79,9 +79,9 @@ fn a_change_is_printed_immediately() {
                 break serde_json::from_str::<Value>(&line).expect("a line of JSON");
             }
         };
-        let told: u32 = first["value"].as_str().and_then(|v| v.parse().ok()).expect("a number");
+        let printed: u32 = first["value"].as_str().and_then(|v| v.parse().ok()).expect("a number");
         // After the first event, none may be missing.
-        for expected in told + 1..=count {
+        for expected in printed + 1..=count {
             assert_eq!(watch.json()["value"], json!(expected.to_string()));
         }
         system.prints(&["kv", "del", "greeting"]);
@@ -101,21 +101,21 @@ fn a_command_is_run_for_each_change() {
         let script = "echo \"$ALTHING_WATCH_TYPE $ALTHING_WATCH_KEY=$ALTHING_WATCH_VALUE \
                       $ALTHING_WATCH_REVISION\"";
         let watch = ["watch", "--prefix", "c/", "--revision", &from, "--events", "2", "--"];
-        let told = system.prints(&[&watch[..], &["sh", "-c", script]].concat());
-        assert_eq!(told, format!("PUT c/1=a b {first}\nPUT c/2=* {}\n", first + 1));
+        let printed = system.prints(&[&watch[..], &["sh", "-c", script]].concat());
+        assert_eq!(printed, format!("PUT c/1=a b {first}\nPUT c/2=* {}\n", first + 1));
 
         // A value with a NUL byte cannot go into the environment. The command must still run.
         system.json(0, &["kv", "put", "c/3", "-"], b"a\0b");
         let from = (first + 2).to_string();
         let binary = ["watch", "--prefix", "c/", "--revision", &from, "--events", "1", "--"];
-        let told = system.prints(&[&binary[..], &["sh", "-c", script]].concat());
-        assert_eq!(told, format!("PUT c/3= {from}\n"));
+        let printed = system.prints(&[&binary[..], &["sh", "-c", script]].concat());
+        assert_eq!(printed, format!("PUT c/3= {from}\n"));
 
         let failed = system.run(&[&watch[..], &["sh", "-c", "exit 3"]].concat());
         assert_eq!(failed.status.code(), Some(1));
-        let told = String::from_utf8_lossy(&failed.stderr);
-        assert!(told.contains("ended with 3"), "{told}");
-        assert!(told.contains(&format!("--revision {first} ")), "{told}");
+        let printed = String::from_utf8_lossy(&failed.stderr);
+        assert!(printed.contains("ended with 3"), "{printed}");
+        assert!(printed.contains(&format!("--revision {first} ")), "{printed}");
     }
 }
 
@@ -140,7 +140,7 @@ fn a_watch_resumes_after_a_server_crash() {
             // The remaining events arrive before the crash or after the reconnect.
             let lost = watch.wait_for_error("goes on from revision");
             assert!(lost.contains(&system.endpoint), "{lost}");
-            system.start_again();
+            system.restart();
             watch.wait_for_error("watches on at");
             for expected in number - 3..=number {
                 let event = watch.json();
@@ -158,12 +158,12 @@ fn a_watch_without_events_resumes_from_its_start_revision() {
         assert!(watch.line().starts_with("EVENT"), "the header shows that the watch has started");
         watch.signal(Signal::STOP);
         system.kill();
-        system.start_again();
+        system.restart();
         put(&system, "quiet", "missed");
         watch.signal(Signal::CONT);
         watch.wait_for_error("watches on at");
-        let told = watch.line();
-        assert!(told.starts_with("PUT") && told.ends_with("missed"), "{told}");
+        let printed = watch.line();
+        assert!(printed.starts_with("PUT") && printed.ends_with("missed"), "{printed}");
     }
 }
 
@@ -175,11 +175,11 @@ fn a_compacted_revision_is_reported_with_a_hint() {
         let third = put(&system, "f", "3");
         compact(&system, third);
         let from = first.to_string();
-        let told = system.json(1, &["watch", "f", "--revision", &from], b"");
+        let printed = system.json(1, &["watch", "f", "--revision", &from], b"");
         let expected =
             format!("revision {first} is forgotten: the history was compacted up to {third}");
-        assert_eq!(told["message"], json!(expected));
-        let hint = told["hint"].as_str().expect("a hint");
+        assert_eq!(printed["message"], json!(expected));
+        let hint = printed["hint"].as_str().expect("a hint");
         assert!(hint.contains(&format!("--revision {third}")), "{hint}");
         // The suggested revision works.
         let from = third.to_string();
@@ -195,14 +195,14 @@ fn a_compacted_revision_is_reported_with_a_hint() {
         assert_eq!(watch.line(), "PUT");
         watch.signal(Signal::STOP);
         system.kill();
-        system.start_again();
+        system.restart();
         put(&system, "f", "5");
         let last = put(&system, "f", "6");
         compact(&system, last);
         watch.signal(Signal::CONT);
-        let (code, told) = watch.ended();
-        assert_eq!(code, Some(1), "{told}");
-        assert!(told.contains(&format!("compacted up to {last}")), "{told}");
+        let (code, printed) = watch.ended();
+        assert_eq!(code, Some(1), "{printed}");
+        assert!(printed.contains(&format!("compacted up to {last}")), "{printed}");
     }
 }
 
@@ -211,8 +211,8 @@ fn a_watch_that_cannot_begin_says_why() {
     let dead = format!("127.0.0.1:{}", free_port());
     let output = support::run(&dead, &["watch", "a"], b"");
     assert_eq!(output.status.code(), Some(5), "{output:?}");
-    let told = String::from_utf8_lossy(&output.stderr);
-    assert!(told.contains(&dead), "{told}");
+    let printed = String::from_utf8_lossy(&output.stderr);
+    assert!(printed.contains(&dead), "{printed}");
     let output = support::run(&dead, &["watch", "a", "--no-put", "--no-delete"], b"");
     assert_eq!(output.status.code(), Some(2), "{output:?}");
 }

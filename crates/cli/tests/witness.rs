@@ -27,7 +27,7 @@ fn wait_until_whole(cluster: &Cluster) {
 
 /// Adds a witness to a two-node cluster and waits until it votes. Returns its index.
 fn add_witness(cluster: &mut Cluster, protocol: &str) -> usize {
-    let witness = cluster.plan_newcomer("n3", &["--consensus", protocol]);
+    let witness = cluster.plan_joining_node("n3", &["--consensus", protocol]);
     let (peer, client) = {
         let server = &cluster.servers[witness];
         (format!("127.0.0.1:{}", server.peer), server.endpoint())
@@ -77,10 +77,10 @@ fn survives_any_single_failure(protocol: &str) {
     let server = &cluster.servers[witness];
     for arguments in [&["kv", "get", "round"][..], &["kv", "put", "round", "x"]] {
         let refused = run(&server.endpoint(), arguments, b"");
-        let told = String::from_utf8_lossy(&refused.stderr).into_owned();
+        let stderr = String::from_utf8_lossy(&refused.stderr).into_owned();
         let whole = ["is the witness and keeps no keys; ask", "n1 on 127.0.0.1", "n2 on 127.0.0.1"];
         assert_ne!(code(&refused), Some(0));
-        assert!(whole.iter().all(|part| told.contains(part)), "{told}");
+        assert!(whole.iter().all(|part| stderr.contains(part)), "{stderr}");
     }
     let (_, metrics) = http_get(server.client, "/metrics").expect("the process runs");
     assert!(metrics.contains("althing_server_is_witness 1"), "{metrics}");

@@ -5,7 +5,7 @@ mod support;
 use support::{Cluster, code, run, wait_until};
 
 /// Runs a command against one node, asserts success, and returns stdout.
-fn told(cluster: &Cluster, node: usize, arguments: &[&str]) -> String {
+fn stdout_of(cluster: &Cluster, node: usize, arguments: &[&str]) -> String {
     let output = run(&cluster.servers[node].endpoint(), arguments, b"");
     assert_eq!(code(&output), Some(0), "{}", String::from_utf8_lossy(&output.stderr));
     String::from_utf8(output.stdout).expect("text")
@@ -15,7 +15,7 @@ fn told(cluster: &Cluster, node: usize, arguments: &[&str]) -> String {
 async fn two_of_five_write_and_four_elect() {
     let mut cluster = Cluster::start(5, &["--write-quorum", "2"]);
     let leader = cluster.wait_for_leader().await;
-    let table = told(&cluster, leader, &["status", "-o", "table"]);
+    let table = stdout_of(&cluster, leader, &["status", "-o", "table"]);
     let expected = "2 voters must hold a write, and 4 elect a leader";
     assert!(table.contains(expected), "{table}");
 
@@ -23,8 +23,8 @@ async fn two_of_five_write_and_four_elect() {
     let others: Vec<usize> = (0..5).filter(|node| *node != leader).collect();
     let (keeper, down) = (others[0], &others[1..]);
     down.iter().for_each(|node| cluster.servers[*node].kill());
-    told(&cluster, leader, &["kv", "put", "k", "v"]);
-    assert_eq!(told(&cluster, leader, &["kv", "get", "k"]).trim(), "v");
+    stdout_of(&cluster, leader, &["kv", "put", "k", "v"]);
+    assert_eq!(stdout_of(&cluster, leader, &["kv", "get", "k"]).trim(), "v");
 
     // Without the old leader, every election quorum includes the follower that has the write.
     cluster.servers[leader].kill();
@@ -32,11 +32,11 @@ async fn two_of_five_write_and_four_elect() {
         cluster.servers[*node].start();
     }
     cluster.wait_for_leader().await;
-    assert_eq!(told(&cluster, keeper, &["kv", "get", "k"]).trim(), "v");
+    assert_eq!(stdout_of(&cluster, keeper, &["kv", "get", "k"]).trim(), "v");
 
     // A node with another write quorum is rejected.
     cluster.servers[leader].set("--write-quorum", "3".to_owned());
-    let refused = cluster.servers[leader].run_to_the_end();
+    let refused = cluster.servers[leader].run_until_exit();
     let why = String::from_utf8_lossy(&refused.stderr).into_owned();
     assert_eq!(code(&refused), Some(1), "{why}");
     assert!(why.contains("the write quorum that it was founded with"), "{why}");

@@ -8,13 +8,13 @@ use tempfile::TempDir;
 /// The servers of one engine. They are killed on drop. An in-memory or file engine has none.
 pub struct Deployment {
     nodes: Vec<Node>,
-    url: Box<UrlOf>,
+    url: Box<UrlBuilder>,
     /// Holds the servers' data.
     _folder: Option<TempDir>,
 }
 
 /// Builds the engine URL from server addresses, each `host:port`.
-type UrlOf = dyn Fn(&[String]) -> String + Send + Sync;
+type UrlBuilder = dyn Fn(&[String]) -> String + Send + Sync;
 
 impl Deployment {
     /// Returns a deployment without servers.

@@ -46,14 +46,14 @@ impl Holder {
     }
 
     /// Waits until the child holds the lock, and returns its token.
-    pub(crate) async fn holds(&mut self) -> Token {
-        let line = self.says().await;
+    pub(crate) async fn wait_for_token(&mut self) -> Token {
+        let line = self.next_line().await;
         let token = line.strip_prefix("holds ").and_then(|token| token.parse().ok());
         token.and_then(Token::new).unwrap_or_else(|| panic!("unexpected output `{line}`"))
     }
 
     /// Returns the child's next output line.
-    pub(crate) async fn says(&mut self) -> String {
+    pub(crate) async fn next_line(&mut self) -> String {
         let line = timeout(TEST_TIMEOUT, self.lines.recv())
             .await
             .expect("the holder prints a line in time");
@@ -64,7 +64,7 @@ impl Holder {
     pub(crate) async fn release(&mut self) {
         let mut stdin = self.stdin.take().expect("the lock is released only once");
         stdin.write_all(b"release\n").expect("it reads");
-        assert_eq!(self.says().await, "released");
+        assert_eq!(self.next_line().await, "released");
     }
 
     pub(crate) fn signal(&self, signal: Signal) {
@@ -73,7 +73,7 @@ impl Holder {
 }
 
 /// Runs the holder if [`Holder::start`] started this process, and otherwise returns `None`.
-pub(crate) fn run_if_asked() -> Option<ExitCode> {
+pub(crate) fn run_if_child() -> Option<ExitCode> {
     let (url, name) = (std::env::var(URL).ok()?, std::env::var(NAME).ok()?);
     let lease = std::env::var(LEASE).ok()?.parse().map(Duration::from_millis).ok()?;
     let runtime =
@@ -86,9 +86,10 @@ async fn hold(url: &str, name: &str, lease: Duration) {
     let althing = Althing::connect(url).await.expect("the engine is reachable");
     let guard = althing.lock(name).acquire().lease(lease).await.expect("the lock is acquired");
     println!("holds {}", guard.token());
-    let told = tokio::task::spawn_blocking(|| std::io::stdin().lines().next().is_some());
+    let release_requested =
+        tokio::task::spawn_blocking(|| std::io::stdin().lines().next().is_some());
     tokio::select! {
-        told = told => if told.expect("no panic") {
+        release_requested = release_requested => if release_requested.expect("no panic") {
             guard.release().await.expect("the lock is still held");
             println!("released");
         } else {

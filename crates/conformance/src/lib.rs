@@ -15,28 +15,32 @@
 //! suite then checks that it rejects them.
 
 pub mod bank;
-mod between;
 mod cases;
+mod context;
 mod deployment;
+mod faulty_engine;
 mod holder;
 mod proxy;
 mod runner;
 pub mod servers;
-mod site;
 mod table;
 
 pub use althing_testbed::{Node, TEST_TIMEOUT, free_port};
 pub use cases::outlast_connections_that_hang;
+pub use context::{CaseContext, connect};
 pub use deployment::Deployment;
 pub use proxy::Proxy;
 pub use runner::run;
-pub use site::{Site, connect};
 
 use std::time::Duration;
 
-/// The former name of [`TEST_TIMEOUT`].
+#[doc(hidden)]
 #[deprecated(since = "0.1.0", note = "use `TEST_TIMEOUT`")]
 pub const PATIENCE: Duration = TEST_TIMEOUT;
+
+#[doc(hidden)]
+#[deprecated(since = "0.1.0", note = "use `CaseContext`")]
+pub type Site = CaseContext;
 
 /// Compiles the Rust samples of the README. The items below do the same for the manual.
 #[cfg(doctest)]

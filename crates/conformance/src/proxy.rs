@@ -17,15 +17,15 @@ pub struct Proxy {
     target: watch::Sender<Arc<str>>,
     state: Arc<watch::Sender<State>>,
     /// Signals the currently open connections to hang forever.
-    stranded: watch::Sender<()>,
+    hang: watch::Sender<()>,
     _accepting: JoinSet<()>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    Whole,
+    Forwarding,
     /// Forwards this number of further messages, in either direction, and then cuts.
-    Counted(u32),
+    CutAfter(u32),
     /// Connections stay open, but no data is forwarded.
     Stalled,
     /// Requests are forwarded, and responses are held back.
@@ -37,9 +37,9 @@ enum State {
 impl State {
     /// Counts one message. Returns whether the state changed.
     const fn count(&mut self) -> bool {
-        let Self::Counted(left) = self else { return false };
+        let Self::CutAfter(left) = self else { return false };
         *self = match left.checked_sub(1) {
-            Some(left) => Self::Counted(left),
+            Some(left) => Self::CutAfter(left),
             None => Self::Cut,
         };
         true
@@ -51,12 +51,12 @@ impl Proxy {
     pub async fn open(target: &str) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback has a free port");
         let address = listener.local_addr().expect("a local address");
-        let state = Arc::new(watch::Sender::new(State::Whole));
+        let state = Arc::new(watch::Sender::new(State::Forwarding));
         let mut accepting = JoinSet::new();
-        let stranded = watch::Sender::new(());
+        let hang = watch::Sender::new(());
         let target = watch::Sender::new(target.into());
-        accepting.spawn(accept(listener, target.subscribe(), state.clone(), stranded.subscribe()));
-        Self { address, target, state, stranded, _accepting: accepting }
+        accepting.spawn(accept(listener, target.subscribe(), state.clone(), hang.subscribe()));
+        Self { address, target, state, hang, _accepting: accepting }
     }
 
     /// Returns the address that clients connect to.
@@ -81,34 +81,34 @@ impl Proxy {
 
     /// Makes the open connections hang forever, as when a router drops their state. New connections
     /// work.
-    pub fn strand(&self) {
-        self.stranded.send_replace(());
+    pub fn hang_connections(&self) {
+        self.hang.send_replace(());
     }
 
-    /// Closes all connections, and each new one until [`Proxy::mend`].
+    /// Closes all connections, and each new one until [`Proxy::heal`].
     pub fn cut(&self) {
         self.state.send_replace(State::Cut);
     }
 
     /// Like [`Proxy::cut`], after forwarding `messages` more messages in either direction.
     pub fn cut_after(&self, messages: u32) {
-        self.state.send_replace(State::Counted(messages));
+        self.state.send_replace(State::CutAfter(messages));
     }
 
     /// Returns whether the cut scheduled by [`Proxy::cut_after`] is still pending.
-    pub fn counts(&self) -> bool {
-        matches!(*self.state.borrow(), State::Counted(_))
+    pub fn is_cut_pending(&self) -> bool {
+        matches!(*self.state.borrow(), State::CutAfter(_))
     }
 
     /// Waits until the proxy is cut.
-    pub async fn is_cut(&self) {
+    pub async fn wait_until_cut(&self) {
         // This cannot fail, because `self` owns the sender.
         let _ = self.state.subscribe().wait_for(|state| *state == State::Cut).await;
     }
 
     /// Forwards all data again, including data that was held back.
-    pub fn mend(&self) {
-        self.state.send_replace(State::Whole);
+    pub fn heal(&self) {
+        self.state.send_replace(State::Forwarding);
     }
 }
 
@@ -116,22 +116,27 @@ async fn accept(
     listener: TcpListener,
     target: watch::Receiver<Arc<str>>,
     state: Arc<watch::Sender<State>>,
-    mut stranded: watch::Receiver<()>,
+    mut hang: watch::Receiver<()>,
 ) {
     let mut connections = JoinSet::new();
     loop {
         while connections.try_join_next().is_some() {}
         let Ok((stream, _)) = listener.accept().await else { continue };
-        stranded.mark_unchanged();
-        connections.spawn(carry(stream, target.borrow().clone(), state.clone(), stranded.clone()));
+        hang.mark_unchanged();
+        connections.spawn(serve_connection(
+            stream,
+            target.borrow().clone(),
+            state.clone(),
+            hang.clone(),
+        ));
     }
 }
 
-async fn carry(
+async fn serve_connection(
     from: TcpStream,
     target: Arc<str>,
     state: Arc<watch::Sender<State>>,
-    mut stranded: watch::Receiver<()>,
+    mut hang: watch::Receiver<()>,
 ) {
     if *state.borrow() == State::Cut {
         return;
@@ -141,22 +146,22 @@ async fn carry(
     let _ = (from.set_nodelay(true), to.set_nodelay(true));
     let ((from_read, from_write), (to_read, to_write)) = (from.into_split(), to.into_split());
     // Pinned outside the `select!`, so that the sockets of a hanging connection stay open.
-    let there = pin!(pass_on(from_read, to_write, &state, true));
-    let back = pin!(pass_on(to_read, from_write, &state, false));
+    let requests = pin!(forward(from_read, to_write, &state, true));
+    let responses = pin!(forward(to_read, from_write, &state, false));
     let mut watched = state.subscribe();
-    let is_stranded = tokio::select! {
-        () = there => false,
-        () = back => false,
+    let is_hanging = tokio::select! {
+        () = requests => false,
+        () = responses => false,
         _ = watched.wait_for(|state| *state == State::Cut) => false,
-        _ = stranded.changed() => true,
+        _ = hang.changed() => true,
     };
-    if is_stranded {
+    if is_hanging {
         std::future::pending().await
     }
 }
 
 /// Forwards one direction until either side closes.
-async fn pass_on(
+async fn forward(
     mut from: OwnedReadHalf,
     mut to: OwnedWriteHalf,
     state: &watch::Sender<State>,
@@ -165,7 +170,7 @@ async fn pass_on(
     let mut buffer = vec![0; 16 << 10];
     while let Ok(length @ 1..) = from.read(&mut buffer).await {
         let is_open = |state: &State| match state {
-            State::Whole | State::Counted(_) => true,
+            State::Forwarding | State::CutAfter(_) => true,
             State::Mute => is_request,
             State::Stalled | State::Cut => false,
         };
@@ -175,5 +180,32 @@ async fn pass_on(
         {
             return;
         }
+    }
+}
+
+// The names of the first release.
+impl Proxy {
+    #[doc(hidden)]
+    #[deprecated(since = "0.1.0", note = "use `heal`")]
+    pub fn mend(&self) {
+        self.heal();
+    }
+
+    #[doc(hidden)]
+    #[deprecated(since = "0.1.0", note = "use `hang_connections`")]
+    pub fn strand(&self) {
+        self.hang_connections();
+    }
+
+    #[doc(hidden)]
+    #[deprecated(since = "0.1.0", note = "use `is_cut_pending`")]
+    pub fn counts(&self) -> bool {
+        self.is_cut_pending()
+    }
+
+    #[doc(hidden)]
+    #[deprecated(since = "0.1.0", note = "use `wait_until_cut`")]
+    pub async fn is_cut(&self) {
+        self.wait_until_cut().await;
     }
 }

@@ -18,7 +18,7 @@ async fn a_single_member_keeps_its_data() {
     for round in 0..3 {
         let althing = Althing::connect(&url).await.expect("it starts");
         let guard =
-            althing.lock("job").acquire().within(TEST_TIMEOUT).await.expect("the lock is free");
+            althing.lock("job").acquire().wait(TEST_TIMEOUT).await.expect("the lock is free");
         assert!(Some(guard.token()) > last, "{} after {last:?}", guard.token());
         last = Some(guard.token());
         let seen = althing.kv().get("round").await.expect("a response").map(|entry| entry.value);
@@ -50,7 +50,7 @@ async fn three_members_survive_the_loss_of_one() {
     guard.check().expect("two of three are enough");
     let token = guard.token();
     guard.release().await.expect("the release succeeds");
-    let next = b.lock("job").acquire().within(TEST_TIMEOUT).await.expect("the lock is free");
+    let next = b.lock("job").acquire().wait(TEST_TIMEOUT).await.expect("the lock is free");
     assert!(next.token() > token);
     next.release().await.expect("the release succeeds");
 }

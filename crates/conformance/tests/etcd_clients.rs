@@ -51,8 +51,8 @@ impl Etcd {
     fn run(&self, arguments: &[&str]) -> String {
         let Output { status, stdout, stderr } =
             self.command(arguments).output().expect("the program starts");
-        let said = String::from_utf8_lossy(&stderr);
-        assert!(status.success(), "etcdctl {arguments:?}: {said}");
+        let output = String::from_utf8_lossy(&stderr);
+        assert!(status.success(), "etcdctl {arguments:?}: {output}");
         String::from_utf8(stdout).expect("text")
     }
 
@@ -71,12 +71,12 @@ impl Etcd {
 }
 
 /// A running `etcdctl lock` or `etcdctl elect`, which holds until it is interrupted.
-struct Theirs {
+struct EtcdctlHolder {
     process: Process,
     lines: UnboundedReceiver<String>,
 }
 
-impl Theirs {
+impl EtcdctlHolder {
     fn start(etcd: &Etcd, arguments: &[&str]) -> Self {
         let mut process = Process::spawn(etcd.command(arguments).stdout(Stdio::piped()));
         let output = BufReader::new(process.stdout.take().expect("the stream is piped"));
@@ -105,28 +105,28 @@ async fn etcdctl_and_the_library_exclude_each_other() {
     let Some(etcd) = Etcd::start() else { return };
     let althing = etcd.connect().await;
     for (theirs, is_election) in [(&["lock", "job"][..], false), (&["elect", "job", "me"], true)] {
-        let wish = || {
+        let acquire = || {
             if is_election {
                 althing.election("job").campaign("us")
             } else {
                 althing.lock("job").acquire()
             }
         };
-        let ours = wish().await.expect("the lock is free");
-        let mut first = Theirs::start(&etcd, theirs);
+        let ours = acquire().await.expect("the lock is free");
+        let mut first = EtcdctlHolder::start(&etcd, theirs);
         let waits = timeout(Duration::from_secs(1), first.holds()).await;
         assert!(waits.is_err(), "etcdctl {theirs:?} acquired what the library holds");
         ours.release().await.expect("the release succeeds");
         let key = first.holds().await;
         assert!(key.starts_with("job/"), "{key}");
         assert!(
-            wish().at_once().await.is_err_and(|error| error.is_busy()),
+            acquire().no_wait().await.is_err_and(|error| error.is_busy()),
             "two clients hold one lock"
         );
-        let next = tokio::spawn(wish().into_future());
+        let next = tokio::spawn(acquire().into_future());
         tokio::time::sleep(Duration::from_millis(300)).await;
         assert!(!next.is_finished(), "the library acquired what etcdctl {theirs:?} holds");
-        let lines = althing.lines().await.expect("a response");
+        let lines = althing.list_resources().await.expect("a response");
         assert!(lines.iter().any(|line| line.name() == "job"), "{lines:?}");
         first.end();
         let next =
@@ -142,7 +142,7 @@ async fn an_entry_has_one_lease_however_often_it_is_written() {
     let kv = etcd.connect().await.kv();
     let leases = || etcd.run(&["lease", "list"]).lines().skip(1).count();
     for value in ["a", "b", "c"] {
-        let write = Write::put("key", value).for_only(Duration::from_secs(3600));
+        let write = Write::put("key", value).ttl(Duration::from_secs(3600));
         kv.write(write.clone()).await.expect("the write succeeds");
         assert_eq!(kv.write(write.if_absent()).await.expect("a response"), None);
         assert_eq!(leases(), 1);
@@ -164,7 +164,7 @@ async fn a_lock_has_one_key_however_often_it_is_taken() {
     let mut keys = BTreeSet::new();
     for round in 0..8 {
         let guard = althing.lock("job").acquire().await.expect("the lock is free");
-        let refused = althing.lock("job").acquire().at_once().await;
+        let refused = althing.lock("job").acquire().no_wait().await;
         assert!(refused.is_err_and(|error| error.is_busy()));
         keys.insert(guard.key());
         if round % 2 == 0 {
@@ -208,13 +208,13 @@ async fn all_waiters_share_one_watch_stream() {
     let Some(etcd) = Etcd::start() else { return };
     etcd.connect().await;
     // A slow member must not time out, because failover would open a second stream.
-    let patient = format!("{}?timeout_ms=600000", etcd.deployment.url());
-    let althing = Althing::connect(&patient).await.expect("they are there");
+    let long_timeout = format!("{}?timeout_ms=600000", etcd.deployment.url());
+    let althing = Althing::connect(&long_timeout).await.expect("they are there");
     let guard = althing.lock("job").acquire().await.expect("the lock is free");
     let mut waiting = JoinSet::new();
     for _ in 0..WAITING {
-        let wish = althing.lock("job").acquire();
-        waiting.spawn(async move { wish.await?.release().await });
+        let acquire = althing.lock("job").acquire();
+        waiting.spawn(async move { acquire.await?.release().await });
     }
     let start = Instant::now();
     while etcd.metric("etcd_debugging_mvcc_watcher_total") < WAITING {
@@ -235,14 +235,17 @@ async fn a_user_needs_the_right_password() {
     etcd.run(&["user", "grant-role", "root", "root"]);
     etcd.run(&["auth", "enable"]);
     let as_user = |user: &str| etcd.deployment.url().replace("://", &format!("://{user}"));
-    for stranger in ["", "root:wrong@", "nobody:secret@"] {
+    for stranger in ["", "root:wrong@", "unknown:secret@"] {
         let refused = match Althing::connect(&as_user(stranger)).await {
             Ok(althing) => althing.lock("job").acquire().await.map(|_| ()),
             Err(error) => Err(error),
         };
         let refused = refused.expect_err(stranger);
         assert_eq!(refused.kind(), ErrorKind::Denied, "{refused}");
-        assert!(!format!("{refused:?}").contains("wrong"), "the error contains a password");
+        assert!(
+            !format!("{refused:?} {refused:#?}").contains("wrong"),
+            "the error contains a password"
+        );
     }
     let althing = Althing::connect(&as_user("root:secret@")).await.expect("the right password");
     let guard = althing.lock("job").acquire().await.expect("the lock is free");
@@ -256,11 +259,11 @@ async fn a_user_needs_the_right_password() {
     for word in ["disable", "enable"] {
         etcd.run(&["--user", "root:secret", "auth", word]);
     }
-    let wish = |number: u32| {
+    let acquire = |number: u32| {
         let lock = althing.lock(&format!("job-{number}"));
         async move { lock.acquire().await?.release().await }
     };
-    for held in (0..32).map(wish).collect::<JoinSet<_>>().join_all().await {
+    for held in (0..32).map(acquire).collect::<JoinSet<_>>().join_all().await {
         held.expect("the client authenticates again");
     }
 }

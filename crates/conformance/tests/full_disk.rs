@@ -31,8 +31,8 @@ async fn check_full_disk(megabytes: u32, start: impl FnOnce(&Path) -> Option<Dep
     let Some(disk) = SmallDisk::mount(megabytes) else { return };
     let Some(deployment) = start(disk.path()) else { return };
     let (one, other) = (connect(&deployment.url()).await, connect(&deployment.url()).await);
-    let wish = |althing: &Althing| althing.lock("held").acquire().lease(2 * TEST_TIMEOUT);
-    let held = wish(&one).await.expect("the lock is free");
+    let acquire = |althing: &Althing| althing.lock("held").acquire().lease(2 * TEST_TIMEOUT);
+    let held = acquire(&one).await.expect("the lock is free");
     one.kv().put("small", "1").await.expect("the write succeeds");
     disk.fill();
     let value: [u8; 4000] = rand::random();
@@ -62,7 +62,7 @@ async fn check_full_disk(megabytes: u32, start: impl FnOnce(&Path) -> Option<Dep
     assert!(taken.is_none(), "a full disk lost a held lock");
     let token = held.token();
     held.release().await.expect("the lock was never lost");
-    let next = wish(&other).within(TEST_TIMEOUT).await.expect("the lock is free");
+    let next = acquire(&other).wait(TEST_TIMEOUT).await.expect("the lock is free");
     assert!(next.token() > token);
     next.release().await.expect("the release succeeds");
     drop((one, other, deployment));

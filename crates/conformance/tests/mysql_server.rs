@@ -79,7 +79,7 @@ async fn a_clock_that_goes_back_keeps_no_dead_holder_alive() {
     }
     let waiting = tokio::spawn(althing.lock("lock").acquire().into_future());
     let start = Instant::now();
-    while althing.places(Kind::Lock, "lock").await.expect("a response").len() < 2 {
+    while althing.list_members(Kind::Lock, "lock").await.expect("a response").len() < 2 {
         assert!(start.elapsed() < TEST_TIMEOUT, "the waiter never entered the queue");
     }
     // Moving all stored times forward is equivalent to setting the clock back.
@@ -193,7 +193,7 @@ async fn connection_errors_have_the_right_kind() {
         (app.clone(), ErrorKind::Denied),
         (url.replace("/app", "/nothing"), ErrorKind::Input),
         (url.replace("/app", ""), ErrorKind::Input),
-        (url.replace("root@", "nobody:x@"), ErrorKind::Denied),
+        (url.replace("root@", "unknown:x@"), ErrorKind::Denied),
         (format!("{url}?ssl-mode=REQUIRED"), ErrorKind::Unreachable),
         (format!("{url}?ssl-mode=perhaps"), ErrorKind::Input),
         (format!("{url}?pool=4"), ErrorKind::Input),

@@ -49,9 +49,9 @@ fn signal(process: i32, name: &str) {
 }
 
 /// Waits until the lock's queue has at least `count` members, including the holder.
-async fn line_up(althing: &Althing, lock: &str, count: usize) {
+async fn wait_for_queue(althing: &Althing, lock: &str, count: usize) {
     let start = Instant::now();
-    while althing.places(Kind::Lock, lock).await.expect("a response").len() < count {
+    while althing.list_members(Kind::Lock, lock).await.expect("a response").len() < count {
         assert!(start.elapsed() < TEST_TIMEOUT, "the queue never reached {count} members");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
@@ -63,7 +63,7 @@ async fn hands_over(url: &str, lock: &str) {
     let guard = one.lock(lock).acquire().await.expect("the lock is free");
     let next = other.lock(lock);
     let waiting = tokio::spawn(async move { next.acquire().await });
-    line_up(&one, lock, 2).await;
+    wait_for_queue(&one, lock, 2).await;
     let token = guard.token();
     guard.release().await.expect("the release succeeds");
     let next =
@@ -176,7 +176,7 @@ async fn a_clock_that_goes_back_keeps_no_dead_holder_alive() {
                 SELECT althing_enter('lock', 'lock', 'c', 1, false, 1, true, '')";
     administrator.batch_execute(dead).await.expect("the functions are there");
     let waiting = tokio::spawn(althing.lock("lock").acquire().into_future());
-    line_up(&althing, "lock", 2).await;
+    wait_for_queue(&althing, "lock", 2).await;
     // Moving all stored times forward is equivalent to setting the clock back.
     let back = "UPDATE althing_leases SET begins = begins + interval '1 hour',
                                           ends = ends + interval '1 hour'";
@@ -198,16 +198,16 @@ async fn a_clock_that_goes_back_keeps_no_dead_holder_alive() {
 async fn a_release_lost_in_a_crash_is_repeated() {
     let Some((mut deployment, _)) = start(&["wal_writer_delay=10s"]).await else { return };
     let (one, other) = (connect(&deployment.url()).await, connect(&deployment.url()).await);
-    let wish = |name| one.lock(name).acquire().lease(10 * TEST_TIMEOUT);
-    let held = wish("held").await.expect("the lock is free");
-    let guard = wish("lock").await.expect("the lock is free");
+    let acquire = |name| one.lock(name).acquire().lease(10 * TEST_TIMEOUT);
+    let held = acquire("held").await.expect("the lock is free");
+    let guard = acquire("lock").await.expect("the lock is free");
     let token = guard.token();
     guard.release().await.expect("the release succeeds");
     deployment.nodes()[0].kill();
     deployment.nodes()[0].start();
     administrator(&deployment.addresses()[0]).await;
     let next =
-        other.lock("lock").acquire().within(TEST_TIMEOUT).await.expect("the release is repeated");
+        other.lock("lock").acquire().wait(TEST_TIMEOUT).await.expect("the release is repeated");
     assert!(next.token() > token);
     held.check().expect("a lease outlives a crash");
     assert!(other.lock("held").try_acquire().await.expect("a response").is_none());
@@ -254,9 +254,9 @@ async fn a_cancelled_wait_leaves_no_waiting_session() {
     };
     for _ in 0..5 {
         let lock = other.lock("lock");
-        let wish = tokio::spawn(async move { lock.acquire().await });
+        let acquire = tokio::spawn(async move { lock.acquire().await });
         wait_until(1).await;
-        wish.abort();
+        acquire.abort();
         wait_until(0).await;
     }
     let sessions = "SELECT FROM pg_stat_activity WHERE query LIKE '%althing_lock%'
@@ -278,18 +278,18 @@ async fn many_waiters_in_one_process_use_two_connections() {
     // Create the lease first. Otherwise the first waiter would wait for it and could be overtaken.
     let _lease = other.lock("another").acquire().await.expect("the lock is free");
     let served = Arc::new(Mutex::new(Vec::new()));
-    let wish = |number| {
+    let acquire = |number| {
         let (lock, served) = (other.lock("lock"), served.clone());
         async move {
-            let guard = lock.acquire().within(TEST_TIMEOUT).await.expect("the waiter acquires");
+            let guard = lock.acquire().wait(TEST_TIMEOUT).await.expect("the waiter acquires");
             served.lock().expect("no panic").push(number);
             guard.release().await.expect("the release succeeds");
         }
     };
-    let crowd = tokio::spawn(join_all((0..CROWD).map(wish)));
-    line_up(&other, "lock", CROWD + 1).await;
-    assert_eq!(one.places(Kind::Lock, "lock").await.expect("a response").len(), 2);
-    let refused = other.lock("lock").acquire().within(Duration::from_secs(2)).await;
+    let crowd = tokio::spawn(join_all((0..CROWD).map(acquire)));
+    wait_for_queue(&other, "lock", CROWD + 1).await;
+    assert_eq!(one.list_members(Kind::Lock, "lock").await.expect("a response").len(), 2);
+    let refused = other.lock("lock").acquire().wait(Duration::from_secs(2)).await;
     assert_eq!(refused.expect_err("the lock is held").kind(), ErrorKind::Busy);
     let locks = "SELECT DISTINCT pid FROM pg_locks WHERE locktype = 'advisory'";
     assert_eq!(administrator.query(locks, &[]).await.expect("a response").len(), 3);
@@ -309,14 +309,14 @@ async fn a_payload_update_fails_if_the_session_is_lost() {
     signal(holder, "-STOP");
     let saying = tokio::spawn({
         let guard = guard.clone();
-        async move { guard.proclaim("still here").await }
+        async move { guard.set_payload("still here").await }
     });
     tokio::time::sleep(Duration::from_millis(100)).await;
     signal(holder, "-TERM");
     signal(holder, "-CONT");
-    let said =
+    let output =
         timeout(TEST_TIMEOUT, saying).await.expect("the update completes").expect("no panic");
-    assert!(said.is_err(), "an update that no client can see was reported as done");
+    assert!(output.is_err(), "an update that no client can see was reported as done");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -346,7 +346,7 @@ fn a_lock_can_be_released_on_another_runtime() {
     let taken = home.block_on(lock.acquire().lease(Duration::from_secs(600)).into_future());
     let released = here.block_on(taken.expect("the lock is free").release());
     released.expect("the release succeeds");
-    let next = here.block_on(lock.acquire().within(TEST_TIMEOUT).into_future());
+    let next = here.block_on(lock.acquire().wait(TEST_TIMEOUT).into_future());
     here.block_on(next.expect("the lock is free").release()).expect("the release succeeds");
 }
 
@@ -363,11 +363,11 @@ async fn an_unresponsive_session_does_not_block_the_queue() {
     silent.release().await.expect("the release succeeds");
     well.release().await.expect("the release succeeds");
     let guard = one.lock("lock").acquire().await.expect("the lock is free");
-    let wish = || tokio::spawn(other.lock("lock").acquire().into_future());
-    let next = wish();
-    line_up(&other, "lock", 2).await;
-    let last = wish();
-    line_up(&other, "lock", 3).await;
+    let acquire = || tokio::spawn(other.lock("lock").acquire().into_future());
+    let next = acquire();
+    wait_for_queue(&other, "lock", 2).await;
+    let last = acquire();
+    wait_for_queue(&other, "lock", 3).await;
     signal(process, "-STOP");
     guard.release().await.expect("the release succeeds");
     let next = next.await.expect("no panic").expect("the waiter acquires");
@@ -388,17 +388,17 @@ async fn an_advisory_waiter_survives_a_lost_connection() {
     let url = format!("{}?mode=advisory", deployment.url());
     let (one, other) = (connect(&url).await, connect(&url).await);
     let guard = one.lock("lock").acquire().await.expect("the lock is free");
-    let wish = || {
+    let acquire = || {
         let lock = other.lock("lock");
-        async move { lock.acquire().within(TEST_TIMEOUT).await?.release().await }
+        async move { lock.acquire().wait(TEST_TIMEOUT).await?.release().await }
     };
-    let waiting = [tokio::spawn(wish()), tokio::spawn(wish())];
+    let waiting = [tokio::spawn(acquire()), tokio::spawn(acquire())];
     for ends in ["pg_terminate_backend", "pg_cancel_backend"] {
         let end = format!("SELECT {ends}(pid) FROM pg_locks WHERE NOT granted");
         // The previously terminated session may stay visible briefly.
         let start = Instant::now();
         loop {
-            line_up(&other, "lock", 3).await;
+            wait_for_queue(&other, "lock", 3).await;
             if !administrator.query(&end, &[]).await.expect("the statement succeeds").is_empty() {
                 break;
             }
@@ -442,8 +442,8 @@ async fn a_hanging_request_blocks_no_other() {
     let block = "BEGIN; SELECT pg_advisory_xact_lock(hashtextextended('althing lock/blocked', 0))";
     administrator.batch_execute(block).await.expect("the statement succeeds");
     let hang = |count| {
-        let wish = || tokio::spawn(one.lock("blocked").acquire().into_future());
-        std::iter::repeat_with(wish).take(count).collect::<Vec<_>>()
+        let acquire = || tokio::spawn(one.lock("blocked").acquire().into_future());
+        std::iter::repeat_with(acquire).take(count).collect::<Vec<_>>()
     };
     let mut hanging = hang(1);
     let guard = timeout(TEST_TIMEOUT, one.lock("free").acquire())
@@ -458,7 +458,7 @@ async fn a_hanging_request_blocks_no_other() {
         assert!(taken.is_none(), "a lease was not renewed");
         tokio::time::sleep(lease / 10).await;
     }
-    assert!(hanging.iter().all(|wish| !wish.is_finished()), "the requests were not blocked");
+    assert!(hanging.iter().all(|acquire| !acquire.is_finished()), "the requests were not blocked");
     held.check().expect("it was renewed all the time");
     administrator.batch_execute("COMMIT").await.expect("the statement succeeds");
     let (first, ..) = timeout(TEST_TIMEOUT, select_all(hanging)).await.expect("it continues");
@@ -499,7 +499,7 @@ async fn connection_errors_have_the_right_kind() {
     let url = deployment.url();
     for (url, kind) in [
         (format!("{}nothing", url.trim_end_matches("postgres")), ErrorKind::Input),
-        (url.replace("postgres@", "nobody@"), ErrorKind::Denied),
+        (url.replace("postgres@", "unknown@"), ErrorKind::Denied),
         (format!("{url}?sslmode=require"), ErrorKind::Unreachable),
         (format!("{url}?sslmode=perhaps"), ErrorKind::Input),
         (format!("{url}?pool=4"), ErrorKind::Input),
@@ -532,7 +532,7 @@ async fn roles_with_different_search_paths_share_their_locks() {
     for url in [deployment.url(), pooler.url()] {
         let other = connect(&url).await;
         assert!(other.lock("lock").try_acquire().await.expect("a response").is_none(), "{url}");
-        assert_eq!(other.lines().await.expect("a response").len(), 1);
+        assert_eq!(other.list_resources().await.expect("a response").len(), 1);
         hands_over(&url, "other").await;
     }
     hands_over(&format!("{}?mode=advisory", deployment.url()), "other").await;

@@ -50,11 +50,11 @@ fn command(deployment: &Deployment, words: &[&str]) -> String {
     let address = &deployment.addresses()[0];
     let (host, port) = address.split_once(':').expect("host:port");
     let mut client = Command::new("redis-cli");
-    let said = client.args(["-h", host, "-p", port]).args(words).output();
-    let said = said.expect("redis-cli is installed with the server");
-    let answer = String::from_utf8(said.stdout).expect("words");
-    assert!(said.status.success() && !answer.contains("ERR"), "{words:?}: {answer}");
-    answer.trim_end().to_owned()
+    let output = client.args(["-h", host, "-p", port]).args(words).output();
+    let output = output.expect("redis-cli is installed with the server");
+    let response = String::from_utf8(output.stdout).expect("words");
+    assert!(output.status.success() && !response.contains("ERR"), "{words:?}: {response}");
+    response.trim_end().to_owned()
 }
 
 /// Shifts all stored times, which is equivalent to moving the clock the other way.
@@ -71,7 +71,7 @@ fn move_clock_back(deployment: &Deployment, seconds: i64) {
 }
 
 /// Acquires a lock, then simulates a crash by dropping the runtime.
-fn hold_and_die(url: String, name: &'static str) -> Token {
+fn hold_and_crash(url: String, name: &'static str) -> Token {
     let holder = runtime();
     let guard = holder.block_on(async {
         let althing = try_open(&url).await.expect("the server is ready");
@@ -166,7 +166,7 @@ fn a_release_lost_in_a_failover_is_repeated() {
         assert!(other.lock("lock").try_acquire().await.expect("a response").is_none());
         deployment.nodes()[0].kill();
         deployment.nodes()[0].start();
-        let next = other.lock("lock").acquire().within(TEST_TIMEOUT).await;
+        let next = other.lock("lock").acquire().wait(TEST_TIMEOUT).await;
         next.expect("the lock is free").release().await.expect("the release succeeds");
         held.check().expect("its lease was renewed");
     });
@@ -238,7 +238,7 @@ fn held_locks_survive_maxmemory() {
         let refused = other.kv().put("key", "value").await.expect_err("there is no room");
         assert_eq!(refused.kind(), ErrorKind::Server);
         assert!(refused.to_string().contains("no memory left"), "{refused}");
-        assert_eq!(open(deployment).await.lines().await.expect("a list").len(), 1);
+        assert_eq!(open(deployment).await.list_resources().await.expect("a list").len(), 1);
         sleep(2 * LEASE).await;
         guard.release().await.expect("the lock was never lost");
     });
@@ -249,11 +249,11 @@ fn a_clock_that_goes_back_keeps_no_dead_holder_alive() {
     on_redis(&[], async |deployment| {
         let url = deployment.url();
         // Use a plain thread, so that no other runtime can release the lock.
-        let dead = std::thread::spawn(|| hold_and_die(url, "lock")).join();
+        let dead = std::thread::spawn(|| hold_and_crash(url, "lock")).join();
         move_clock_back(deployment, 3600);
         let althing = open(deployment).await;
-        let wish = althing.lock("lock").acquire().within(TEST_TIMEOUT);
-        let guard = wish.await.expect("the lease does not last another hour");
+        let acquire = althing.lock("lock").acquire().wait(TEST_TIMEOUT);
+        let guard = acquire.await.expect("the lease does not last another hour");
         assert!(guard.token() > dead.expect("no panic"));
         guard.release().await.expect("the release succeeds");
     });
@@ -281,12 +281,8 @@ fn tokens_grow_though_the_server_forgets_everything() {
         let revision = one.kv().put("key", "").await.expect("the write succeeds");
         command(deployment, &["FLUSHALL"]);
         command(deployment, &["SCRIPT", "FLUSH"]);
-        let next = other
-            .lock("lock")
-            .acquire()
-            .within(TEST_TIMEOUT)
-            .await
-            .expect("the lock is free again");
+        let next =
+            other.lock("lock").acquire().wait(TEST_TIMEOUT).await.expect("the lock is free again");
         assert!(next.token() > guard.token());
         assert!(other.kv().put("key", "").await.expect("the write succeeds") > revision);
         timeout(TEST_TIMEOUT, guard.lost()).await.expect("the first holder notices the loss");
@@ -304,12 +300,12 @@ fn an_idle_watcher_sends_no_requests() {
         let (told, mut news) = tokio::sync::mpsc::unbounded_channel();
         let watching = tokio::spawn(async move {
             loop {
-                let members = watch.next().await.expect("the server is ready");
-                let _ = told.send(members[0].payload.clone());
+                watch.changed().await.expect("the server is ready");
+                let _ = told.send(watch.members()[0].payload.clone());
             }
         });
         for word in ["two", "three"] {
-            membership.proclaim(word).await.expect("it is a member");
+            membership.set_payload(word).await.expect("it is a member");
             while news.recv().await.expect("the watcher runs") != word.as_bytes() {}
         }
         let asked = || -> u64 {
@@ -340,7 +336,7 @@ fn nothing_is_left_behind() {
             let guard = lock.write().await.expect("the lock is free");
             let reader = tokio::spawn(async move { lock.read().await });
             let key = format!("key-{number}");
-            althing.kv().write(Write::put(&key, "").for_only(LEASE)).await.expect("a response");
+            althing.kv().write(Write::put(&key, "").ttl(LEASE)).await.expect("a response");
             althing.kv().delete(&key).await.expect("it exists");
             guard.release().await.expect("the release succeeds");
             let reader = reader.await.expect("no panic").expect("the waiter acquires");
@@ -380,10 +376,12 @@ fn a_connection_that_hangs_loses_no_lock() {
         let guard = held.acquire().lease(lease).await.expect("the lock is free");
         let other = near.lock("wanted").acquire().await.expect("the lock is free");
         let waiting = tokio::spawn(async move { wanted.acquire().lease(lease).await });
-        while near.places(althing::engine::Kind::Lock, "wanted").await.expect("places").len() < 2 {
+        while near.list_members(althing::engine::Kind::Lock, "wanted").await.expect("places").len()
+            < 2
+        {
             sleep(Duration::from_millis(10)).await;
         }
-        proxy.strand();
+        proxy.hang_connections();
         sleep(lease + LEASE).await;
         guard.check().expect("the lease was renewed on a new connection");
         other.release().await.expect("the release succeeds");
@@ -414,9 +412,9 @@ fn a_release_succeeds_if_its_response_is_lost() {
         proxy.mute();
         let releasing = tokio::spawn(guard.release());
         let next =
-            near.lock("lock").acquire().within(TEST_TIMEOUT).await.expect("the lock was released");
+            near.lock("lock").acquire().wait(TEST_TIMEOUT).await.expect("the lock was released");
         proxy.cut();
-        proxy.mend();
+        proxy.heal();
         let released = timeout(TEST_TIMEOUT, releasing).await.expect("the release completes");
         released.expect("no panic").expect("the release succeeds");
         next.release().await.expect("the release succeeds");

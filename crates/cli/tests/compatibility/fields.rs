@@ -11,9 +11,9 @@ const EXTENSIONS: [&str; 3] = ["consensus", "writeQuorum", "electionQuorum"];
 
 /// Replaces a response with the paths of the fields that are set.
 pub(crate) fn present<T: Serialize>(
-    answer: Result<Response<T>, Status>,
+    response: Result<Response<T>, Status>,
 ) -> Result<Response<BTreeSet<String>>, Status> {
-    let message = serde_json::to_value(answer?.get_ref()).expect("every message has a JSON form");
+    let message = serde_json::to_value(response?.get_ref()).expect("every message has a JSON form");
     let mut paths = BTreeSet::new();
     collect("", &message, &mut paths);
     Ok(Response::new(paths))

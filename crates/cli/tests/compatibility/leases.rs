@@ -8,67 +8,67 @@ use pb::lease_client::LeaseClient;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::Notes;
+use crate::Recorder;
 
-pub(crate) async fn note(notes: &mut Notes) {
-    let mut client = LeaseClient::new(notes.channel());
+pub(crate) async fn record(recorder: &mut Recorder) {
+    let mut client = LeaseClient::new(recorder.channel());
     let mut grant = async |ttl, id| client.lease_grant(pb::LeaseGrantRequest { ttl, id }).await;
     const GRANT: &str = "Lease.LeaseGrant";
-    notes.answer(GRANT, "a number given", grant(1000, 77).await);
-    notes.answer(GRANT, "a number that is taken", grant(1000, 77).await);
-    notes.answer(GRANT, "less than it takes to elect a leader", grant(1, 78).await);
-    notes.answer(GRANT, "no time at all", grant(0, 79).await);
-    notes.answer(GRANT, "less than no time", grant(-5, 80).await);
-    notes.answer(GRANT, "too long", grant(9_000_000_001, 81).await);
-    notes.answer(GRANT, "the longest", grant(9_000_000_000, 82).await);
-    notes.answer(GRANT, "a number below zero", grant(1000, -3).await);
+    recorder.response(GRANT, "a number given", grant(1000, 77).await);
+    recorder.response(GRANT, "a number that is taken", grant(1000, 77).await);
+    recorder.response(GRANT, "less than it takes to elect a leader", grant(1, 78).await);
+    recorder.response(GRANT, "no time at all", grant(0, 79).await);
+    recorder.response(GRANT, "less than no time", grant(-5, 80).await);
+    recorder.response(GRANT, "too long", grant(9_000_000_001, 81).await);
+    recorder.response(GRANT, "the longest", grant(9_000_000_000, 82).await);
+    recorder.response(GRANT, "a number below zero", grant(1000, -3).await);
 
-    let mut kv = KvClient::new(notes.channel());
+    let mut kv = KvClient::new(recorder.channel());
     for key in ["leased/b", "leased/a"] {
         let request = pb::PutRequest { key: key.into(), lease: 77, ..Default::default() };
-        notes.answer("KV.Put", "a key tied to a lease", kv.put(request).await);
+        recorder.response("KV.Put", "a key tied to a lease", kv.put(request).await);
     }
     for id in [78, 79, 80, 82, -3] {
-        let answer = client.lease_revoke(pb::LeaseRevokeRequest { id }).await;
-        notes.answer("Lease.LeaseRevoke", "one without keys", answer);
+        let response = client.lease_revoke(pb::LeaseRevokeRequest { id }).await;
+        recorder.response("Lease.LeaseRevoke", "one without keys", response);
     }
-    times(notes, &mut client).await;
-    let answer = client.lease_leases(pb::LeaseLeasesRequest {}).await;
-    notes.answer("Lease.LeaseLeases", "one", answer);
-    let answer = client.lease_revoke(pb::LeaseRevokeRequest { id: 77 }).await;
-    notes.answer("Lease.LeaseRevoke", "one with keys", answer);
-    let answer = client.lease_revoke(pb::LeaseRevokeRequest { id: 77 }).await;
-    notes.answer("Lease.LeaseRevoke", "nonexistent", answer);
-    let answer = client.lease_leases(pb::LeaseLeasesRequest {}).await;
-    notes.answer("Lease.LeaseLeases", "none", answer);
+    times(recorder, &mut client).await;
+    let response = client.lease_leases(pb::LeaseLeasesRequest {}).await;
+    recorder.response("Lease.LeaseLeases", "one", response);
+    let response = client.lease_revoke(pb::LeaseRevokeRequest { id: 77 }).await;
+    recorder.response("Lease.LeaseRevoke", "one with keys", response);
+    let response = client.lease_revoke(pb::LeaseRevokeRequest { id: 77 }).await;
+    recorder.response("Lease.LeaseRevoke", "nonexistent", response);
+    let response = client.lease_leases(pb::LeaseLeasesRequest {}).await;
+    recorder.response("Lease.LeaseLeases", "none", response);
     let gone = pb::RangeRequest { key: "leased/a".into(), ..Default::default() };
-    notes.answer("KV.Range", "a key whose lease has ended", kv.range(gone).await);
+    recorder.response("KV.Range", "a key whose lease has ended", kv.range(gone).await);
 }
 
-async fn times(notes: &mut Notes, client: &mut LeaseClient<tonic::transport::Channel>) {
+async fn times(recorder: &mut Recorder, client: &mut LeaseClient<tonic::transport::Channel>) {
     const CALL: &str = "Lease.LeaseTimeToLive";
     for (case, id, keys) in [("with its keys", 77, true), ("nonexistent", 404, true)] {
-        let answer = client.lease_time_to_live(pb::LeaseTimeToLiveRequest { id, keys }).await;
+        let response = client.lease_time_to_live(pb::LeaseTimeToLiveRequest { id, keys }).await;
         // The remaining TTL depends on timing, so round it up.
-        let answer = answer.map(|answer| {
-            answer.map(|message| pb::LeaseTimeToLiveResponse {
+        let response = response.map(|response| {
+            response.map(|message| pb::LeaseTimeToLiveResponse {
                 ttl: if message.ttl > 900 { 1000 } else { message.ttl },
                 // etcd returns the keys in no fixed order.
                 keys: message.keys.into_iter().collect::<BTreeSet<_>>().into_iter().collect(),
                 ..message
             })
         });
-        notes.answer(CALL, case, answer);
+        recorder.response(CALL, case, response);
     }
     const KEEP: &str = "Lease.LeaseKeepAlive";
     for (case, id) in [("one", 77), ("nonexistent", 404)] {
         let (requests, stream) = mpsc::channel(1);
         requests.send(pb::LeaseKeepAliveRequest { id }).await.expect("the channel has capacity");
         drop(requests);
-        let answers = client.lease_keep_alive(ReceiverStream::new(stream)).await;
-        let mut answers = answers.expect("it is served").into_inner();
-        let answer = answers.message().await;
-        notes.message(KEEP, case, answer);
-        notes.message(KEEP, "after the last request", answers.message().await);
+        let responses = client.lease_keep_alive(ReceiverStream::new(stream)).await;
+        let mut responses = responses.expect("it is served").into_inner();
+        let response = responses.message().await;
+        recorder.message(KEEP, case, response);
+        recorder.message(KEEP, "after the last request", responses.message().await);
     }
 }

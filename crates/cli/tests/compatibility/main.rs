@@ -6,10 +6,10 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+mod concurrency;
 mod fields;
 mod keys;
 mod leases;
-mod lines;
 mod page;
 mod servers;
 mod users;
@@ -38,77 +38,77 @@ const DIFFERENCES: &[(&str, &str, &str)] = &[
     ("Cluster.MemberUpdate", "a learner", "it stays a learner"),
     ("Cluster.MemberRemove", "the only member", "the code is FailedPrecondition, as in etcd 3.5"),
     ("Maintenance.Alarm", "no active alarm", HEADER),
-    ("KV.Compact", "non-root user", ROOT),
-    ("KV.Compact", "anonymous", ROOT),
+    ("KV.Compact", "non-root user", NEEDS_ROOT),
+    ("KV.Compact", "anonymous", NEEDS_ROOT),
     ("KV.Txn", "put of an unreadable key with prev_kv", AS_OUTSIDE),
     ("KV.Txn", "nested get of an unreadable key", AS_OUTSIDE),
     ("KV.Txn", "nested put of an unwritable key", AS_OUTSIDE),
     ("KV.Txn", "put to a lease with unwritable keys", AS_OUTSIDE),
-    ("Lease.LeaseGrant", "anonymous", USERS),
+    ("Lease.LeaseGrant", "anonymous", NEEDS_USER),
     ("Lease.LeaseTimeToLive", "with unreadable keys", LATER),
-    ("Lease.LeaseTimeToLive", "anonymous", USERS),
-    ("Lease.LeaseLeases", "anonymous", USERS),
+    ("Lease.LeaseTimeToLive", "anonymous", NEEDS_USER),
+    ("Lease.LeaseLeases", "anonymous", NEEDS_USER),
     (
         "Watch.Watch",
         "open range with only its first key readable",
         "denied, like a read of the same range",
     ),
-    ("Maintenance.Status", "anonymous", USERS),
-    ("Maintenance.Alarm", "anonymous", USERS),
+    ("Maintenance.Status", "anonymous", NEEDS_USER),
+    ("Maintenance.Alarm", "anonymous", NEEDS_USER),
     ("Maintenance.Alarm", "non-root user", HEADER),
-    ("Maintenance.Defragment", "anonymous", WORDS),
-    ("Maintenance.Defragment", "non-root user", WORDS),
-    ("Maintenance.Hash", "anonymous", WORDS),
-    ("Maintenance.Hash", "non-root user", WORDS),
-    ("Maintenance.HashKV", "anonymous", WORDS),
-    ("Maintenance.HashKV", "non-root user", WORDS),
+    ("Maintenance.Defragment", "anonymous", SAME_ERROR),
+    ("Maintenance.Defragment", "non-root user", SAME_ERROR),
+    ("Maintenance.Hash", "anonymous", SAME_ERROR),
+    ("Maintenance.Hash", "non-root user", SAME_ERROR),
+    ("Maintenance.HashKV", "anonymous", SAME_ERROR),
+    ("Maintenance.HashKV", "non-root user", SAME_ERROR),
     ("Auth.Authenticate", "a user without a password", "same error as for a wrong password"),
 ];
 
 /// For calls that etcd 3.4 allows anonymously although authentication is enabled.
-const USERS: &str = "denied, authentication is required";
-const ROOT: &str = "denied, root is required";
+const NEEDS_USER: &str = "denied, authentication is required";
+const NEEDS_ROOT: &str = "denied, root is required";
 const AS_OUTSIDE: &str = "denied, as outside a transaction";
 const LATER: &str = "denied, as in etcd 3.4.26 and later";
 const HEADER: &str = "the response has a header, as in etcd 3.5";
-const WORDS: &str = "same error code and message as in the other services";
+const SAME_ERROR: &str = "same error code and message as in the other services";
 
 /// Records one system's responses in request order.
-struct Notes {
+struct Recorder {
     channel: Channel,
     /// Whether to mask the revision in response headers.
-    forgets_revisions: bool,
-    notes: Vec<Note>,
+    masks_revisions: bool,
+    records: Vec<Record>,
 }
 
 /// The response to one request.
 #[derive(Debug, PartialEq, Eq)]
-struct Note {
+struct Record {
     /// The service and method, such as `KV.Put`.
     call: &'static str,
     /// The name of the case.
     case: &'static str,
-    answer: String,
+    response: String,
 }
 
-impl Notes {
+impl Recorder {
     fn channel(&self) -> Channel {
         self.channel.clone()
     }
 
     /// Records the response of a unary call.
-    fn answer<T: Serialize>(
+    fn response<T: Serialize>(
         &mut self,
         call: &'static str,
         case: &'static str,
-        answer: Result<Response<T>, Status>,
+        response: Result<Response<T>, Status>,
     ) {
-        let answer = match answer {
-            Ok(answer) => self.as_text(answer.get_ref()),
+        let response = match response {
+            Ok(response) => self.as_text(response.get_ref()),
             Err(status) => error(&status),
         };
 
-        self.notes.push(Note { call, case, answer });
+        self.records.push(Record { call, case, response });
     }
 
     /// Records one message of a stream, or its end.
@@ -118,21 +118,21 @@ impl Notes {
         case: &'static str,
         message: Result<Option<T>, Status>,
     ) {
-        let answer = match message {
-            Ok(Some(answer)) => self.as_text(&answer),
+        let response = match message {
+            Ok(Some(response)) => self.as_text(&response),
             Ok(None) => "the end".to_owned(),
             Err(status) => error(&status),
         };
 
-        self.notes.push(Note { call, case, answer });
+        self.records.push(Record { call, case, response });
     }
 
     /// Returns the JSON form. Fields that identify the server show only their presence.
-    fn as_text(&self, answer: &impl Serialize) -> String {
-        let mut value = serde_json::to_value(answer).expect("every message has a JSON form");
+    fn as_text(&self, response: &impl Serialize) -> String {
+        let mut value = serde_json::to_value(response).expect("every message has a JSON form");
         if let Some(Value::Object(header)) = value.get_mut("header") {
             let who = ["cluster_id", "member_id", "raft_term"];
-            let revision = self.forgets_revisions.then_some("revision");
+            let revision = self.masks_revisions.then_some("revision");
             for name in who.into_iter().chain(revision) {
                 header.entry(name).and_modify(|value| *value = "present".into());
             }
@@ -146,26 +146,30 @@ fn error(status: &Status) -> String {
 }
 
 /// Waits for a response. A timeout is recorded as an error.
-async fn in_time<T>(answer: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
+async fn in_time<T>(response: impl Future<Output = Result<T, Status>>) -> Result<T, Status> {
     let silence = || Err(Status::cancelled("no response"));
-    tokio::time::timeout(Duration::from_secs(10), answer).await.unwrap_or_else(|_| silence())
+    tokio::time::timeout(Duration::from_secs(10), response).await.unwrap_or_else(|_| silence())
 }
 
-async fn everything(system: &System) -> Vec<Note> {
-    let mut notes =
-        Notes { channel: system.channel(), forgets_revisions: false, notes: Vec::new() };
-    let noting = async {
-        servers::note_empty_store(&mut notes).await;
-        keys::note(&mut notes).await;
-        leases::note(&mut notes).await;
-        watches::note(&mut notes).await;
-        lines::note(&mut notes).await;
-        servers::note(&mut notes).await;
-        users::note(&mut notes).await;
+async fn everything(system: &System) -> Vec<Record> {
+    let mut recorder =
+        Recorder { channel: system.channel(), masks_revisions: false, records: Vec::new() };
+    let recording = async {
+        servers::record_empty_store(&mut recorder).await;
+        keys::record(&mut recorder).await;
+        leases::record(&mut recorder).await;
+        watches::record(&mut recorder).await;
+        concurrency::record(&mut recorder).await;
+        servers::record(&mut recorder).await;
+        users::record(&mut recorder).await;
     };
-    let ended = tokio::time::timeout(TEST_TIMEOUT, noting).await;
-    assert!(ended.is_ok(), "{system:?} timed out on the request after {:?}", notes.notes.last());
-    notes.notes
+    let ended = tokio::time::timeout(TEST_TIMEOUT, recording).await;
+    assert!(
+        ended.is_ok(),
+        "{system:?} timed out on the request after {:?}",
+        recorder.records.last()
+    );
+    recorder.records
 }
 
 #[tokio::test]
@@ -176,22 +180,23 @@ async fn responses_match_etcd_except_for_the_listed_differences() {
     let etcds = everything(&etcd).await;
     drop(etcd);
     let ours = everything(&System::althing()).await;
-    let places = |notes: &[Note]| -> Vec<_> { notes.iter().map(|it| (it.call, it.case)).collect() };
-    assert_eq!(places(&ours), places(&etcds), "the same calls were made");
+    let cases =
+        |records: &[Record]| -> Vec<_> { records.iter().map(|it| (it.call, it.case)).collect() };
+    assert_eq!(cases(&ours), cases(&etcds), "the same calls were made");
 
     let mut unknown = String::new();
     let mut met = BTreeSet::new();
     for (ours, etcds) in ours.iter().zip(&etcds) {
         let place = (ours.call, ours.case);
         let is_known = DIFFERENCES.iter().any(|(call, case, _)| (*call, *case) == place);
-        if ours.answer == etcds.answer {
+        if ours.response == etcds.response {
             continue;
         }
         if !is_known {
             let (call, case) = place;
             unknown += &format!(
                 "{call}, {case}:\n  Althing: {}\n  etcd:    {}\n",
-                ours.answer, etcds.answer
+                ours.response, etcds.response
             );
         }
         met.insert(place);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use crate::{DIFFERENCES, Note};
+use crate::{DIFFERENCES, Record};
 
 const PAGE: &str = "../../docs/server/etcd-compatibility.md";
 
@@ -34,10 +34,10 @@ const TRANSPORTS: &str = "
 ";
 
 /// Compares the page with the results. Rewrites it if `UPDATE_DOCUMENTS` is set.
-pub(crate) fn check(notes: &[Note]) {
+pub(crate) fn check(records: &[Record]) {
     let mut calls: BTreeMap<&str, usize> = BTreeMap::new();
-    for note in notes {
-        *calls.entry(note.call).or_default() += 1;
+    for record in records {
+        *calls.entry(record.call).or_default() += 1;
     }
     let mut page = INTRODUCTION.to_owned();
     for (call, count) in calls {

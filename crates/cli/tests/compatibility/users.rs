@@ -15,7 +15,7 @@ use tonic::Request;
 use tonic::transport::Channel;
 
 use crate::fields::present;
-use crate::{Notes, in_time};
+use crate::{Recorder, in_time};
 
 type Client = AuthClient<Channel>;
 
@@ -46,70 +46,75 @@ fn right(role: &str, kind: Type, key: &str, end: &str) -> pb::AuthRoleGrantPermi
     pb::AuthRoleGrantPermissionRequest { name: role.to_owned(), perm: Some(perm) }
 }
 
-pub(crate) async fn note(notes: &mut Notes) {
-    let mut client = AuthClient::new(notes.channel());
-    users(notes, &mut client).await;
-    roles(notes, &mut client).await;
-    enabling(notes, &mut client).await;
+pub(crate) async fn record(recorder: &mut Recorder) {
+    let mut client = AuthClient::new(recorder.channel());
+    users(recorder, &mut client).await;
+    roles(recorder, &mut client).await;
+    enabling(recorder, &mut client).await;
     let root = sign_in(&mut client, "root", "r").await;
     let ann = sign_in(&mut client, "ann", "another").await;
-    tokens(notes, &root).await;
-    management(notes, &mut client, &root, &ann).await;
-    keys(notes, &ann).await;
+    tokens(recorder, &root).await;
+    management(recorder, &mut client, &root, &ann).await;
+    keys(recorder, &ann).await;
     // From here on etcd 3.4 accepts writes that Althing denies, so the revisions diverge.
-    notes.forgets_revisions = true;
-    nested(notes, &ann).await;
-    leases(notes, &root, &ann).await;
-    watches(notes, &ann).await;
-    servers(notes, &ann).await;
-    revoked(notes, &mut client, &root, &ann).await;
-    let answer = client.auth_disable(by(&root, pb::AuthDisableRequest {})).await;
-    notes.answer("Auth.AuthDisable", "by root", answer);
-    let answer = client.auth_disable(pb::AuthDisableRequest {}).await;
-    notes.answer("Auth.AuthDisable", "again", answer);
+    recorder.masks_revisions = true;
+    nested(recorder, &ann).await;
+    leases(recorder, &root, &ann).await;
+    watches(recorder, &ann).await;
+    servers(recorder, &ann).await;
+    revoked(recorder, &mut client, &root, &ann).await;
+    let response = client.auth_disable(by(&root, pb::AuthDisableRequest {})).await;
+    recorder.response("Auth.AuthDisable", "by root", response);
+    let response = client.auth_disable(pb::AuthDisableRequest {}).await;
+    recorder.response("Auth.AuthDisable", "again", response);
 }
 
 async fn sign_in(client: &mut Client, name: &str, password: &str) -> String {
     let (name, password) = (name.to_owned(), password.to_owned());
-    let answer = client.authenticate(pb::AuthenticateRequest { name, password }).await;
-    answer.expect("it is the password").into_inner().token
+    let response = client.authenticate(pb::AuthenticateRequest { name, password }).await;
+    response.expect("it is the password").into_inner().token
 }
 
-async fn users(notes: &mut Notes, client: &mut Client) {
-    let answer = client.user_list(pb::AuthUserListRequest {}).await;
-    notes.answer("Auth.UserList", "none", answer);
+async fn users(recorder: &mut Recorder, client: &mut Client) {
+    let response = client.user_list(pb::AuthUserListRequest {}).await;
+    recorder.response("Auth.UserList", "none", response);
     for (case, name, password) in [
         ("a new one", "ann", "a"),
         ("existing", "ann", "b"),
         ("without a name", "", "b"),
         ("with an empty password", "eve", ""),
     ] {
-        notes.answer("Auth.UserAdd", case, client.user_add(user(name, password)).await);
+        recorder.response("Auth.UserAdd", case, client.user_add(user(name, password)).await);
     }
     let options = Some(UserAddOptions { no_password: true });
     let request = pb::AuthUserAddRequest { options, ..user("bob", "") };
-    notes.answer("Auth.UserAdd", "without a password", client.user_add(request).await);
-    let answer = client.user_list(pb::AuthUserListRequest {}).await;
-    notes.answer("Auth.UserList", "some", answer);
+    recorder.response("Auth.UserAdd", "without a password", client.user_add(request).await);
+    let response = client.user_list(pb::AuthUserListRequest {}).await;
+    recorder.response("Auth.UserList", "some", response);
     for (case, name) in [("existing", "ann"), ("nonexistent", "zoe")] {
-        let answer = client.user_get(pb::AuthUserGetRequest { name: name.to_owned() }).await;
-        notes.answer("Auth.UserGet", case, answer);
+        let response = client.user_get(pb::AuthUserGetRequest { name: name.to_owned() }).await;
+        recorder.response("Auth.UserGet", case, response);
         let (name, password) = (name.to_owned(), "another".to_owned());
         let request = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
-        notes.answer("Auth.UserChangePassword", case, client.user_change_password(request).await);
+        recorder.response(
+            "Auth.UserChangePassword",
+            case,
+            client.user_change_password(request).await,
+        );
     }
     for (case, name) in [("existing", "eve"), ("nonexistent", "eve")] {
-        let answer = client.user_delete(pb::AuthUserDeleteRequest { name: name.to_owned() }).await;
-        notes.answer("Auth.UserDelete", case, answer);
+        let response =
+            client.user_delete(pb::AuthUserDeleteRequest { name: name.to_owned() }).await;
+        recorder.response("Auth.UserDelete", case, response);
     }
 }
 
-async fn roles(notes: &mut Notes, client: &mut Client) {
+async fn roles(recorder: &mut Recorder, client: &mut Client) {
     const GRANT: &str = "Auth.RoleGrantPermission";
     const REVOKE: &str = "Auth.RoleRevokePermission";
     for (case, name) in [("a new one", "r"), ("existing", "r"), ("without a name", "")] {
-        let answer = client.role_add(pb::AuthRoleAddRequest { name: name.to_owned() }).await;
-        notes.answer("Auth.RoleAdd", case, answer);
+        let response = client.role_add(pb::AuthRoleAddRequest { name: name.to_owned() }).await;
+        recorder.response("Auth.RoleAdd", case, response);
     }
     for (case, request) in [
         ("to read a key", right("r", Type::Read, "read", "")),
@@ -120,7 +125,7 @@ async fn roles(notes: &mut Notes, client: &mut Client) {
         ("everything from a key on", right("r", Type::Read, "x", "\0")),
         ("to a role that is not there", right("s", Type::Read, "read", "")),
     ] {
-        notes.answer(GRANT, case, client.role_grant_permission(request).await);
+        recorder.response(GRANT, case, client.role_grant_permission(request).await);
     }
     for (case, role, key, end) in [
         ("existing", "r", "temporary", ""),
@@ -130,11 +135,11 @@ async fn roles(notes: &mut Notes, client: &mut Client) {
     ] {
         let (key, range_end) = (key.to_owned().into(), end.to_owned().into());
         let request = pb::AuthRoleRevokePermissionRequest { role: role.to_owned(), key, range_end };
-        notes.answer(REVOKE, case, client.role_revoke_permission(request).await);
+        recorder.response(REVOKE, case, client.role_revoke_permission(request).await);
     }
     for (case, role) in [("one with rights", "r"), ("nonexistent", "s")] {
-        let answer = client.role_get(pb::AuthRoleGetRequest { role: role.to_owned() }).await;
-        notes.answer("Auth.RoleGet", case, answer);
+        let response = client.role_get(pb::AuthRoleGetRequest { role: role.to_owned() }).await;
+        recorder.response("Auth.RoleGet", case, response);
     }
     for (case, user, role) in [
         ("a role that is there", "ann", "r"),
@@ -142,32 +147,33 @@ async fn roles(notes: &mut Notes, client: &mut Client) {
         ("a role that is not there", "ann", "s"),
         ("to a user that is not there", "zoe", "r"),
     ] {
-        let answer = client.user_grant_role(granted(user, role)).await;
-        notes.answer("Auth.UserGrantRole", case, answer);
+        let response = client.user_grant_role(granted(user, role)).await;
+        recorder.response("Auth.UserGrantRole", case, response);
     }
-    let answer = client.role_list(pb::AuthRoleListRequest {}).await;
-    notes.answer("Auth.RoleList", "some", answer);
+    let response = client.role_list(pb::AuthRoleListRequest {}).await;
+    recorder.response("Auth.RoleList", "some", response);
     client.role_add(pb::AuthRoleAddRequest { name: "gone".into() }).await.expect("it is new");
     client.user_grant_role(granted("ann", "gone")).await.expect("both are there");
     for (case, role) in [("one that a user has", "gone"), ("nonexistent", "gone")] {
-        let answer = client.role_delete(pb::AuthRoleDeleteRequest { role: role.to_owned() }).await;
-        notes.answer("Auth.RoleDelete", case, answer);
+        let response =
+            client.role_delete(pb::AuthRoleDeleteRequest { role: role.to_owned() }).await;
+        recorder.response("Auth.RoleDelete", case, response);
     }
-    let answer = client.user_get(pb::AuthUserGetRequest { name: "ann".into() }).await;
-    notes.answer("Auth.UserGet", "whose role is gone", answer);
+    let response = client.user_get(pb::AuthUserGetRequest { name: "ann".into() }).await;
+    recorder.response("Auth.UserGet", "whose role is gone", response);
     for (case, name, role) in
         [("a role that it does not have", "ann", "s"), ("of a user that is not there", "zoe", "r")]
     {
         let (name, role) = (name.to_owned(), role.to_owned());
-        let answer = client.user_revoke_role(pb::AuthUserRevokeRoleRequest { name, role }).await;
-        notes.answer("Auth.UserRevokeRole", case, answer);
+        let response = client.user_revoke_role(pb::AuthUserRevokeRoleRequest { name, role }).await;
+        recorder.response("Auth.UserRevokeRole", case, response);
     }
 }
 
-async fn enabling(notes: &mut Notes, client: &mut Client) {
+async fn enabling(recorder: &mut Recorder, client: &mut Client) {
     const CALL: &str = "Auth.AuthEnable";
     const AUTHENTICATE: &str = "Auth.Authenticate";
-    let mut kv = KvClient::new(notes.channel());
+    let mut kv = KvClient::new(recorder.channel());
     for key in ["read", "write", "both/1", "other", "read\0", "y"] {
         let request = pb::PutRequest { key: key.into(), value: "1".into(), ..Default::default() };
         kv.put(request).await.expect("no permission is needed");
@@ -176,92 +182,92 @@ async fn enabling(notes: &mut Notes, client: &mut Client) {
         name: name.to_owned(),
         password: password.to_owned(),
     };
-    let answer = client.authenticate(sign_in("ann", "another")).await;
-    notes.answer(AUTHENTICATE, "with authentication disabled", answer);
-    let answer = client.auth_enable(pb::AuthEnableRequest {}).await;
-    notes.answer(CALL, "without a root", answer);
+    let response = client.authenticate(sign_in("ann", "another")).await;
+    recorder.response(AUTHENTICATE, "with authentication disabled", response);
+    let response = client.auth_enable(pb::AuthEnableRequest {}).await;
+    recorder.response(CALL, "without a root", response);
     client.user_add(user("root", "r")).await.expect("it is new");
-    let answer = client.auth_enable(pb::AuthEnableRequest {}).await;
-    notes.answer(CALL, "with a root that has no role", answer);
-    let answer = client.user_grant_role(granted("root", "root")).await;
-    notes.answer("Auth.UserGrantRole", "root to root", answer);
-    notes.answer(CALL, "with root", client.auth_enable(pb::AuthEnableRequest {}).await);
-    let answer = client.auth_enable(pb::AuthEnableRequest {}).await;
-    notes.answer(CALL, "again, anonymous", answer);
+    let response = client.auth_enable(pb::AuthEnableRequest {}).await;
+    recorder.response(CALL, "with a root that has no role", response);
+    let response = client.user_grant_role(granted("root", "root")).await;
+    recorder.response("Auth.UserGrantRole", "root to root", response);
+    recorder.response(CALL, "with root", client.auth_enable(pb::AuthEnableRequest {}).await);
+    let response = client.auth_enable(pb::AuthEnableRequest {}).await;
+    recorder.response(CALL, "again, anonymous", response);
     for (case, name, password) in [
         ("a wrong password", "ann", "wrong"),
         ("a user that is not there", "zoe", "a"),
         ("a user without a password", "bob", ""),
-        ("nobody", "", ""),
+        ("an empty name", "", ""),
     ] {
-        let answer = client.authenticate(sign_in(name, password)).await;
-        notes.answer(AUTHENTICATE, case, answer);
+        let response = client.authenticate(sign_in(name, password)).await;
+        recorder.response(AUTHENTICATE, case, response);
     }
-    let answer = client.authenticate(sign_in("ann", "another")).await;
-    let answer = answer.map(|answer| {
-        answer.map(|message| {
+    let response = client.authenticate(sign_in("ann", "another")).await;
+    let response = response.map(|response| {
+        response.map(|message| {
             assert!(!message.token.is_empty());
             pb::AuthenticateResponse { token: "some".to_owned(), ..message }
         })
     });
-    notes.answer(AUTHENTICATE, "the password", answer);
+    recorder.response(AUTHENTICATE, "the password", response);
 }
 
-async fn tokens(notes: &mut Notes, root: &str) {
+async fn tokens(recorder: &mut Recorder, root: &str) {
     const CALL: &str = "KV.Range";
-    let mut kv = KvClient::new(notes.channel());
+    let mut kv = KvClient::new(recorder.channel());
     let range = || pb::RangeRequest { key: "read".into(), ..Default::default() };
-    notes.answer(CALL, "anonymous", kv.range(range()).await);
-    notes.answer(CALL, "by root", kv.range(by(root, range())).await);
-    notes.answer(CALL, "with an invalid token", kv.range(by("nonsense.1", range())).await);
+    recorder.response(CALL, "anonymous", kv.range(range()).await);
+    recorder.response(CALL, "by root", kv.range(by(root, range())).await);
+    recorder.response(CALL, "with an invalid token", kv.range(by("nonsense.1", range())).await);
     let mut request = Request::new(range());
     request.metadata_mut().insert("authorization", root.parse().expect("ASCII"));
-    notes.answer(CALL, "with the token where the gateway has it", kv.range(request).await);
+    recorder.response(CALL, "with the token where the gateway has it", kv.range(request).await);
     let put = || pb::PutRequest { key: "read".into(), value: "1".into(), ..Default::default() };
-    notes.answer("KV.Put", "anonymous", kv.put(put()).await);
-    notes.answer("KV.Put", "with an invalid token", kv.put(by("nonsense.1", put())).await);
+    recorder.response("KV.Put", "anonymous", kv.put(put()).await);
+    recorder.response("KV.Put", "with an invalid token", kv.put(by("nonsense.1", put())).await);
 }
 
-async fn management(notes: &mut Notes, client: &mut Client, root: &str, ann: &str) {
+async fn management(recorder: &mut Recorder, client: &mut Client, root: &str, ann: &str) {
     let name = || "root".to_owned();
-    let answer = client.user_delete(by(root, pb::AuthUserDeleteRequest { name: name() })).await;
-    notes.answer("Auth.UserDelete", "root", answer);
+    let response = client.user_delete(by(root, pb::AuthUserDeleteRequest { name: name() })).await;
+    recorder.response("Auth.UserDelete", "root", response);
     let request = pb::AuthUserRevokeRoleRequest { name: name(), role: name() };
-    let answer = client.user_revoke_role(by(root, request)).await;
-    notes.answer("Auth.UserRevokeRole", "root from root", answer);
-    let answer = client.role_delete(by(root, pb::AuthRoleDeleteRequest { role: name() })).await;
-    notes.answer("Auth.RoleDelete", "root", answer);
+    let response = client.user_revoke_role(by(root, request)).await;
+    recorder.response("Auth.UserRevokeRole", "root from root", response);
+    let response = client.role_delete(by(root, pb::AuthRoleDeleteRequest { role: name() })).await;
+    recorder.response("Auth.RoleDelete", "root", response);
     for (case, token) in [("anonymous", ""), ("non-root user", ann)] {
-        let answer = client.user_add(by(token, user("eve", "e"))).await;
-        notes.answer("Auth.UserAdd", case, answer);
-        let answer = client.user_grant_role(by(token, granted("ann", "root"))).await;
-        notes.answer("Auth.UserGrantRole", case, answer);
-        let answer = client.user_list(by(token, pb::AuthUserListRequest {})).await;
-        notes.answer("Auth.UserList", case, answer);
-        let answer = client.role_list(by(token, pb::AuthRoleListRequest {})).await;
-        notes.answer("Auth.RoleList", case, answer);
+        let response = client.user_add(by(token, user("eve", "e"))).await;
+        recorder.response("Auth.UserAdd", case, response);
+        let response = client.user_grant_role(by(token, granted("ann", "root"))).await;
+        recorder.response("Auth.UserGrantRole", case, response);
+        let response = client.user_list(by(token, pb::AuthUserListRequest {})).await;
+        recorder.response("Auth.UserList", case, response);
+        let response = client.role_list(by(token, pb::AuthRoleListRequest {})).await;
+        recorder.response("Auth.RoleList", case, response);
         let request = right("r", Type::Read, "more", "");
-        let answer = client.role_grant_permission(by(token, request)).await;
-        notes.answer("Auth.RoleGrantPermission", case, answer);
+        let response = client.role_grant_permission(by(token, request)).await;
+        recorder.response("Auth.RoleGrantPermission", case, response);
         let (name, password) = ("ann".to_owned(), "a".to_owned());
         let request = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
-        let answer = client.user_change_password(by(token, request)).await;
-        notes.answer("Auth.UserChangePassword", case, answer);
-        let answer = client.auth_disable(by(token, pb::AuthDisableRequest {})).await;
-        notes.answer("Auth.AuthDisable", case, answer);
+        let response = client.user_change_password(by(token, request)).await;
+        recorder.response("Auth.UserChangePassword", case, response);
+        let response = client.auth_disable(by(token, pb::AuthDisableRequest {})).await;
+        recorder.response("Auth.AuthDisable", case, response);
     }
     for (case, name) in [("oneself", "ann"), ("another user", "root")] {
         let request = pb::AuthUserGetRequest { name: name.to_owned() };
-        notes.answer("Auth.UserGet", case, client.user_get(by(ann, request)).await);
+        recorder.response("Auth.UserGet", case, client.user_get(by(ann, request)).await);
     }
     for (case, role) in [("own role", "r"), ("another user's role", "root")] {
         let request = pb::AuthRoleGetRequest { role: role.to_owned() };
-        notes.answer("Auth.RoleGet", case, client.role_get(by(ann, request)).await);
+        recorder.response("Auth.RoleGet", case, client.role_get(by(ann, request)).await);
     }
 }
 
-async fn keys(notes: &mut Notes, ann: &str) {
-    let mut kv = KvClient::new(notes.channel());
+async fn keys(recorder: &mut Recorder, ann: &str) {
+    let mut kv = KvClient::new(recorder.channel());
     for (case, key, end) in [
         ("a readable key", "read", ""),
         ("an unreadable key", "other", ""),
@@ -272,7 +278,7 @@ async fn keys(notes: &mut Notes, ann: &str) {
     ] {
         let (key, range_end) = (key.to_owned().into(), end.to_owned().into());
         let request = pb::RangeRequest { key, range_end, ..Default::default() };
-        notes.answer("KV.Range", case, kv.range(by(ann, request)).await);
+        recorder.response("KV.Range", case, kv.range(by(ann, request)).await);
     }
     for (case, key, prev_kv) in [
         ("a writable key", "write", false),
@@ -282,7 +288,7 @@ async fn keys(notes: &mut Notes, ann: &str) {
     ] {
         let key = key.to_owned().into();
         let request = pb::PutRequest { key, prev_kv, value: "2".into(), ..Default::default() };
-        notes.answer("KV.Put", case, kv.put(by(ann, request)).await);
+        recorder.response("KV.Put", case, kv.put(by(ann, request)).await);
     }
     for (case, key, end, prev_kv) in [
         ("an unwritable key", "read", "", false),
@@ -292,16 +298,16 @@ async fn keys(notes: &mut Notes, ann: &str) {
     ] {
         let (key, range_end) = (key.to_owned().into(), end.to_owned().into());
         let request = pb::DeleteRangeRequest { key, range_end, prev_kv };
-        notes.answer("KV.DeleteRange", case, kv.delete_range(by(ann, request)).await);
+        recorder.response("KV.DeleteRange", case, kv.delete_range(by(ann, request)).await);
     }
     let compact = pb::CompactionRequest { revision: 404_404, physical: false };
-    notes.answer("KV.Compact", "non-root user", kv.compact(by(ann, compact)).await);
-    notes.answer("KV.Compact", "anonymous", kv.compact(compact).await);
+    recorder.response("KV.Compact", "non-root user", kv.compact(by(ann, compact)).await);
+    recorder.response("KV.Compact", "anonymous", kv.compact(compact).await);
 }
 
-async fn nested(notes: &mut Notes, ann: &str) {
+async fn nested(recorder: &mut Recorder, ann: &str) {
     const CALL: &str = "KV.Txn";
-    let mut kv = KvClient::new(notes.channel());
+    let mut kv = KvClient::new(recorder.channel());
     let read = |key: &str| {
         Op::RequestRange(pb::RangeRequest { key: key.to_owned().into(), ..Default::default() })
     };
@@ -330,56 +336,56 @@ async fn nested(notes: &mut Notes, ann: &str) {
         ("nested get of an unreadable key", { txn(Op::RequestTxn(txn(read("other")))) }),
         ("nested put of an unwritable key", { txn(Op::RequestTxn(txn(write("other", false)))) }),
     ] {
-        notes.answer(CALL, case, kv.txn(by(ann, request)).await);
+        recorder.response(CALL, case, kv.txn(by(ann, request)).await);
     }
 }
 
-async fn leases(notes: &mut Notes, root: &str, ann: &str) {
-    let mut client = LeaseClient::new(notes.channel());
+async fn leases(recorder: &mut Recorder, root: &str, ann: &str) {
+    let mut client = LeaseClient::new(recorder.channel());
     let grant = |id| pb::LeaseGrantRequest { ttl: 1000, id };
-    notes.answer("Lease.LeaseGrant", "anonymous", client.lease_grant(grant(202)).await);
-    notes.answer(
+    recorder.response("Lease.LeaseGrant", "anonymous", client.lease_grant(grant(202)).await);
+    recorder.response(
         "Lease.LeaseGrant",
         "non-root user",
         client.lease_grant(by(ann, grant(201))).await,
     );
-    let mut kv = KvClient::new(notes.channel());
+    let mut kv = KvClient::new(recorder.channel());
     let put = |key: &str, lease| {
         let key = key.to_owned().into();
         pb::PutRequest { key, lease, value: "1".into(), ..Default::default() }
     };
-    let answer = kv.put(by(ann, put("write", 201))).await;
-    notes.answer("KV.Put", "to one's own lease", answer);
+    let response = kv.put(by(ann, put("write", 201))).await;
+    recorder.response("KV.Put", "to one's own lease", response);
     kv.put(by(root, put("other", 201))).await.expect("root has permission");
-    let answer = kv.put(by(ann, put("write", 201))).await;
-    notes.answer("KV.Put", "to a lease with keys that may not be written", answer);
+    let response = kv.put(by(ann, put("write", 201))).await;
+    recorder.response("KV.Put", "to a lease with keys that may not be written", response);
     let op = pb::RequestOp { request: Some(Op::RequestPut(put("write", 201))) };
     let txn = pb::TxnRequest { success: vec![op], ..Default::default() };
-    let answer = kv.txn(by(ann, txn)).await;
-    notes.answer("KV.Txn", "put to a lease with unwritable keys", answer);
+    let response = kv.txn(by(ann, txn)).await;
+    recorder.response("KV.Txn", "put to a lease with unwritable keys", response);
     let time = |id, keys| pb::LeaseTimeToLiveRequest { id, keys };
-    let answer = client.lease_time_to_live(by(ann, time(201, true))).await;
-    let answer = present(answer);
-    notes.answer("Lease.LeaseTimeToLive", "with unreadable keys", answer);
-    let answer = client.lease_time_to_live(time(201, false)).await;
-    let answer = present(answer);
-    notes.answer("Lease.LeaseTimeToLive", "anonymous", answer);
-    let answer = client.lease_leases(by(ann, pb::LeaseLeasesRequest {})).await;
-    let answer = present(answer);
-    notes.answer("Lease.LeaseLeases", "non-root user", answer);
-    let answer = client.lease_leases(pb::LeaseLeasesRequest {}).await;
-    let answer = present(answer);
-    notes.answer("Lease.LeaseLeases", "anonymous", answer);
+    let response = client.lease_time_to_live(by(ann, time(201, true))).await;
+    let response = present(response);
+    recorder.response("Lease.LeaseTimeToLive", "with unreadable keys", response);
+    let response = client.lease_time_to_live(time(201, false)).await;
+    let response = present(response);
+    recorder.response("Lease.LeaseTimeToLive", "anonymous", response);
+    let response = client.lease_leases(by(ann, pb::LeaseLeasesRequest {})).await;
+    let response = present(response);
+    recorder.response("Lease.LeaseLeases", "non-root user", response);
+    let response = client.lease_leases(pb::LeaseLeasesRequest {}).await;
+    let response = present(response);
+    recorder.response("Lease.LeaseLeases", "anonymous", response);
     let revoke = || pb::LeaseRevokeRequest { id: 201 };
-    let answer = client.lease_revoke(revoke()).await;
-    notes.answer("Lease.LeaseRevoke", "anonymous", answer);
-    let answer = client.lease_revoke(by(ann, revoke())).await;
-    notes.answer("Lease.LeaseRevoke", "with keys that may not be written", answer);
-    let answer = client.lease_revoke(by(root, revoke())).await;
-    notes.answer("Lease.LeaseRevoke", "by root", answer);
+    let response = client.lease_revoke(revoke()).await;
+    recorder.response("Lease.LeaseRevoke", "anonymous", response);
+    let response = client.lease_revoke(by(ann, revoke())).await;
+    recorder.response("Lease.LeaseRevoke", "with keys that may not be written", response);
+    let response = client.lease_revoke(by(root, revoke())).await;
+    recorder.response("Lease.LeaseRevoke", "by root", response);
 }
 
-async fn watches(notes: &mut Notes, ann: &str) {
+async fn watches(recorder: &mut Recorder, ann: &str) {
     const CALL: &str = "Watch.Watch";
     for (case, token, key, end) in [
         ("a readable key", ann, "read", ""),
@@ -389,7 +395,7 @@ async fn watches(notes: &mut Notes, ann: &str) {
         ("anonymous", "", "read", ""),
         ("with an invalid token", "nonsense.1", "read", ""),
     ] {
-        let mut client = WatchClient::new(notes.channel());
+        let mut client = WatchClient::new(recorder.channel());
         let (requests, stream) = tokio::sync::mpsc::channel(1);
         let create = pb::WatchCreateRequest {
             key: key.to_owned().into(),
@@ -399,51 +405,51 @@ async fn watches(notes: &mut Notes, ann: &str) {
         let union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
         let request = pb::WatchRequest { request_union: union };
         requests.send(request).await.expect("the channel has capacity");
-        let answer = client.watch(by(token, ReceiverStream::new(stream))).await;
-        let answer = match answer {
-            Ok(answer) => in_time(answer.into_inner().message()).await,
+        let response = client.watch(by(token, ReceiverStream::new(stream))).await;
+        let response = match response {
+            Ok(response) => in_time(response.into_inner().message()).await,
             Err(status) => Err(status),
         };
-        notes.message(CALL, case, answer);
+        recorder.message(CALL, case, response);
     }
 }
 
-async fn servers(notes: &mut Notes, ann: &str) {
+async fn servers(recorder: &mut Recorder, ann: &str) {
     for (case, token) in [("anonymous", ""), ("non-root user", ann)] {
-        let mut cluster = ClusterClient::new(notes.channel());
+        let mut cluster = ClusterClient::new(recorder.channel());
         let list = pb::MemberListRequest { linearizable: true };
-        let answer = cluster.member_list(by(token, list)).await;
-        let answer = present(answer);
-        notes.answer("Cluster.MemberList", case, answer);
-        let mut server = MaintenanceClient::new(notes.channel());
-        let answer = server.status(by(token, pb::StatusRequest {})).await;
-        let answer = present(answer);
-        notes.answer("Maintenance.Status", case, answer);
-        let answer = server.alarm(by(token, pb::AlarmRequest::default())).await;
-        let answer = present(answer);
-        notes.answer("Maintenance.Alarm", case, answer);
-        let answer = server.defragment(by(token, pb::DefragmentRequest {})).await;
-        let answer = present(answer);
-        notes.answer("Maintenance.Defragment", case, answer);
-        let answer = server.hash(by(token, pb::HashRequest {})).await;
-        let answer = present(answer);
-        notes.answer("Maintenance.Hash", case, answer);
-        let answer = server.hash_kv(by(token, pb::HashKvRequest { revision: 0 })).await;
-        let answer = present(answer);
-        notes.answer("Maintenance.HashKV", case, answer);
+        let response = cluster.member_list(by(token, list)).await;
+        let response = present(response);
+        recorder.response("Cluster.MemberList", case, response);
+        let mut server = MaintenanceClient::new(recorder.channel());
+        let response = server.status(by(token, pb::StatusRequest {})).await;
+        let response = present(response);
+        recorder.response("Maintenance.Status", case, response);
+        let response = server.alarm(by(token, pb::AlarmRequest::default())).await;
+        let response = present(response);
+        recorder.response("Maintenance.Alarm", case, response);
+        let response = server.defragment(by(token, pb::DefragmentRequest {})).await;
+        let response = present(response);
+        recorder.response("Maintenance.Defragment", case, response);
+        let response = server.hash(by(token, pb::HashRequest {})).await;
+        let response = present(response);
+        recorder.response("Maintenance.Hash", case, response);
+        let response = server.hash_kv(by(token, pb::HashKvRequest { revision: 0 })).await;
+        let response = present(response);
+        recorder.response("Maintenance.HashKV", case, response);
     }
 }
 
-async fn revoked(notes: &mut Notes, client: &mut Client, root: &str, ann: &str) {
+async fn revoked(recorder: &mut Recorder, client: &mut Client, root: &str, ann: &str) {
     const CALL: &str = "KV.Range";
-    let mut kv = KvClient::new(notes.channel());
+    let mut kv = KvClient::new(recorder.channel());
     let range = || pb::RangeRequest { key: "read".into(), ..Default::default() };
     let (role, key) = ("r".to_owned(), "read".into());
     let request = pb::AuthRoleRevokePermissionRequest { role, key, range_end: "".into() };
     client.role_revoke_permission(by(root, request)).await.expect("it exists");
-    notes.answer(CALL, "after the permission was revoked", kv.range(by(ann, range())).await);
+    recorder.response(CALL, "after the permission was revoked", kv.range(by(ann, range())).await);
     let (name, password) = ("ann".to_owned(), "third".to_owned());
     let request = pb::AuthUserChangePasswordRequest { name, password, ..Default::default() };
     client.user_change_password(by(root, request)).await.expect("it exists");
-    notes.answer(CALL, "after the password was changed", kv.range(by(ann, range())).await);
+    recorder.response(CALL, "after the password was changed", kv.range(by(ann, range())).await);
 }

@@ -12,7 +12,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
 use tonic::{Status, Streaming};
 
-use crate::{Notes, in_time};
+use crate::{Recorder, in_time};
 
 const CALL: &str = "Watch.Watch";
 
@@ -22,22 +22,22 @@ struct Stream {
     /// Holds the requests until the first read. etcd sends the stream's headers only with its first
     /// response, so opening blocks until a request is sent.
     unopened: Option<ReceiverStream<pb::WatchRequest>>,
-    answers: Option<Streaming<pb::WatchResponse>>,
+    responses: Option<Streaming<pb::WatchResponse>>,
 }
 
 impl Stream {
-    fn open(notes: &Notes) -> Self {
+    fn open(recorder: &Recorder) -> Self {
         let (requests, stream) = mpsc::channel(16);
-        let client = WatchClient::new(notes.channel());
+        let client = WatchClient::new(recorder.channel());
         let unopened = Some(ReceiverStream::new(stream));
-        Self { requests, client, unopened, answers: None }
+        Self { requests, client, unopened, responses: None }
     }
 
     async fn next(&mut self) -> Result<Option<pb::WatchResponse>, Status> {
         if let Some(requests) = self.unopened.take() {
-            self.answers = Some(in_time(self.client.watch(requests)).await?.into_inner());
+            self.responses = Some(in_time(self.client.watch(requests)).await?.into_inner());
         }
-        in_time(self.answers.as_mut().expect("it is open").message()).await
+        in_time(self.responses.as_mut().expect("it is open").message()).await
     }
 
     async fn ask(&mut self, request: RequestUnion) {
@@ -46,33 +46,33 @@ impl Stream {
     }
 
     /// Sends a request and records the next response.
-    async fn note(&mut self, notes: &mut Notes, case: &'static str, request: RequestUnion) {
+    async fn record(&mut self, recorder: &mut Recorder, case: &'static str, request: RequestUnion) {
         self.ask(request).await;
-        notes.message(CALL, case, self.next().await);
+        recorder.message(CALL, case, self.next().await);
     }
 
     async fn create(
         &mut self,
-        notes: &mut Notes,
+        recorder: &mut Recorder,
         case: &'static str,
         request: pb::WatchCreateRequest,
     ) {
-        self.note(notes, case, RequestUnion::CreateRequest(request)).await;
+        self.record(recorder, case, RequestUnion::CreateRequest(request)).await;
     }
 
     /// Records `count` events, however they are batched.
-    async fn events(&mut self, notes: &mut Notes, case: &'static str, count: usize) {
+    async fn events(&mut self, recorder: &mut Recorder, case: &'static str, count: usize) {
         let mut events: Vec<Event> = Vec::new();
         while events.len() < count {
-            let answer = self.next().await;
-            let Ok(Some(answer)) = answer else {
-                notes.message::<Event>(CALL, case, answer.map(|_| None));
+            let response = self.next().await;
+            let Ok(Some(response)) = response else {
+                recorder.message::<Event>(CALL, case, response.map(|_| None));
                 return;
             };
-            events.extend(answer.events);
+            events.extend(response.events);
         }
         for event in events {
-            notes.message(CALL, case, Ok(Some(event)));
+            recorder.message(CALL, case, Ok(Some(event)));
         }
     }
 }
@@ -86,97 +86,99 @@ fn watch(key: &str, range_end: &str, start_revision: i64) -> pb::WatchCreateRequ
     }
 }
 
-async fn write(notes: &Notes, key: &str) -> i64 {
+async fn write(recorder: &Recorder, key: &str) -> i64 {
     let request =
         pb::PutRequest { key: key.to_owned().into(), value: "w".into(), ..Default::default() };
-    let answer = KvClient::new(notes.channel()).put(request).await.expect("the write succeeds");
-    answer.into_inner().header.expect("a header").revision
+    let response =
+        KvClient::new(recorder.channel()).put(request).await.expect("the write succeeds");
+    response.into_inner().header.expect("a header").revision
 }
 
-async fn erase(notes: &Notes, key: &str) -> i64 {
+async fn erase(recorder: &Recorder, key: &str) -> i64 {
     let request = pb::DeleteRangeRequest { key: key.to_owned().into(), ..Default::default() };
-    let answer = KvClient::new(notes.channel()).delete_range(request).await.expect("it is done");
-    answer.into_inner().header.expect("a header").revision
+    let response =
+        KvClient::new(recorder.channel()).delete_range(request).await.expect("it is done");
+    response.into_inner().header.expect("a header").revision
 }
 
-pub(crate) async fn note(notes: &mut Notes) {
-    events(notes).await;
-    management(notes).await;
-    history(notes).await;
+pub(crate) async fn record(recorder: &mut Recorder) {
+    events(recorder).await;
+    management(recorder).await;
+    history(recorder).await;
 }
 
-async fn events(notes: &mut Notes) {
-    let mut stream = Stream::open(notes);
+async fn events(recorder: &mut Recorder) {
+    let mut stream = Stream::open(recorder);
     stream
-        .create(notes, "created", pb::WatchCreateRequest { prev_kv: true, ..watch("w", "x", 0) })
+        .create(recorder, "created", pb::WatchCreateRequest { prev_kv: true, ..watch("w", "x", 0) })
         .await;
-    write(notes, "w/1").await;
-    write(notes, "w/1").await;
-    write(notes, "other").await;
-    erase(notes, "w/1").await;
-    stream.events(notes, "written, again, and deleted", 3).await;
+    write(recorder, "w/1").await;
+    write(recorder, "w/1").await;
+    write(recorder, "other").await;
+    erase(recorder, "w/1").await;
+    stream.events(recorder, "written, again, and deleted", 3).await;
     for (case, filter) in [("no writes", FilterType::Noput), ("no deletions", FilterType::Nodelete)]
     {
-        let mut stream = Stream::open(notes);
+        let mut stream = Stream::open(recorder);
         let request = pb::WatchCreateRequest { filters: vec![filter.into()], ..watch("w", "x", 0) };
-        stream.create(notes, case, request).await;
-        write(notes, "w/2").await;
-        erase(notes, "w/2").await;
-        stream.events(notes, case, 1).await;
+        stream.create(recorder, case, request).await;
+        write(recorder, "w/2").await;
+        erase(recorder, "w/2").await;
+        stream.events(recorder, case, 1).await;
     }
-    let mut stream = Stream::open(notes);
-    stream.create(notes, "no key is the least key", watch("", "", 0)).await;
-    let mut stream = Stream::open(notes);
-    stream.create(notes, "everything", watch("", "\0", 0)).await;
-    write(notes, "anything").await;
-    stream.events(notes, "everything", 1).await;
+    let mut stream = Stream::open(recorder);
+    stream.create(recorder, "no key is the least key", watch("", "", 0)).await;
+    let mut stream = Stream::open(recorder);
+    stream.create(recorder, "everything", watch("", "\0", 0)).await;
+    write(recorder, "anything").await;
+    stream.events(recorder, "everything", 1).await;
 }
 
-async fn management(notes: &mut Notes) {
-    let mut stream = Stream::open(notes);
+async fn management(recorder: &mut Recorder) {
+    let mut stream = Stream::open(recorder);
     for (case, watch_id) in [("the first number", 0), ("a number given", 7), ("the next number", 0)]
     {
         let request = pb::WatchCreateRequest { watch_id, ..watch("m", "", 0) };
-        stream.create(notes, case, request).await;
+        stream.create(recorder, case, request).await;
     }
     let taken = pb::WatchCreateRequest { watch_id: 7, ..watch("m", "", 0) };
-    stream.create(notes, "a number that is taken", taken).await;
-    stream.create(notes, "a range that no key is in", watch("m", "a", 0)).await;
+    stream.create(recorder, "a number that is taken", taken).await;
+    stream.create(recorder, "a range that no key is in", watch("m", "a", 0)).await;
     let progress = RequestUnion::ProgressRequest(pb::WatchProgressRequest {});
-    stream.note(notes, "progress", progress).await;
+    stream.record(recorder, "progress", progress).await;
     let cancel = RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: 7 });
-    stream.note(notes, "canceled", cancel).await;
+    stream.record(recorder, "canceled", cancel).await;
     // Cancelling an unknown watch has no response, so the next response belongs to the next
     // request.
     let nothing = RequestUnion::CancelRequest(pb::WatchCancelRequest { watch_id: 99 });
     stream.ask(nothing).await;
-    stream.create(notes, "after a cancellation of nothing", watch("m", "", 0)).await;
+    stream.create(recorder, "after a cancellation of nothing", watch("m", "", 0)).await;
 }
 
-async fn history(notes: &mut Notes) {
-    let first = write(notes, "h").await;
-    write(notes, "h").await;
-    let deleted = erase(notes, "h").await;
-    write(notes, "h").await;
-    let mut stream = Stream::open(notes);
-    stream.create(notes, "from the past", watch("h", "", first)).await;
-    stream.events(notes, "from the past", 4).await;
-    let mut stream = Stream::open(notes);
-    let next = write(notes, "unrelated").await + 2;
-    stream.create(notes, "from the future", watch("h", "", next)).await;
-    write(notes, "h").await;
-    write(notes, "h").await;
-    stream.events(notes, "from the future", 1).await;
+async fn history(recorder: &mut Recorder) {
+    let first = write(recorder, "h").await;
+    write(recorder, "h").await;
+    let deleted = erase(recorder, "h").await;
+    write(recorder, "h").await;
+    let mut stream = Stream::open(recorder);
+    stream.create(recorder, "from the past", watch("h", "", first)).await;
+    stream.events(recorder, "from the past", 4).await;
+    let mut stream = Stream::open(recorder);
+    let next = write(recorder, "unrelated").await + 2;
+    stream.create(recorder, "from the future", watch("h", "", next)).await;
+    write(recorder, "h").await;
+    write(recorder, "h").await;
+    stream.events(recorder, "from the future", 1).await;
 
     let request = pb::CompactionRequest { revision: deleted, physical: true };
-    let compacted = KvClient::new(notes.channel()).compact(request).await;
-    notes.answer("KV.Compact", "up to a deletion", compacted);
-    let mut stream = Stream::open(notes);
-    stream.create(notes, "from before the compacted revision", watch("h", "", first)).await;
-    let answer = stream.next().await.expect("the stream goes on");
-    let answer = answer.expect("the stream goes on");
-    notes.message(CALL, "a compacted revision", Ok(Some(answer)));
-    let mut stream = Stream::open(notes);
-    stream.create(notes, "from after the compacted revision", watch("h", "", deleted + 1)).await;
-    stream.events(notes, "from after the compacted revision", 3).await;
+    let compacted = KvClient::new(recorder.channel()).compact(request).await;
+    recorder.response("KV.Compact", "up to a deletion", compacted);
+    let mut stream = Stream::open(recorder);
+    stream.create(recorder, "from before the compacted revision", watch("h", "", first)).await;
+    let response = stream.next().await.expect("the stream goes on");
+    let response = response.expect("the stream goes on");
+    recorder.message(CALL, "a compacted revision", Ok(Some(response)));
+    let mut stream = Stream::open(recorder);
+    stream.create(recorder, "from after the compacted revision", watch("h", "", deleted + 1)).await;
+    stream.events(recorder, "from after the compacted revision", 3).await;
 }

@@ -123,11 +123,12 @@ async fn bad_requests_get_the_documented_answer() {
         let route = format!("/v1/transactions{route}");
         let url = format!("http://127.0.0.1:{}{}", server.port, route.replace("{id}", id));
         let request = client.request(method.parse().expect("a method"), url);
-        let answer = request.header(header.0, header.1).body(body.to_owned()).send().await;
-        let (answer, case) = (answer.expect("a response"), format!("{method} {route} {body:.80}"));
-        assert_eq!(answer.status(), expected, "{case}");
-        assert_eq!(answer.headers().contains_key("allow"), expected == 405, "{case}");
-        assert!(answer.json::<Value>().await.expect(&case)["error"].is_string(), "{case}");
+        let response = request.header(header.0, header.1).body(body.to_owned()).send().await;
+        let (response, case) =
+            (response.expect("a response"), format!("{method} {route} {body:.80}"));
+        assert_eq!(response.status(), expected, "{case}");
+        assert_eq!(response.headers().contains_key("allow"), expected == 405, "{case}");
+        assert!(response.json::<Value>().await.expect(&case)["error"].is_string(), "{case}");
         if let Some(operation) = description["paths"][&route].get(method.to_lowercase()) {
             assert!(operation["responses"][expected.to_string()].is_object(), "{case}");
         }

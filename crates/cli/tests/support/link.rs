@@ -27,7 +27,7 @@ impl Link {
     }
 
     /// Accepts connections again.
-    pub fn mend(&self) {
-        self.proxy.mend();
+    pub fn heal(&self) {
+        self.proxy.heal();
     }
 }

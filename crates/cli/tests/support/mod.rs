@@ -106,7 +106,7 @@ impl Cluster {
     }
 
     /// Adds an unstarted node that joins the cluster, with extra `arguments`. Returns its index.
-    pub fn plan_newcomer(&mut self, name: &str, arguments: &[&str]) -> usize {
+    pub fn plan_joining_node(&mut self, name: &str, arguments: &[&str]) -> usize {
         let members: Vec<Member> =
             self.servers.iter().map(|server| server.member.clone()).collect();
         let member = Member::new(name, self.folder.path());
@@ -158,7 +158,7 @@ impl Cluster {
 impl Server {
     fn new(member: Member, arguments: Vec<String>, extra: &[&str]) -> Self {
         let mut server = Self { node: member.node(althing()), member, arguments };
-        server.also(extra);
+        server.add_arguments(extra);
         server
     }
 
@@ -174,7 +174,7 @@ impl Server {
     }
 
     /// Like [`Self::start`], with a limit on open files.
-    pub fn start_limited(&mut self, files: u64) {
+    pub fn start_with_file_limit(&mut self, files: u64) {
         let mut shell = althing_command("sh");
         shell.args(["-c", &format!("ulimit -n {files} && exec \"$0\" \"$@\"")]);
         shell.arg(althing().get_program());
@@ -203,7 +203,7 @@ impl Server {
     }
 
     /// Runs the server until it exits, for a start that must fail.
-    pub fn run_to_the_end(&self) -> Output {
+    pub fn run_until_exit(&self) -> Output {
         althing().args(&self.arguments).output().expect("the binary starts")
     }
 
@@ -217,7 +217,7 @@ impl Server {
     }
 
     /// Appends arguments for the next start.
-    pub fn also(&mut self, arguments: &[&str]) {
+    pub fn add_arguments(&mut self, arguments: &[&str]) {
         self.arguments.extend(arguments.iter().map(|argument| (*argument).to_owned()));
     }
 
@@ -227,8 +227,9 @@ impl Server {
         loop {
             let list = pb::MemberListRequest { linearizable: true };
             let mut client = pb::cluster_client::ClusterClient::new(self.channel());
-            let answer = client.member_list(list).await;
-            let members = answer.map(|answer| answer.into_inner().members).unwrap_or_default();
+            let response = client.member_list(list).await;
+            let members =
+                response.map(|response| response.into_inner().members).unwrap_or_default();
             let is_started =
                 |member: &pb::Member| member.name == self.name && !member.own_urls().is_empty();
             if members.iter().any(is_started) {
@@ -263,8 +264,8 @@ impl Server {
 
     pub async fn status(&self) -> Option<pb::StatusResponse> {
         let channel = self.channel();
-        let answer = MaintenanceClient::new(channel).status(pb::StatusRequest::default()).await;
-        Some(answer.ok()?.into_inner())
+        let response = MaintenanceClient::new(channel).status(pb::StatusRequest::default()).await;
+        Some(response.ok()?.into_inner())
     }
 
     pub fn kv(&self) -> KvClient<Channel> {
@@ -301,9 +302,9 @@ pub fn http(port: u16, method: &str, path: &str, body: &str) -> Option<(u16, Str
         body.len()
     );
     stream.write_all(head.as_bytes()).ok()?;
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).ok()?;
-    let (head, body) = answer.split_once("\r\n\r\n")?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response).ok()?;
+    let (head, body) = response.split_once("\r\n\r\n")?;
     let status = head.split(' ').nth(1)?.parse().ok()?;
     Some((status, body.to_owned()))
 }

@@ -47,7 +47,7 @@ impl System {
         let node = Box::new(members[0].node(members[0].etcd_command(&etcd, &members, "http")));
         let mut system =
             Self { endpoint: members[0].endpoint(), backend: Backend::Etcd { node, _data: data } };
-        system.start_again();
+        system.restart();
         Some(system)
     }
 
@@ -60,7 +60,7 @@ impl System {
     }
 
     /// Starts the server on its existing data, and waits until it is ready.
-    pub fn start_again(&mut self) {
+    pub fn restart(&mut self) {
         match &mut self.backend {
             Backend::Althing(cluster) => {
                 cluster.servers[0].start();
@@ -97,7 +97,7 @@ impl System {
     }
 
     /// Like [`Self::start`], through `env` with this option.
-    pub fn start_by_env(&self, option: &str, arguments: &[&str]) -> Background {
+    pub fn start_with_env(&self, option: &str, arguments: &[&str]) -> Background {
         let command = with_endpoints(&self.endpoint, arguments);
         let mut by_env = Command::new("env");
         by_env.arg(option).arg(command.get_program()).args(command.get_args());
@@ -119,7 +119,7 @@ impl System {
 }
 
 /// Maximum wait for each further stderr line after a command has exited.
-const LAST_WORDS: Duration = Duration::from_secs(3);
+const STDERR_DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A background command whose output is read line by line. It is killed on drop.
 #[derive(Debug)]
@@ -200,7 +200,7 @@ impl Background {
         // The last lines may still be in the pipe. Do not wait for end of file, because a surviving
         // child may have inherited stderr.
         let mut rest = Vec::new();
-        while let Ok(line) = self.errors.recv_timeout(LAST_WORDS) {
+        while let Ok(line) = self.errors.recv_timeout(STDERR_DRAIN_TIMEOUT) {
             rest.push(line);
         }
         (code, rest.join("\n"))

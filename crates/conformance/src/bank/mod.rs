@@ -1,6 +1,6 @@
 //! A bank with accounts in two databases, for testing transfers while processes crash.
 
-mod teller;
+mod coordinator;
 
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
@@ -10,7 +10,7 @@ use mysql_async::prelude::Queryable as _;
 use tempfile::TempDir;
 use tokio_postgres::NoTls;
 
-pub use teller::{Teller, serve_if_asked};
+pub use coordinator::{CoordinatorProcess, run_coordinator_if_child};
 
 use crate::{Deployment, TEST_TIMEOUT, servers};
 
@@ -64,7 +64,7 @@ impl Bank {
     pub async fn databases(&self) -> (Postgres, MySql) {
         let postgres = async || Postgres::connect("east", &self.postgres_url).await;
         let mysql = async || MySql::connect("west", &self.mysql_url).await;
-        (insist(postgres).await, insist(mysql).await)
+        (retry(postgres).await, retry(mysql).await)
     }
 
     /// Opens a coordinator for both databases on the decision log `log`.
@@ -142,22 +142,22 @@ impl Bank {
     pub async fn in_postgres(&self, statement: &str) -> Vec<String> {
         let url = self.postgres.url();
         let connect = async || tokio_postgres::connect(&url, NoTls).await;
-        let (client, connection) = insist(connect).await;
+        let (client, connection) = retry(connect).await;
         tokio::spawn(connection);
-        let answer = client.simple_query(statement).await;
-        let answer = answer.unwrap_or_else(|error| panic!("{statement}: {error:?}"));
+        let response = client.simple_query(statement).await;
+        let response = response.unwrap_or_else(|error| panic!("{statement}: {error:?}"));
         let row = |message| match message {
             tokio_postgres::SimpleQueryMessage::Row(row) => row.get(0).map(str::to_owned),
             _ => None,
         };
-        answer.into_iter().filter_map(row).collect()
+        response.into_iter().filter_map(row).collect()
     }
 
     /// Runs a statement in MariaDB and returns the last column of its rows.
     pub async fn in_mysql(&self, statement: &str) -> Vec<String> {
         let url = self.mysql.url();
         let connect = async || mysql_async::Conn::from_url(&url).await;
-        let mut connection = insist(connect).await;
+        let mut connection = retry(connect).await;
         let rows: Result<Vec<mysql_async::Row>, _> = connection.query(statement).await;
         let rows = rows.unwrap_or_else(|error| panic!("{statement}: {error}"));
         rows.iter().filter_map(|row| row.get(row.len() - 1)).collect()
@@ -175,7 +175,7 @@ fn opening(log: &str, postgres: &Postgres, mysql: &MySql) -> Opening {
 ///
 /// # Panics
 /// Panics if it still fails after [`TEST_TIMEOUT`].
-pub async fn insist<T, E: std::fmt::Display>(work: impl AsyncFn() -> Result<T, E>) -> T {
+pub async fn retry<T, E: std::fmt::Display>(work: impl AsyncFn() -> Result<T, E>) -> T {
     let began = Instant::now();
     loop {
         match work().await {
@@ -232,4 +232,20 @@ pub async fn transfer(
     let done = transaction[west].query_drop(statements(to, amount)).await;
     done.map_err(|error| failed(error.to_string()))?;
     transaction.commit().await.map(drop)
+}
+
+#[doc(hidden)]
+#[deprecated(since = "0.1.0", note = "use `CoordinatorProcess`")]
+pub type Teller = CoordinatorProcess;
+
+#[doc(hidden)]
+#[deprecated(since = "0.1.0", note = "use `run_coordinator_if_child`")]
+pub fn serve_if_asked() -> Option<std::process::ExitCode> {
+    run_coordinator_if_child()
+}
+
+#[doc(hidden)]
+#[deprecated(since = "0.1.0", note = "use `retry`")]
+pub async fn insist<T, E: std::fmt::Display>(work: impl AsyncFn() -> Result<T, E>) -> T {
+    retry(work).await
 }

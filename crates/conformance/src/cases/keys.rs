@@ -4,11 +4,11 @@ use althing::{Change, ErrorKind, Write};
 use futures_util::future::join_all;
 use tokio::time::timeout;
 
-use crate::{Site, TEST_TIMEOUT};
+use crate::{CaseContext, TEST_TIMEOUT};
 
-pub(super) async fn a_key_holds_what_was_written_last(site: Site) {
-    let (one, other) = (site.connect().await.kv(), site.connect().await.kv());
-    let key = site.name("key");
+pub(super) async fn a_key_holds_what_was_written_last(context: CaseContext) {
+    let (one, other) = (context.connect().await.kv(), context.connect().await.kv());
+    let key = context.name("key");
     assert_eq!(one.get(&key).await.expect("a response"), None);
     let every_byte: Vec<u8> = (0..=255).collect();
     for value in [&b"one"[..], b"", &every_byte, &[7; 100_000]] {
@@ -21,11 +21,11 @@ pub(super) async fn a_key_holds_what_was_written_last(site: Site) {
     assert_eq!(other.get(&key).await.expect("a response"), None);
 }
 
-pub(super) async fn conditional_writes_are_atomic(site: Site) {
+pub(super) async fn conditional_writes_are_atomic(context: CaseContext) {
     const TASKS: u64 = 4;
     const ROUNDS: u64 = 5;
-    let kv = site.connect().await.kv();
-    let key = site.name("counter");
+    let kv = context.connect().await.kv();
+    let key = context.name("counter");
     let zero = kv.write(Write::put(&key, "0").if_revision(0)).await.expect("a response");
     assert_eq!(zero, None, "revision 0 must not match a missing key");
     let first = kv.write(Write::put(&key, "0").if_absent()).await.expect("a response");
@@ -59,9 +59,9 @@ pub(super) async fn conditional_writes_are_atomic(site: Site) {
     assert_eq!(gone, None, "a deleted key has no revision");
 }
 
-pub(super) async fn revisions_grow_across_a_deletion(site: Site) {
-    let kv = site.connect().await.kv();
-    let key = site.name("key");
+pub(super) async fn revisions_grow_across_a_deletion(context: CaseContext) {
+    let kv = context.connect().await.kv();
+    let key = context.name("key");
     let mut last = 0;
     for _ in 0..3 {
         for value in ["a", "a"] {
@@ -73,28 +73,29 @@ pub(super) async fn revisions_grow_across_a_deletion(site: Site) {
     }
 }
 
-pub(super) async fn keys_are_listed_by_prefix(site: Site) {
-    let kv = site.connect().await.kv();
-    let names = ["a/1", "a/2", "a/_", "a/%", "a/B", "a/b", "a0", "b"].map(|name| site.name(name));
+pub(super) async fn keys_are_listed_by_prefix(context: CaseContext) {
+    let kv = context.connect().await.kv();
+    let names =
+        ["a/1", "a/2", "a/_", "a/%", "a/B", "a/b", "a0", "b"].map(|name| context.name(name));
     for name in names.iter().rev() {
         kv.put(name, "").await.expect("the write succeeds");
     }
     let listed = async |prefix: &str| {
-        let entries = kv.list(&site.name(prefix)).await.expect("a response");
+        let entries = kv.list(&context.name(prefix)).await.expect("a response");
         entries.into_iter().map(|entry| entry.key).collect::<Vec<_>>()
     };
     let mut under: Vec<String> = names[..6].to_vec();
     under.sort();
     assert_eq!(listed("a/").await, under);
-    assert_eq!(listed("a/_").await, [site.name("a/_")], "`_` is not a wildcard");
-    assert_eq!(listed("a/%").await, [site.name("a/%")], "`%` is not a wildcard");
+    assert_eq!(listed("a/_").await, [context.name("a/_")], "`_` is not a wildcard");
+    assert_eq!(listed("a/%").await, [context.name("a/%")], "`%` is not a wildcard");
     assert_eq!(listed("").await.len(), names.len());
     assert!(listed("c").await.is_empty());
 }
 
-pub(super) async fn locks_are_not_listed_as_keys(site: Site) {
-    let althing = site.connect().await;
-    let (kv, name) = (althing.kv(), site.name("job"));
+pub(super) async fn locks_are_not_listed_as_keys(context: CaseContext) {
+    let althing = context.connect().await;
+    let (kv, name) = (althing.kv(), context.name("job"));
     let state = format!("{name}/state");
     kv.put(&state, "done").await.expect("the write succeeds");
     let guard = althing.lock(&name).acquire().await.expect("the lock is free");
@@ -104,11 +105,11 @@ pub(super) async fn locks_are_not_listed_as_keys(site: Site) {
     guard.release().await.expect("the release succeeds");
 }
 
-pub(super) async fn a_key_with_a_ttl_expires(site: Site) {
-    let kv = site.connect().await.kv();
-    let key = site.name("key");
-    let write = Write::put(&key, "for a while").for_only(site.lease());
-    if !site.guarantees().has_expiring_entries {
+pub(super) async fn a_key_with_a_ttl_expires(context: CaseContext) {
+    let kv = context.connect().await.kv();
+    let key = context.name("key");
+    let write = Write::put(&key, "for a while").ttl(context.lease());
+    if !context.guarantees().has_expiring_entries {
         assert_eq!(
             kv.write(write).await.expect_err("the engine does not support it").kind(),
             ErrorKind::Unsupported
@@ -117,28 +118,28 @@ pub(super) async fn a_key_with_a_ttl_expires(site: Site) {
     }
     let mut watch = kv.watch(&key);
     kv.write(write).await.expect("the write succeeds");
-    assert_eq!(watch.next().await.expect("a response").len(), 1);
+    assert_eq!(watch.changed().await.expect("a response").len(), 1);
     let gone =
-        timeout(TEST_TIMEOUT, watch.next()).await.expect("the key expires").expect("a response");
+        timeout(TEST_TIMEOUT, watch.changed()).await.expect("the key expires").expect("a response");
     assert_eq!(gone, [Change::Deleted(key.clone())]);
     assert_eq!(kv.get(&key).await.expect("a response"), None);
 }
 
-pub(super) async fn a_watch_reports_the_latest_state(site: Site) {
-    let (one, other) = (site.connect().await.kv(), site.connect().await.kv());
-    let prefix = site.name("dir/");
+pub(super) async fn a_watch_reports_the_latest_state(context: CaseContext) {
+    let (one, other) = (context.connect().await.kv(), context.connect().await.kv());
+    let prefix = context.name("dir/");
     let key = |name: &str| format!("{prefix}{name}");
     one.put(&key("a"), "1").await.expect("the write succeeds");
     let mut watch = other.watch(&prefix);
-    let first = watch.next().await.expect("a response");
+    let first = watch.changed().await.expect("a response");
     assert!(matches!(&first[..], [Change::Set(entry)] if entry.value == b"1"), "{first:?}");
-    one.put(&site.name("elsewhere"), "").await.expect("the write succeeds");
+    one.put(&context.name("elsewhere"), "").await.expect("the write succeeds");
     one.put(&key("a"), "2").await.expect("the write succeeds");
     let next =
-        timeout(TEST_TIMEOUT, watch.next()).await.expect("a notification").expect("a response");
+        timeout(TEST_TIMEOUT, watch.changed()).await.expect("a notification").expect("a response");
     assert!(matches!(&next[..], [Change::Set(entry)] if entry.value == b"2"), "{next:?}");
     one.delete(&key("a")).await.expect("the delete succeeds");
     let last =
-        timeout(TEST_TIMEOUT, watch.next()).await.expect("a notification").expect("a response");
+        timeout(TEST_TIMEOUT, watch.changed()).await.expect("a notification").expect("a response");
     assert_eq!(last, [Change::Deleted(key("a"))]);
 }

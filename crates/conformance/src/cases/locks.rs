@@ -11,14 +11,14 @@ use althing::engine::{Kind, Resource};
 use althing::{Althing, ErrorKind};
 use futures_util::future::join_all;
 
-use crate::between::{Between, Mischief};
-use crate::{Site, TEST_TIMEOUT};
+use crate::faulty_engine::{FaultyEngine, InjectedFault};
+use crate::{CaseContext, TEST_TIMEOUT};
 
-pub(super) async fn one_holds_at_a_time_and_tokens_grow(site: Site) {
+pub(super) async fn one_holds_at_a_time_and_tokens_grow(context: CaseContext) {
     const ROUNDS: usize = 5;
-    let name = site.name("lock");
+    let name = context.name("lock");
     let (inside, tokens) = (Arc::new(AtomicUsize::new(0)), Arc::new(Mutex::new(Vec::new())));
-    let clients = join_all((0..3).map(|_| site.connect())).await;
+    let clients = join_all((0..3).map(|_| context.connect())).await;
     let tasks = clients.iter().cycle().take(9).map(|althing| {
         let (lock, inside, tokens) = (althing.lock(&name), inside.clone(), tokens.clone());
         tokio::spawn(async move {
@@ -40,15 +40,14 @@ pub(super) async fn one_holds_at_a_time_and_tokens_grow(site: Site) {
     assert!(tokens.is_sorted_by(|a, b| a < b), "tokens must increase: {tokens:?}");
 }
 
-pub(super) async fn a_busy_lock_fails_immediately_or_at_the_timeout(site: Site) {
-    let (one, other) = (site.connect().await, site.connect().await);
-    let name = site.name("lock");
+pub(super) async fn a_busy_lock_fails_immediately_or_at_the_timeout(context: CaseContext) {
+    let (one, other) = (context.connect().await, context.connect().await);
+    let name = context.name("lock");
     let guard = one.lock(&name).acquire().await.expect("the lock is free");
     assert!(other.lock(&name).try_acquire().await.expect("a response").is_none());
     let mut limit = Duration::from_millis(200);
     loop {
-        let refused =
-            other.lock(&name).acquire().within(limit).await.expect_err("the lock is held");
+        let refused = other.lock(&name).acquire().wait(limit).await.expect_err("the lock is held");
         if refused.kind() == ErrorKind::Busy {
             break;
         }
@@ -58,28 +57,28 @@ pub(super) async fn a_busy_lock_fails_immediately_or_at_the_timeout(site: Site) 
         assert!(limit < TEST_TIMEOUT, "{refused}");
     }
     guard.release().await.expect("the release succeeds");
-    let guard = other.lock(&name).acquire().within(TEST_TIMEOUT).await.expect("the lock is free");
+    let guard = other.lock(&name).acquire().wait(TEST_TIMEOUT).await.expect("the lock is free");
     guard.release().await.expect("the release succeeds");
 }
 
-pub(super) async fn waiters_acquire_in_fifo_order(site: Site) {
-    if !site.guarantees().is_fair {
+pub(super) async fn waiters_acquire_in_fifo_order(context: CaseContext) {
+    if !context.guarantees().is_fair {
         return;
     }
-    let althing = site.connect().await;
-    let name = site.name("lock");
-    let line = Resource::new(Kind::Lock, &name).expect("a name");
+    let althing = context.connect().await;
+    let name = context.name("lock");
+    let resource = Resource::new(Kind::Lock, &name).expect("a name");
     let guard = althing.lock(&name).acquire().await.expect("the lock is free");
     let served = Arc::new(Mutex::new(Vec::new()));
     let mut waiting = Vec::new();
     for number in 0..5 {
-        let (client, name, served) = (site.connect().await, name.clone(), served.clone());
+        let (client, name, served) = (context.connect().await, name.clone(), served.clone());
         waiting.push(tokio::spawn(async move {
             let guard = client.lock(&name).acquire().await.expect("the waiter acquires");
             served.lock().expect("no panic").push(number);
             guard.release().await.expect("the release succeeds");
         }));
-        site.wait_for(&althing, &line, number + 2).await;
+        context.wait_for(&althing, &resource, number + 2).await;
     }
     guard.release().await.expect("the release succeeds");
     for waiter in waiting {
@@ -90,18 +89,18 @@ pub(super) async fn waiters_acquire_in_fifo_order(site: Site) {
 
 /// Cancels an acquire after 1, 2, 3 ... polls, until one completes. The client keeps renewing its
 /// lease, so a leaked queue member would never expire.
-pub(super) async fn a_wait_that_is_cancelled_anywhere_leaves_nothing(site: Site) {
-    let (one, other) = (site.connect().await, site.connect().await);
-    let name = site.name("lock");
+pub(super) async fn a_wait_that_is_cancelled_anywhere_leaves_nothing(context: CaseContext) {
+    let (one, other) = (context.connect().await, context.connect().await);
+    let name = context.name("lock");
     for is_held in [false, true] {
         for steps in 1..40 {
             let held = if is_held { other.lock(&name).acquire().await.ok() } else { None };
             let got = {
-                let mut wish = pin!(one.lock(&name).acquire().into_future());
+                let mut acquire = pin!(one.lock(&name).acquire().into_future());
                 let mut left = steps;
                 let some_steps = poll_fn(|context| {
                     left -= 1;
-                    match wish.as_mut().poll(context) {
+                    match acquire.as_mut().poll(context) {
                         Poll::Ready(got) => Poll::Ready(Some(got)),
                         Poll::Pending if left == 0 => Poll::Ready(None),
                         Poll::Pending => Poll::Pending,
@@ -115,7 +114,7 @@ pub(super) async fn a_wait_that_is_cancelled_anywhere_leaves_nothing(site: Site)
             }
             let was_got = matches!(got, Ok(Some(_)));
             drop(got);
-            let free = other.lock(&name).acquire().within(TEST_TIMEOUT).await;
+            let free = other.lock(&name).acquire().wait(TEST_TIMEOUT).await;
             free.expect("no queue member was leaked")
                 .release()
                 .await
@@ -127,13 +126,13 @@ pub(super) async fn a_wait_that_is_cancelled_anywhere_leaves_nothing(site: Site)
     }
 }
 
-pub(super) async fn a_release_wakes_few(site: Site) {
+pub(super) async fn a_release_wakes_few(context: CaseContext) {
     const WAITERS: usize = 20;
-    let (holder, watcher) = (site.connect().await, site.connect().await);
-    let counted = Between::new(watcher.engine().clone());
+    let (holder, watcher) = (context.connect().await, context.connect().await);
+    let counted = FaultyEngine::new(watcher.engine().clone());
     let waiters = Althing::with_engine(counted.clone());
-    let name = site.name("lock");
-    let line = Resource::new(Kind::Lock, &name).expect("a name");
+    let name = context.name("lock");
+    let resource = Resource::new(Kind::Lock, &name).expect("a name");
     let guard = holder.lock(&name).acquire().await.expect("the lock is free");
     let waiting = (0..WAITERS).map(|_| {
         let lock = waiters.lock(&name);
@@ -141,30 +140,27 @@ pub(super) async fn a_release_wakes_few(site: Site) {
     });
     let waiting: Vec<_> = waiting.collect();
     // Only a client that shares the waiters' engine sees all of them.
-    site.wait_for(&watcher, &line, WAITERS + 1).await;
+    context.wait_for(&watcher, &resource, WAITERS + 1).await;
     // Each waiter checks its position once more before it blocks. Wait until that is over.
     let mut before = 0;
-    while before < counted.questions() {
-        before = counted.questions();
+    while before < counted.queries() {
+        before = counted.queries();
         tokio::time::sleep(Duration::from_millis(500)).await;
     }
     guard.release().await.expect("the release succeeds");
     let (next, _, others) = futures_util::future::select_all(waiting).await;
     let next = next.expect("no panic").expect("the waiter acquires");
-    let questions = counted.questions() - before;
-    assert!(
-        questions < WAITERS / 2,
-        "one release caused {questions} queries from {WAITERS} waiters"
-    );
+    let queries = counted.queries() - before;
+    assert!(queries < WAITERS / 2, "one release caused {queries} queries from {WAITERS} waiters");
     for other in others {
         other.abort();
     }
     next.release().await.expect("the release succeeds");
 }
 
-pub(super) async fn names_are_compared_byte_by_byte(site: Site) {
-    let althing = site.connect().await;
-    let longest = "n".repeat(Resource::NAME_BYTES_MAX - site.name("").len());
+pub(super) async fn names_are_compared_byte_by_byte(context: CaseContext) {
+    let althing = context.connect().await;
+    let longest = "n".repeat(Resource::NAME_BYTES_MAX - context.name("").len());
     let names = [
         "a",
         "A",
@@ -183,24 +179,24 @@ pub(super) async fn names_are_compared_byte_by_byte(site: Site) {
     ];
     let mut guards = Vec::new();
     for name in names {
-        let guard = althing.lock(&site.name(name)).try_acquire().await.expect(name);
+        let guard = althing.lock(&context.name(name)).try_acquire().await.expect(name);
         guards.push(guard.unwrap_or_else(|| panic!("{name:?} collides with another name")));
-        assert!(althing.lock(&site.name(name)).try_acquire().await.expect(name).is_none());
+        assert!(althing.lock(&context.name(name)).try_acquire().await.expect(name).is_none());
     }
-    if site.guarantees().ends_with_connection {
-        let refused = althing.lines().await.expect_err("advisory locks have no names");
+    if context.guarantees().ends_with_connection {
+        let refused = althing.list_resources().await.expect_err("advisory locks have no names");
         assert_eq!(refused.kind(), ErrorKind::Unsupported, "{refused}");
         return;
     }
-    let lines = althing.lines().await.expect("they can be read");
+    let lines = althing.list_resources().await.expect("they can be read");
     for name in names {
-        let line = Resource::new(Kind::Lock, &site.name(name)).expect("a name");
-        assert!(lines.contains(&line), "{line} is not listed");
+        let resource = Resource::new(Kind::Lock, &context.name(name)).expect("a name");
+        assert!(lines.contains(&resource), "{resource} is not listed");
     }
 }
 
-pub(super) async fn invalid_names_are_rejected(site: Site) {
-    let althing = site.connect().await;
+pub(super) async fn invalid_names_are_rejected(context: CaseContext) {
+    let althing = context.connect().await;
     let too_long = "n".repeat(Resource::NAME_BYTES_MAX + 1);
     for name in ["", "a\0b", "a\nb", &too_long] {
         let refused = althing.lock(name).acquire().await.expect_err("the name is invalid");
@@ -208,50 +204,50 @@ pub(super) async fn invalid_names_are_rejected(site: Site) {
     }
 }
 
-pub(super) async fn a_lock_is_reentrant_for_its_owner(site: Site) {
-    let althing = site.connect().await;
-    let lock = althing.lock(&site.name("lock"));
+pub(super) async fn a_lock_is_reentrant_for_its_owner(context: CaseContext) {
+    let althing = context.connect().await;
+    let lock = althing.lock(&context.name("lock"));
     let first = lock.acquire().owner("ann").await.expect("the lock is free");
     let second = lock.acquire().owner("ann").await.expect("the owner re-enters");
     assert_eq!(first.token(), second.token());
-    assert!(lock.acquire().owner("ben").at_once().await.is_err_and(|error| error.is_busy()));
+    assert!(lock.acquire().owner("ben").no_wait().await.is_err_and(|error| error.is_busy()));
     first.release().await.expect("the release succeeds");
     second.check().expect("the second guard still holds the lock");
-    assert!(lock.acquire().owner("ben").at_once().await.is_err_and(|error| error.is_busy()));
+    assert!(lock.acquire().owner("ben").no_wait().await.is_err_and(|error| error.is_busy()));
     let token = second.token();
     second.release().await.expect("the release succeeds");
-    let third = lock.acquire().owner("ann").within(TEST_TIMEOUT).await.expect("the lock is free");
+    let third = lock.acquire().owner("ann").wait(TEST_TIMEOUT).await.expect("the lock is free");
     assert!(third.token() > token, "a new acquisition gets a new token");
 }
 
-pub(super) async fn a_dropped_guard_frees_the_lock(site: Site) {
-    let (one, other) = (site.connect().await, site.connect().await);
-    let name = site.name("lock");
+pub(super) async fn a_dropped_guard_frees_the_lock(context: CaseContext) {
+    let (one, other) = (context.connect().await, context.connect().await);
+    let name = context.name("lock");
     drop(one.lock(&name).acquire().await.expect("the lock is free"));
     let guard =
-        other.lock(&name).acquire().within(TEST_TIMEOUT).await.expect("the lock is free again");
+        other.lock(&name).acquire().wait(TEST_TIMEOUT).await.expect("the lock is free again");
     guard.release().await.expect("the release succeeds");
 }
 
 /// A failed release is retried until it succeeds, and no longer.
-pub(super) async fn a_failed_release_is_retried(site: Site) {
-    let (one, other) = (site.connect().await, site.connect().await);
-    let between = Between::new(one.engine().clone());
-    let althing = Althing::with_engine(between.clone());
-    let wish = |name| althing.lock(&site.name(name)).acquire().lease(site.lease());
-    let held = wish("held").await.expect("the lock is free");
-    let guard = wish("lock").await.expect("the lock is free");
-    between.plan(Mischief::RefuseToLeave(2));
+pub(super) async fn a_failed_release_is_retried(context: CaseContext) {
+    let (one, other) = (context.connect().await, context.connect().await);
+    let faulty = FaultyEngine::new(one.engine().clone());
+    let althing = Althing::with_engine(faulty.clone());
+    let acquire = |name| althing.lock(&context.name(name)).acquire().lease(context.lease());
+    let held = acquire("held").await.expect("the lock is free");
+    let guard = acquire("lock").await.expect("the lock is free");
+    faulty.inject(InjectedFault::RejectLeave(2));
     assert_eq!(guard.release().await.expect_err("it is refused").kind(), ErrorKind::Server);
-    let free = other.lock(&site.name("lock")).acquire().within(TEST_TIMEOUT).await;
+    let free = other.lock(&context.name("lock")).acquire().wait(TEST_TIMEOUT).await;
     free.expect("the release was retried").release().await.expect("the release succeeds");
     let start = Instant::now();
     loop {
-        let (farewells, renewals) = (between.farewells(), between.renewals());
-        while between.renewals() < renewals + 2 {
+        let (leaves, renewals) = (faulty.leaves(), faulty.renewals());
+        while faulty.renewals() < renewals + 2 {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
-        if between.farewells() == farewells {
+        if faulty.leaves() == leaves {
             break;
         }
         assert!(start.elapsed() < TEST_TIMEOUT, "the release is retried forever");
@@ -260,53 +256,53 @@ pub(super) async fn a_failed_release_is_retried(site: Site) {
 }
 
 /// A delayed `enter` request arrives after its claim has left, while the lease is still live.
-pub(super) async fn a_delayed_enter_does_not_hold_the_lock(site: Site) {
-    let (one, other) = (site.connect().await, site.connect().await);
-    let between = Between::new(one.engine().clone());
-    let althing = Althing::with_engine(between.clone());
-    let wish = |name| althing.lock(&site.name(name)).acquire().lease(site.lease());
-    let held = wish("held").await.expect("the lock is free");
-    between.plan(Mischief::EnterLate);
-    wish("lock")
+pub(super) async fn a_delayed_enter_does_not_hold_the_lock(context: CaseContext) {
+    let (one, other) = (context.connect().await, context.connect().await);
+    let faulty = FaultyEngine::new(one.engine().clone());
+    let althing = Althing::with_engine(faulty.clone());
+    let acquire = |name| althing.lock(&context.name(name)).acquire().lease(context.lease());
+    let held = acquire("held").await.expect("the lock is free");
+    faulty.inject(InjectedFault::DelayEnter);
+    acquire("lock")
         .await
         .expect("the request is retried")
         .release()
         .await
         .expect("the release succeeds");
-    let free = other.lock(&site.name("lock")).acquire().within(TEST_TIMEOUT).await;
+    let free = other.lock(&context.name("lock")).acquire().wait(TEST_TIMEOUT).await;
     free.expect("the lock is free").release().await.expect("the release succeeds");
     held.release().await.expect("the lease is still live");
 }
 
 /// A delayed `leave` request arrives while the same client's next claim holds the lock.
-pub(super) async fn a_delayed_leave_does_not_release_the_next_claim(site: Site) {
-    let between = Between::new(site.connect().await.engine().clone());
-    let althing = Althing::with_engine(between.clone());
-    let wish = || althing.lock(&site.name("lock")).acquire().lease(site.lease());
-    let first = wish().await.expect("the lock is free");
-    between.plan(Mischief::LeaveLate);
+pub(super) async fn a_delayed_leave_does_not_release_the_next_claim(context: CaseContext) {
+    let faulty = FaultyEngine::new(context.connect().await.engine().clone());
+    let althing = Althing::with_engine(faulty.clone());
+    let acquire = || althing.lock(&context.name("lock")).acquire().lease(context.lease());
+    let first = acquire().await.expect("the lock is free");
+    faulty.inject(InjectedFault::DelayLeave);
     first.release().await.expect("the release succeeds");
-    let second = wish().await.expect("the lock is free");
+    let second = acquire().await.expect("the lock is free");
     second.release().await.expect("the late request did not remove this claim");
 }
 
-pub(super) async fn holders_and_waiters_are_listed(site: Site) {
-    let (one, other) = (site.connect().await, site.connect().await);
-    let name = site.name("lock");
-    let line = Resource::new(Kind::Lock, &name).expect("a name");
+pub(super) async fn holders_and_waiters_are_listed(context: CaseContext) {
+    let (one, other) = (context.connect().await, context.connect().await);
+    let name = context.name("lock");
+    let resource = Resource::new(Kind::Lock, &name).expect("a name");
     let guard = one.lock(&name).acquire().owner("ann").await.expect("the lock is free");
     let lock = other.lock(&name);
     let waiting = tokio::spawn(async move { lock.acquire().owner("ben").await });
-    site.wait_for(&other, &line, 2).await;
-    let places = other.places(Kind::Lock, &name).await.expect("they can be read");
-    assert_eq!([&*places[0].payload, &*places[1].payload], [b"ann", b"ben"]);
-    assert_eq!(places[0].token, guard.token());
+    context.wait_for(&other, &resource, 2).await;
+    let members = other.list_members(Kind::Lock, &name).await.expect("they can be read");
+    assert_eq!([&*members[0].payload, &*members[1].payload], [b"ann", b"ben"]);
+    assert_eq!(members[0].token, guard.token());
     guard.release().await.expect("the release succeeds");
     let guard = waiting.await.expect("no panic").expect("the waiter acquires");
-    if site.guarantees().ends_with_connection {
-        assert!(guard.token() > places[0].token, "the token is assigned on acquisition");
-        assert!(guard.token() < places[1].token, "waiters sort after all holders");
+    if context.guarantees().ends_with_connection {
+        assert!(guard.token() > members[0].token, "the token is assigned on acquisition");
+        assert!(guard.token() < members[1].token, "waiters sort after all holders");
     } else {
-        assert_eq!(guard.token(), places[1].token);
+        assert_eq!(guard.token(), members[1].token);
     }
 }

@@ -4,8 +4,8 @@ mod faults;
 mod keys;
 mod leases;
 mod locks;
-mod others;
-mod places;
+mod primitives;
+mod queues;
 
 pub use faults::outlast_connections_that_hang;
 
@@ -13,25 +13,25 @@ use std::fmt;
 
 use futures_util::future::BoxFuture;
 
-use crate::{Deployment, Site};
+use crate::{CaseContext, Deployment};
 
 /// A case that shares its servers with other cases.
 pub(crate) struct Case {
     pub(crate) name: &'static str,
-    pub(crate) run: fn(Site) -> BoxFuture<'static, ()>,
+    pub(crate) run: fn(CaseContext) -> BoxFuture<'static, ()>,
 }
 
 /// A case that injects server or network faults.
 pub(crate) struct Fault {
     pub(crate) name: &'static str,
-    pub(crate) run: for<'a> fn(Site, &'a mut Deployment) -> BoxFuture<'a, ()>,
+    pub(crate) run: for<'a> fn(CaseContext, &'a mut Deployment) -> BoxFuture<'a, ()>,
 }
 
 macro_rules! cases {
     ($($module:ident: $($case:ident)*;)*) => {
         &[$($(Case {
             name: concat!(stringify!($module), "::", stringify!($case)),
-            run: |site| Box::pin($module::$case(site)),
+            run: |context| Box::pin($module::$case(context)),
         },)*)*]
     };
 }
@@ -40,7 +40,7 @@ macro_rules! faults {
     ($($fault:ident)*) => {
         &[$(Fault {
             name: concat!("faults::", stringify!($fault)),
-            run: |site, deployment| Box::pin(faults::$fault(site, deployment)),
+            run: |context, deployment| Box::pin(faults::$fault(context, deployment)),
         },)*]
     };
 }
@@ -73,7 +73,7 @@ pub(crate) const CASES: &[Case] = cases! {
         a_guard_dropped_at_the_end_of_main_is_released
         a_client_outlives_the_runtime_that_it_was_opened_on
         a_lock_survives_the_shutdown_of_another_runtime;
-    others:
+    primitives:
         readers_share_and_a_writer_is_alone
         a_read_lock_cannot_be_upgraded
         readers_do_not_starve_a_writer
@@ -82,7 +82,7 @@ pub(crate) const CASES: &[Case] = cases! {
         observers_see_each_leader
         a_group_tracks_its_members
         a_barrier_opens_when_all_parties_arrive;
-    places:
+    queues:
         entering_twice_creates_one_member
         a_no_wait_claim_does_not_join_the_queue
         a_waiter_with_an_expired_lease_is_not_admitted

@@ -8,7 +8,7 @@ use crate::{Deployment, Node, free_port};
 use super::{skip, tool};
 
 /// Debian's jar. Its manifest lists the dependencies.
-const PROGRAM: &str = "/usr/share/java/zookeeper.jar";
+const JAR: &str = "/usr/share/java/zookeeper.jar";
 
 /// Starts three servers. Returns `None` if ZooKeeper is not installed.
 pub fn zookeeper() -> Option<Deployment> {
@@ -18,8 +18,8 @@ pub fn zookeeper() -> Option<Deployment> {
 /// Starts `count` servers with extra configuration lines.
 pub fn zookeeper_with(count: usize, settings: &str) -> Option<Deployment> {
     let java = tool("java", "default-jre-headless")?;
-    if !Path::new(PROGRAM).is_file() {
-        skip(&format!("{PROGRAM} is missing (Debian: apt-get install zookeeper)"));
+    if !Path::new(JAR).is_file() {
+        skip(&format!("{JAR} is missing (Debian: apt-get install zookeeper)"));
         return None;
     }
     let folder = tempfile::tempdir().expect("a temporary folder");
@@ -46,7 +46,7 @@ pub fn zookeeper_with(count: usize, settings: &str) -> Option<Deployment> {
         let mut command = Command::new(&java);
         command
             .args(["-Xmx128m", "-Xshare:auto", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1"])
-            .args(["-cp", PROGRAM, "org.apache.zookeeper.server.quorum.QuorumPeerMain"])
+            .args(["-cp", JAR, "org.apache.zookeeper.server.quorum.QuorumPeerMain"])
             .arg(file);
         Node::new(folder.path(), &format!("n{id}"), format!("127.0.0.1:{client}"), command)
     });

@@ -12,7 +12,7 @@ use std::os::unix::fs::PermissionsExt as _;
 use althing::transaction::Connection as _;
 use althing::{Althing, ErrorKind};
 use althing_conformance::Deployment;
-use althing_conformance::bank::insist;
+use althing_conformance::bank::retry;
 use tempfile::TempDir;
 use tokio_postgres::NoTls;
 
@@ -27,11 +27,10 @@ async fn lock_once(url: &str) -> Result<(), ErrorKind> {
 async fn administer(deployment: &Deployment, statements: &str) -> Vec<Vec<String>> {
     let url = deployment.url();
     if url.starts_with("mysql:") {
-        let mut connection = insist(async || mysql_async::Conn::from_url(&url).await).await;
+        let mut connection = retry(async || mysql_async::Conn::from_url(&url).await).await;
         return connection.run(statements).await.expect(statements);
     }
-    let (mut client, connection) =
-        insist(async || tokio_postgres::connect(&url, NoTls).await).await;
+    let (mut client, connection) = retry(async || tokio_postgres::connect(&url, NoTls).await).await;
     tokio::spawn(connection);
     client.run(statements).await.expect(statements)
 }

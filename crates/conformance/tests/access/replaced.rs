@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use althing_conformance::bank::insist;
+use althing_conformance::bank::retry;
 use althing_conformance::{Deployment, Proxy, connect, servers};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -25,7 +25,7 @@ async fn a_replaced_server_ends_the_lease() {
         let guard = lock.acquire().lease(Duration::from_secs(3)).await.expect("the lock is free");
         proxy.redirect(&new.addresses()[0]);
         drop(old);
-        insist(async || guard.check().err().ok_or_else(|| format!("held on {}", new.url()))).await;
+        retry(async || guard.check().err().ok_or_else(|| format!("held on {}", new.url()))).await;
         rival.release().await.expect("the holder in the new store is unaffected");
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use althing::engine::Kind;
 use althing::{Althing, Write};
-use althing_conformance::bank::insist;
+use althing_conformance::bank::retry;
 use althing_conformance::{Deployment, Proxy, TEST_TIMEOUT, connect, servers};
 use tokio::time::{sleep, timeout};
 use zookeeper_client::{Acl, Acls, AuthId, Client, CreateMode, Permission};
@@ -28,11 +28,11 @@ async fn use_everything(server: &Deployment, url: &str) {
     let near = connect(&url.replace("HOST", address)).await;
     let far = connect(&url.replace("HOST", &proxy.address().to_string())).await;
     let guard = near.lock("lock").acquire().await.expect("the lock is free");
-    let waiting = tokio::spawn(far.lock("lock").acquire().within(TEST_TIMEOUT).into_future());
-    let places = async || near.places(Kind::Lock, "lock").await.expect("a list");
-    insist(async || places().await.into_iter().nth(1).ok_or("no waiter")).await;
+    let waiting = tokio::spawn(far.lock("lock").acquire().wait(TEST_TIMEOUT).into_future());
+    let places = async || near.list_members(Kind::Lock, "lock").await.expect("a list");
+    retry(async || places().await.into_iter().nth(1).ok_or("no waiter")).await;
     // A watch that is cut off takes the same path as a wait of more than a minute.
-    for step in [Proxy::mend, Proxy::cut, Proxy::mend] {
+    for step in [Proxy::heal, Proxy::cut, Proxy::heal] {
         step(&proxy);
         sleep(Duration::from_millis(30)).await;
     }
@@ -40,7 +40,7 @@ async fn use_everything(server: &Deployment, url: &str) {
     assert!(near.engine().renew(&lease).await.expect("a renewal"));
     near.engine().revoke(&lease).await.expect("a revocation");
     if !near.guarantees().ends_with_connection {
-        assert_eq!(near.lines().await.expect("a list").len(), 1);
+        assert_eq!(near.list_resources().await.expect("a list").len(), 1);
     }
     timeout(TEST_TIMEOUT, use_other_primitives(&near)).await.expect("every watch fires");
     guard.release().await.expect("the release succeeds");
@@ -67,19 +67,19 @@ async fn use_other_primitives(althing: &Althing) {
     let election = althing.election("election");
     let leader = election.campaign("old").await.expect("it leads");
     let mut observer = election.observe().expect("a valid name");
-    observer.next().await.expect("the leader");
-    let (seen, _) = tokio::try_join!(observer.next(), leader.proclaim("new")).expect("a change");
-    assert_eq!(seen.expect("a leader").payload, b"new");
+    observer.changed().await.expect("the leader");
+    tokio::try_join!(observer.changed(), leader.set_payload("new")).expect("a change");
+    assert_eq!(observer.leader().expect("a leader").payload, b"new");
     leader.release().await.expect("it led");
 
     let kv = althing.kv();
     kv.put("key", "value").await.expect("a write");
     let mut watch = kv.watch("");
-    watch.next().await.expect("the entries");
-    let (changes, ()) = tokio::try_join!(watch.next(), kv.delete("key")).expect("a change");
+    watch.changed().await.expect("the entries");
+    let (changes, ()) = tokio::try_join!(watch.changed(), kv.delete("key")).expect("a change");
     assert_eq!(changes.len(), 1);
     if althing.guarantees().has_expiring_entries {
-        kv.write(Write::put("brief", "").for_only(TEST_TIMEOUT)).await.expect("a write");
+        kv.write(Write::put("brief", "").ttl(TEST_TIMEOUT)).await.expect("a write");
     }
 }
 
@@ -133,7 +133,7 @@ async fn zookeeper_needs_rights_on_its_root_node_only() {
     let Some(server) = servers::zookeeper_with(1, "") else { return };
     let address = &server.addresses()[0];
     let open = async || Client::connector().with_auth("digest", b"app:pw").connect(address).await;
-    let client = insist(open).await;
+    let client = retry(open).await;
     let own = [Acl::new(Permission::CREATE | Permission::READ, AuthId::authed())];
     let mode = CreateMode::Persistent.with_acls(Acls::new(&own));
     client.create("/app", b"", &mode).await.expect("a node");

@@ -6,7 +6,7 @@ use althing::{Althing, ErrorKind};
 /// Asserts that the URL is refused before any connection, and that the error hides `SECRET`.
 async fn refusal(url: &str) -> String {
     let error = Althing::connect(url).await.expect_err(url);
-    let shown = format!("{error} {error:?}").to_lowercase();
+    let shown = format!("{error} {error:?} {error:#?}").to_lowercase();
     assert!(!shown.contains("secret") && !shown.contains("83, 69, 67"), "{url}: {shown}");
     assert_eq!(error.kind(), ErrorKind::Input, "{url}: {shown}");
     shown

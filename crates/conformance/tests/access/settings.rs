@@ -3,7 +3,7 @@
 use std::process::Command;
 
 use althing::{Althing, ErrorKind};
-use althing_conformance::bank::insist;
+use althing_conformance::bank::retry;
 use althing_conformance::{Deployment, Node, TEST_TIMEOUT, connect, servers};
 use futures_util::future::join_all;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
@@ -17,7 +17,7 @@ async fn weaknesses(url: &str) -> Vec<&'static str> {
 
 /// Waits until a query returns a row.
 async fn wait_for(server: &Deployment, query: &str) {
-    insist(async || administer(server, query).await.pop().ok_or(query)).await;
+    retry(async || administer(server, query).await.pop().ok_or(query)).await;
 }
 
 #[tokio::test]
@@ -110,7 +110,7 @@ async fn zookeeper_clients_need_one_connection_each() {
     let clients = [connect(&server.url()).await, connect(&server.url()).await];
     let take_turns = async |client: &Althing| {
         for _ in 0..3 {
-            let guard = client.lock("lock").acquire().within(TEST_TIMEOUT).await.expect("its turn");
+            let guard = client.lock("lock").acquire().wait(TEST_TIMEOUT).await.expect("its turn");
             client.kv().put("key", "value").await.expect("a write on the same connection");
             guard.release().await.expect("the release succeeds");
         }
@@ -122,6 +122,6 @@ async fn zookeeper_clients_need_one_connection_each() {
 async fn zookeeper_with_only_local_sessions_is_reported() {
     let Some(server) = servers::zookeeper_with(1, "localSessionsEnabled=true") else { return };
     let lock = connect(&server.url()).await.lock("lock");
-    let refused = lock.acquire().within(TEST_TIMEOUT).await.expect_err("no ephemeral nodes");
+    let refused = lock.acquire().wait(TEST_TIMEOUT).await.expect_err("no ephemeral nodes");
     assert!(refused.to_string().contains("localSessionsUpgradingEnabled"), "{refused:?}");
 }

@@ -4,7 +4,7 @@ use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _, chown};
 use std::process::Command;
 
 use althing::ErrorKind::{Denied, Input};
-use althing_conformance::bank::insist;
+use althing_conformance::bank::retry;
 use althing_conformance::servers;
 use tempfile::TempDir;
 
@@ -48,7 +48,7 @@ async fn postgres_modes_verify_as_libpq_does() {
         administer(&server, "SELECT pg_reload_conf()").await;
         let options = format!("sslmode=require&sslrootcert={path}/{root}.pem");
         let url = format!("postgres://tls@{address}/postgres?{options}");
-        insist(async || althing::Althing::connect(&url).await).await;
+        retry(async || althing::Althing::connect(&url).await).await;
     };
     present("server", "ca").await;
     for (login, mode, root, expected) in [

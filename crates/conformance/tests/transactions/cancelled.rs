@@ -97,8 +97,8 @@ async fn check<C: Connection>(
 /// Sends a withdrawal that waits for a row lock, cancels it, and unlocks the row.
 async fn cancel(connection: &mut impl Connection, blocker: &mut impl Connection) {
     blocker.run(&format!("BEGIN; {WITHDRAW}")).await.expect("a row lock");
-    let answer = timeout(Duration::from_millis(100), connection.run(WITHDRAW)).await;
-    answer.expect_err("the row is locked");
+    let response = timeout(Duration::from_millis(100), connection.run(WITHDRAW)).await;
+    response.expect_err("the row is locked");
     blocker.run("ROLLBACK").await.expect("a rollback");
 }
 

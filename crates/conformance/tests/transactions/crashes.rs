@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use althing_conformance::bank::{Bank, Decider, Teller};
+use althing_conformance::bank::{Bank, CoordinatorProcess, Decider};
 
 /// The processes to kill.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -13,23 +13,23 @@ enum Victim {
     Postgres,
     MariaDb,
     Databases,
-    Everybody,
+    All,
 }
 
-use Victim::{Coordinator, Databases, Everybody, MariaDb, Postgres};
+use Victim::{All, Coordinator, Databases, MariaDb, Postgres};
 
 /// The required outcome: committed, rolled back, or `None` for either.
-type Ending = Option<bool>;
+type Expected = Option<bool>;
 
-const COMMITTED: Ending = Some(true);
-const ROLLED_BACK: Ending = Some(false);
-const EITHER: Ending = None;
+const COMMITTED: Expected = Some(true);
+const ROLLED_BACK: Expected = Some(false);
+const EITHER: Expected = None;
 
 /// A crash point's ID, the stage name in the library's debug log, and the required outcome for each
 /// of [`VICTIMS`].
-type Point = (&'static str, &'static str, [Ending; VICTIMS.len()]);
+type Point = (&'static str, &'static str, [Expected; VICTIMS.len()]);
 
-const VICTIMS: [Victim; 5] = [Coordinator, Postgres, MariaDb, Databases, Everybody];
+const VICTIMS: [Victim; 5] = [Coordinator, Postgres, MariaDb, Databases, All];
 
 /// The stages of a two-phase commit.
 const POINTS: [Point; 6] = [
@@ -43,26 +43,26 @@ const POINTS: [Point; 6] = [
 
 pub(crate) async fn commits_are_atomic_at_every_crash_point(mut bank: Bank) {
     let mut table = "| Point | Stage | Killed | Outcome |\n|---|---|---|---|\n".to_owned();
-    let mut row = |point: &str, moment: &str, victim: &str, ending: Ending| {
-        let ending = match ending {
+    let mut row = |point: &str, stage: &str, victim: &str, expected: Expected| {
+        let expected = match expected {
             COMMITTED => "committed",
             ROLLED_BACK => "rolled back",
             EITHER => "either, but the same in both",
         };
-        writeln!(table, "| {point} | {moment} | {victim} | {ending} |")
+        writeln!(table, "| {point} | {stage} | {victim} | {expected} |")
             .expect("writing to a string succeeds");
     };
-    for (point, moment, endings) in POINTS {
-        for (victim, ending) in VICTIMS.into_iter().zip(endings) {
-            die(&mut bank, Decider::Log, moment, victim, ending).await;
+    for (point, stage, outcomes) in POINTS {
+        for (victim, expected) in VICTIMS.into_iter().zip(outcomes) {
+            crash(&mut bank, Decider::Log, stage, victim, expected).await;
             let victim = match victim {
                 Coordinator => "the coordinator",
                 Postgres => "PostgreSQL",
                 MariaDb => "MariaDB",
                 Databases => "both databases",
-                Everybody => "all three",
+                All => "all three",
             };
-            row(point, moment, victim, ending);
+            row(point, stage, victim, expected);
         }
     }
     lose_a_logged_decision(&bank).await;
@@ -76,49 +76,50 @@ pub(crate) async fn the_decision_of_a_last_agent_is_recovered(mut bank: Bank) {
         for victim in VICTIMS {
             // Only the other database has prepared, and its branch survives a lost connection.
             let is_other = matches!(victim, Postgres | MariaDb) && victim != agent;
-            let moment = "all others are prepared";
-            die(&mut bank, decider, moment, victim, Some(is_other)).await;
-            die(&mut bank, decider, "the last agent has decided", victim, COMMITTED).await;
+            let stage = "all others are prepared";
+            crash(&mut bank, decider, stage, victim, Some(is_other)).await;
+            crash(&mut bank, decider, "the last agent has decided", victim, COMMITTED).await;
         }
     }
 }
 
 /// Kills `victim` at this stage of a transaction, restarts it, and checks the outcome.
-async fn die(bank: &mut Bank, decider: Decider, moment: &str, victim: Victim, ending: Ending) {
+async fn crash(bank: &mut Bank, decider: Decider, stage: &str, victim: Victim, expected: Expected) {
     let log = bank.log("crashes");
-    let mut teller = Teller::start(bank, &log, decider, 1, Some(moment));
-    let id = teller.halts().await;
-    let kills_coordinator = matches!(victim, Coordinator | Everybody);
+    let mut coordinator = CoordinatorProcess::start(bank, &log, decider, 1, Some(stage));
+    let id = coordinator.wait_until_halted().await;
+    let kills_coordinator = matches!(victim, Coordinator | All);
     if kills_coordinator {
-        teller.kill();
+        coordinator.kill();
     }
-    let postgres = matches!(victim, Postgres | Databases | Everybody);
-    let mysql = matches!(victim, MariaDb | Databases | Everybody);
+    let postgres = matches!(victim, Postgres | Databases | All);
+    let mysql = matches!(victim, MariaDb | Databases | All);
     let nodes = bank.postgres.nodes().iter_mut().filter(|_| postgres);
     for node in nodes.chain(bank.mysql.nodes().iter_mut().filter(|_| mysql)) {
         node.kill();
         node.start();
     }
     if !kills_coordinator {
-        teller.resume();
-        println!("{moment}, {victim:?}: {}", teller.finish().await);
+        coordinator.resume();
+        println!("{stage}, {victim:?}: {}", coordinator.finish().await);
     }
     let transactions = bank.transactions(&log).await;
     bank.settle(&transactions).await;
-    assert_eq!(bank.prepared().await, [""; 0], "{moment}, {victim:?}");
+    assert_eq!(bank.prepared().await, [""; 0], "{stage}, {victim:?}");
     bank.audit().await;
     let is_committed = bank.has_transfer(&id).await;
-    println!("{moment}, {victim:?}: committed: {is_committed}");
-    assert!(ending.is_none_or(|ending| ending == is_committed), "{moment}, {victim:?}");
+    println!("{stage}, {victim:?}: committed: {is_committed}");
+    assert!(expected.is_none_or(|expected| expected == is_committed), "{stage}, {victim:?}");
 }
 
 /// Simulates a torn write of the decision record, as in a power failure. No participant has
 /// received the decision.
 async fn crash_during_the_decision_write(bank: &Bank) {
     let log = bank.log("torn");
-    let mut teller = Teller::start(bank, &log, Decider::Log, 1, Some("the decision is written"));
-    let id = teller.halts().await;
-    teller.kill();
+    let mut coordinator =
+        CoordinatorProcess::start(bank, &log, Decider::Log, 1, Some("the decision is written"));
+    let id = coordinator.wait_until_halted().await;
+    coordinator.kill();
     tear(&newest_segment(&log));
     let transactions = bank.transactions(&log).await;
     bank.settle(&transactions).await;
@@ -129,9 +130,10 @@ async fn crash_during_the_decision_write(bank: &Bank) {
 /// The log loses a decision after one database has already committed its branch.
 async fn lose_a_logged_decision(bank: &Bank) {
     let log = bank.log("forgetful");
-    let mut teller = Teller::start(bank, &log, Decider::Log, 1, Some("the decision is written"));
-    let id = teller.halts().await;
-    teller.kill();
+    let mut coordinator =
+        CoordinatorProcess::start(bank, &log, Decider::Log, 1, Some("the decision is written"));
+    let id = coordinator.wait_until_halted().await;
+    coordinator.kill();
     tear(&newest_segment(&log));
     bank.in_postgres(&format!("COMMIT PREPARED 'althing:{id}:1'")).await;
     let transactions = bank.transactions(&log).await;

@@ -6,7 +6,7 @@ use althing::transaction::{
     Keys, Keyspace, Opening, Postgres, Protocol, Sqlite, Transaction, Transactions,
 };
 use althing::{Error, ErrorKind};
-use althing_conformance::bank::{Bank, insist};
+use althing_conformance::bank::{Bank, retry};
 use althing_conformance::{Proxy, TEST_TIMEOUT, servers};
 use tokio_postgres::NoTls;
 
@@ -57,7 +57,7 @@ pub(crate) async fn a_file_decides_for_a_server(bank: Bank) {
 
 pub(crate) async fn a_cluster_decides_for_a_server(bank: Bank) {
     let cluster = servers::althing("raft");
-    let keyspace = &insist(async || Keyspace::connect("notes", &cluster.url()).await).await;
+    let keyspace = &retry(async || Keyspace::connect("notes", &cluster.url()).await).await;
     let opening = Transactions::with_log(bank.log("cluster")).keyspace(keyspace);
     let write = async |transaction: &mut Transaction| {
         let id = transaction.id().to_string();
@@ -109,7 +109,7 @@ async fn a_write_between_read_and_decision_aborts(bank: &Bank, keyspace: &Keyspa
         tokio_postgres::connect(&bank.postgres.url(), NoTls).await.expect("it exists");
     tokio::spawn(connection);
     holder.batch_execute("SELECT pg_advisory_lock(7)").await.expect("the lock is free");
-    let server = &insist(async || Postgres::connect("server", &bank.postgres.url()).await).await;
+    let server = &retry(async || Postgres::connect("server", &bank.postgres.url()).await).await;
     let opening = Transactions::with_log(bank.log("between")).keyspace(keyspace).database(server);
     let transactions = opening.open().await.expect("a new log");
     let mut transaction = transactions.begin(Protocol::LastAgent);
@@ -197,7 +197,7 @@ async fn decides_for_a_server(
 ) {
     let proxy = Proxy::open(&bank.postgres.addresses()[0]).await;
     let url = bank.postgres.url_through(&[proxy.address().to_string()]);
-    let server = &insist(async || Postgres::connect("server", &url).await).await;
+    let server = &retry(async || Postgres::connect("server", &url).await).await;
     let opening = opening.database(server).sweeps_every(Duration::from_millis(500));
     let transactions = &opening.open().await.expect("a new log");
     let work = async || {
@@ -211,15 +211,15 @@ async fn decides_for_a_server(
             done.map_err(|error| Error::new(ErrorKind::Aborted, format!("{error:?}")))?;
             transaction.commit().await
         };
-        let told = noted.await.map(drop);
-        (id, told)
+        let result = noted.await.map(drop);
+        (id, result)
     };
-    let check = async |(id, told): (String, Result<(), Error>)| {
+    let check = async |(id, result): (String, Result<(), Error>)| {
         bank.settle(transactions).await;
         let (here, there) = (bank.has_transfer(&id).await, has(&id).await);
-        println!("{here}, {there}: {told:?}");
-        assert_eq!(here, there, "{told:?}");
-        match told {
+        println!("{here}, {there}: {result:?}");
+        assert_eq!(here, there, "{result:?}");
+        match result {
             Ok(()) => assert!(here, "a reported commit is missing"),
             Err(error) if error.kind() == ErrorKind::Unknown => {}
             Err(error) => assert!(!here, "a reported failure was committed: {error}"),

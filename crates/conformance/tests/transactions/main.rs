@@ -13,7 +13,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::process::ExitCode;
 use std::sync::{Arc, OnceLock};
 
-use althing_conformance::bank::{Bank, serve_if_asked};
+use althing_conformance::bank::{Bank, run_coordinator_if_child};
 use libtest_mimic::{Arguments, Trial};
 use tokio::runtime::{Builder, Runtime};
 
@@ -72,7 +72,7 @@ const TESTS: &[(&str, Test)] = tests![
 ];
 
 fn main() -> ExitCode {
-    if let Some(code) = serve_if_asked() {
+    if let Some(code) = run_coordinator_if_child() {
         return code;
     }
     let shared: Arc<OnceLock<Option<Bank>>> = Arc::default();

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use althing::transaction::{Protocol, Transactions};
 use althing::{Error, ErrorKind};
-use althing_conformance::bank::{Bank, Decider, Teller, transfer};
+use althing_conformance::bank::{Bank, CoordinatorProcess, Decider, transfer};
 use althing_conformance::{Proxy, TEST_TIMEOUT, servers};
 use tokio::time::timeout;
 
@@ -12,28 +12,28 @@ use tokio::time::timeout;
 pub(crate) async fn lost_requests_and_responses_are_recovered(mut bank: Bank) {
     let proxy = Proxy::open(&bank.postgres.addresses()[0]).await;
     bank.postgres_url = bank.postgres.url_through(&[proxy.address().to_string()]);
-    for (moment, is_committed) in [("a part has begun", false), ("the decision is written", true)] {
+    for (stage, is_committed) in [("a part has begun", false), ("the decision is written", true)] {
         let log = bank.log("network");
-        let mut teller = Teller::start(&bank, &log, Decider::Log, 1, Some(moment));
-        let id = teller.halts().await;
+        let mut coordinator = CoordinatorProcess::start(&bank, &log, Decider::Log, 1, Some(stage));
+        let id = coordinator.wait_until_halted().await;
         if is_committed {
             proxy.mute();
-            teller.resume();
+            coordinator.resume();
             // The commit arrives, but its response does not.
             until(async || bank.has_transfer(&id).await).await;
         } else {
             proxy.stall();
-            teller.resume();
+            coordinator.resume();
             tokio::time::sleep(Duration::from_millis(100)).await;
         }
         proxy.cut();
         tokio::time::sleep(Duration::from_millis(100)).await;
-        proxy.mend();
-        println!("{moment}: {}", teller.finish().await);
+        proxy.heal();
+        println!("{stage}: {}", coordinator.finish().await);
         let transactions = bank.transactions(&log).await;
         bank.settle(&transactions).await;
         bank.audit().await;
-        assert_eq!(bank.has_transfer(&id).await, is_committed, "{moment}");
+        assert_eq!(bank.has_transfer(&id).await, is_committed, "{stage}");
     }
 }
 
@@ -44,18 +44,18 @@ pub(crate) async fn a_connection_that_died_unnoticed_is_replaced(mut bank: Bank)
     bank.postgres_url = bank.postgres.url_through(&[proxy.address().to_string()]);
     let transactions = bank.transactions(&bank.log("stranded")).await;
     let (postgres, _) = bank.databases().await;
-    for is_stranded in [false, true] {
-        if is_stranded {
+    for is_hanging in [false, true] {
+        if is_hanging {
             // Sleep after stranding, because a sweep may have just used the connection.
-            proxy.strand();
+            proxy.hang_connections();
             tokio::time::sleep(Duration::from_millis(1100)).await;
         }
         let mut transaction = transactions.begin(Protocol::default());
         let id = transaction.id();
         let east = transaction.on(&postgres).await.expect("there is another connection");
         let statement = format!("INSERT INTO journal VALUES ('{id}', 0)");
-        let answered = timeout(TEST_TIMEOUT, transaction[east].execute(&statement, &[])).await;
-        answered.expect("the connection is alive").expect("the write succeeds");
+        let response = timeout(TEST_TIMEOUT, transaction[east].execute(&statement, &[])).await;
+        response.expect("the connection is alive").expect("the write succeeds");
         transaction.commit().await.expect("the connection is alive");
         assert!(bank.has_transfer(&id.to_string()).await);
     }
@@ -76,11 +76,11 @@ pub(crate) async fn the_network_is_lost_at_each_message(mut bank: Bank) {
                 let before = bank.audit().await;
                 (before, transfer(transactions, (east, west), decider).await)
             };
-            let check = async |(before, told): (usize, Result<(), Error>)| {
+            let check = async |(before, result): (usize, Result<(), Error>)| {
                 bank.settle(transactions).await;
                 let after = bank.audit().await;
-                println!("{decider:?}: {before}, {after}: {told:?}");
-                match told {
+                println!("{decider:?}: {before}, {after}: {result:?}");
+                match result {
                     Ok(()) => assert_eq!(after, before + 1, "a reported commit is missing"),
                     Err(error) if error.kind() == ErrorKind::Unknown => {}
                     Err(error) => {
@@ -103,17 +103,17 @@ pub(crate) async fn at_each_message<T>(
 ) {
     for messages in 0.. {
         proxy.cut_after(messages);
-        let told = tokio::select! {
-            told = work() => told,
-            () = mend_later(proxy) => unreachable!("`mend_later` never returns"),
+        let result = tokio::select! {
+            result = work() => result,
+            () = heal_later(proxy) => unreachable!("`mend_later` never returns"),
         };
         tokio::select! {
-            () = proxy.is_cut() => {}
+            () = proxy.wait_until_cut() => {}
             _ = transactions.settle(TEST_TIMEOUT) => {}
         }
-        let is_over = proxy.counts();
-        proxy.mend();
-        check(told).await;
+        let is_over = proxy.is_cut_pending();
+        proxy.heal();
+        check(result).await;
         if is_over {
             assert!(messages > 5, "a commit takes more than {messages} messages");
             return;
@@ -122,10 +122,10 @@ pub(crate) async fn at_each_message<T>(
 }
 
 /// Restores the network shortly after the cut, because the coordinator may be blocked on it.
-async fn mend_later(proxy: &Proxy) {
-    proxy.is_cut().await;
+async fn heal_later(proxy: &Proxy) {
+    proxy.wait_until_cut().await;
     tokio::time::sleep(Duration::from_millis(300)).await;
-    proxy.mend();
+    proxy.heal();
     std::future::pending().await
 }
 
@@ -134,8 +134,9 @@ async fn mend_later(proxy: &Proxy) {
 pub(crate) async fn a_paused_coordinator_decides_nothing_after_another_took_over(bank: Bank) {
     let cluster = servers::althing("raft");
     let log = format!("{}/bank", cluster.url());
-    let mut first = Teller::start(&bank, &log, Decider::Log, 1, Some("all are prepared"));
-    let id = first.halts().await;
+    let mut first =
+        CoordinatorProcess::start(&bank, &log, Decider::Log, 1, Some("all are prepared"));
+    let id = first.wait_until_halted().await;
     assert_eq!(bank.prepared().await.len(), 2);
     let second = bank.transactions(&log).await;
     bank.settle(&second).await;
@@ -154,9 +155,9 @@ pub(crate) async fn a_paused_coordinator_decides_nothing_after_another_took_over
 
     // The reverse case: the successor completes a decision that its predecessor has logged.
     drop(second);
-    let moment = Some("the decision is written");
-    let mut third = Teller::start(&bank, &log, Decider::Log, 1, moment);
-    let id = third.halts().await;
+    let stage = Some("the decision is written");
+    let mut third = CoordinatorProcess::start(&bank, &log, Decider::Log, 1, stage);
+    let id = third.wait_until_halted().await;
     let fourth = bank.transactions(&log).await;
     bank.settle(&fourth).await;
     assert!(bank.has_transfer(&id).await, "it was committed before");

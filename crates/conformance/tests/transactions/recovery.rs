@@ -8,7 +8,7 @@ use althing::transaction::{
     Connection, Database, Dialect, Outcome, Protocol, Refusal, Transactions,
 };
 use althing_conformance::TEST_TIMEOUT;
-use althing_conformance::bank::{Bank, Decider, Teller, insist};
+use althing_conformance::bank::{Bank, CoordinatorProcess, Decider, retry};
 use async_trait::async_trait;
 use futures_util::future::FutureExt as _;
 use tokio::sync::SetOnce;
@@ -17,9 +17,10 @@ use tokio_postgres::{Client, NoTls};
 pub(crate) async fn outcomes_are_known_without_autocommit(bank: Bank) {
     bank.in_mysql("SET GLOBAL autocommit = 0").await;
     let log = bank.log("autocommit");
-    let mut teller = Teller::start(&bank, &log, Decider::Log, 1, Some("the decision is written"));
-    teller.halts().await;
-    teller.kill();
+    let mut coordinator =
+        CoordinatorProcess::start(&bank, &log, Decider::Log, 1, Some("the decision is written"));
+    coordinator.wait_until_halted().await;
+    coordinator.kill();
     let transactions = bank.transactions(&log).await;
     bank.settle(&transactions).await;
     assert_eq!(bank.audit().await, 1);
@@ -40,9 +41,9 @@ pub(crate) async fn any_prepared_name_is_listed_and_resolved(bank: Bank) {
     for name in ["X'FF00C3',X'80FE',7", "X'612762',X'2C',1", "X'615C62',X'',1", "X'6162',X'63',0"] {
         bank.in_mysql(&format!("XA START {name}; {WRITE}; XA END {name}; XA PREPARE {name}")).await;
         let listed = async || mysql.prepared().await.expect("a list").pop().ok_or("not prepared");
-        assert_eq!(insist(listed).await.name(), name);
+        assert_eq!(retry(listed).await.name(), name);
         // The branch is attached to its connection until the server has closed that.
-        insist(async || mysql.resolve(name, false).await).await;
+        retry(async || mysql.resolve(name, false).await).await;
     }
     for name in [r"it's a \", "althing:0000000000000001-0000000000000002-3:1@x'; SELECT '"] {
         bank.in_postgres(&format!("BEGIN; {WRITE}; PREPARE TRANSACTION $${name}$$")).await;
@@ -109,11 +110,11 @@ impl Connection for Gated {
         if statements.starts_with("COMMIT") && gate.commits.fetch_add(1, Ordering::SeqCst) < 2 {
             gate.open.wait().await;
         }
-        let answer = client.run(statements).await;
+        let response = client.run(statements).await;
         if statements.contains("pg_prepared_xacts") {
             gate.lists.fetch_add(1, Ordering::SeqCst);
         }
-        answer
+        response
     }
 
     fn is_closed(&self) -> bool {

@@ -2,7 +2,7 @@
 
 use althing::ErrorKind;
 use althing::transaction::{Connection, MySql, Postgres, Protocol, Transactions};
-use althing_conformance::bank::{Bank, insist};
+use althing_conformance::bank::{Bank, retry};
 use althing_conformance::servers;
 use mysql_async::prelude::Queryable as _;
 use sqlx::{Connection as _, PgConnection};
@@ -15,7 +15,7 @@ pub(crate) async fn exhausted_max_prepared_transactions_is_reported(bank: &Bank)
         let server = servers::postgres_with(&[&setting]).expect("the server is installed");
         // A starting server briefly rejects all connections.
         let connect =
-            async |name| insist(async || Postgres::connect(name, &server.url()).await).await;
+            async |name| retry(async || Postgres::connect(name, &server.url()).await).await;
         let (one, two) = (connect("one").await, connect("two").await);
         let (_, mysql) = bank.databases().await;
         let opening = Transactions::with_log(bank.log(&setting)).database(&one).database(&two);
@@ -86,11 +86,11 @@ pub(crate) async fn non_durable_settings_are_reported(bank: &Bank) {
     let (postgres, mysql) = bank.databases().await;
     assert_eq!([postgres.forgetful_settings(), mysql.forgetful_settings()], [&[] as &[String]; 2]);
     let server = servers::postgres_with(&["fsync=off"]).expect("the server is installed");
-    let opened = insist(async || Postgres::connect("east", &server.url()).await).await;
+    let opened = retry(async || Postgres::connect("east", &server.url()).await).await;
     assert_eq!(opened.forgetful_settings(), ["fsync"]);
     let options = ["--innodb-flush-log-at-trx-commit=2", "--log-bin", "--sync-binlog=0"];
     let server = servers::mysql_with(&options).expect("the server is installed");
-    let opened = insist(async || MySql::connect("west", &server.url()).await).await;
+    let opened = retry(async || MySql::connect("west", &server.url()).await).await;
     assert_eq!(opened.forgetful_settings(), ["innodb_flush_log_at_trx_commit", "sync_binlog"]);
 }
 

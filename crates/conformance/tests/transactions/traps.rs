@@ -11,7 +11,7 @@ use althing::transaction::{
 };
 use althing::{Error, ErrorKind};
 use althing_conformance::TEST_TIMEOUT;
-use althing_conformance::bank::{Bank, Decider, Teller, transfer};
+use althing_conformance::bank::{Bank, CoordinatorProcess, Decider, transfer};
 use mysql_async::prelude::Queryable as _;
 use sqlx::Connection as _;
 use tokio_postgres::error::SqlState;
@@ -266,10 +266,10 @@ pub(crate) async fn readers_leave_without_being_prepared(bank: &Bank) {
 /// committed it.
 pub(crate) async fn a_lost_branch_is_reported_until_resolved(bank: &Bank) {
     let log = bank.log("lost");
-    let moment = Some("the decision is written");
-    let mut teller = Teller::start(bank, &log, Decider::Log, 1, moment);
-    let id = teller.halts().await;
-    teller.kill();
+    let stage = Some("the decision is written");
+    let mut coordinator = CoordinatorProcess::start(bank, &log, Decider::Log, 1, stage);
+    let id = coordinator.wait_until_halted().await;
+    coordinator.kill();
     bank.in_postgres(&format!("ROLLBACK PREPARED 'althing:{id}:1'")).await;
     let transactions = bank.transactions(&log).await;
     for _ in 0..2 {
@@ -347,10 +347,10 @@ pub(crate) async fn a_late_prepare_is_found_by_the_next_sweep(bank: &Bank) {
 /// A missing decision record means rollback only in the transaction's own log.
 pub(crate) async fn a_log_resolves_nothing_but_its_own(bank: &Bank) {
     let log = bank.log("own");
-    let moment = Some("the decision is written");
-    let mut teller = Teller::start(bank, &log, Decider::Log, 1, moment);
-    let id = teller.halts().await;
-    teller.kill();
+    let stage = Some("the decision is written");
+    let mut coordinator = CoordinatorProcess::start(bank, &log, Decider::Log, 1, stage);
+    let id = coordinator.wait_until_halted().await;
+    coordinator.kill();
     let other = bank.transactions(&bank.log("not-own")).await;
     let findings = other.sweep().await.expect("the sweep succeeds");
     let ours = findings.doubts.iter().filter(|doubt| doubt.branch.contains(&id));

@@ -8,7 +8,7 @@ use std::path::Path;
 use support::{Cluster, Server, code, wait_until};
 
 /// Returns whether the data folder has been initialized.
-fn is_claimed(data: &Path) -> bool {
+fn is_initialized(data: &Path) -> bool {
     data.join("identity").exists()
 }
 
@@ -33,12 +33,12 @@ fn prints(cluster: &Cluster, arguments: &[&str]) -> String {
 }
 
 /// Waits until the node's log contains `word`.
-fn wait_for_word(server: &Server, word: &str) {
+fn wait_for_log(server: &Server, word: &str) {
     wait_until(word, || server.log().contains(word));
 }
 
 /// Waits until the node exits by itself.
-fn wait_for_end(server: &mut Server) {
+fn wait_for_exit(server: &mut Server) {
     wait_until("it ends", || server.process().try_wait().expect("a child").is_some());
     server.kill();
 }
@@ -47,8 +47,8 @@ fn wait_for_end(server: &mut Server) {
 fn a_majority_bootstraps_and_the_last_member_may_start_later() {
     let mut cluster = Cluster::plan(3, &[]);
     cluster.servers[0].start();
-    wait_for_word(&cluster.servers[0], "waits to found the cluster");
-    assert!(!is_claimed(&cluster.servers[0].data), "one of three members must not bootstrap");
+    wait_for_log(&cluster.servers[0], "waits to found the cluster");
+    assert!(!is_initialized(&cluster.servers[0].data), "one of three members must not bootstrap");
     cluster.servers[1].start();
     cluster.servers[0].wait_until_ready();
     cluster.servers[1].wait_until_ready();
@@ -64,18 +64,18 @@ fn a_member_that_lost_its_data_must_rejoin_as_a_new_member() {
     prints(&cluster, &["kv", "put", "key", "value"]);
     cluster.servers[2].kill();
     lose_data(&cluster.servers[2]);
-    let refused = cluster.servers[2].run_to_the_end();
-    let told = String::from_utf8_lossy(&refused.stderr);
-    assert_eq!(code(&refused), Some(1), "{told}");
+    let refused = cluster.servers[2].run_until_exit();
+    let stderr = String::from_utf8_lossy(&refused.stderr);
+    assert_eq!(code(&refused), Some(1), "{stderr}");
     for part in ["lost its data", "has started before", "member remove", "member add", "--join"] {
-        assert!(told.contains(part), "{part} is missing: {told}");
+        assert!(stderr.contains(part), "{part} is missing: {stderr}");
     }
-    assert!(!is_claimed(&cluster.servers[2].data));
+    assert!(!is_initialized(&cluster.servers[2].data));
 
     prints(&cluster, &["member", "remove", "n3"]);
-    let removed = cluster.servers[2].run_to_the_end();
+    let removed = cluster.servers[2].run_until_exit();
     assert_eq!(code(&removed), Some(11), "{removed:?}");
-    let newcomer = cluster.plan_newcomer("n3", &[]);
+    let newcomer = cluster.plan_joining_node("n3", &[]);
     let peer = format!("127.0.0.1:{}", cluster.servers[newcomer].peer);
     prints(&cluster, &["member", "add", "n3", "--peer", &peer]);
     cluster.servers[newcomer].start();
@@ -95,13 +95,13 @@ fn an_empty_member_waits_until_its_peers_know_whether_it_is_new() {
     // third one has.
     cluster.servers[1].start();
     cluster.servers[2].start();
-    wait_for_word(&cluster.servers[2], "cannot tell yet whether this member is new");
-    assert!(!is_claimed(&cluster.servers[2].data));
+    wait_for_log(&cluster.servers[2], "cannot tell yet whether this member is new");
+    assert!(!is_initialized(&cluster.servers[2].data));
     cluster.servers[0].start();
     cluster.servers[0].wait_until_ready();
     cluster.servers[1].wait_until_ready();
-    wait_for_end(&mut cluster.servers[2]);
-    wait_for_word(&cluster.servers[2], "lost its data");
+    wait_for_exit(&mut cluster.servers[2]);
+    wait_for_log(&cluster.servers[2], "lost its data");
     assert!(prints(&cluster, &["kv", "get", "key"]).contains("value"));
 }
 
@@ -139,9 +139,9 @@ fn a_member_with_a_rolled_back_data_folder_is_rejected() {
         }
         status.is_some()
     });
-    let told = cluster.servers[2].log();
+    let stderr = cluster.servers[2].log();
     for part in ["has forgotten", "once held the log up to", "member remove", "--join"] {
-        assert!(told.contains(part), "{part} is missing: {told}");
+        assert!(stderr.contains(part), "{part} is missing: {stderr}");
     }
     cluster.servers[2].kill();
 
@@ -152,20 +152,20 @@ fn a_member_with_a_rolled_back_data_folder_is_rejected() {
 fn an_initial_member_cannot_use_join() {
     let mut cluster = Cluster::start(3, &[]);
     let peer = format!("127.0.0.1:{}", cluster.servers[1].peer);
-    let founder = &mut cluster.servers[0];
-    founder.kill();
+    let initial_member = &mut cluster.servers[0];
+    initial_member.kill();
     let as_if_joining = |argument: &String| match argument {
         argument if argument == "--initial-cluster" => "--join".to_owned(),
         argument if argument.contains('=') => peer.clone(),
         argument => argument.clone(),
     };
-    let arguments: Vec<String> = founder.arguments().iter().map(as_if_joining).collect();
+    let arguments: Vec<String> = initial_member.arguments().iter().map(as_if_joining).collect();
     let output = support::althing().args(arguments).output().expect("the binary starts");
-    let told = String::from_utf8_lossy(&output.stderr);
-    assert_eq!(code(&output), Some(1), "{told}");
-    assert!(told.contains("founded") && told.contains("--initial-cluster"), "{told}");
-    founder.start();
-    founder.wait_until_ready();
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(code(&output), Some(1), "{stderr}");
+    assert!(stderr.contains("founded") && stderr.contains("--initial-cluster"), "{stderr}");
+    initial_member.start();
+    initial_member.wait_until_ready();
 }
 
 /// The member would bootstrap a second cluster next to the running one.
@@ -173,7 +173,7 @@ fn an_initial_member_cannot_use_join() {
 fn later_members_detect_that_the_sole_initial_member_lost_its_data() {
     let mut cluster = Cluster::start(1, &[]);
     for name in ["n2", "n3"] {
-        let newcomer = cluster.plan_newcomer(name, &[]);
+        let newcomer = cluster.plan_joining_node(name, &[]);
         let peer = format!("127.0.0.1:{}", cluster.servers[newcomer].peer);
         prints(&cluster, &["member", "add", name, "--peer", &peer]);
         cluster.servers[newcomer].start();
@@ -185,10 +185,14 @@ fn later_members_detect_that_the_sole_initial_member_lost_its_data() {
     wait_until("the peers have saved its log position", || {
         later.iter().all(|server| server.data.join("holdings").exists())
     });
-    let founder = &mut cluster.servers[0];
-    founder.kill();
-    lose_data(founder);
-    founder.start();
-    wait_for_end(founder);
-    assert!(founder.log().contains("has forgotten what it promised"), "{}", founder.log());
+    let initial_member = &mut cluster.servers[0];
+    initial_member.kill();
+    lose_data(initial_member);
+    initial_member.start();
+    wait_for_exit(initial_member);
+    assert!(
+        initial_member.log().contains("has forgotten what it promised"),
+        "{}",
+        initial_member.log()
+    );
 }

@@ -16,21 +16,21 @@ use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Metadata, Subscriber};
 
-use super::{Bank, Decider, insist, opening, transfer};
+use super::{Bank, Decider, opening, retry, transfer};
 use crate::TEST_TIMEOUT;
 
 /// Holds the child's parameters, one per line: both database URLs, the decision log, the decider,
 /// the client count and the stage to halt at.
-const ORDERS: &str = "ALTHING_TELLER";
+const PARAMETERS: &str = "ALTHING_TELLER";
 
 /// A child process that makes transfers in a loop. It is killed on drop.
 #[derive(Debug)]
-pub struct Teller {
+pub struct CoordinatorProcess {
     process: Process,
     lines: UnboundedReceiver<String>,
 }
 
-impl Teller {
+impl CoordinatorProcess {
     /// Starts the process with `clients` concurrent clients. If `halts_at` names a stage, the
     /// process sends itself SIGSTOP when a transaction first reaches that stage.
     pub fn start(
@@ -40,7 +40,7 @@ impl Teller {
         clients: u32,
         halts_at: Option<&str>,
     ) -> Self {
-        let orders = [
+        let parameters = [
             bank.postgres_url.clone(),
             bank.mysql_url.clone(),
             log.to_owned(),
@@ -50,7 +50,7 @@ impl Teller {
         ];
         let mut process = Process::spawn(
             Command::new(std::env::current_exe().expect("the path of this executable"))
-                .env(ORDERS, orders.join("\n"))
+                .env(PARAMETERS, parameters.join("\n"))
                 .stdin(Stdio::piped())
                 .stdout(Stdio::piped()),
         );
@@ -64,8 +64,8 @@ impl Teller {
     }
 
     /// Waits until the process has halted. Returns the ID of the halted transaction.
-    pub async fn halts(&mut self) -> String {
-        let line = self.says("halted ").await;
+    pub async fn wait_until_halted(&mut self) -> String {
+        let line = self.wait_for_line("halted ").await;
         // The process prints the line just before it stops.
         let id = self.process.pid();
         let stopped = move || waitpid(Some(id), WaitOptions::UNTRACED);
@@ -75,8 +75,8 @@ impl Teller {
     }
 
     /// Waits for an output line that starts with `beginning`, and returns it.
-    pub async fn says(&mut self, beginning: &str) -> String {
-        let said = async {
+    pub async fn wait_for_line(&mut self, beginning: &str) -> String {
+        let line = async {
             loop {
                 let line = self.lines.recv().await.expect("the coordinator is running");
                 if line.starts_with(beginning) {
@@ -84,7 +84,7 @@ impl Teller {
                 }
             }
         };
-        timeout(TEST_TIMEOUT, said)
+        timeout(TEST_TIMEOUT, line)
             .await
             .unwrap_or_else(|_| panic!("timed out waiting for the line `{beginning}`"))
     }
@@ -107,20 +107,20 @@ impl Teller {
     /// Lets the process finish its transactions. Returns its last line, which counts the outcomes.
     pub async fn finish(mut self) -> String {
         drop(self.process.stdin.take());
-        self.says("ended").await
+        self.wait_for_line("ended").await
     }
 }
 
-/// Runs the coordinator if [`Teller::start`] started this process, and otherwise returns `None`.
-/// Call it first in `main`.
-pub fn serve_if_asked() -> Option<ExitCode> {
-    let orders = std::env::var(ORDERS).ok()?;
-    let orders: Vec<&str> = orders.split('\n').collect();
-    let [postgres, mysql, log, decider, clients, halts_at] = orders[..] else {
-        panic!("malformed coordinator parameters: {orders:?}");
+/// Runs the coordinator if [`CoordinatorProcess::start`] started this process, and otherwise
+/// returns `None`. Call it first in `main`.
+pub fn run_coordinator_if_child() -> Option<ExitCode> {
+    let parameters = std::env::var(PARAMETERS).ok()?;
+    let parameters: Vec<&str> = parameters.split('\n').collect();
+    let [postgres, mysql, log, decider, clients, halts_at] = parameters[..] else {
+        panic!("malformed coordinator parameters: {parameters:?}");
     };
     if !halts_at.is_empty() {
-        let halt = Halt { stage: halts_at.to_owned(), has_halted: AtomicBool::new(false) };
+        let halt = HaltAtStage { stage: halts_at.to_owned(), has_halted: AtomicBool::new(false) };
         tracing::subscriber::set_global_default(halt).expect("no subscriber is installed yet");
     }
     let all = [Decider::Log, Decider::Postgres, Decider::MariaDb];
@@ -133,10 +133,10 @@ pub fn serve_if_asked() -> Option<ExitCode> {
 }
 
 async fn serve(postgres: &str, mysql: &str, log: &str, decider: Decider, clients: u32) {
-    let postgres = insist(async || Postgres::connect("east", postgres).await).await;
-    let mysql = insist(async || MySql::connect("west", mysql).await).await;
-    let transactions = insist(async || opening(log, &postgres, &mysql).open().await).await;
-    say("open");
+    let postgres = retry(async || Postgres::connect("east", postgres).await).await;
+    let mysql = retry(async || MySql::connect("west", mysql).await).await;
+    let transactions = retry(async || opening(log, &postgres, &mysql).open().await).await;
+    print_line("open");
     let is_over = Arc::new(AtomicBool::new(false));
     let counts = Arc::new([const { AtomicU64::new(0) }; 3]);
     let mut tasks = tokio::task::JoinSet::new();
@@ -148,13 +148,13 @@ async fn serve(postgres: &str, mysql: &str, log: &str, decider: Decider, clients
             while !is_over.load(Ordering::Relaxed) {
                 let databases = (&databases.0, &databases.1);
                 let work = transfer(&transactions, databases, decider);
-                let place = match timeout(Duration::from_secs(15), work).await {
+                let outcome = match timeout(Duration::from_secs(15), work).await {
                     Ok(Ok(())) => 0,
                     Ok(Err(error)) if error.kind() == althing::ErrorKind::Unknown => 2,
                     Ok(Err(_)) | Err(_) => 1,
                 };
-                counts[place].fetch_add(1, Ordering::Relaxed);
-                if place > 0 {
+                counts[outcome].fetch_add(1, Ordering::Relaxed);
+                if outcome > 0 {
                     // Avoid a busy loop: requests to a stopped server fail immediately.
                     tokio::time::sleep(Duration::from_millis(20)).await;
                 }
@@ -168,11 +168,11 @@ async fn serve(postgres: &str, mysql: &str, log: &str, decider: Decider, clients
     while tasks.join_next().await.is_some() {}
     transactions.settle(TEST_TIMEOUT).await;
     let [committed, aborted, unknown] =
-        [0, 1, 2].map(|place| counts[place].load(Ordering::Relaxed));
-    say(&format!("ended {committed} committed, {aborted} aborted, {unknown} unknown"));
+        [0, 1, 2].map(|outcome| counts[outcome].load(Ordering::Relaxed));
+    print_line(&format!("ended {committed} committed, {aborted} aborted, {unknown} unknown"));
 }
 
-fn say(line: &str) {
+fn print_line(line: &str) {
     let mut output = std::io::stdout().lock();
     // The parent may have closed the pipe.
     let _ = writeln!(output, "{line}").and_then(|()| output.flush());
@@ -180,21 +180,21 @@ fn say(line: &str) {
 
 /// A tracing subscriber that stops the process when a transaction reaches a given stage. A test can
 /// then inject a fault at exactly that point.
-struct Halt {
+struct HaltAtStage {
     stage: String,
     has_halted: AtomicBool,
 }
 
-impl Subscriber for Halt {
+impl Subscriber for HaltAtStage {
     fn enabled(&self, metadata: &Metadata<'_>) -> bool {
         metadata.target() == "althing::transaction"
     }
 
     fn event(&self, event: &Event<'_>) {
-        let mut told = Told::default();
-        event.record(&mut told);
-        if told.stage == self.stage && !self.has_halted.swap(true, Ordering::Relaxed) {
-            say(&format!("halted {}", told.transaction));
+        let mut fields = EventFields::default();
+        event.record(&mut fields);
+        if fields.stage == self.stage && !self.has_halted.swap(true, Ordering::Relaxed) {
+            print_line(&format!("halted {}", fields.transaction));
             kill_process(getpid(), Signal::STOP).expect("a process can signal itself");
             // The kernel takes a moment to stop all threads. This thread must not proceed
             // meanwhile.
@@ -218,12 +218,12 @@ impl Subscriber for Halt {
 
 /// The fields of a transaction's trace event.
 #[derive(Default)]
-struct Told {
+struct EventFields {
     stage: String,
     transaction: String,
 }
 
-impl Visit for Told {
+impl Visit for EventFields {
     fn record_str(&mut self, field: &Field, value: &str) {
         if field.name() == "stage" {
             value.clone_into(&mut self.stage);
@@ -234,5 +234,20 @@ impl Visit for Told {
         if field.name() == "transaction" {
             self.transaction = format!("{value:?}");
         }
+    }
+}
+
+// The names of the first release.
+impl CoordinatorProcess {
+    #[doc(hidden)]
+    #[deprecated(since = "0.1.0", note = "use `wait_until_halted`")]
+    pub async fn halts(&mut self) -> String {
+        self.wait_until_halted().await
+    }
+
+    #[doc(hidden)]
+    #[deprecated(since = "0.1.0", note = "use `wait_for_line`")]
+    pub async fn says(&mut self, beginning: &str) -> String {
+        self.wait_for_line(beginning).await
     }
 }

@@ -12,13 +12,13 @@ use crate::holder::Holder;
 
 /// The context of one case: an engine, and a namespace that no other case uses.
 #[derive(Clone, Debug)]
-pub struct Site {
+pub struct CaseContext {
     url: Arc<str>,
     case: &'static str,
     guarantees: Guarantees,
 }
 
-impl Site {
+impl CaseContext {
     pub(crate) fn new(url: &str, case: &'static str, guarantees: Guarantees) -> Self {
         Self { url: url.into(), case, guarantees }
     }
@@ -77,19 +77,21 @@ impl Site {
         refuses
     }
 
-    /// Waits until the wait queue of `line` has exactly `count` members.
-    pub async fn wait_for(&self, althing: &Althing, line: &Resource, count: usize) {
+    /// Waits until the wait queue of `resource` has exactly `count` members.
+    pub async fn wait_for(&self, althing: &Althing, resource: &Resource, count: usize) {
         let start = Instant::now();
         loop {
-            let places =
-                althing.places(line.kind(), line.name()).await.expect("the queue is readable");
-            if places.len() == count {
+            let members = althing
+                .list_members(resource.kind(), resource.name())
+                .await
+                .expect("the queue is readable");
+            if members.len() == count {
                 return;
             }
             assert!(
                 start.elapsed() < TEST_TIMEOUT,
-                "{line} has {} members, not {count}",
-                places.len()
+                "{resource} has {} members, not {count}",
+                members.len()
             );
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
@@ -105,7 +107,7 @@ pub async fn connect(url: &str) -> Althing {
     loop {
         match Althing::connect(url).await {
             Ok(althing) => return althing,
-            Err(error) if start.elapsed() < TEST_TIMEOUT && may_pass(&error) => {
+            Err(error) if start.elapsed() < TEST_TIMEOUT && is_startup_error(&error) => {
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
             Err(error) => panic!("{error}: {:?}", error.source()),
@@ -115,6 +117,6 @@ pub async fn connect(url: &str) -> Althing {
 
 /// Returns whether a starting server can cause this error. Some reject all clients until they are
 /// ready.
-fn may_pass(error: &Error) -> bool {
+fn is_startup_error(error: &Error) -> bool {
     error.is_transient() || error.kind() == ErrorKind::Server
 }

@@ -13,48 +13,48 @@ use async_trait::async_trait;
 
 /// Wraps an engine, counts the requests to it, and injects rare faults.
 #[derive(Debug)]
-pub(crate) struct Between {
+pub(crate) struct FaultyEngine {
     engine: Arc<dyn Engine>,
-    questions: AtomicUsize,
+    queries: AtomicUsize,
     renewals: AtomicUsize,
-    farewells: AtomicUsize,
-    mischief: Mutex<Option<Mischief>>,
+    leaves: AtomicUsize,
+    fault: Mutex<Option<InjectedFault>>,
     /// A claim whose `enter` request is delivered again after the claim has left.
-    late: Mutex<Option<Claim>>,
+    delayed_enter: Mutex<Option<Claim>>,
     /// A claim whose `leave` request is delivered again after the next claim has entered.
-    late_farewell: Mutex<Option<Claim>>,
+    delayed_leave: Mutex<Option<Claim>>,
 }
 
 /// A fault to inject.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Mischief {
+pub(crate) enum InjectedFault {
     /// The server rejects this number of `leave` requests.
-    RefuseToLeave(u32),
+    RejectLeave(u32),
     /// An `enter` response is lost, and the request is delivered again after the claim has left.
-    EnterLate,
+    DelayEnter,
     /// A `leave` request times out, and is delivered after the next claim has entered.
-    LeaveLate,
+    DelayLeave,
 }
 
-impl Between {
+impl FaultyEngine {
     pub(crate) fn new(engine: Arc<dyn Engine>) -> Arc<Self> {
-        let [questions, renewals, farewells] = [0; 3].map(AtomicUsize::new);
-        let (mischief, late, late_farewell) = Default::default();
-        Arc::new(Self { engine, questions, renewals, farewells, mischief, late, late_farewell })
+        let [queries, renewals, leaves] = [0; 3].map(AtomicUsize::new);
+        let (fault, delayed_enter, delayed_leave) = Default::default();
+        Arc::new(Self { engine, queries, renewals, leaves, fault, delayed_enter, delayed_leave })
     }
 
     /// Injects this fault at the next matching request.
-    pub(crate) fn plan(&self, mischief: Mischief) {
-        *self.mischief.lock().expect("no panic") = Some(mischief);
+    pub(crate) fn inject(&self, fault: InjectedFault) {
+        *self.fault.lock().expect("no panic") = Some(fault);
     }
 
-    fn does(&self, mischief: Mischief) -> bool {
-        self.mischief.lock().expect("no panic").take_if(|planned| *planned == mischief).is_some()
+    fn triggers(&self, fault: InjectedFault) -> bool {
+        self.fault.lock().expect("no panic").take_if(|planned| *planned == fault).is_some()
     }
 
-    fn refuses_to_leave(&self) -> bool {
-        let mut planned = self.mischief.lock().expect("no panic");
-        let Some(Mischief::RefuseToLeave(times)) = &mut *planned else { return false };
+    fn rejects_leave(&self) -> bool {
+        let mut planned = self.fault.lock().expect("no panic");
+        let Some(InjectedFault::RejectLeave(times)) = &mut *planned else { return false };
         let refuses = *times > 0;
         *times = times.saturating_sub(1);
         refuses
@@ -66,29 +66,29 @@ impl Between {
     }
 
     /// Returns the number of `leave` requests, including failed ones.
-    pub(crate) fn farewells(&self) -> usize {
-        self.farewells.load(Ordering::SeqCst)
+    pub(crate) fn leaves(&self) -> usize {
+        self.leaves.load(Ordering::SeqCst)
     }
 
     /// Returns the number of requests that read a wait queue: `enter`, `look` and `places`.
-    pub(crate) fn questions(&self) -> usize {
-        self.questions.load(Ordering::SeqCst)
+    pub(crate) fn queries(&self) -> usize {
+        self.queries.load(Ordering::SeqCst)
     }
 
-    fn ask(&self) -> &dyn Engine {
-        self.questions.fetch_add(1, Ordering::SeqCst);
+    fn count_query(&self) -> &dyn Engine {
+        self.queries.fetch_add(1, Ordering::SeqCst);
         &*self.engine
     }
 }
 
-impl Engine for Between {
+impl Engine for FaultyEngine {
     fn guarantees(&self) -> &Guarantees {
         self.engine.guarantees()
     }
 }
 
 #[async_trait]
-impl WaitQueues for Between {
+impl WaitQueues for FaultyEngine {
     async fn grant(&self, ttl: Duration) -> Result<Lease, Error> {
         self.engine.grant(ttl).await
     }
@@ -104,28 +104,28 @@ impl WaitQueues for Between {
     }
 
     async fn enter(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
-        let standing = self.ask().enter(claim).await?;
-        if self.does(Mischief::EnterLate) {
-            *self.late.lock().expect("no panic") = Some(claim.clone());
+        let position = self.count_query().enter(claim).await?;
+        if self.triggers(InjectedFault::DelayEnter) {
+            *self.delayed_enter.lock().expect("no panic") = Some(claim.clone());
             return Err(Error::new(ErrorKind::Unknown, "the response was lost"));
         }
-        let late = self.late_farewell.lock().expect("no panic").take();
-        if let Some(late) = late {
-            self.engine.leave(&late).await?;
+        let delayed = self.delayed_leave.lock().expect("no panic").take();
+        if let Some(delayed) = delayed {
+            self.engine.leave(&delayed).await?;
         }
-        Ok(standing)
+        Ok(position)
     }
 
     async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
-        self.ask().look(claim).await
+        self.count_query().look(claim).await
     }
 
-    async fn gone(&self, line: &Resource, places: &[Token]) -> Result<(), Error> {
-        self.engine.gone(line, places).await
+    async fn gone(&self, resource: &Resource, places: &[Token]) -> Result<(), Error> {
+        self.engine.gone(resource, places).await
     }
 
-    fn ends_with_connection(&self, line: &Resource) -> bool {
-        self.engine.ends_with_connection(line)
+    fn ends_with_connection(&self, resource: &Resource) -> bool {
+        self.engine.ends_with_connection(resource)
     }
 
     fn is_gone(&self, claim: &Claim) -> bool {
@@ -137,18 +137,19 @@ impl WaitQueues for Between {
     }
 
     async fn leave(&self, claim: &Claim) -> Result<bool, Error> {
-        self.farewells.fetch_add(1, Ordering::SeqCst);
-        if self.refuses_to_leave() {
+        self.leaves.fetch_add(1, Ordering::SeqCst);
+        if self.rejects_leave() {
             return Err(Error::new(ErrorKind::Server, "the server rejects writes"));
         }
-        if self.does(Mischief::LeaveLate) {
-            *self.late_farewell.lock().expect("no panic") = Some(claim.clone());
+        if self.triggers(InjectedFault::DelayLeave) {
+            *self.delayed_leave.lock().expect("no panic") = Some(claim.clone());
             return Err(Error::new(ErrorKind::Unknown, "the response was lost"));
         }
         let has_left = self.engine.leave(claim).await?;
-        let late = self.late.lock().expect("no panic").take_if(|late| late.id == claim.id);
-        if let Some(late) = late {
-            self.engine.enter(&late).await?;
+        let delayed_enter =
+            self.delayed_enter.lock().expect("no panic").take_if(|delayed| delayed.id == claim.id);
+        if let Some(delayed_enter) = delayed_enter {
+            self.engine.enter(&delayed_enter).await?;
         }
         Ok(has_left)
     }
@@ -157,12 +158,12 @@ impl WaitQueues for Between {
         self.engine.say(claim, payload).await
     }
 
-    async fn places(&self, line: &Resource) -> Result<Vec<Member>, Error> {
-        self.ask().places(line).await
+    async fn places(&self, resource: &Resource) -> Result<Vec<Member>, Error> {
+        self.count_query().places(resource).await
     }
 
-    async fn changed(&self, line: &Resource, known: &[Member]) -> Result<(), Error> {
-        self.engine.changed(line, known).await
+    async fn changed(&self, resource: &Resource, known: &[Member]) -> Result<(), Error> {
+        self.engine.changed(resource, known).await
     }
 
     async fn lines(&self) -> Result<Vec<Resource>, Error> {
@@ -171,7 +172,7 @@ impl WaitQueues for Between {
 }
 
 #[async_trait]
-impl Entries for Between {
+impl Entries for FaultyEngine {
     async fn read(&self, key: &str) -> Result<Option<Entry>, Error> {
         self.engine.read(key).await
     }
