@@ -47,7 +47,7 @@ fn wait_for_exit(server: &mut Server) {
 fn a_majority_bootstraps_and_the_last_member_may_start_later() {
     let mut cluster = Cluster::plan(3, &[]);
     cluster.servers[0].start();
-    wait_for_log(&cluster.servers[0], "waits to found the cluster");
+    wait_for_log(&cluster.servers[0], "waiting to bootstrap the cluster");
     assert!(!is_initialized(&cluster.servers[0].data), "one of three members must not bootstrap");
     cluster.servers[1].start();
     cluster.servers[0].wait_until_ready();
@@ -95,7 +95,7 @@ fn an_empty_member_waits_until_its_peers_know_whether_it_is_new() {
     // third one has.
     cluster.servers[1].start();
     cluster.servers[2].start();
-    wait_for_log(&cluster.servers[2], "cannot tell yet whether this member is new");
+    wait_for_log(&cluster.servers[2], "cannot confirm yet that this member is new");
     assert!(!is_initialized(&cluster.servers[2].data));
     cluster.servers[0].start();
     cluster.servers[0].wait_until_ready();
@@ -140,7 +140,9 @@ fn a_member_with_a_rolled_back_data_folder_is_rejected() {
         status.is_some()
     });
     let stderr = cluster.servers[2].log();
-    for part in ["has forgotten", "once held the log up to", "member remove", "--join"] {
+    for part in
+        ["is older than what it acknowledged", "once held the log up to", "member remove", "--join"]
+    {
         assert!(stderr.contains(part), "{part} is missing: {stderr}");
     }
     cluster.servers[2].kill();
@@ -163,7 +165,10 @@ fn an_initial_member_cannot_use_join() {
     let output = support::althing().args(arguments).output().expect("the binary starts");
     let stderr = String::from_utf8_lossy(&output.stderr);
     assert_eq!(code(&output), Some(1), "{stderr}");
-    assert!(stderr.contains("founded") && stderr.contains("--initial-cluster"), "{stderr}");
+    assert!(
+        stderr.contains("an initial member") && stderr.contains("--initial-cluster"),
+        "{stderr}"
+    );
     initial_member.start();
     initial_member.wait_until_ready();
 }
@@ -191,7 +196,7 @@ fn later_members_detect_that_the_sole_initial_member_lost_its_data() {
     initial_member.start();
     wait_for_exit(initial_member);
     assert!(
-        initial_member.log().contains("has forgotten what it promised"),
+        initial_member.log().contains("data is older than what it acknowledged"),
         "{}",
         initial_member.log()
     );

@@ -61,10 +61,7 @@ async fn a_lagging_follower_catches_up_from_a_snapshot() {
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     let log = cluster.servers[away].log();
-    assert!(
-        log.contains("continues from the leader's snapshot"),
-        "no snapshot was installed:\n{log}"
-    );
+    assert!(log.contains("installed snapshot"), "no snapshot was installed:\n{log}");
 
     // The follower counts towards the quorum again: with another node down, every write needs it.
     let third = (leader + 2) % 3;

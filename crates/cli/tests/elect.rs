@@ -17,7 +17,7 @@ fn the_next_candidate_leads_when_the_leader_exits() {
     for system in systems("the_next_candidate_leads_when_the_leader_exits") {
         let leader = ["elect", "boss", "--leader"];
         let printed = system.json(3, &leader, b"");
-        assert_eq!(printed["message"], json!("nobody leads the election `boss`"));
+        assert_eq!(printed["message"], json!("the election `boss` has no leader"));
         let observer = system.start(&["elect", "boss", "--observe", "-o", "json"]);
 
         let mut first = system.start(&["elect", "boss", "ann", "-o", "json"]);
@@ -68,7 +68,7 @@ fn leaders_are_observed_across_a_server_crash() {
         let leader = system.start(&["elect", "boss", "ann", "--ttl", "60s"]);
         assert_eq!(observer.line(), "ann");
         system.kill();
-        observer.wait_for_error("goes on from revision");
+        observer.wait_for_error("resuming from revision");
         system.restart();
         leader.signal(Signal::INT);
         assert_eq!(observer.line(), "");

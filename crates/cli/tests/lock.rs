@@ -118,9 +118,9 @@ fn an_abandoned_wait_leaves_nothing_behind() {
         system.prints(&free);
         let holder = Holder::start(&system, "10s", STAY);
         let printed = system.json(10, &free, b"");
-        assert_eq!(printed["message"], json!("the lock `job` is held by another"));
+        assert_eq!(printed["message"], json!("the lock `job` is held by another client"));
         let printed = system.json(10, &["lock", "job", "--wait", "3s", "--", "true"], b"");
-        assert_eq!(printed["message"], json!("the lock `job` was not obtained in 3s"));
+        assert_eq!(printed["message"], json!("timed out waiting for the lock `job` after 3s"));
 
         // Interrupt a waiter.
         let mut waiter = system.start(&["lock", "job", "--", "true"]);
@@ -190,7 +190,7 @@ fn a_holder_without_servers_gives_up_by_its_own_clock() {
         system.kill();
         let (code, printed) = holder.lock.ended();
         assert_eq!(code, Some(9), "{printed}");
-        assert!(printed.contains("no server confirmed its lease"), "{printed}");
+        assert!(printed.contains("its lease could not be renewed"), "{printed}");
         assert!(holder.command_is_gone());
     }
 }
@@ -237,7 +237,7 @@ fn a_loss_is_noticed_also_after_the_server_came_back() {
         assert_eq!(system.prints(&["kv", "del", "--prefix", "job/"]), "1\n");
         let (code, printed) = holder.lock.ended();
         assert_eq!(code, Some(9), "{printed}");
-        assert!(printed.contains("its place was taken away"), "{printed}");
+        assert!(printed.contains("its claim was removed"), "{printed}");
     }
 }
 

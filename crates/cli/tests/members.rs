@@ -312,7 +312,7 @@ async fn wait_for_removal_exit(server: &mut Server) {
     };
     assert_eq!(status.code(), Some(11), "{}", server.log());
     let log = server.log();
-    assert!(log.contains("the cluster removed this node, for good"), "{log}");
+    assert!(log.contains("this node was removed from the cluster"), "{log}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -530,7 +530,7 @@ async fn a_removed_member_or_one_without_its_data_cannot_rejoin() {
     cluster.servers[newcomer].start();
     let start = Instant::now();
     // One of two voters has no quorum, so the join request finds no leader.
-    while !cluster.servers[newcomer].log().contains("finds no leader") {
+    while !cluster.servers[newcomer].log().contains("has no leader") {
         assert!(start.elapsed() < TEST_TIMEOUT, "{}", cluster.servers[newcomer].log());
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
@@ -544,7 +544,10 @@ async fn a_removed_member_or_one_without_its_data_cannot_rejoin() {
     let pretender = cluster.servers[newcomer].run_until_exit();
     let stderr = String::from_utf8_lossy(&pretender.stderr).into_owned();
     assert_eq!(pretender.status.code(), Some(1), "{stderr}");
-    assert!(stderr.contains("has started before, and its data is not here"), "{stderr}");
+    assert!(
+        stderr.contains("has started before, and its data is not in this data folder"),
+        "{stderr}"
+    );
 
     std::fs::remove_dir_all(&data).expect("it was made again");
     std::fs::rename(&aside, &data).expect("the folder is renamed");
@@ -552,7 +555,7 @@ async fn a_removed_member_or_one_without_its_data_cannot_rejoin() {
     let back = cluster.servers[newcomer].run_until_exit();
     let stderr = String::from_utf8_lossy(&back.stderr).into_owned();
     assert_eq!(back.status.code(), Some(11), "{stderr}");
-    assert!(stderr.contains("the cluster removed this node, for good"), "{stderr}");
+    assert!(stderr.contains("this node was removed from the cluster"), "{stderr}");
     assert!(stderr.contains("an empty --data"), "{stderr}");
 }
 
@@ -628,11 +631,11 @@ async fn the_command_that_adds_a_member_prints_the_one_that_starts_it() {
     let members: serde_json::Value = serde_json::from_str(&text).expect("JSON");
     assert_eq!(members["members"][1]["role"], "voter", "{members}");
     let (code, _, stderr) = run(&["member", "promote", "n2"]);
-    assert!(code == 1 && stderr.contains("it votes already"), "{stderr}");
+    assert!(code == 1 && stderr.contains("is already a voter"), "{stderr}");
     let (code, _, stderr) = run(&["member", "lead", "n2"]);
     assert_eq!(code, 0, "{stderr}");
     let (code, _, stderr) = run(&["member", "add", "n3", "--peer", &peer]);
-    assert!(code == 1 && stderr.contains("another member is there"), "{stderr}");
+    assert!(code == 1 && stderr.contains("another member has this address"), "{stderr}");
     let (code, _, stderr) = run(&["member", "remove", "n9"]);
     assert!(code == 3 && stderr.contains("althing member list"), "{stderr}");
     let (code, text, stderr) = run(&["member", "remove", "n2"]);
@@ -679,6 +682,6 @@ async fn a_stopping_leader_transfers_leadership() {
     support::wait_until("it ends", || server.process().try_wait().expect("a child").is_some());
     server.kill();
     let log = server.log();
-    let (_, after) = log.rsplit_once("stops").expect("the node logs its shutdown");
-    assert!(after.contains("follows"), "{log}");
+    let (_, after) = log.rsplit_once("shutting down").expect("the node logs its shutdown");
+    assert!(after.contains("became follower of"), "{log}");
 }

@@ -70,7 +70,7 @@ fn a_read_uses_its_whole_timeout() {
     assert!(began.elapsed() >= TIME, "{output:?}");
     assert_eq!(code(&output), Some(6), "{output:?}");
     let printed = String::from_utf8_lossy(&output.stderr).into_owned();
-    assert!(printed.contains(&format!("{address} did not answer in 900ms")), "{printed}");
+    assert!(printed.contains(&format!("timed out waiting for {address} after 900ms")), "{printed}");
 }
 
 /// None of these commands reaches a server.
@@ -84,12 +84,12 @@ fn mistaken_command_lines_are_rejected() {
     };
     refused(&["kv", "put", "greeting", "--prv"], "--prv");
     refused(&["compact", "-o", "json"], "<REVISION");
-    refused(&["lock", "--engine", "mem:", "job", "--", "true"], "one process");
-    refused(&["lock", "--engine", "mem:?prefix=a", "job", "--", "true"], "no option `prefix`");
-    refused(&["snapshot", "save", "/dev/null"], "/dev/null is no file");
+    refused(&["lock", "--engine", "mem:", "job", "--", "true"], "in-process engine");
+    refused(&["lock", "--engine", "mem:?prefix=a", "job", "--", "true"], "unknown option `prefix`");
+    refused(&["snapshot", "save", "/dev/null"], "/dev/null is not a regular file");
     let resolve = ["txn", "resolve", "--database", "bank=postgres://127.0.0.1:1/bank", "old"];
     refused(&resolve, "<--commit|--rollback>");
-    refused(&["txn", "orphans", "--database", "bank=mysq://127.0.0.1:1/bank"], "names no database");
+    refused(&["txn", "orphans", "--database", "bank=mysq://127.0.0.1:1/bank"], "unsupported URL");
 }
 
 /// The server accepts connections and never responds.
@@ -102,7 +102,10 @@ fn connecting_to_an_engine_respects_the_timeout() {
         let lock = [&["lock", "--engine", &engine][..], &limits, &["job", "--", "true"]].concat();
         let output = run("127.0.0.1:1", &lock, b"");
         let printed = String::from_utf8_lossy(&output.stderr).into_owned();
-        assert!(printed.contains("no server has answered in 300ms"), "{limits:?}: {printed}");
+        assert!(
+            printed.contains("timed out after 300ms waiting for a server"),
+            "{limits:?}: {printed}"
+        );
         assert_eq!(code(&output), Some(5), "{limits:?}: {output:?}");
     }
 }

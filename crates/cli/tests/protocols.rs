@@ -32,7 +32,7 @@ fn a_folder_of_the_other_protocol_is_not_opened() {
         let server = &mut cluster.servers[0];
         start_and_stop(server);
         server.set("--consensus", theirs.to_owned());
-        let what_to_do = format!("go on with --consensus {ours}");
+        let what_to_do = format!("start with --consensus {ours}");
         assert_refused(&server.run_until_exit(), [ours, theirs], &what_to_do);
         server.set("--consensus", ours.to_owned());
         start_and_stop(server);
@@ -48,7 +48,8 @@ fn a_node_with_another_protocol_cannot_bootstrap() {
         cluster.servers[0].wait_until_ready();
         cluster.servers[2].set("--consensus", theirs.to_owned());
         let refused = cluster.servers[2].run_until_exit();
-        let [ours, theirs] = [format!("the other one {ours}/"), format!("speaks {theirs}/")];
+        let [ours, theirs] =
+            [format!("the peer uses {ours}/"), format!("this node uses {theirs}/")];
         assert_refused(&refused, [&ours, &theirs], "the cluster's --consensus");
     }
 }
@@ -59,7 +60,8 @@ fn a_node_with_another_protocol_cannot_join() {
         let mut cluster = Cluster::start(1, &["--consensus", ours]);
         let newcomer = cluster.plan_joining_node("n2", &["--consensus", theirs]);
         let refused = cluster.servers[newcomer].run_until_exit();
-        let [ours, theirs] = [format!("the other one {ours}/"), format!("speaks {theirs}/")];
+        let [ours, theirs] =
+            [format!("the peer uses {ours}/"), format!("this node uses {theirs}/")];
         assert_refused(&refused, [&ours, &theirs], "the cluster's --consensus");
     }
 }
@@ -92,8 +94,8 @@ fn running_members_log_a_protocol_mismatch() {
     {
         let word = |log: &str| {
             log.lines().any(|line| {
-                line.contains(&format!("speaks {ours}"))
-                    && line.contains(&format!("the other one {theirs}"))
+                line.contains(&format!("this node uses {ours}"))
+                    && line.contains(&format!("the peer uses {theirs}"))
             })
         };
         wait_until("the log names both protocols", || word(&server.log()));

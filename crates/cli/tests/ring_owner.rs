@@ -152,14 +152,14 @@ fn each_owner_is_printed_as_soon_as_its_key_is_read() {
 #[test]
 fn invalid_nodes_are_a_usage_error_with_a_cause() {
     for (nodes, cause) in [
-        ("a:1,=2", "no address"),
-        ("a:1,a:1", "a:1 stands there twice"),
-        ("a:1=0", "a:1 has the weight 0"),
-        ("a:1=99999999999", "no whole number"),
+        ("a:1,=2", "missing address"),
+        ("a:1,a:1", "duplicate server a:1"),
+        ("a:1=0", "a:1 has weight 0"),
+        ("a:1=99999999999", "must be an integer"),
         ("::1:80", "in brackets"),
-        ("a:1=4294967295", "687194767200 points"),
-        ("@a:1", "no name"),
-        ("a b:1", "a blank"),
+        ("a:1=4294967295", "points: 687194767200 needed"),
+        ("@a:1", "missing name"),
+        ("a b:1", "whitespace"),
     ] {
         let (code, error) = refused(&["--format", "nginx", "--nodes", nodes], b"key\n");
         assert_eq!(code, 2, "{nodes}: {error}");

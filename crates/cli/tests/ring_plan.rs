@@ -38,7 +38,7 @@ fn table_output_has_tables_and_a_chart() {
 NODE  WEIGHT    BEFORE   AFTER    KEYS BEFORE  KEYS AFTER
 a     1         31.68 %  22.21 %  31,451       22,178
 b     2         68.32 %  49.26 %  68,549       49,484
-c     1, comes  0.00 %   28.53 %  0            28,338
+c     1, added  0.00 %   28.53 %  0            28,338
 
 peak to mean: 1.025 before, 1.141 after
 
@@ -46,13 +46,13 @@ FROM  TO  MOVES    KEYS
 b     c   19.07 %  19,065
 a     c   9.47 %   9,273
 
-28.53 % of all hashes move, in 119 ranges; fair shares alone would move 25.00 %
-of 100,000 keys 28,338 move; 58,049 would by modulo hashing
+28.53 % of all hashes move, in 119 ranges; an ideal ring would move 25.00 %
+of 100,000 keys 28,338 move; modulo hashing would move 58,049
 
 a       ████████████████░░░░░░
 b       ███████████████████████████████████░░░░░░░░░░░░░
 c       ▒▒▒▒▒▒▒▒▒▒▒▒▒▒▒▒▒▒▒▒
-        █ stays  ▒ comes  ░ goes
+        █ kept  ▒ gained  ░ lost
 
 ring    ▒▒▒▒▒▒▒▒▒▒▒▒▒▒                                   28.53 % of all keys move
 modulo  ▒▒▒▒▒▒▒▒▒▒▒▒▒▒▒▒▒▒▒▒▒▒▒▒▒▒▒▒                     58.05 % of all keys move
@@ -169,7 +169,7 @@ fn many_nodes_are_planned_and_too_many_points_are_refused() {
     write(3_000);
     let arguments = ["--nodes-file", file, "--add", "new", "--keys", "20000"];
     let table = text(&arguments, "table");
-    assert!(table.contains("and 2,977 more nodes; `-o json` has them all"), "{table}");
+    assert!(table.contains("and 2,977 more nodes; `-o json` shows all"), "{table}");
     assert!(table.lines().any(|line| line.starts_with("new ")), "{table}");
     assert!(table.contains("more moves"), "{table}");
     let plan = json(&arguments);
@@ -180,19 +180,22 @@ fn many_nodes_are_planned_and_too_many_points_are_refused() {
     let output = run(&["--nodes-file", file, "-o", "json"]);
     assert_eq!(output.status.code(), Some(2), "{output:?}");
     let error: Value = serde_json::from_slice(&output.stderr).expect("JSON");
-    assert!(error["cause"].as_str().expect("a cause").contains("160000000 points"), "{error}");
+    assert!(
+        error["cause"].as_str().expect("a cause").contains("points: 160000000 needed"),
+        "{error}"
+    );
     assert!(error["hint"].as_str().expect("a hint").contains("--points"), "{error}");
 }
 
 #[test]
 fn an_invalid_plan_is_a_usage_error() {
     for (arguments, wrong) in [
-        (&["--nodes", "a,b", "--remove", "c"][..], "there is no node `c`"),
+        (&["--nodes", "a,b", "--remove", "c"][..], "unknown node `c`"),
         (&["--nodes", "a,b", "--remove", "a,b"], "after the change"),
-        (&["--nodes", "a,b", "--add", "b=2"], "`b` in --add is there already"),
+        (&["--nodes", "a,b", "--add", "b=2"], "duplicate node `b` in --add"),
         (&["--nodes", "a,b", "--reweight", "a"], "has no weight"),
         (&["--nodes", "a,b", "--reweight", "a=1", "--remove", "a"], "changed twice"),
-        (&["--nodes", "a=4294967295"], "make no ring"),
+        (&["--nodes", "a=4294967295"], "cannot build a ring"),
         (&["--nodes", "a,b", "--keys", "1000000001"], "1000000001"),
         (&["--nodes", "a,b", "--points", "0"], "0"),
         (&["--add", "b"], "required"),

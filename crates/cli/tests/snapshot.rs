@@ -181,7 +181,7 @@ fn a_damaged_or_truncated_backup_is_rejected() {
             let output = snapshot(&["status", &wrong.display().to_string()]);
             assert_eq!(code(&output), Some(1), "byte {position}: {output:?}");
             assert!(stderr_of(&output).contains("cannot use"), "{output:?}");
-            assert!(stderr_of(&output).contains("make one with"), "{output:?}");
+            assert!(stderr_of(&output).contains("create a snapshot with"), "{output:?}");
         }
     }
     for length in [0, 10, 31, 32, 33, whole.len() - 1] {
@@ -237,7 +237,7 @@ fn an_etcd_snapshot_is_rejected() {
     let file = folder.path().join("backup");
     let output = etcd.run(&["snapshot", "save", &file.display().to_string()]);
     assert_eq!(code(&output), Some(1), "{output:?}");
-    assert!(stderr_of(&output).contains("not a backup that this build can read"), "{output:?}");
+    assert!(stderr_of(&output).contains("not an Althing snapshot file"), "{output:?}");
     assert!(
         fs::read_dir(folder.path()).expect("the test owns it").next().is_none(),
         "nothing is left behind"
@@ -302,7 +302,7 @@ fn a_single_restored_node_is_rejected_by_its_peers() {
     let output = command.output().expect("the binary starts");
     assert_eq!(code(&output), Some(0), "{output:?}");
     lost.start();
-    wait_until("the peers reject the node", || lost.log().contains("it belongs to cluster"));
+    wait_until("the peers reject the node", || lost.log().contains("the peer belongs to cluster"));
     let others = format!("{},{}", cluster.servers[0].endpoint(), cluster.servers[1].endpoint());
     prints(&others, &["kv", "put", "kept", "on"]);
     for server in &mut cluster.servers[..2] {

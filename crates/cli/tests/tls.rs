@@ -155,7 +155,7 @@ fn a_tls_cluster_requires_a_client_certificate() {
     fs::copy(certificates.path("ca.crt"), stranger.path("ca.crt")).expect("writable");
     let refused = stranger.run(&endpoints, &["kv", "put", "a", "c"]);
     assert_eq!(code(&refused), Some(5), "{refused:?}");
-    assert!(errors(&refused).contains("show a certificate of an authority"), "{refused:?}");
+    assert!(errors(&refused).contains("pass a certificate from a CA"), "{refused:?}");
 
     let plain = to(&endpoints, &["kv", "get", "a"]).output().expect("the binary starts");
     assert_ne!(code(&plain), Some(0), "{plain:?}");
@@ -294,7 +294,7 @@ fn a_node_without_the_right_certificate_is_no_member() {
         });
     }
     wait_until("the third node logs a TLS failure", || {
-        cluster.servers[2].log().contains("no TLS with it")
+        cluster.servers[2].log().contains("TLS handshake failed")
     });
     let alone = theirs.run(&cluster.servers[2].endpoint(), &["kv", "get", "a", "--serializable"]);
     assert_ne!(code(&alone), Some(0), "the node without a quorum must not serve");
@@ -389,7 +389,7 @@ fn a_ca_is_never_replaced_and_keys_are_private() {
     for arguments in [&["authority"][..], &["client", "app"]] {
         let output = run(arguments);
         assert_eq!(code(&output), Some(2), "{output:?}");
-        assert!(errors(&output).contains("is there already"), "{output:?}");
+        assert!(errors(&output).contains("already exists"), "{output:?}");
     }
     let before = fs::read(certificates.path("app.crt")).expect("readable");
     assert_eq!(code(&run(&["client", "app", "--replace"])), Some(0));

@@ -215,7 +215,7 @@ async fn a_coordinator_is_not_ready_while_its_engine_is_down() {
     cluster.servers[0].kill();
     is(503).await;
     let (_, why) = probe(&coordinator, "/readyz").expect("a response");
-    assert!(why.starts_with("the engine: "), "{why}");
+    assert!(why.starts_with("the engine is unavailable: "), "{why}");
     assert_eq!(probe(&coordinator, "/livez").expect("a response").0, 200);
     cluster.servers[0].start();
     is(200).await;
@@ -238,7 +238,10 @@ fn commands_report_their_result_as_json() {
     assert_eq!(printed(&["submit", "trip", plan]), (Some(0), json!({ "submitted": "trip" })));
     assert_eq!(printed(&["cancel", "trip"]), (Some(0), json!({ "cancelled": "trip" })));
     let (code, failure) = printed(&["forget", "trip"]);
-    assert_eq!((code, &failure["message"]), (Some(10), &json!("trip has not ended")));
+    assert_eq!(
+        (code, &failure["message"]),
+        (Some(10), &json!("transaction trip has not finished"))
+    );
     for word in ["cancel", "forget", "show"] {
         let (code, failure) = printed(&[word, "nothing"]);
         assert_eq!((code, &failure["code"]), (Some(3), &json!(3)), "{word}: {failure}");
@@ -305,7 +308,7 @@ async fn reservations_are_confirmed_or_cancelled_over_http() {
 }
 
 /// The generated gRPC client.
-#[allow(warnings, reason = "it is generated")]
+#[allow(warnings, reason = "generated code")]
 mod protocol {
     tonic::include_proto!("althing.transactions.v1");
 }
@@ -440,5 +443,5 @@ fn the_bank_of_the_readme_loses_nothing() {
     let printed = String::from_utf8_lossy(&output.stdout);
     println!("{printed}");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    assert!(printed.contains("no money was made or lost"));
+    assert!(printed.contains("the total is unchanged"));
 }

@@ -114,7 +114,7 @@ fn a_command_is_run_for_each_change() {
         let failed = system.run(&[&watch[..], &["sh", "-c", "exit 3"]].concat());
         assert_eq!(failed.status.code(), Some(1));
         let printed = String::from_utf8_lossy(&failed.stderr);
-        assert!(printed.contains("ended with 3"), "{printed}");
+        assert!(printed.contains("exited with code 3"), "{printed}");
         assert!(printed.contains(&format!("--revision {first} ")), "{printed}");
     }
 }
@@ -138,10 +138,10 @@ fn a_watch_resumes_after_a_server_crash() {
             assert_eq!(watch.json()["key"], json!(format!("r/{}", number - 4)));
             system.kill();
             // The remaining events arrive before the crash or after the reconnect.
-            let lost = watch.wait_for_error("goes on from revision");
+            let lost = watch.wait_for_error("resuming from revision");
             assert!(lost.contains(&system.endpoint), "{lost}");
             system.restart();
-            watch.wait_for_error("watches on at");
+            watch.wait_for_error("resumed on");
             for expected in number - 3..=number {
                 let event = watch.json();
                 assert_eq!(event["key"], json!(format!("r/{expected}")));
@@ -161,7 +161,7 @@ fn a_watch_without_events_resumes_from_its_start_revision() {
         system.restart();
         put(&system, "quiet", "missed");
         watch.signal(Signal::CONT);
-        watch.wait_for_error("watches on at");
+        watch.wait_for_error("resumed on");
         let printed = watch.line();
         assert!(printed.starts_with("PUT") && printed.ends_with("missed"), "{printed}");
     }
@@ -176,8 +176,9 @@ fn a_compacted_revision_is_reported_with_a_hint() {
         compact(&system, third);
         let from = first.to_string();
         let printed = system.json(1, &["watch", "f", "--revision", &from], b"");
-        let expected =
-            format!("revision {first} is forgotten: the history was compacted up to {third}");
+        let expected = format!(
+            "revision {first} is no longer available: the history was compacted up to {third}"
+        );
         assert_eq!(printed["message"], json!(expected));
         let hint = printed["hint"].as_str().expect("a hint");
         assert!(hint.contains(&format!("--revision {third}")), "{hint}");

@@ -16,7 +16,7 @@ async fn two_of_five_write_and_four_elect() {
     let mut cluster = Cluster::start(5, &["--write-quorum", "2"]);
     let leader = cluster.wait_for_leader().await;
     let table = stdout_of(&cluster, leader, &["status", "-o", "table"]);
-    let expected = "2 voters must hold a write, and 4 elect a leader";
+    let expected = "write quorum 2, election quorum 4";
     assert!(table.contains(expected), "{table}");
 
     // Kill three nodes, which a majority quorum would not survive.
@@ -39,7 +39,7 @@ async fn two_of_five_write_and_four_elect() {
     let refused = cluster.servers[leader].run_until_exit();
     let why = String::from_utf8_lossy(&refused.stderr).into_owned();
     assert_eq!(code(&refused), Some(1), "{why}");
-    assert!(why.contains("the write quorum that it was founded with"), "{why}");
+    assert!(why.contains("write quorum that the folder was bootstrapped with"), "{why}");
     cluster.servers[leader].set("--write-quorum", "2".to_owned());
     cluster.servers[leader].start();
     wait_until("all five nodes are healthy", || {

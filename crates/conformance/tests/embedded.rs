@@ -85,7 +85,7 @@ async fn a_removed_member_reports_its_removal() {
     let refused = timeout(TEST_TIMEOUT, Althing::connect(&c)).await.expect("a response");
     let refused = refused.expect_err("it was removed");
     let cause = refused.source().expect("a reason").to_string();
-    assert!(cause.contains("for good"), "{refused}: {cause}");
+    assert!(cause.contains("permanently removed"), "{refused}: {cause}");
 }
 
 /// Closing waits for the member's clients to disconnect, and they run on the same thread.

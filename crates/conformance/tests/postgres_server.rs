@@ -134,7 +134,7 @@ async fn a_standby_is_refused_and_weakens_its_primary() {
     let standby = servers::postgres_standby(&deployment);
     self::administrator(&standby.addresses()[0]).await;
     let refused = Althing::connect(&standby.url()).await.expect_err("it only reads");
-    assert!(refused.to_string().contains("only reads"), "{refused}");
+    assert!(refused.to_string().contains("is read-only"), "{refused}");
     let follows = "SELECT FROM pg_stat_replication WHERE state = 'streaming'";
     while administrator.query(follows, &[]).await.expect("a response").is_empty() {
         tokio::time::sleep(Duration::from_millis(50)).await;

@@ -213,8 +213,8 @@ fn authentication_and_acl_errors_name_their_cause() {
         let guard = ann.lock("lock").acquire().await.expect("the lock is free");
         guard.release().await.expect("the release succeeds");
         for (who, kind, named) in [
-            ("", ErrorKind::Denied, "wants a password"),
-            (":wrong@", ErrorKind::Denied, "does not accept"),
+            ("", ErrorKind::Denied, "requires authentication"),
+            (":wrong@", ErrorKind::Denied, "rejected the user name or password"),
             ("ben:pw@", ErrorKind::Denied, "ACL SETUSER"),
             ("eve:pw@", ErrorKind::Denied, "ACL SETUSER"),
             ("max:pw@", ErrorKind::Denied, "ACL SETUSER"),

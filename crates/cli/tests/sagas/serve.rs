@@ -54,7 +54,7 @@ async fn http_services_need_no_ca_certificates() {
     service.receives("1").await;
 }
 
-#[allow(warnings, reason = "it is generated")]
+#[allow(warnings, reason = "generated code")]
 mod protocol {
     tonic::include_proto!("althing.transactions.v1");
 }

@@ -71,14 +71,14 @@ fn ambiguous_settings_are_refused() {
         ("name = 'n\u{202e}1'", "invisible"),
         ("join = ','", "at least one"),
         ("join = 'h:0'", "port 0"),
-        ("join = '10.0.0.256:1'", "is no address"),
-        ("join = 'h\u{200b}:1'", "is no address"),
+        ("join = '10.0.0.256:1'", "invalid address"),
+        ("join = 'h\u{200b}:1'", "invalid address"),
         ("initial-cluster = 'default=h:1,b=H:1'", "the same address"),
     ] {
         shell.save(text).reports(&check, 2, reason);
     }
     shell.save("").reports(&check, 0, "contains no settings");
-    shell.reports(&["member", "add", "n 2", "--peer", "127.0.0.1:1"], 2, "without blanks");
+    shell.reports(&["member", "add", "n 2", "--peer", "127.0.0.1:1"], 2, "without spaces");
     shell.reports(&["status", "--endpoints", "redis://127.0.0.1:1"], 2, "--engine URL");
 }
 

@@ -43,7 +43,10 @@ pub(crate) async fn a_file_decides_for_a_server(bank: Bank) {
     let part = transaction.on(file).await.expect("the branch begins");
     transaction[part].file().execute_batch("COMMIT; BEGIN").expect("the statement succeeds");
     let refused = transaction.commit().await.expect_err("it is another transaction");
-    assert!(refused.next_step().is_some_and(|hint| hint.contains("of your own")), "{refused}");
+    assert!(
+        refused.next_step().is_some_and(|hint| hint.contains("from the application")),
+        "{refused}"
+    );
     // A read-only branch cannot write, and the next branch can.
     let mut transaction = transactions.begin(Protocol::TwoPhase);
     let part = transaction.reading(file).await.expect("the branch begins");

@@ -105,7 +105,7 @@ pub(crate) async fn at_each_message<T>(
         proxy.cut_after(messages);
         let result = tokio::select! {
             result = work() => result,
-            () = heal_later(proxy) => unreachable!("`mend_later` never returns"),
+            () = heal_later(proxy) => unreachable!("`heal_later` never returns"),
         };
         tokio::select! {
             () = proxy.wait_until_cut() => {}

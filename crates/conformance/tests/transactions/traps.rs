@@ -72,7 +72,7 @@ pub(crate) async fn an_error_that_was_swallowed_is_found_at_the_end(bank: &Bank)
         assert!(swallowed.is_err());
         let error = transaction.commit().await.expect_err("one branch was aborted");
         assert_eq!(error.kind(), ErrorKind::Aborted, "{error}");
-        assert!(error.to_string().contains("a statement before had failed"), "{error}");
+        assert!(error.to_string().contains("an earlier statement failed"), "{error}");
         assert_eq!(transactions.outcome(id).await.expect("a response"), Outcome::Aborted);
         let west = bank.in_mysql(&format!("SELECT id FROM journal WHERE id = '{id}'")).await;
         assert_eq!(west, [""; 0]);
