@@ -111,8 +111,8 @@ fn file_system(path: &Path) -> String {
         let mut fields = line.split(' ').skip(1);
         Some((Path::new(fields.next()?), fields.next()?))
     });
-    let above = mounts.filter(|(path, _)| path.starts_with(path));
+    let above = mounts.filter(|(mount, _)| path.starts_with(mount));
     above
-        .max_by_key(|(path, _)| path.as_os_str().len())
+        .max_by_key(|(mount, _)| mount.as_os_str().len())
         .map_or_else(|| "unknown".to_owned(), |(_, kind)| kind.to_owned())
 }

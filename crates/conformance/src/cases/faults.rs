@@ -46,8 +46,8 @@ pub(super) async fn a_cut_connection_is_survived(
         }
         released => released.expect("the release succeeds"),
     }
-    let acquire = lock.acquire().wait(TEST_TIMEOUT).await.expect("the lock is free");
-    acquire.release().await.expect("the release succeeds");
+    let guard = lock.acquire().wait(TEST_TIMEOUT).await.expect("the lock is free");
+    guard.release().await.expect("the release succeeds");
 }
 
 /// The `enter` request arrives, its response is lost, and the connection closes.
