@@ -1,4 +1,4 @@
-//! Keeps the bodies of calls as JSON text. A `serde_json::Value` rounds numbers to 64 bits.
+//! Keeps request bodies as JSON text, because `serde_json::Value` rounds numbers to 64 bits.
 
 use std::collections::BTreeMap;
 
@@ -6,16 +6,16 @@ use serde::Serialize;
 use serde_json::value::{RawValue, to_raw_value};
 use serde_json::{Result, Value, from_str};
 
-/// A JSON object whose values stay text.
+/// A JSON object with unparsed values.
 type Object<'a> = BTreeMap<String, &'a RawValue>;
 
-/// The body of a step or a reservation.
+/// Returns the `body` field of a step or a reservation.
 pub(super) fn of_branch(json: &str) -> Result<String> {
     let branch: Object<'_> = from_str(json)?;
     Ok(branch.get("body").map_or("null", |body| body.get()).to_owned())
 }
 
-/// The bodies of all branches in the array `field` of an object.
+/// Returns the bodies of all branches in the array `field` of an object.
 pub(super) fn extract(json: &str, field: &str) -> Result<Vec<String>> {
     let document: Object<'_> = from_str(json)?;
     let branches: Vec<&RawValue> = from_str(document.get(field).map_or("[]", |it| it.get()))?;
@@ -35,7 +35,7 @@ pub(super) fn insert(document: &impl Serialize, field: &str, bodies: &[String]) 
     serde_json::to_string(&document)
 }
 
-/// Compact JSON with sorted keys and unchanged numbers. The text must have been parsed as a
+/// Returns compact JSON with sorted keys and unchanged numbers. The text must have been parsed as a
 /// [`Value`] before, which limits the depth of this recursion.
 pub(super) fn canonical(json: &str) -> Result<String> {
     let nested = |value: &RawValue| RawValue::from_string(canonical(value.get())?);

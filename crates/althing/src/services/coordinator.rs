@@ -1,3 +1,5 @@
+//! The public API for submitting, deciding and inspecting sagas and TCC transactions.
+
 use std::fmt;
 use std::sync::Arc;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -10,8 +12,8 @@ use super::document::{Reservation, Saga, Transaction, Work};
 use super::drive::{lead, reason};
 use crate::{Althing, Error, ErrorKind, Write};
 
-/// Takes transactions in, and tells how they are. Whoever also [`run`](Coordinator::run)s it calls
-/// the services. Clones share everything.
+/// Accepts sagas and TCC transactions and reports their status. Services are called only while some
+/// process executes [`run`](Coordinator::run). Clones share their state.
 ///
 /// ```no_run
 /// use althing::services::{Coordinator, Saga, Step};
@@ -34,38 +36,38 @@ use crate::{Althing, Error, ErrorKind, Write};
 #[derive(Clone)]
 pub struct Coordinator(Arc<Shared>);
 
-/// A transaction and how it is.
+/// The ID and current state of a transaction.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Status {
-    /// Its name.
+    /// The ID under which the transaction was submitted.
     pub id: String,
-    /// `open` while reservations can be made, `running`, `done` or `undone`.
+    /// `open` (accepts reservations), `running`, `done` or `undone`.
     pub state: &'static str,
-    /// What is kept of it.
+    /// The stored state.
     #[serde(flatten)]
     pub transaction: Transaction,
 }
 
-/// What the coordinator and its tasks have in common.
+/// State shared by the coordinator and its tasks.
 pub(super) struct Shared {
     pub(super) althing: Althing,
     pub(super) client: reqwest::Client,
-    /// Somebody wants that calls are tried again now.
+    /// Wakes calls that are in backoff, so that they retry immediately.
     pub(super) hurry: Notify,
 }
 
-/// What every key begins with, and the name of the election.
+/// Prefix of all transaction keys, and the name of the coordinators' election.
 pub(super) const PREFIX: &str = "althing-transactions/";
 
 impl Coordinator {
-    /// So long a service may take for an answer.
+    /// Maximum duration of one HTTP call to a service.
     const PATIENCE: Duration = Duration::from_secs(10);
 
-    /// A coordinator on this engine. On a system without CA certificates it can call only
-    /// `http://` services.
+    /// Creates a coordinator that stores its state in this engine. On a system without CA
+    /// certificates it can call only `http://` services.
     pub fn new(althing: &Althing) -> Self {
         if rustls::crypto::CryptoProvider::get_default().is_none() {
-            // Another one may just have been installed, which is as good.
+            // Another thread may have just installed a provider. Any provider works.
             let _ = rustls::crypto::ring::default_provider().install_default();
         }
         let builder = || {
@@ -76,24 +78,25 @@ impl Coordinator {
         let client = builder().build().unwrap_or_else(|error| {
             let cause = reason(error);
             tracing::warn!(cause, "calls to https:// services fail; install ca-certificates");
-            builder().tls_certs_only([]).build().expect("this client reads no certificates")
+            builder().tls_certs_only([]).build().expect("this client loads no certificates")
         });
         Self(Arc::new(Shared { althing: althing.clone(), client, hurry: Notify::new() }))
     }
 
-    /// Calls the services, for ever. Of all that run on one engine one does, and the others stand
-    /// by.
+    /// Executes transactions by calling the services. Never returns. The coordinators of one engine
+    /// elect a leader, and the others stand by.
     pub async fn run(self) {
         lead(self.0).await;
     }
 
-    /// Takes a saga in. It is carried out whatever happens to whoever submitted it. The same one
-    /// under the same name again is not another one.
+    /// Submits a saga. It runs to its end even if the caller crashes. Submitting the same saga
+    /// under the same ID again has no effect.
     ///
-    /// `timeout` is after how long it is undone if it has not ended.
+    /// The saga is undone if it has not completed within `timeout`.
     ///
     /// # Errors
-    /// The name is taken by another transaction, the plan cannot be, or the engine does not answer.
+    /// A different transaction has this ID, the ID or saga is invalid, or the engine is
+    /// unreachable.
     pub async fn submit(
         &self,
         id: &str,
@@ -104,8 +107,8 @@ impl Coordinator {
         self.create(id, Work::saga(saga)?, bodies, timeout).await
     }
 
-    /// Submits a [`Saga`] that is given as JSON. Numbers in its bodies reach the services as they
-    /// are written, whereas a [`serde_json::Value`] rounds them to 64 bits.
+    /// Submits a [`Saga`] given as JSON. Numbers in its bodies reach the services unchanged,
+    /// whereas a [`serde_json::Value`] rounds them to 64 bits.
     ///
     /// # Errors
     /// As [`Coordinator::submit`], and [`ErrorKind::Input`] for invalid JSON or no steps.
@@ -126,30 +129,29 @@ impl Coordinator {
         self.create(id, work, bodies.map_err(invalid_json)?, timeout).await
     }
 
-    /// Begins a transaction in which things are reserved. Its name must never come again: services
-    /// remember what they have done under it, also when it is forgotten here.
+    /// Begins a TCC (try-confirm-cancel) transaction. Never reuse its ID: services remember the
+    /// calls made under it, even after the coordinator has deleted the transaction.
     ///
-    /// `timeout` is after how long it is cancelled if nobody has decided.
+    /// The transaction is cancelled if it is not confirmed within `timeout`.
     ///
     /// # Errors
-    /// The name is taken, or the engine does not answer.
+    /// The ID is invalid or belongs to a saga, or the engine is unreachable.
     pub async fn begin(&self, id: &str, timeout: Duration) -> Result<(), Error> {
         self.create(id, Work::tcc(), Vec::new(), Some(timeout)).await
     }
 
-    /// Announces a reservation; its number. Only then may the service be asked for it.
+    /// Registers a reservation and returns its branch number. Send the `try` request to the service
+    /// only after this succeeds.
     ///
     /// # Errors
-    /// The transaction is decided already ([`ErrorKind::Aborted`]), not there, or would take more
-    /// than 512 KiB; or the engine does not answer, and then the reservation may have been
-    /// announced.
+    /// The transaction is already decided ([`ErrorKind::Aborted`]), does not exist, or would exceed
+    /// 512 KiB. If the engine does not respond, the reservation may have been registered.
     pub async fn reserve(&self, id: &str, reservation: Reservation) -> Result<usize, Error> {
         let body = reservation.body.to_string();
         self.announce(id, reservation, body).await
     }
 
-    /// Announces a [`Reservation`] that is given as JSON. Numbers in its body reach the service as
-    /// they are written.
+    /// Registers a [`Reservation`] given as JSON. Numbers in its body reach the service unchanged.
     ///
     /// # Errors
     /// As [`Coordinator::reserve`], and [`ErrorKind::Input`] for invalid JSON.
@@ -162,34 +164,34 @@ impl Coordinator {
     /// Confirms all reservations.
     ///
     /// # Errors
-    /// It was cancelled before ([`ErrorKind::Aborted`]), or is not there; or the engine does not
-    /// answer.
+    /// The transaction is already cancelled ([`ErrorKind::Aborted`]) or does not exist, or the
+    /// engine is unreachable.
     pub async fn confirm(&self, id: &str) -> Result<(), Error> {
         self.0.change(id, |it| it.work.decide(true)).await
     }
 
-    /// Cancels all reservations, or undoes what a saga has done.
+    /// Cancels all reservations, or undoes the steps of a saga.
     ///
     /// # Errors
-    /// It is carried through already ([`ErrorKind::Aborted`]), or is not there; or the engine does
-    /// not answer.
+    /// The transaction is already confirmed or completed ([`ErrorKind::Aborted`]) or does not
+    /// exist, or the engine is unreachable.
     pub async fn cancel(&self, id: &str) -> Result<(), Error> {
         self.0.change(id, |it| it.work.decide(false)).await
     }
 
-    /// How a transaction is; `None` if there is none of this name.
+    /// Returns the status of a transaction, or `None` if it does not exist.
     ///
     /// # Errors
-    /// The engine does not answer.
+    /// The engine is unreachable.
     pub async fn status(&self, id: &str) -> Result<Option<Status>, Error> {
         let found = self.0.read(id).await?;
         Ok(found.map(|(transaction, _)| Status::of(id, transaction)))
     }
 
-    /// All that there are, in the order of their names.
+    /// Returns all transactions, sorted by ID.
     ///
     /// # Errors
-    /// The engine does not answer.
+    /// The engine is unreachable.
     pub async fn list(&self) -> Result<Vec<Status>, Error> {
         let entries = self.0.althing.kv().list(PREFIX).await?;
         let status = |entry: crate::Entry| {
@@ -199,10 +201,10 @@ impl Coordinator {
         Ok(entries.into_iter().filter_map(status).collect())
     }
 
-    /// Forgets a transaction that has ended; whether there was one.
+    /// Deletes a finished transaction. Returns whether it existed.
     ///
     /// # Errors
-    /// It has not ended ([`ErrorKind::Busy`]), or the engine does not answer.
+    /// The transaction has not finished ([`ErrorKind::Busy`]), or the engine is unreachable.
     pub async fn forget(&self, id: &str) -> Result<bool, Error> {
         let Some((transaction, revision)) = self.0.read(id).await? else { return Ok(false) };
         if transaction.work.ending().is_none() {
@@ -212,8 +214,7 @@ impl Coordinator {
         Ok(self.0.althing.kv().write(delete).await?.is_some())
     }
 
-    /// Tries all calls again now that wait for their next turn. Only the coordinator that calls the
-    /// services can do it.
+    /// Immediately retries all calls that are in backoff. Has an effect only on the leader.
     pub fn retry(&self) {
         self.0.hurry.notify_waiters();
     }
@@ -251,7 +252,7 @@ impl Coordinator {
         if self.0.althing.kv().write(write).await?.is_some() {
             return Ok(());
         }
-        // Whoever heard no answer asks again, and gets the one it missed.
+        // A client that missed the response retries, so an identical request succeeds.
         if self.0.read(id).await?.is_some_and(|(found, _)| found.is_same_request(&transaction)) {
             return Ok(());
         }
@@ -266,7 +267,7 @@ impl Status {
     /// Serializes the status with the numbers in its bodies as they were submitted.
     pub fn to_json(&self) -> String {
         let Transaction { work, bodies, .. } = &self.transaction;
-        body::insert(self, work.field(), bodies).expect("bodies are JSON")
+        body::insert(self, work.field(), bodies).expect("bodies are valid JSON")
     }
 
     fn of(id: &str, transaction: Transaction) -> Self {
@@ -281,7 +282,7 @@ impl Status {
 }
 
 impl Shared {
-    /// A transaction, and the revision of its entry.
+    /// Returns a transaction and the revision of its entry.
     pub(super) async fn read(&self, id: &str) -> Result<Option<(Transaction, u64)>, Error> {
         let Some(entry) = self.althing.kv().get(&key(id)).await? else { return Ok(None) };
         let transaction = Transaction::decode(&entry.value).map_err(|error| {
@@ -291,7 +292,7 @@ impl Shared {
         Ok(Some((transaction, entry.revision)))
     }
 
-    /// Changes a transaction, if nobody else does so at the same time; if somebody does, once more.
+    /// Updates a transaction by compare-and-swap, and retries on conflict.
     pub(super) async fn change<T>(
         &self,
         id: &str,
@@ -316,7 +317,8 @@ impl Shared {
     }
 }
 
-/// Omits a string that the parser quotes, because it can be a URL with a password.
+/// Converts a JSON error. Omits any string that the parser quotes, because it can be a URL with a
+/// password.
 fn invalid_json(error: serde_json::Error) -> Error {
     let mut cause = error.to_string();
     if let (Some(first), Some(last)) = (cause.find(" \""), cause.rfind('"')) {
@@ -325,7 +327,7 @@ fn invalid_json(error: serde_json::Error) -> Error {
     Error::new(ErrorKind::Input, format!("invalid JSON: {cause}"))
 }
 
-/// A name goes into headers, and into rows of the services' databases.
+/// Validates an ID, which is used in HTTP headers and in rows of the services' databases.
 fn check_id(id: &str) -> Result<(), Error> {
     let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
     if (1..=64).contains(&id.len()) && id.bytes().all(is_plain) {
@@ -340,7 +342,7 @@ pub(super) fn key(id: &str) -> String {
     format!("{PREFIX}{id}")
 }
 
-/// Seconds since 1970, as clocks of several machines agree on them.
+/// Returns the Unix time in seconds. Deadlines use the wall clock because machines share them.
 pub(super) fn now() -> u64 {
     SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_secs()
 }

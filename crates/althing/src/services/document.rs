@@ -1,3 +1,5 @@
+//! The state of a saga or TCC transaction. Its JSON form is a stored format.
+
 use std::collections::BTreeSet;
 
 use althing_atomic_commit::Decision;
@@ -9,18 +11,18 @@ use serde_json::Value;
 use super::body;
 use crate::{Error, ErrorKind};
 
-/// The most steps of a saga. Every answer has the whole plan gone through.
+/// Maximum steps of a saga. Each response replays the whole plan.
 const STEPS_MAX: usize = 1_000;
 
-/// So long, in bytes, is what is kept of a transaction at most when something is added to it.
-/// The smallest of the engines takes twice as much, which leaves room for the answers.
+/// Maximum stored size of a transaction, in bytes, on creation or a new reservation. Every engine
+/// accepts at least twice this size, which leaves room for the responses.
 const BYTES_MAX: usize = 512 << 10;
 
-/// A plan whose steps are all done, or all undone.
+/// A sequence or graph of steps that are either all done or all undone.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Saga {
-    /// The steps, at most 1,000. Each waits for those that it names, which stand before it.
+    /// The steps, at most 1,000. A step can depend only on earlier steps.
     pub steps: Vec<Step>,
 }
 
@@ -28,75 +30,76 @@ pub struct Saga {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Step {
-    /// The URL that does it.
+    /// The URL that performs the step.
     #[serde(rename = "do")]
     pub action: String,
-    /// The URL that undoes it.
+    /// The URL that compensates for the step.
     pub undo: String,
-    /// The steps that have to be done before, counted from zero; the one before it if not said.
+    /// Zero-based indexes of the steps that must complete first. Default: the previous step.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub after: Option<BTreeSet<usize>>,
-    /// What both are sent.
+    /// The JSON request body for both URLs.
     #[serde(default)]
     pub body: Value,
 }
 
-/// Something that a client will reserve at a service.
+/// A branch of a TCC transaction: a resource that the client reserves at a service.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Reservation {
-    /// The URL that makes use of it.
+    /// The URL that confirms the reservation.
     pub confirm: String,
-    /// The URL that lets it go.
+    /// The URL that cancels the reservation.
     pub cancel: String,
-    /// What both are sent.
+    /// The JSON request body for both URLs.
     #[serde(default)]
     pub body: Value,
 }
 
-/// What a transaction does, and how far it is: all that has to be remembered of it.
+/// The definition and progress of a saga or TCC transaction.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "lowercase")]
 pub enum Work {
-    /// A saga, with the answers that have come, in their order.
+    /// A saga and the responses received so far.
     Saga {
-        /// The plan.
+        /// The steps as submitted.
         #[serde(flatten)]
         saga: Saga,
-        /// Each as the operation, the step, and whether it was refused.
+        /// Responses in order of arrival: operation, step index, and whether the service refused.
         answers: Vec<(Operation, usize, bool)>,
-        /// Somebody wants it undone.
+        /// Whether a client or the deadline cancelled the saga.
         is_cancelled: bool,
     },
-    /// Reservations.
+    /// A try-confirm-cancel transaction.
     Tcc {
-        /// What was announced.
+        /// The registered reservations, indexed by branch number.
         reservations: Vec<Reservation>,
-        /// Whether they are to be confirmed, once that is decided.
+        /// The decision: `true` to confirm, `false` to cancel, `None` while undecided.
         is_confirmed: Option<bool>,
-        /// Those that have been confirmed or cancelled.
+        /// Branch numbers whose confirm or cancel call has succeeded.
         settled: BTreeSet<usize>,
     },
 }
 
-/// A transaction as it is kept.
+/// The stored state of a saga or TCC transaction.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Transaction {
-    /// What it does.
+    /// The definition and progress.
     #[serde(flatten)]
     pub work: Work,
-    /// What tells a saga from one that had its name before: services remember what they have done.
-    /// Nothing where clients call the services too, who know the name alone.
+    /// Random suffix that distinguishes sagas with the same ID, because services remember calls.
+    /// Empty for TCC, whose clients call the services too and know only the ID.
     #[serde(default, skip_serializing_if = "String::is_empty")]
     pub(super) run: String,
-    /// When it began, in seconds since 1970.
+    /// Creation time, in Unix seconds.
     pub began: u64,
-    /// It is undone if it has not ended, or was not submitted, by then; in seconds since 1970.
+    /// Unix time in seconds at which an incomplete saga is undone, or an undecided TCC transaction
+    /// is cancelled.
     pub deadline: Option<u64>,
-    /// The calls that services have not answered for a while.
+    /// Calls that have failed repeatedly and are still being retried.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub trouble: Vec<Trouble>,
-    /// The exact text of each body in `work`.
+    /// The exact JSON text of each body in `work`.
     #[serde(skip)]
     pub(super) bodies: Vec<String>,
 }
@@ -110,7 +113,7 @@ impl PartialEq for Transaction {
     }
 }
 
-/// Distinguishes a transaction from others that had or will have its name.
+/// Distinguishes a transaction from earlier or later ones with the same ID.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 pub(super) struct Generation {
     #[serde(default)]
@@ -118,14 +121,14 @@ pub(super) struct Generation {
     began: u64,
 }
 
-/// A call that comes again and again.
+/// A service call that keeps failing.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct Trouble {
-    /// What the service is asked to do.
+    /// The requested operation.
     pub operation: Operation,
-    /// Of which step or reservation, counted from zero.
+    /// Zero-based index of the step or reservation.
     pub branch: usize,
-    /// What came instead of an answer, when it was noted last.
+    /// The last recorded error.
     pub error: String,
 }
 
@@ -136,19 +139,21 @@ impl Trouble {
 }
 
 impl Transaction {
-    /// Reads the stored form.
+    /// Parses the stored form.
     pub(super) fn decode(stored: &[u8]) -> serde_json::Result<Self> {
         let transaction: Self = serde_json::from_slice(stored)?;
         let bodies = body::extract(&String::from_utf8_lossy(stored), transaction.work.field())?;
         Ok(Self { bodies, ..transaction })
     }
 
-    /// The stored form.
+    /// Returns the stored form.
     pub(super) fn encode(&self) -> Vec<u8> {
-        body::insert(self, self.work.field(), &self.bodies).expect("bodies are JSON").into_bytes()
+        body::insert(self, self.work.field(), &self.bodies)
+            .expect("bodies are valid JSON")
+            .into_bytes()
     }
 
-    /// Whether a request for `other` repeats the request for this transaction.
+    /// Returns whether `other` is a retry of the request that created this transaction.
     pub(super) fn is_same_request(&self, other: &Self) -> bool {
         let canonical = |body: &String| body::canonical(body).ok();
         match (&self.work, &other.work) {
@@ -165,12 +170,12 @@ impl Transaction {
         Generation { run: self.run.clone(), began: self.began }
     }
 
-    /// What services know it by that was submitted as `id`.
+    /// Returns the value of the `althing-transaction` header for the transaction `id`.
     pub(super) fn name(&self, id: &str) -> String {
         if self.run.is_empty() { id.to_owned() } else { format!("{id}.{}", self.run) }
     }
 
-    /// What is kept of it, if that can be read again and leaves room for the answers.
+    /// Returns the stored form. Fails if it is too large or could not be parsed again.
     pub(super) fn checked(&self) -> Result<Vec<u8>, Error> {
         let kept = self.encode();
         if kept.len() > BYTES_MAX {
@@ -179,21 +184,21 @@ impl Transaction {
             let hint = "send IDs in the request bodies instead of large data";
             return Err(Error::new(ErrorKind::Input, message).hint(hint));
         }
-        // Any depth can be written, but not read.
+        // `serde_json` limits nesting when parsing, but not when serializing.
         serde_json::from_slice::<Self>(&kept).map_err(|error| {
             Error::new(ErrorKind::Input, "a request body is nested too deeply").caused_by(error)
         })?;
         Ok(kept)
     }
 
-    /// Notes why a call has no answer yet.
+    /// Records the latest error of a call.
     pub(super) fn note(&mut self, call: Call, error: &str) {
         self.trouble.retain(|it| it.call() != call);
         let (operation, branch) = call;
         self.trouble.push(Trouble { operation, branch, error: error.to_owned() });
     }
 
-    /// Forgets the trouble with calls that are not to be made any more.
+    /// Removes the recorded errors of calls that are no longer due.
     pub(super) fn tidy(&mut self) {
         if !self.trouble.is_empty() {
             let due = self.work.due();
@@ -202,22 +207,23 @@ impl Transaction {
     }
 }
 
-/// What a service is asked to do.
+/// The operation that a call requests from a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Operation {
-    /// Do a step.
+    /// Performs a saga step.
     Do,
-    /// Undo it.
+    /// Compensates for a saga step.
     Undo,
-    /// Use what was reserved.
+    /// Confirms a reservation.
     Confirm,
-    /// Let it go.
+    /// Cancels a reservation.
     Cancel,
 }
 
 impl Operation {
-    /// What was promised has to be done.
+    /// Returns whether a service may refuse. Undo, confirm and cancel are retried until they
+    /// succeed.
     pub(super) const fn can_be_refused(self) -> bool {
         matches!(self, Self::Do)
     }
@@ -232,7 +238,7 @@ impl Operation {
     }
 }
 
-/// A call that is to be made until it is answered.
+/// An operation and the index of its step or reservation.
 pub(super) type Call = (Operation, usize);
 
 impl Saga {
@@ -245,7 +251,7 @@ impl Saga {
 }
 
 impl Work {
-    /// A saga at its beginning.
+    /// Validates a saga and returns its initial state.
     pub(super) fn saga(saga: Saga) -> Result<Self, Error> {
         if saga.steps.len() > STEPS_MAX {
             let message = format!("a saga has at most {STEPS_MAX} steps");
@@ -259,12 +265,12 @@ impl Work {
         Ok(Self::Saga { saga, answers: Vec::new(), is_cancelled: false })
     }
 
-    /// Reservations, of which there are none yet.
+    /// Returns a TCC transaction without reservations.
     pub(super) const fn tcc() -> Self {
         Self::Tcc { reservations: Vec::new(), is_confirmed: None, settled: BTreeSet::new() }
     }
 
-    /// Announces a reservation; its number.
+    /// Registers a reservation and returns its branch number.
     pub(super) fn reserve(&mut self, reservation: Reservation) -> Result<usize, Error> {
         check(&reservation.confirm, "`confirm`")?;
         check(&reservation.cancel, "`cancel`")?;
@@ -277,7 +283,7 @@ impl Work {
         Ok(reservations.len() - 1)
     }
 
-    /// Decides that it is to be carried through, or not; an error if it is decided otherwise.
+    /// Decides to confirm or to cancel. Fails if the opposite is already decided.
     pub(super) fn decide(&mut self, is_wanted: bool) -> Result<(), Error> {
         let holds = match self {
             Self::Tcc { is_confirmed, .. } => *is_confirmed.get_or_insert(is_wanted),
@@ -305,7 +311,7 @@ impl Work {
         Err(Error::new(ErrorKind::Aborted, message))
     }
 
-    /// The calls that are to be made now.
+    /// Returns the calls that can be made now and have no recorded response.
     pub(super) fn due(&self) -> Vec<Call> {
         match self {
             Self::Saga { .. } => self.machine().due().into_iter().map(call).collect(),
@@ -319,7 +325,7 @@ impl Work {
         }
     }
 
-    /// Takes an answer in; whether it is news.
+    /// Records a response. Returns `false` if the call was not due.
     pub(super) fn answered(&mut self, (operation, number): Call, is_refused: bool) -> bool {
         if !self.due().contains(&(operation, number)) {
             return false;
@@ -331,7 +337,8 @@ impl Work {
         true
     }
 
-    /// Whether all was done or, if not, all undone; `None` while there is something to do.
+    /// Returns `Some(true)` if all branches are done, `Some(false)` if all are undone, and `None`
+    /// while the transaction is unfinished.
     pub fn ending(&self) -> Option<bool> {
         match self {
             Self::Saga { .. } => self.machine().ending().map(|ending| ending == Outcome::Completed),
@@ -339,7 +346,7 @@ impl Work {
         }
     }
 
-    /// Whether it can still be undone because it took too long.
+    /// Returns whether the deadline can still cancel the transaction.
     pub(super) fn can_expire(&self) -> bool {
         match self {
             Self::Saga { .. } => {
@@ -349,7 +356,7 @@ impl Work {
         }
     }
 
-    /// The JSON field that lists the branches.
+    /// Returns the name of the JSON field that lists the branches.
     pub(super) const fn field(&self) -> &'static str {
         match self {
             Self::Saga { .. } => "steps",
@@ -357,7 +364,7 @@ impl Work {
         }
     }
 
-    /// The URL to call.
+    /// Returns the URL for a call.
     pub(super) fn target(&self, (operation, number): Call) -> Option<&str> {
         match self {
             Self::Saga { saga, .. } => {
@@ -377,8 +384,9 @@ impl Work {
         let Self::Saga { saga, answers, is_cancelled } = self else {
             return saga::Saga::new(Plan::parallel(0));
         };
-        let mut machine = saga::Saga::new(saga.plan().expect("it was checked when it came in"));
-        // Nothing is done any more once something is undone, so this is the order they came in.
+        let mut machine =
+            saga::Saga::new(saga.plan().expect("the plan was validated on submission"));
+        // No `do` is recorded after an `undo`, so this preserves the order of arrival.
         let (doing, undoing): (Vec<_>, Vec<_>) =
             answers.iter().copied().partition(|(operation, ..)| *operation == Operation::Do);
         let answer = |is_refused| if is_refused { Response::Refused } else { Response::Done };
@@ -421,7 +429,7 @@ const fn call(due: saga::Call) -> Call {
     }
 }
 
-/// The error names the field and not the URL, which may contain a password.
+/// Validates a service URL. The error names the field, because the URL may contain a password.
 fn check(url: &str, field: &str) -> Result<(), Error> {
     let cause = match reqwest::Url::parse(url) {
         Ok(parsed) if matches!(parsed.scheme(), "http" | "https") => return Ok(()),

@@ -1,4 +1,4 @@
-//! The one among the coordinators that calls the services.
+//! Executes transactions on the elected coordinator: calls services, retries, and saves responses.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,29 +13,29 @@ use super::document::{Call, Generation, Transaction};
 use crate::observe::{self, GaugeGuard};
 use crate::{Change, Error, Write};
 
-/// The pause after a first call that was not answered, and the longest one.
+/// Initial and maximum backoff between attempts of a call.
 const PAUSES: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(60));
-/// What the engine did not take is written again after this long.
+/// Delay before retrying a failed write to the engine.
 const REWRITING: Duration = Duration::from_secs(1);
-/// So many answers are written together: each has the whole transaction gone through.
+/// Maximum responses saved in one write. Each one replays the whole transaction.
 const ANSWERS_MAX: usize = 32;
-/// What has ended is kept for so long after its beginning, in seconds: a week.
+/// Time for which a finished transaction is kept, in seconds from its creation: one week.
 const KEPT: u64 = 7 * 24 * 3_600;
-/// How often it is looked for.
+/// Interval between scans for expired transactions.
 const CLEARING: Duration = Duration::from_secs(3_600);
-/// After so many failures, which is more than a second, a call is trouble that others should see.
+/// Failures after which a call is logged and recorded as failing. They take about a second.
 const TROUBLE: u32 = 4;
-/// So many calls are made at a time for the first time, and as many again.
+/// Maximum concurrent first attempts. Retries have a separate limit of the same size.
 const CALLS_MAX: usize = 256;
 
-/// Whose turn it is to call a service. One that hangs is called again and again, each time until
-/// nobody has patience any more, and must not keep the others from their first turn.
+/// Concurrency limits for service calls. Retries have a separate limit, so that calls to a hung
+/// service, which each run into the timeout, cannot starve first attempts.
 struct Turns {
     first: Semaphore,
     again: Semaphore,
 }
 
-/// The transaction that a task drives. A client can forget it and reuse its name at any time.
+/// Identifies the transaction of a task. A client can delete it and reuse its ID at any time.
 #[derive(Clone)]
 struct Subject {
     id: String,
@@ -43,7 +43,7 @@ struct Subject {
 }
 
 impl Subject {
-    /// Changes this transaction. Does nothing if another one has its name.
+    /// Updates this transaction. Does nothing if its ID has been reused.
     async fn change(
         &self,
         shared: &Shared,
@@ -56,7 +56,7 @@ impl Subject {
     }
 }
 
-/// Waits until it leads, and leads until it does not.
+/// Campaigns for leadership and executes transactions while leading. Repeats after any error.
 pub(super) async fn lead(shared: Arc<Shared>) {
     GaugeGuard::begin();
     loop {
@@ -75,13 +75,13 @@ pub(super) async fn lead(shared: Arc<Shared>) {
     }
 }
 
-/// Takes care of every transaction that there is and that comes in.
+/// Watches all transactions and spawns a task for each unfinished one.
 async fn look_on(shared: Arc<Shared>) -> Result<(), Error> {
     let _leads = GaugeGuard::new(GaugeGuard::LEADS);
     let [first, again] = [(); 2].map(|()| Semaphore::new(CALLS_MAX));
     let turns = Arc::new(Turns { first, again });
     let mut tasks: BTreeMap<String, (Generation, Arc<Notify>, AbortHandle)> = BTreeMap::new();
-    // Dropped when the leadership is lost, it ends all of them.
+    // Losing leadership drops this set, which aborts all tasks.
     let mut running = JoinSet::new();
     running.spawn(clear(shared.clone()));
     let mut watch = shared.althing.kv().watch(PREFIX);
@@ -95,7 +95,7 @@ async fn look_on(shared: Arc<Shared>) -> Result<(), Error> {
             };
             tasks.retain(|_, (.., task)| !task.is_finished());
             if let Some((driven, changed, _)) = tasks.get(id) {
-                // The task of an earlier generation wakes up and ends.
+                // A task of an earlier generation wakes up and exits.
                 changed.notify_one();
                 if *driven == generation {
                     continue;
@@ -114,10 +114,10 @@ async fn look_on(shared: Arc<Shared>) -> Result<(), Error> {
     }
 }
 
-/// Forgets what ended long ago, for ever.
+/// Periodically deletes finished transactions that are past their retention time.
 async fn clear(shared: Arc<Shared>) {
     loop {
-        // What stays for whatever reason is found the next time.
+        // Errors are ignored, because the next scan tries again.
         for entry in shared.althing.kv().list(PREFIX).await.unwrap_or_default() {
             let is_old = serde_json::from_slice::<Transaction>(&entry.value).is_ok_and(|it| {
                 it.work.ending().is_some() && it.began.saturating_add(KEPT) < now()
@@ -131,12 +131,12 @@ async fn clear(shared: Arc<Shared>) {
     }
 }
 
-/// Makes the calls of one transaction until it has ended.
+/// Makes the calls of one transaction until it finishes.
 async fn drive(shared: Arc<Shared>, subject: Subject, changed: Arc<Notify>, turns: Arc<Turns>) {
     let _counted = GaugeGuard::new(GaugeGuard::TRANSACTIONS);
     let id = &subject.id;
     let mut calls = JoinSet::new();
-    // Those that are not written down as answered, and their answers.
+    // Calls whose responses are not saved yet, and the responses received for them.
     let mut made: BTreeMap<Call, AbortHandle> = BTreeMap::new();
     let mut answers = Vec::new();
     loop {
@@ -151,7 +151,7 @@ async fn drive(shared: Arc<Shared>, subject: Subject, changed: Arc<Notify>, turn
             }
         };
         let due = transaction.work.due();
-        // What is undone need not be done any more.
+        // Aborts calls that are no longer due, such as a `do` after cancellation.
         for (_, task) in made.extract_if(.., |call, _| !due.contains(call)) {
             task.abort();
         }
@@ -174,7 +174,7 @@ async fn drive(shared: Arc<Shared>, subject: Subject, changed: Arc<Notify>, turn
         let look = Duration::from_secs(left.unwrap_or(3_600));
         let decided = tokio::select! {
             Some(answered) = calls.join_next() => {
-                // Those without an answer were given up.
+                // Aborted tasks yield no response.
                 answers.extend(answered);
                 answers.extend(std::iter::from_fn(|| calls.try_join_next()).flatten());
                 Ok(())
@@ -206,7 +206,7 @@ async fn drive(shared: Arc<Shared>, subject: Subject, changed: Arc<Notify>, turn
     }
 }
 
-/// Writes down what services have answered.
+/// Saves responses in the transaction's stored state.
 async fn write_down(
     shared: &Shared,
     subject: &Subject,
@@ -221,7 +221,7 @@ async fn write_down(
     subject.change(shared, write).await
 }
 
-/// Calls a service until it answers; whether it refused.
+/// Calls a service until it succeeds or refuses. Returns `true` if it refused.
 async fn insist(
     (shared, turns): (Arc<Shared>, Arc<Turns>),
     (subject, name): (Subject, String),
@@ -231,7 +231,7 @@ async fn insist(
 ) -> bool {
     let id = &subject.id;
     let mut pause = PAUSES.0;
-    // What is wrong for so long that others should see it.
+    // The last recorded error, and the guard that counts this call as failing.
     let mut trouble: Option<(String, GaugeGuard)> = None;
     for failures in 1_u32.. {
         let answer = {
@@ -256,7 +256,7 @@ async fn insist(
                 error,
                 "service call keeps failing; retrying"
             );
-            // Whoever changes the transaction at the same time may have ended it.
+            // Best effort: the transaction may have finished or been deleted in the meantime.
             let note = |it: &mut Transaction| {
                 it.note(call, &error);
                 Ok(())
@@ -265,7 +265,7 @@ async fn insist(
             trouble = Some((error, GaugeGuard::new(GaugeGuard::FAILING)));
         }
         let wait = pause.mul_f64(rand::random_range(0.5..1.0));
-        // Somebody may know that the service is back.
+        // `Coordinator::retry` cuts the backoff short.
         let _ = tokio::time::timeout(wait, shared.hurry.notified()).await;
         pause = (pause * 2).min(PAUSES.1);
     }
@@ -279,21 +279,21 @@ async fn insist(
     false
 }
 
-/// Where a service is. The rest of a URL may hold passwords, which do not belong into logs.
+/// Returns the origin of a URL for logging. The rest of the URL may contain passwords.
 fn host(url: &str) -> String {
     reqwest::Url::parse(url).map_or_else(|_| String::new(), |it| it.origin().ascii_serialization())
 }
 
-/// What a service makes of a call.
+/// The result of one attempt to call a service.
 enum Answer {
     Done,
     Refused,
-    /// Whether it did anything is not known.
+    /// The call may or may not have taken effect.
     Failed(String),
 }
 
 impl Answer {
-    /// The word for it in metrics.
+    /// Returns the metric label value.
     const fn word(&self) -> &'static str {
         match self {
             Self::Done => "done",
@@ -321,7 +321,7 @@ async fn ask(client: &Client, name: &str, call: Call, url: &str, body: &str) -> 
     }
 }
 
-/// Why nothing was answered: the last cause, which tells more than that a request has failed.
+/// Returns the innermost cause of an HTTP error, which is more specific than the error itself.
 pub(super) fn reason(error: reqwest::Error) -> String {
     let error = error.without_url();
     let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |it| it.source());

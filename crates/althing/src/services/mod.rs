@@ -1,33 +1,36 @@
-//! All or nothing across services that speak HTTP.
+//! Sagas and TCC transactions across HTTP services.
 //!
-//! A [`Coordinator`] calls them until all have done their part, or all have undone it. What it has
-//! to remember it keeps as entries of an [`Althing`](crate::Althing), on whichever engine; so any
-//! number of coordinators can stand by, and the next one goes on where the last one died.
+//! A [`Coordinator`] calls the services until all branches are done or all are undone. It stores
+//! its state as keys of an [`Althing`](crate::Althing) on any engine. Any number of coordinators
+//! can stand by, and one of them takes over if the leader fails.
 //!
-//! - A **saga** is a plan: steps, each with a call that does it and one that undoes it. They are
-//!   done in their order; when one is refused, all are undone, the last one first.
-//! - Under **TCC** a client reserves at each service by itself, having announced it here first;
-//!   then it says whether all reservations are to be confirmed or cancelled.
+//! - A **saga** is a list of steps, each with an action and a compensating `undo` call. The steps
+//!   run in order. If a service refuses one, the steps are undone in reverse order.
+//! - In **TCC** (try-confirm-cancel), the client registers each reservation with the coordinator
+//!   and then makes it at the service. Finally it confirms or cancels all reservations.
 //!
-//! # What a service has to do
+//! # The service protocol
 //!
-//! A call is a `POST` with the JSON that was given for it and these headers: `althing-transaction`,
-//! the name of the transaction, which is the same for all its calls, and for a saga a dot and a
-//! number that no other saga of that name has; `althing-branch`, the number of the step or
-//! reservation; and `althing-operation`, one of `do`, `undo`, `confirm` and `cancel`. The answer is
-//! its status:
+//! A call is a `POST` with the branch's JSON body and these headers:
+//!
+//! - `althing-transaction`: the transaction ID, the same in all its calls. For a saga, a dot and a
+//!   random suffix follow, which distinguish sagas that reuse an ID.
+//! - `althing-branch`: the index of the step or reservation.
+//! - `althing-operation`: `do`, `undo`, `confirm` or `cancel`.
+//!
+//! The HTTP status is the response:
 //!
 //! | status | meaning |
 //! |---|---|
-//! | 200 to 299 | done |
-//! | 409 | refused, for good, and nothing was done: roll back first; only `do` can be refused |
-//! | anything else, or none | not known: the call comes again |
+//! | 200 to 299 | success |
+//! | 409 | refused permanently, with no effect (roll back first); valid only for `do` |
+//! | any other, or no response | unknown; the call is retried |
 //!
-//! So a call can come twice, an `undo` or `cancel` can come for what was never done, and it can
-//! even overtake that. [`Barrier`](crate::transaction::Barrier) takes care of all three in a
-//! service's own database. Under TCC what a client reserves enters there as `try`, with the name of
-//! the transaction and the number that announcing it gave: without that there is nothing to confirm
-//! or to cancel.
+//! A call can therefore arrive twice. An `undo` or `cancel` can arrive before its action, or
+//! without it. [`Barrier`](crate::transaction::Barrier) handles all three cases in the service's
+//! database. In TCC, the reservation request must pass the barrier as `try`, with the transaction
+//! ID and the branch number from [`Coordinator::reserve`]. Otherwise the barrier skips its
+//! `confirm` or `cancel`.
 
 mod body;
 mod coordinator;

@@ -1,22 +1,24 @@
+//! Makes a service's handling of saga and TCC calls idempotent and safe against reordering.
+
 use super::connection::{Connection, Refusal, check_in_sync};
 
-/// Lets a service do what a coordinator asks for once, and in an order that makes sense.
+/// Protects a service from duplicate and out-of-order saga and TCC calls.
 ///
-/// Calls come twice, and what undoes something can come before it, or without it. The first thing
-/// that a service does in its own database transaction is to [`enter`](Barrier::enter) here. The
-/// rows that this leaves in the table `althing_transactions` are committed with the work, or not at
-/// all. [`Database::open`](super::Database::open) makes the table where it is missing. A service
-/// that refuses rolls back first: what is committed here counts as done, and is undone.
+/// A call can arrive twice, and a compensation can arrive before its action or without it. Call
+/// [`enter`](Barrier::enter) first in the service's database transaction. It inserts rows into the
+/// table `althing_transactions`, which commit atomically with the service's changes.
+/// [`Database::open`](super::Database::open) creates that table. A service that refuses a call must
+/// roll back: a committed row counts as done, and will be compensated.
 ///
-/// What a client reserves under TCC enters as `try`: otherwise it counts as never reserved, and is
-/// neither confirmed nor cancelled.
+/// A TCC reservation must enter as `try`. Otherwise it counts as never made, and its `confirm` or
+/// `cancel` is skipped.
 ///
 /// ```no_run
 /// # async fn undo(mut client: tokio_postgres::Client) -> Result<(), Box<dyn std::error::Error>> {
 /// use althing::transaction::Barrier;
 ///
 /// client.batch_execute("BEGIN").await?;
-/// // As the headers of the request say.
+/// // The values come from the request headers.
 /// if Barrier::new("order-17", 0, "undo")?.enter(&mut client).await? {
 ///     client.batch_execute("UPDATE stock SET reserved = reserved - 1").await?;
 /// }
@@ -30,15 +32,14 @@ pub struct Barrier {
     operation: String,
 }
 
-/// A name as it was submitted, and what tells it from one that was forgotten.
+/// Maximum bytes of the `althing-transaction` header: an ID, a dot and eight hex digits.
 const NAME_LENGTH_MAX: usize = 64 + 9;
 
 impl Barrier {
-    /// The barrier before an operation on a branch of a transaction: `do` or `try`, `undo`,
-    /// `confirm` or `cancel`.
+    /// Creates the barrier for one call. `operation` is `do`, `try`, `undo`, `confirm` or `cancel`.
     ///
     /// # Errors
-    /// One of them is not what a coordinator sends.
+    /// The transaction ID or the operation is invalid.
     pub fn new(transaction: &str, branch: u64, operation: &str) -> Result<Self, Refusal> {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
         let is_known = ["do", "try", "undo", "confirm", "cancel"].contains(&operation);
@@ -51,32 +52,33 @@ impl Barrier {
         Ok(Self { name, operation: operation.to_owned() })
     }
 
-    /// Whether the work is to be done. If not, the service answers as if it had done it.
+    /// Returns whether the service should perform the operation. If not, it should respond with
+    /// success.
     ///
-    /// It waits for another call of the same branch that is just being carried out.
+    /// Blocks while a concurrent call holds the same row of this branch.
     ///
     /// # Errors
-    /// The database refused, for instance because two calls wait for each other. The service then
-    /// answers with an error, and the call comes again.
+    /// The statement failed, for example in a deadlock between two calls. The service should
+    /// respond with an error, so that the call is retried.
     pub async fn enter<C: Connection>(&self, connection: &mut C) -> Result<bool, Refusal> {
         check_in_sync(connection).await?;
         let origin = match &*self.operation {
             "undo" => Some("do"),
-            // What was announced, and never tried, cannot be used either.
+            // A reservation that was registered but never tried cannot be confirmed either.
             "confirm" | "cancel" => Some("try"),
             _ => None,
         };
         if let Some(origin) = origin
             && self.claim(connection, origin).await?
         {
-            // It was never done. With this row it never will be; nothing is to follow.
+            // The action never ran, and the new row blocks it. There is nothing to finish.
             self.claim(connection, &self.operation).await?;
             return Ok(false);
         }
         self.claim(connection, &self.operation).await
     }
 
-    /// Whether nobody was here before.
+    /// Inserts the row for an operation. Returns `false` if it already exists.
     async fn claim<C: Connection>(
         &self,
         connection: &mut C,

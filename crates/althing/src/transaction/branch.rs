@@ -1,3 +1,5 @@
+//! The interface of a transaction participant, and its implementation for SQL databases.
+
 use std::any::Any;
 use std::sync::Arc;
 
@@ -10,67 +12,65 @@ use super::dialect::SESSION_RESET;
 use super::id::{BranchId, TransactionId};
 use crate::{Error, ErrorKind};
 
-/// What a database has of one transaction, with the connection that the work is done on.
+/// One SQL database's branch of a transaction, with its connection.
 pub(super) struct Branch<C: Connection> {
     home: Arc<Home<C>>,
-    /// Gone once the database did not answer on it.
+    /// `None` after a failure or release. Both happen only in `begin`, commit or rollback.
     connection: Option<C>,
     id: BranchId,
     only_reads: bool,
-    /// Whether there is something on the connection that is neither prepared nor ended.
+    /// Whether the connection has a transaction that is neither prepared nor ended.
     is_open: bool,
 }
 
-/// What came of asking a branch to commit or to be ready for it.
+/// The result of preparing a branch, or of committing it in one phase.
 #[derive(Debug)]
 pub(super) enum Reply {
-    /// It did.
     Done,
-    /// It did not, and has undone its part.
+    /// The branch failed and is rolled back.
     Refused(Error),
-    /// There was no answer.
+    /// No response arrived, so the request may have succeeded.
     Unknown(Error),
 }
 
-/// A branch of whichever database.
+/// A branch of a transaction in a SQL database or a keyspace.
 #[async_trait]
 pub(super) trait Part: Send + Sync {
     fn id(&self) -> &BranchId;
 
-    /// Who can be asked when the connection is gone.
+    /// Returns the handle for resolving this branch without its connection.
     fn resolver(&self) -> Arc<dyn Resolver>;
 
     fn only_reads(&self) -> bool;
 
-    /// Whether it can wait for what others decide.
+    /// Returns whether the database supports prepared transactions.
     fn prepares(&self) -> bool;
 
-    /// Whether others may write what it has read, until it decides.
+    /// Returns whether the branch has reads that only its own commit can validate atomically.
     fn can_be_overtaken(&self) -> bool {
         false
     }
 
-    /// Makes sure that it can be committed. One that only reads is committed by that.
+    /// Prepares the branch. A read-only branch commits instead.
     async fn prepare(&mut self, decider: Option<String>) -> Reply;
 
-    /// Commits it before it was prepared, in the name of all.
+    /// Commits in one phase as the last agent, which decides the whole transaction.
     async fn commit_last(&mut self) -> Reply;
 
-    /// Does what was decided with what is prepared; whether it is done.
+    /// Commits or rolls back the prepared branch. Returns whether that succeeded.
     async fn finish(&mut self, is_commit: bool) -> bool;
 
-    /// Gives the connection back; what was never asked to commit is undone before.
+    /// Rolls back the branch if it is still open, and returns its connection to the pool.
     async fn leave(&mut self);
 
-    /// The connection, which is of the type that the branch was begun with.
+    /// Returns the connection, for downcasting to the type that the branch was begun with.
     fn connection(&self) -> &dyn Any;
 
-    /// The same.
     fn connection_mut(&mut self) -> &mut dyn Any;
 }
 
 impl<C: Connection> Branch<C> {
-    /// Begins a branch. A connection that has died unnoticed while nobody used it is replaced.
+    /// Begins a branch. Retries once on a new connection if the pooled one turns out to be dead.
     pub(super) async fn begin(
         database: &Database<C>,
         transaction: TransactionId,
@@ -120,14 +120,14 @@ impl<C: Connection> Branch<C> {
         self.connection.as_mut().ok_or_else(gone)
     }
 
-    /// Takes the connection back from the program, which may have cancelled a statement on it. A
+    /// Verifies the connection, on which the application may have cancelled a statement. A
     /// connection that is out of sync is closed, and the server rolls the branch back.
     async fn reclaim(&mut self) -> Result<(), Refusal> {
         let checked = timeout(PATIENCE, check_in_sync(self.open_connection()?)).await;
         checked.unwrap_or_else(|_| Err(Refusal::timed_out())).inspect_err(|_| self.abandon())
     }
 
-    /// Leaves the connection, so that the server ends what is open there.
+    /// Discards the connection, so that the server rolls back its open transaction.
     fn abandon(&mut self) {
         if let Some(connection) = self.connection.take() {
             connection.abandon();
@@ -158,7 +158,7 @@ impl<C: Connection> Branch<C> {
         };
         let mut undone = self.reclaim().await;
         for statement in statements {
-            // The first may say that there is nothing to end; after the last nothing is open.
+            // Only the last result matters: `XA END` fails if the branch has already ended.
             undone = self.run(&statement).await;
         }
         if undone.is_err() {
@@ -228,10 +228,10 @@ impl<C: Connection> Part for Branch<C> {
     }
 
     fn connection(&self) -> &dyn Any {
-        self.connection.as_ref().expect("it is there until the transaction ends")
+        self.connection.as_ref().expect("only commit and rollback take the connection")
     }
 
     fn connection_mut(&mut self) -> &mut dyn Any {
-        self.connection.as_mut().expect("it is there until the transaction ends")
+        self.connection.as_mut().expect("only commit and rollback take the connection")
     }
 }

@@ -1,35 +1,38 @@
+//! The driver-independent SQL connection trait, with implementations for PostgreSQL and MySQL.
+
 use std::fmt;
 
 use async_trait::async_trait;
 
 use super::dialect::Dialect;
 
-/// A connection to a database that can take part in transactions, of whichever driver or pool.
+/// A SQL connection that can take part in transactions. Implement it to support another driver or
+/// pool.
 #[async_trait]
 pub trait Connection: Send + Sync + 'static {
-    /// Which words the database understands.
+    /// The SQL dialect of the database.
     const DIALECT: Dialect;
 
-    /// Runs statements without arguments, in one message, and gives the rows of the last one that
-    /// has any, as text; what is null is empty.
+    /// Runs statements without arguments in one round trip. Returns the last non-empty result set
+    /// as text, with NULL as the empty string.
     ///
     /// # Errors
-    /// The database refused one of them, or the connection broke.
+    /// A statement failed, or the connection broke.
     async fn run(&mut self, statements: &str) -> Result<Vec<Vec<String>>, Refusal>;
 
-    /// Sends statements without waiting for what comes of them, so that the next ones need not wait
-    /// either; whether it can do that, which few drivers can.
+    /// Sends statements without waiting for the response (pipelining). Returns `false`, and sends
+    /// nothing, if the driver does not support that.
     fn send(&mut self, statements: &str) -> bool {
         let _ = statements;
         false
     }
 
-    /// Whether it is unusable: closed, or waiting for the response to a cancelled statement that
-    /// the driver cannot skip.
+    /// Returns whether the connection is unusable: closed, or waiting for the response to a
+    /// cancelled statement that the driver cannot skip.
     fn is_closed(&self) -> bool;
 
-    /// Leaves it with a transaction that is open. Closing it ends that; a connection that goes back
-    /// to a pool instead has to be rolled back before.
+    /// Discards a connection that may have an open transaction. The default drops it. If dropping
+    /// returns the connection to a pool, override this to roll back or close it first.
     fn abandon(self)
     where
         Self: Sized,
@@ -49,7 +52,7 @@ pub(super) async fn check_in_sync<C: Connection>(connection: &mut C) -> Result<(
     match connection.run(&format!("SELECT '{nonce}'")).await {
         Ok(rows) if rows == [[nonce]] => Ok(()),
         Ok(_) => Err(Refusal::out_of_sync()),
-        // An error code can belong to the cancelled statement.
+        // The error code could belong to the cancelled statement.
         Err(refusal) => Err(Refusal { code: None, ..refusal }),
     }
 }
@@ -73,7 +76,7 @@ pub(super) async fn run_autocommitted<C: Connection>(
     answer
 }
 
-/// A connection with a statement in flight. Dropping it abandons the connection, so that an error
+/// A connection with a statement in flight. Dropping it discards the connection, so that an error
 /// or a cancelled call cannot return it to a pool.
 pub(super) struct InFlight<C: Connection>(Option<C>);
 
@@ -100,7 +103,7 @@ impl<C: Connection> Drop for InFlight<C> {
     }
 }
 
-/// The rows of several statements, of which those of the last one that has any are kept.
+/// Collects the last non-empty result set of a multi-statement query.
 #[cfg(any(feature = "postgres", feature = "sqlx"))]
 #[derive(Default)]
 pub(super) struct Rows {
@@ -117,7 +120,7 @@ impl Rows {
         self.rows.push(row);
     }
 
-    /// A statement has no more.
+    /// Marks the end of one statement's rows.
     pub(super) const fn end(&mut self) {
         self.has_ended = true;
     }
@@ -127,13 +130,13 @@ impl Rows {
     }
 }
 
-/// Why statements did not run.
+/// An error from a SQL statement or its connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refusal {
-    /// The database's own code: of five characters in PostgreSQL, a number in MySQL. `None` if
-    /// there was no answer, so that nobody knows what was done.
+    /// The database's error code: a SQLSTATE for PostgreSQL, a number for MySQL and SQLite. `None`
+    /// if there was no definite response, so the statement may have taken effect.
     pub code: Option<String>,
-    /// What it said.
+    /// The error message of the database or driver.
     pub message: String,
 }
 
@@ -147,7 +150,7 @@ impl Refusal {
         Self { code: None, message: "timed out waiting for a response".to_owned() }
     }
 
-    /// Whether the database said this.
+    /// Returns whether the error has this code.
     pub(crate) fn is(&self, code: &str) -> bool {
         self.code.as_deref() == Some(code)
     }
@@ -181,7 +184,7 @@ mod postgres {
         }
 
         fn send(&mut self, statements: &str) -> bool {
-            // The driver has it from the first moment on, and goes on without us.
+            // The first poll queues the request, and the driver sends it in the background.
             self.simple_query(statements).now_or_never().is_none()
         }
 
@@ -190,7 +193,7 @@ mod postgres {
         }
     }
 
-    /// What a pool lends: anything behind which there is a [`Client`].
+    /// Adapts a pooled `tokio-postgres` connection: any type that dereferences to a [`Client`].
     #[derive(Debug)]
     pub struct Pooled<T>(pub T);
 
@@ -207,10 +210,10 @@ mod postgres {
         }
 
         fn abandon(self) {
-            // Without a runtime the program is ending, and its connections with it.
+            // Without a runtime the program is exiting, which closes its connections.
             if let Ok(runtime) = Handle::try_current() {
                 runtime.spawn(async move {
-                    // What cannot be rolled back is broken, which its pool will notice.
+                    // If the rollback fails, the connection is broken and its pool discards it.
                     let _ = run(&self.0, "ROLLBACK").await;
                 });
             }
@@ -221,7 +224,7 @@ mod postgres {
         let answer = client.simple_query(statements).await.map_err(|error| {
             let said = error.as_db_error();
             let severity = said.and_then(DbError::parsed_severity);
-            // What a server dies of while it commits says nothing of the commit.
+            // A fatal error during a commit does not show whether the commit happened.
             let ends_session = matches!(severity, Some(Severity::Fatal | Severity::Panic));
             let code = error.code().filter(|_| !ends_session);
             Refusal {
@@ -270,7 +273,7 @@ mod mysql {
             let mut rows = Vec::new();
             let mut results = self.query_iter(statements).await.map_err(refusal)?;
             loop {
-                // The error of a later statement is all that is left then, and counts as nothing.
+                // `is_empty` is also true if an error is pending, so collect once more.
                 let is_last = results.is_empty();
                 let found: Vec<mysql_async::Row> = results.collect().await.map_err(refusal)?;
                 if !found.is_empty() {
@@ -294,7 +297,7 @@ mod mysql {
         }
     }
 
-    /// Answers to statements without arguments are text, but for what is null.
+    /// Converts a value of the text protocol, in which every value except NULL is bytes.
     fn text(value: &Value) -> String {
         match value {
             Value::Bytes(bytes) => String::from_utf8_lossy(bytes).into_owned(),

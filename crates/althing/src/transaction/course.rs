@@ -1,5 +1,5 @@
-//! How a transaction is brought to its end: the coordinator of
-//! [`two_phase`](althing_atomic_commit::two_phase) says what to do next, and here it is done.
+//! Runs the commit protocol for one transaction, by executing the steps of the
+//! [`two_phase`](althing_atomic_commit::two_phase) coordinator.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,44 +18,44 @@ use super::manager::Shared;
 use super::tell;
 use crate::{Error, ErrorKind};
 
-/// The pause between two questions to a last agent that does not answer.
+/// Delay between attempts to read the decision of an unreachable last agent.
 const PAUSE: Duration = Duration::from_millis(500);
 
-/// A transaction whose work is done.
+/// Drives one transaction from the commit request to its end.
 pub(super) struct Course {
     pub(super) id: TransactionId,
-    /// Those that are not busy.
+    /// The participants that have no request in flight.
     pub(super) parts: BTreeMap<NodeId, Box<dyn Part>>,
-    /// Who decides, where the log does not.
+    /// The last agent. `None` if the decision log decides.
     pub(super) last: Option<NodeId>,
-    /// Told as soon as it is committed, and otherwise when nothing is left of it.
+    /// Notifies the caller: immediately on commit, but only after cleanup on failure.
     pub(super) answer: Option<oneshot::Sender<Result<(), Error>>>,
-    /// The first reason why it cannot be committed.
+    /// The first error that prevents the commit.
     pub(super) why: Option<Error>,
 }
 
-/// A part that has done what it was asked, or failed to.
+/// A participant and the result of its completed request.
 struct Told {
     node: NodeId,
     part: Box<dyn Part>,
     answer: Option<Message>,
     error: Option<Error>,
-    /// Something may be prepared there that has to be resolved over another connection.
+    /// Whether the branch may still be prepared, so that a sweep must resolve it.
     is_left: bool,
 }
 
-/// What became of a transaction when nobody here can do more for it.
+/// The state of a transaction when its driver stops.
 pub(super) struct Ended {
-    /// Nothing is left to do anywhere.
+    /// Whether all branches are finished, so that no sweep is needed.
     pub(super) is_settled: bool,
-    /// Who has not been told yet, and what.
+    /// The error to report to the caller, unless success was already reported.
     pub(super) untold: Option<(oneshot::Sender<Result<(), Error>>, Error)>,
 }
 
 type Busy = FuturesUnordered<BoxFuture<'static, Told>>;
 
 impl Course {
-    /// Goes on until everybody has done what was decided or does not answer.
+    /// Runs until every participant has applied the decision or has failed to respond.
     pub(super) async fn run(mut self, shared: &Shared) -> Ended {
         let mut coordinator = Coordinator::new(self.parts.keys().copied(), self.last);
         let mut busy = Busy::new();
@@ -73,7 +73,7 @@ impl Course {
             }
         }
         if let Err(error) = written {
-            // Nobody may do anything before it is known what stands in the log.
+            // The log may or may not hold the decision, so no branch may be finished yet.
             return Ended { is_settled: false, untold: self.answer.map(|answer| (answer, error)) };
         }
         for part in self.parts.values_mut() {
@@ -84,7 +84,7 @@ impl Course {
         Ended { is_settled: !is_left && !coordinator.is_waiting(), untold }
     }
 
-    /// Writes what has to be written, and then lets the parts do what follows.
+    /// Writes the step's log record, and then sends its messages to the participants.
     async fn follow(
         &mut self,
         coordinator: &mut Coordinator,
@@ -107,7 +107,7 @@ impl Course {
             }
             Some(Record::End) => {
                 tell(self.id, "all have committed");
-                // Where a last agent has decided, the log knows nothing of it.
+                // A decision of the last agent is not in the log.
                 if self.last.is_none() {
                     shared.log().end(self.id);
                 }
@@ -116,7 +116,7 @@ impl Course {
         }
         let mut messages = step.written();
         if is_refused {
-            // It is certain that nothing was written, so it is as after a crash.
+            // The record was certainly not written, so recover as after a crash: abort.
             *coordinator = coordinator.restart(None);
             let ask = |(node, _)| coordinator.receive(node, Message::Ask).written();
             messages = messages.into_iter().flat_map(ask).collect();
@@ -124,14 +124,14 @@ impl Course {
         if coordinator.decision() == Some(Decision::Commit) {
             shared.note_commit(self.id);
             if let Some(answer) = self.answer.take() {
-                // Whoever asked may have gone.
+                // The caller may have stopped waiting.
                 let _ = answer.send(Ok(()));
             }
         }
         let decider = self.last.and_then(|last| self.parts.get(&last));
         let decider = decider.map(|part| part.resolver().name().to_owned());
         for (to, message) in messages {
-            // Whoever is busy has not answered yet, and is told when it does.
+            // A participant with a request in flight gets the decision after it responds.
             if let Some(part) = self.parts.remove(&to) {
                 busy.push(Box::pin(act(to, part, message, decider.clone())));
             }
@@ -148,7 +148,7 @@ impl Course {
     }
 }
 
-/// Lets a part do what the coordinator says.
+/// Executes one coordinator message on a participant.
 async fn act(
     node: NodeId,
     mut part: Box<dyn Part>,
@@ -166,8 +166,8 @@ async fn act(
                     error = Some(refused);
                     Vote::No
                 }
-                // Its yes may have got lost. Without it nothing is committed, and what is prepared
-                // there is found by the next sweep, or by the one after it.
+                // The prepare may have succeeded. The transaction aborts, and a later sweep rolls
+                // the branch back.
                 Reply::Unknown(unknown) => {
                     (error, is_left) = (Some(unknown), true);
                     Vote::No
@@ -204,8 +204,7 @@ async fn act(
     Told { node, part, answer, error, is_left }
 }
 
-/// Finds out whether the last agent has committed, however long that takes: until then nobody can
-/// do anything.
+/// Queries the last agent's decision until it responds. The other branches are blocked meanwhile.
 async fn ask_last(part: &dyn Part) -> Decision {
     let resolver = part.resolver();
     loop {

@@ -1,3 +1,5 @@
+//! A SQL database that takes part in transactions: connection pool, setup and recovery queries.
+
 use std::fmt;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -11,38 +13,37 @@ use super::dialect::{Dialect, FORGOTTEN_AT_ONCE};
 use super::id::{BranchId, TransactionId};
 use crate::{Error, ErrorKind};
 
-/// A database whose branches are resolved, whoever began them. Clones share its connections.
+/// A SQL database that takes part in transactions. Clones share its connection pool.
 pub struct Database<C>(pub(super) Arc<Home<C>>);
 
-/// What a [`Database`] is.
+/// The shared state of a [`Database`].
 pub(super) struct Home<C> {
     name: String,
     dial: Dial<C>,
-    /// Connections that nobody uses now, each with when it was given back, at most so many.
+    /// Up to `idle_max` idle connections, each with the time it was returned.
     idle: Mutex<Vec<(C, Instant)>>,
     idle_max: usize,
     abilities: Abilities,
     forgetful: Vec<String>,
 }
 
-/// What a database and the sessions of its connections are set up for.
+/// Features of a database and its sessions, detected when it is opened.
 #[derive(Clone, Copy, Debug, Default)]
 struct Abilities {
-    /// A part can wait here for what others decide.
+    /// Whether the database supports prepared transactions.
     prepares: bool,
-    /// Each session is ours alone, from its first moment on, and writes nothing outside of a
-    /// transaction. So it keeps what it was set up with; and what follows the beginning of a
-    /// transaction may be sent before there is an answer: if it did not begin, nothing else is done
-    /// either.
+    /// Whether sessions are exclusive to Althing and read-only outside explicit transactions. Such
+    /// a session keeps its prepared statements. `BEGIN` can also be pipelined: if it fails, the
+    /// statements after it cannot write.
     is_own: bool,
 }
 
-/// How a connection is made.
+/// Opens a connection or takes one from the application's pool.
 type Dial<C> = Box<dyn Fn() -> BoxFuture<'static, Result<C, Error>> + Send + Sync>;
 
-/// So long a database may take for an answer that no statement of the user is part of.
+/// Timeout for Althing's own statements. It does not apply to the application's statements.
 pub(super) const PATIENCE: Duration = Duration::from_secs(10);
-/// A connection that was used so lately is taken to be alive. Any other may have died unnoticed.
+/// A connection used within this time is assumed to be alive.
 const TRUST: Duration = Duration::from_secs(1);
 
 impl<C> Clone for Database<C> {
@@ -58,18 +59,20 @@ impl<C> fmt::Debug for Database<C> {
 }
 
 impl<C: Connection> Database<C> {
-    /// A database under a name of at most 24 characters of a-z, 0-9, `_` and `-`. The name stands
-    /// in decision logs and in the names of branches: it must stay the same for ever, and belong to
-    /// this database alone. `dial` makes a connection or takes one from a pool; up to `idle_max`
-    /// are kept while nobody uses them, and the others dropped.
+    /// Opens a database with a custom connection factory.
     ///
-    /// Makes the table `althing_transactions`, if it is missing.
+    /// `name` has 1 to 24 characters of a-z, 0-9, `_` and `-`. It is stored in decision logs and
+    /// branch names, so it must be unique and must never change. `dial` opens a connection or takes
+    /// one from a pool. Up to `idle_max` idle connections are kept.
     ///
-    /// A database that cannot prepare, as SQLite, and PostgreSQL where `max_prepared_transactions`
-    /// is 0, decides for all others of a transaction. So only one of these can take part.
+    /// Creates the table `althing_transactions` if it is missing.
+    ///
+    /// SQLite cannot prepare transactions, and neither can PostgreSQL if
+    /// `max_prepared_transactions` is 0. Such a database acts as the last agent, so a transaction
+    /// can write to only one of them.
     ///
     /// # Errors
-    /// The name is none; the database cannot be reached, or the user lacks a right.
+    /// The name is invalid, the database is unreachable, or the user lacks a privilege.
     pub async fn open(
         name: &str,
         idle_max: usize,
@@ -92,32 +95,31 @@ impl<C: Connection> Database<C> {
 }
 
 impl<C: Connection> Database<C> {
-    /// Its name.
+    /// Returns the name given when the database was opened.
     pub fn name(&self) -> &str {
         &self.0.name
     }
 
-    /// The server's settings, if any, by which a crash of its machine can undo what it has prepared
-    /// or committed: `fsync` of PostgreSQL, `innodb_flush_log_at_trx_commit` and `sync_binlog` of
-    /// MySQL. Other databases keep their parts then. It is also said as a warning when the database
-    /// is opened.
+    /// Returns the server settings that let a machine crash undo a prepared or committed branch:
+    /// `fsync` in PostgreSQL, `innodb_flush_log_at_trx_commit` and `sync_binlog` in MySQL. Such a
+    /// crash breaks atomicity. Opening the database also logs them as a warning.
     pub fn forgetful_settings(&self) -> &[String] {
         &self.0.forgetful
     }
 
-    /// Whatever is prepared there, by whomever.
+    /// Lists all prepared transactions in the database, including those of other programs.
     ///
     /// # Errors
-    /// The database does not answer.
+    /// The database is unreachable.
     pub async fn prepared(&self) -> Result<Vec<Prepared>, Refusal> {
         Resolver::prepared(&*self.0).await
     }
 
-    /// Commits or rolls back by hand what is prepared under a name. Whoever does that with a part
-    /// of a transaction that others still decide can tear it apart.
+    /// Manually commits or rolls back the prepared transaction `name`. This can break atomicity if
+    /// a coordinator is still deciding that transaction.
     ///
     /// # Errors
-    /// There is nothing of this name, or the database does not answer.
+    /// No prepared transaction has this name, or the database is unreachable.
     pub async fn resolve(&self, name: &str, is_commit: bool) -> Result<(), Refusal> {
         let statement = C::DIALECT.finish_named(name, is_commit).ok_or_else(|| Refusal {
             code: None,
@@ -128,7 +130,8 @@ impl<C: Connection> Database<C> {
 }
 
 impl<C: Connection> Home<C> {
-    /// Makes what is missing, and looks what there is.
+    /// Creates the marker table if it is missing. Returns the capabilities and the non-durable
+    /// settings.
     async fn install(&self) -> Result<(Abilities, Vec<String>), Error> {
         let mut in_flight = InFlight::new(self.connection().await?.0);
         let connection = in_flight.connection();
@@ -147,42 +150,41 @@ impl<C: Connection> Home<C> {
             Dialect::MySql => Abilities { prepares: true, is_own: false },
             Dialect::Sqlite => Abilities::default(),
         };
-        // Whoever may not make tables may still use one that is there.
+        // A user who may not create tables can still use an existing one.
         if run_autocommitted(connection, &C::DIALECT.find(&[])).await.is_err() {
             let made = connection.run(&C::DIALECT.alone(C::DIALECT.install())).await;
             if let Err(refusal) = made {
-                // Two that make it at once get in each other's way.
+                // Creation fails if another client creates the table concurrently.
                 run_autocommitted(connection, &C::DIALECT.find(&[])).await.map_err(|_| {
                     let hint = format!("run this as the database owner: {}", C::DIALECT.install());
                     failed(refusal).hint(hint)
                 })?;
             }
         }
-        // Without the right to see what is prepared nothing could be resolved after a crash.
+        // Recovery needs the privilege to list prepared transactions.
         connection
             .run(C::DIALECT.list())
             .await
             .map_err(|refusal| failed(refusal).hint("grant the user XA_RECOVER_ADMIN"))?;
         let forgetful = connection.run(C::DIALECT.list_forgetful()).await.map_err(failed)?.concat();
         let connection = in_flight.finish();
-        // It was not set up, for want of a table.
+        // A dedicated session needs setup, which this one skipped because it needs the table.
         if !abilities.is_own {
             self.give_back(connection);
         }
         Ok((abilities, forgetful))
     }
 
-    /// Whether a part can wait here for what others decide.
     pub(super) const fn prepares(&self) -> bool {
         self.abilities.prepares
     }
 
-    /// Whether sessions are ours alone.
     pub(super) const fn is_own(&self) -> bool {
         self.abilities.is_own
     }
 
-    /// One that is idle, or a new one; and whether the server was heard on it a moment ago.
+    /// Returns an idle or new connection, and whether it was used recently enough to assume that it
+    /// is alive.
     pub(super) async fn connection(&self) -> Result<(C, bool), Error> {
         loop {
             let idle = self.idle().pop();
@@ -210,7 +212,7 @@ impl<C: Connection> Home<C> {
         })
     }
 
-    /// A connection from the program's pool can be dead or out of sync. It is replaced once.
+    /// Gets a connection from the factory. Replaces it once if it is dead or out of sync.
     async fn dial_in_sync(&self) -> Result<InFlight<C>, Error> {
         let mut is_replacement = false;
         loop {
@@ -225,12 +227,12 @@ impl<C: Connection> Home<C> {
         }
     }
 
-    /// Closes those that nobody uses: one of them was dead.
+    /// Closes all idle connections. Called after one of them turns out to be dead.
     pub(super) fn forget_idle(&self) {
         self.idle().clear();
     }
 
-    /// Takes back a connection in which nothing is open.
+    /// Returns a connection without an open transaction to the pool.
     pub(super) fn give_back(&self, connection: C) {
         let mut idle = self.idle();
         if idle.len() < self.idle_max && !connection.is_closed() {
@@ -242,18 +244,20 @@ impl<C: Connection> Home<C> {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Closes the connection of a coordinator that died or was shut out without the server knowing.
+    /// Kills the MySQL session that still owns a prepared branch after its coordinator crashed or
+    /// was fenced.
     async fn close_owner(&self, branch: &BranchId) {
         let Some(look_up) = C::DIALECT.look_up(branch) else { return };
         let found = self.run(&look_up).await.unwrap_or_default();
         if let Some(session) = found.first().and_then(|row| row.get(1)) {
-            // The branch can be resolved when the server has got round to it.
+            // The kill is asynchronous, so a later attempt resolves the branch.
             let _ = self.run(&format!("KILL {session}")).await;
         }
     }
 
-    /// Makes it impossible for the last agent to commit, unless it has; then looks for a witness.
-    /// Both in one message: a proxy might ask a standby for the second, which lags behind.
+    /// Prevents the last agent from committing if it has not yet, and then looks for one of the
+    /// commit markers. Both go in one request, because a proxy could route a separate read to a
+    /// lagging standby.
     async fn forbid_and_find(
         &self,
         transaction: TransactionId,
@@ -263,10 +267,10 @@ impl<C: Connection> Home<C> {
         Ok(!self.run(&C::DIALECT.alone(&format!("{forbid}; {find}"))).await?.is_empty())
     }
 
-    /// Runs statements on a connection that is not in use. One that fails is closed.
+    /// Runs statements on a pooled connection. Closes the connection if it fails.
     async fn run(&self, statements: &str) -> Result<Vec<Vec<String>>, Refusal> {
         let broken = |message| Refusal { code: None, message };
-        // The first connection may have died unnoticed; then there is a second try.
+        // An idle connection may be dead, so a connection error is retried once.
         for attempt in 0.. {
             let connection = self.connection().await;
             let (connection, _) = connection.map_err(|error| broken(error.to_string()))?;
@@ -284,11 +288,11 @@ impl<C: Connection> Home<C> {
                 }
             }
         }
-        unreachable!("the second try is the last one")
+        unreachable!("the second attempt always returns")
     }
 }
 
-/// Refuses what has no room in decision logs and names of branches.
+/// Validates a database name, which must fit into decision logs and branch names.
 pub(super) fn check_name(name: &str) -> Result<String, Error> {
     let is_plain =
         |byte: u8| byte.is_ascii_lowercase() || byte.is_ascii_digit() || b"_-".contains(&byte);
@@ -300,67 +304,65 @@ pub(super) fn check_name(name: &str) -> Result<String, Error> {
     Ok(name.to_owned())
 }
 
-/// What a database has prepared, and holds locks for.
+/// A prepared transaction in a database. It holds its locks until it is resolved.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Prepared {
-    /// The branch, or the name that somebody else gave.
+    /// The branch ID, or the raw name if another program prepared the transaction.
     pub(super) branch: Result<BranchId, String>,
-    /// For so long, where the database knows it.
+    /// Time since it was prepared. Only PostgreSQL reports this.
     pub age: Option<Duration>,
 }
 
 impl Prepared {
-    /// The name under which the database lists it.
+    /// Returns the name under which the database lists the prepared transaction.
     pub fn name(&self) -> String {
         self.branch.as_ref().map_or_else(Clone::clone, BranchId::global)
     }
 
-    /// Whether it is this branch.
     pub(super) fn is(&self, branch: &BranchId) -> bool {
         self.branch.as_ref().is_ok_and(|found| found.witness() == branch.witness())
     }
 
-    /// The transaction that it is a part of, if it is one of Althing's.
+    /// Returns the ID of the transaction, if Althing prepared this branch.
     pub fn transaction(&self) -> Option<TransactionId> {
         self.branch.as_ref().ok().map(|branch| branch.transaction)
     }
 }
 
-/// Who decides about a branch that is prepared.
+/// The source of the commit decision for a prepared branch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Decider {
-    /// The log.
     Log,
-    /// The database of this name.
+    /// The name of the last agent's database.
     Last(String),
 }
 
-/// What can be asked of a database when the connection of a branch is gone.
+/// Recovery operations on a database. They do not need a branch's original connection.
 #[async_trait]
 pub(super) trait Resolver: Send + Sync {
     fn name(&self) -> &str;
 
-    /// What is prepared there.
+    /// Lists the prepared transactions.
     async fn prepared(&self) -> Result<Vec<Prepared>, Refusal>;
 
-    /// Who decides about a prepared branch; `None` where it has ended since it was listed, or is of
-    /// another database on the same server.
+    /// Returns the source of the decision for a prepared branch. Returns `None` if the branch has
+    /// finished since it was listed, or belongs to another database on the same server.
     async fn decider(&self, branch: &BranchId) -> Result<Option<Decider>, Refusal>;
 
-    /// Commits or rolls back a prepared branch; whether there was one.
+    /// Commits or rolls back a prepared branch. Returns `false` if it does not exist.
     async fn finish(&self, branch: &BranchId, is_commit: bool) -> Result<bool, Refusal>;
 
-    /// Whether it has one of these witnesses of a commit.
+    /// Returns whether any of these commit markers exists.
     async fn has_witness(&self, witnesses: &[String]) -> Result<bool, Refusal>;
 
-    /// Whether any part of this transaction was committed here. If none was, it never decides for
-    /// others.
+    /// Returns whether any branch of the transaction committed here. If none did, this database can
+    /// no longer commit it as the last agent.
     async fn knows_of(&self, transaction: TransactionId) -> Result<bool, Refusal>;
 
-    /// Whether the last agent has committed. If it has not it never will.
+    /// Returns whether this database committed as the last agent. If it did not, it no longer can.
     async fn ask_last(&self, transaction: TransactionId) -> Result<bool, Refusal>;
 
-    /// Deletes old witnesses, some at a time; whether there may be more.
+    /// Deletes one batch of markers older than `days`. Returns whether more may remain.
     async fn forget(&self, days: u32) -> Result<bool, Refusal>;
 }
 
@@ -381,7 +383,7 @@ impl<C: Connection> Resolver for Home<C> {
 
     async fn decider(&self, branch: &BranchId) -> Result<Option<Decider>, Refusal> {
         let name = match C::DIALECT.look_up(branch) {
-            // Its witness was written before it was prepared.
+            // The marker row, written before the prepare, names the decider.
             Some(look_up) => self.run(&look_up).await?.into_iter().flatten().next(),
             None => Some(branch.decider.clone().unwrap_or_default()),
         };
@@ -392,7 +394,7 @@ impl<C: Connection> Resolver for Home<C> {
         match self.run(&C::DIALECT.finish(branch, is_commit)).await {
             Ok(_) => Ok(true),
             Err(refusal) if C::DIALECT.is_not_found(&refusal) => {
-                // MariaDB says the same of a branch whose own connection is still open.
+                // MariaDB also reports "not found" while the branch's original connection is open.
                 if !self.prepared().await?.iter().any(|found| found.is(branch)) {
                     return Ok(false);
                 }

@@ -1,41 +1,41 @@
-//! The words in which a database is asked to take part, and what its answers mean.
+//! The SQL statements and error codes for two-phase commit in each database.
 //!
-//! Every branch that is committed leaves a row behind, its *witness*, written in the branch itself.
-//! It is what tells "committed earlier" from "lost" when the database no longer knows the name of a
-//! prepared transaction: a server that was restored from a copy, or a standby that had not received
-//! everything, knows neither.
+//! Every branch that writes inserts a row, its *commit marker*, as part of its transaction. If a
+//! database no longer lists a prepared branch, the marker distinguishes "already committed" from
+//! "lost". A server restored from a backup, or a promoted standby that lagged, has neither the
+//! branch nor its marker.
 
 use super::connection::Refusal;
 use super::id::{BranchId, TransactionId};
 use super::xid::{FORMAT, RECOVER, Xid};
 use crate::{Error, ErrorKind};
 
-/// The table of witnesses, in whatever schema or database the URL leads to.
+/// The table of commit markers, in the connection's default schema or database.
 pub(super) const TABLE: &str = "althing_transactions";
 
-/// What a database understands.
+/// The SQL dialect of a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Dialect {
-    /// PostgreSQL: `PREPARE TRANSACTION`.
+    /// PostgreSQL, which uses `PREPARE TRANSACTION`.
     Postgres,
-    /// MySQL and MariaDB: `XA`.
+    /// MySQL and MariaDB, which use `XA`.
     MySql,
-    /// SQLite, which can prepare nothing.
+    /// SQLite, which cannot prepare transactions.
     Sqlite,
 }
 
-/// PostgreSQL does not know a statement with which the session was set up.
+/// SQLSTATE for an unknown prepared statement: the application has reset the session.
 pub(super) const SESSION_RESET: &str = "26000";
 
-/// So many old witnesses go at a time: others want to write theirs.
+/// Maximum markers deleted per statement, so that inserts are not blocked for long.
 pub(super) const FORGOTTEN_AT_ONCE: usize = 1000;
 
-/// What follows from a database that cannot prepare.
+/// Hint for a transaction that writes to several participants that cannot prepare.
 pub(super) const ONLY_ONE: &str =
     "a transaction can write to at most one participant that cannot prepare";
 
 impl Dialect {
-    /// Sets up a session of PostgreSQL that is ours alone, and fails where it is not.
+    /// Initializes a dedicated PostgreSQL session. The statements fail in any other session.
     pub(super) fn set_up(self) -> String {
         format!(
             "SELECT current_setting('althing.session'); \
@@ -44,25 +44,25 @@ impl Dialect {
         )
     }
 
-    /// Begins a branch that will write.
+    /// Begins a read-write branch.
     ///
-    /// PostgreSQL forgets the setting with the transaction, and SQLite the savepoint, so that they
-    /// tell later whether this is still the same one. `DEFERRABLE` means nothing to a transaction
-    /// that writes, and costs less than a setting; but where the user chains one transaction to the
-    /// next, it passes on.
+    /// The PostgreSQL setting and the SQLite savepoint end with the transaction, so they show later
+    /// whether the application has ended it. `DEFERRABLE` serves the same purpose: it has no effect
+    /// on a read-write transaction and costs less than a setting. However, it survives `COMMIT AND
+    /// CHAIN`.
     pub(super) fn begin(self, branch: &BranchId, is_own: bool) -> String {
         match self {
             Self::Postgres if is_own => "BEGIN READ WRITE, DEFERRABLE".to_owned(),
             Self::Postgres => "BEGIN; SET LOCAL althing.branch = 'open'".to_owned(),
             Self::MySql => format!("XA START {}", xid(branch)),
-            // Others rely on its commit, so even the folder has to know of it when power is lost.
+            // Other branches depend on this commit, so `extra` also syncs the directory.
             Self::Sqlite => {
                 "PRAGMA synchronous = extra; BEGIN IMMEDIATE; SAVEPOINT althing".to_owned()
             }
         }
     }
 
-    /// Begins a branch in which the database refuses to write.
+    /// Begins a read-only branch.
     pub(super) const fn begin_reading(self) -> &'static str {
         match self {
             Self::Postgres => "BEGIN READ ONLY",
@@ -71,7 +71,7 @@ impl Dialect {
         }
     }
 
-    /// Ends such a branch.
+    /// Ends a read-only branch.
     pub(super) const fn end_reading(self) -> &'static str {
         match self {
             Self::Postgres | Self::MySql => "COMMIT",
@@ -79,13 +79,12 @@ impl Dialect {
         }
     }
 
-    /// Makes sure that it can be committed, whatever happens.
+    /// Inserts the commit marker and prepares the branch.
     ///
-    /// The witness comes first, in the same message. PostgreSQL answers `PREPARE TRANSACTION` with
-    /// success when it has rolled back a transaction in which something had failed; but the insert
-    /// fails there, and the preparing is not reached. If somebody has ended the transaction
-    /// meanwhile, the setting is gone and the witness is null, which the table does not take; or
-    /// nothing can be written any more.
+    /// The insert comes first, in the same request. In a failed transaction, PostgreSQL's `PREPARE
+    /// TRANSACTION` rolls back but reports success; the insert fails there instead. The insert also
+    /// fails if the application has ended the transaction: the marker is then NULL, or the session
+    /// is read-only.
     pub(super) fn prepare(self, branch: &BranchId, is_own: bool) -> String {
         let witness = self.write_witness(branch, &branch.witness(), is_own);
         match self {
@@ -95,7 +94,7 @@ impl Dialect {
         }
     }
 
-    /// Commits at once, for all: the row that says so is part of it.
+    /// Inserts the last agent's commit marker and commits in one phase.
     pub(super) fn commit_last(self, branch: &BranchId, is_own: bool) -> String {
         let witness = self.write_witness(branch, &branch.transaction.last_witness(), is_own);
         match self {
@@ -121,10 +120,10 @@ impl Dialect {
         }
     }
 
-    /// Finds out who decides about a prepared branch, and on which connection it was prepared, in
-    /// case that has to be closed before others can resolve it. PostgreSQL needs neither, since the
-    /// first is part of the name there. In MySQL the name is given before anybody knows, and only
-    /// the witness has it, which is not committed yet.
+    /// Queries the decider of a prepared MySQL branch, and the session that prepared it, which may
+    /// have to be killed. An XA name is fixed before the decider is known, so only the uncommitted
+    /// marker row has it. Returns `None` for other dialects: PostgreSQL has the decider in the
+    /// branch name.
     pub(super) fn look_up(self, branch: &BranchId) -> Option<String> {
         let witness = branch.witness();
         (self == Self::MySql).then(|| {
@@ -135,19 +134,18 @@ impl Dialect {
         })
     }
 
-    /// Does what was decided with a branch that is prepared.
+    /// Commits or rolls back a prepared branch.
     pub(super) fn finish(self, branch: &BranchId, is_commit: bool) -> String {
         let verb = if is_commit { "COMMIT" } else { "ROLLBACK" };
         match self {
             Self::Postgres => format!("{verb} PREPARED {}", literal(&branch.global())),
             Self::MySql => format!("XA {verb} {}", xid(branch)),
-            // Nothing is prepared there that could be committed, and that is what it answers.
+            // SQLite has no prepared branches. This fails with the code that means "not found".
             Self::Sqlite => "ROLLBACK".to_owned(),
         }
     }
 
-    /// Undoes a branch that is not prepared; one after the other, for the first may be done
-    /// already.
+    /// Rolls back an unprepared branch. Run the statements separately, because the first may fail.
     pub(super) fn undo(self, branch: &BranchId) -> Vec<String> {
         match self {
             Self::Postgres | Self::Sqlite => vec!["ROLLBACK".to_owned()],
@@ -157,7 +155,7 @@ impl Dialect {
         }
     }
 
-    /// Names the settings by which a crash of the machine can undo what was prepared or committed.
+    /// Lists the settings that let a machine crash undo a prepared or committed branch.
     pub(super) const fn list_forgetful(self) -> &'static str {
         match self {
             Self::Postgres => {
@@ -168,13 +166,13 @@ impl Dialect {
                  WHERE @@innodb_flush_log_at_trx_commit NOT IN (1, 3) \
                  UNION SELECT 'sync_binlog' FROM DUAL WHERE @@log_bin AND @@sync_binlog <> 1"
             }
-            // Its own setting is made with each branch.
+            // Each branch sets `synchronous` itself.
             Self::Sqlite => "SELECT '' WHERE false",
         }
     }
 
-    /// Lists what is prepared here, by whomever. PostgreSQL lists all of the server, and resolves
-    /// only what is of the same database.
+    /// Lists all prepared transactions. PostgreSQL's list is filtered to the current database,
+    /// because a session cannot resolve those of other databases.
     pub(super) const fn list(self) -> &'static str {
         match self {
             Self::Postgres => {
@@ -186,8 +184,8 @@ impl Dialect {
         }
     }
 
-    /// Reads a row of the list: the branch, or the name that somebody else gave; and its age in
-    /// milliseconds, where the database knows it.
+    /// Parses a row of `list_prepared` into the branch ID (or the raw name, if another program
+    /// prepared it) and its age in milliseconds, if known.
     pub(super) fn read(self, row: &[String]) -> (Result<BranchId, String>, Option<u64>) {
         let column = |place: usize| row.get(place).map_or("", String::as_str);
         match self {
@@ -202,7 +200,7 @@ impl Dialect {
         }
     }
 
-    /// Finds one of these witnesses, if there was a commit.
+    /// Selects one of these commit markers, if any exists.
     pub(super) fn find(self, witnesses: &[String]) -> String {
         let names = witnesses.join("', '");
         let select = format!(
@@ -210,14 +208,14 @@ impl Dialect {
         );
         match self {
             Self::Postgres | Self::Sqlite => select,
-            // What is only prepared was written too, and some servers show that to everybody.
+            // With READ UNCOMMITTED as the default, markers of prepared branches would show.
             Self::MySql => format!("SET TRANSACTION ISOLATION LEVEL READ COMMITTED; {select}"),
         }
     }
 
-    /// Makes it impossible for the last agent to commit, unless it has. A commit that is on its way
-    /// holds this up until it is known how it ends; for a while, and then it is to be asked again:
-    /// a question that nobody waits for any more would keep a connection.
+    /// Inserts an abort marker, which prevents the last agent from committing unless it already
+    /// has. A commit in progress blocks the insert. The wait is limited, so that an abandoned query
+    /// does not occupy a connection; the caller retries.
     pub(super) fn forbid(self, transaction: TransactionId) -> String {
         let id = transaction.last_witness();
         let insert = format!(
@@ -232,8 +230,8 @@ impl Dialect {
         }
     }
 
-    /// Writes a row of a barrier, unless it is there. It stays for eleven months longer than a
-    /// witness: what was done may have to be undone for as long as somebody tries.
+    /// Inserts a barrier row unless it exists. The row is postdated to outlast commit markers by
+    /// eleven months, because a compensation can arrive for as long as it is retried.
     pub(super) fn claim(self, id: &str) -> String {
         const LONGER_DAYS: u32 = 335;
         let written = match self {
@@ -250,14 +248,14 @@ impl Dialect {
         }
     }
 
-    /// Whether it was not there.
+    /// Returns whether the result of `insert_barrier` shows a new row.
     pub(super) fn has_claimed(self, rows: &[Vec<String>]) -> bool {
         let first = rows.first().and_then(|row| row.first());
         first.is_some_and(|first| self != Self::MySql || first == "1")
     }
 
-    /// Does something by hand with whatever is prepared under a name, as the list shows it; `None`
-    /// if there can be no such name.
+    /// Commits or rolls back a prepared transaction by its listed name. Returns `None` if the name
+    /// is invalid in this dialect.
     pub(super) fn finish_named(self, name: &str, is_commit: bool) -> Option<String> {
         if let Some(branch) = BranchId::parse(name) {
             return Some(self.finish(&branch, is_commit));
@@ -275,7 +273,7 @@ impl Dialect {
         }
     }
 
-    /// Lets statements write that have no transaction around them, where the session would not.
+    /// Lets statements write outside an explicit transaction, even in a read-only session.
     pub(super) fn alone(self, statements: &str) -> String {
         match self {
             Self::Postgres => format!("SET transaction_read_only = off; {statements}"),
@@ -283,7 +281,7 @@ impl Dialect {
         }
     }
 
-    /// Makes the table of witnesses.
+    /// Creates the table of commit markers.
     pub(super) const fn install(self) -> &'static str {
         match self {
             Self::Postgres => {
@@ -311,8 +309,7 @@ impl Dialect {
         }
     }
 
-    /// Deletes a few witnesses that are so old that nobody can ask for them any more, and counts
-    /// them.
+    /// Deletes one batch of markers older than `days`, and selects their count.
     pub(super) fn forget(self, days: u32) -> String {
         const MAX: usize = FORGOTTEN_AT_ONCE;
         match self {
@@ -332,7 +329,7 @@ impl Dialect {
         }
     }
 
-    /// What to do where a database has to prepare and cannot.
+    /// Returns the hint for a database that must prepare but cannot.
     pub(super) const fn hint_to_prepare(self) -> &'static str {
         match self {
             Self::Postgres => {
@@ -343,16 +340,16 @@ impl Dialect {
         }
     }
 
-    /// Takes the code from what says that the connection has ended, or is about to: servers and the
-    /// proxies before them say so of a commit, too, that was carried out.
+    /// Removes the code from connection-level errors, which marks the outcome as unknown. Servers
+    /// and proxies can return these errors for a commit that succeeded.
     pub(super) fn judge(self, refusal: Refusal) -> Refusal {
         let code = refusal.code.as_deref().unwrap_or_default();
         let is_of_connection = match self {
-            // Connection exceptions, and the interventions of an operator.
+            // Class 08 is connection exception, and class 57 is operator intervention.
             Self::Postgres => code.starts_with("08") || code.starts_with("57"),
-            // A server that stops, a network that fails, a statement or session that was killed,
-            // and a binary log that cannot be written, after which the server may find it
-            // committed. XAER_RMERR (1401) leaves the state of the branch undefined.
+            // Server shutdown, network errors, a killed statement or session, and a failed binary
+            // log write, after which recovery may still commit. XAER_RMERR (1401) leaves the state
+            // of the branch undefined.
             Self::MySql => [
                 "1053", "1158", "1159", "1160", "1161", "1317", "1401", "1598", "1927", "2006",
                 "2013",
@@ -363,17 +360,17 @@ impl Dialect {
         if is_of_connection { Refusal { code: None, ..refusal } } else { refusal }
     }
 
-    /// Whether the database does not know a branch of this name.
+    /// Returns whether the error means that the prepared branch does not exist.
     pub(super) fn is_not_found(self, refusal: &Refusal) -> bool {
         match self {
             Self::Postgres => refusal.is("42704"),
-            // The second: MariaDB has rolled back what had written nothing.
+            // 1402: MariaDB has rolled back a branch that wrote nothing.
             Self::MySql => refusal.is("1397") || refusal.is("1402"),
             Self::Sqlite => refusal.is("1"),
         }
     }
 
-    /// Why a branch could not be prepared, in a sentence with a next step.
+    /// Converts a failed prepare or commit into an `Aborted` error with a hint.
     pub(super) fn explain(self, place: &str, refusal: &Refusal) -> Error {
         const ENDED_BY_HAND: &str =
             "the transaction was ended by a COMMIT or ROLLBACK from the application";
@@ -402,9 +399,10 @@ impl Dialect {
     }
 }
 
-/// What PostgreSQL writes as a witness: nothing, which the table does not take, where the
-/// transaction is not the one that was begun here. Others rely on its commit, so that must wait for
-/// the disk, whatever the session does otherwise; who waits for a standby too still does.
+/// Returns the SQL expression for a PostgreSQL marker ID. It is NULL, which the table rejects, if
+/// the current transaction is not the one that Althing began. It also turns `synchronous_commit` on
+/// if it is off, because other branches depend on this commit. Other values of that setting are
+/// kept.
 fn witness_of(name: &str, is_own: bool) -> String {
     let is_same = match is_own {
         true => "current_setting('transaction_deferrable') = 'on'",
@@ -416,7 +414,7 @@ fn witness_of(name: &str, is_own: bool) -> String {
     )
 }
 
-/// A PostgreSQL string literal that does not depend on `standard_conforming_strings`.
+/// Returns a PostgreSQL string literal that does not depend on `standard_conforming_strings`.
 fn literal(text: &str) -> String {
     format!("E'{}'", text.replace('\\', "\\\\").replace('\'', "''"))
 }

@@ -1,49 +1,51 @@
+//! Transaction and branch IDs. Their text forms are stored in databases and decision logs.
+
 use std::fmt;
 use std::str::FromStr;
 
 use crate::{Error, ErrorKind};
 
-/// Names a transaction, everywhere and for ever.
+/// The globally unique ID of a transaction.
 ///
-/// It says whose decision log knows how the transaction ended, so that nobody else takes the
-/// absence of a record for an abort.
+/// The ID identifies the decision log that records the outcome. A coordinator with another log
+/// therefore never mistakes a missing record for an abort.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TransactionId {
-    /// Names the decision log.
+    /// The ID of the decision log.
     pub(crate) owner: u64,
-    /// Drawn by chance when the log was opened, so that no number is given twice.
+    /// Chosen randomly each time the log is opened, so that IDs are unique across restarts.
     pub(crate) run: u64,
-    /// Counts the transactions since then.
+    /// Sequence number within the run.
     pub(crate) number: u64,
 }
 
-/// Names the part of a transaction that one database has. It is the name of the prepared
-/// transaction there, and of the row that says that it was committed.
+/// Identifies one database's branch of a transaction. The names of its prepared transaction and its
+/// commit marker derive from it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct BranchId {
     pub(crate) transaction: TransactionId,
-    /// Counts from one.
+    /// Branch number, starting at 1.
     pub(crate) branch: u64,
-    /// The database that decides, where the log does not and the name has room for it.
+    /// The last agent's database, if there is one. Only PostgreSQL stores it in the branch name.
     pub(crate) decider: Option<String>,
 }
 
-/// What every name in a database begins with.
+/// Prefix of the names of Althing's prepared transactions.
 const PREFIX: &str = "althing:";
 
 impl BranchId {
-    /// The name in PostgreSQL, which has room for 199 bytes.
+    /// Returns the name of the prepared transaction in PostgreSQL, which allows 199 bytes.
     pub(crate) fn global(&self) -> String {
         let decider = self.decider.as_ref().map_or_else(String::new, |name| format!("@{name}"));
         format!("{PREFIX}{}{decider}", self.witness())
     }
 
-    /// The row in the database that has this branch.
+    /// Returns the ID of this branch's commit marker.
     pub(crate) fn witness(&self) -> String {
         format!("{}:{}", self.transaction, self.branch)
     }
 
-    /// Reads what [`Self::global`] gives; `None` for what others have prepared.
+    /// Parses the output of [`Self::gid`]. Returns `None` for names from other programs.
     pub(crate) fn parse(global: &str) -> Option<Self> {
         let (transaction, rest) = global.strip_prefix(PREFIX)?.split_once(':')?;
         match rest.split_once('@') {
@@ -54,7 +56,7 @@ impl BranchId {
         }
     }
 
-    /// Reads the two parts of a name in MySQL, which has room for 64 bytes in each.
+    /// Parses the two parts of an XA name. MySQL allows 64 bytes for each.
     pub(crate) fn of(transaction: &str, branch: &str) -> Option<Self> {
         let (transaction, branch) = (transaction.parse().ok()?, branch.parse().ok()?);
         Some(Self { transaction, branch, decider: None })
@@ -62,17 +64,17 @@ impl BranchId {
 }
 
 impl TransactionId {
-    /// More parts no transaction has.
+    /// Maximum branches of a transaction.
     pub(crate) const PARTS_MAX: u64 = 64;
 
-    /// Every row that a part of it can have left. Each is looked for by its name: no index of every
-    /// server's finds them by what they begin with.
+    /// Returns every marker ID that the transaction can have. Markers are looked up by exact ID,
+    /// because not every server can use an index for a prefix search.
     pub(crate) fn witnesses(self) -> Vec<String> {
         let parts = (1..=Self::PARTS_MAX).map(|branch| format!("{self}:{branch}"));
         parts.chain([self.last_witness()]).collect()
     }
 
-    /// The row in the database that decides in place of the log.
+    /// Returns the ID of the last agent's commit marker.
     pub(crate) fn last_witness(self) -> String {
         format!("{self}:last")
     }
@@ -99,7 +101,7 @@ impl FromStr for TransactionId {
         let mut parts = text.split('-').map(|part| u64::from_str_radix(part, 16));
         let mut part = || parts.next().and_then(Result::ok).ok_or_else(wrong);
         let id = Self { owner: part()?, run: part()?, number: part()? };
-        // Only the one way to write it, so that what was read is found again.
+        // Accepts only the canonical form, so that a parsed ID formats to the same text.
         if id.to_string() == text { Ok(id) } else { Err(wrong()) }
     }
 }

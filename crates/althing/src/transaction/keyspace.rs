@@ -1,5 +1,5 @@
-//! The keys of a cluster as a part of transactions. They are written all at once, in one request of
-//! etcd's, and there is nothing like preparing: so the cluster decides for the others.
+//! An Althing or etcd cluster as a participant. Its writes are buffered and applied in one etcd
+//! transaction. It cannot prepare, so it acts as the last agent.
 
 use std::any::Any;
 use std::collections::BTreeMap;
@@ -16,17 +16,17 @@ use super::id::{BranchId, TransactionId};
 use crate::engines::etcd::changes::{self, Changes};
 use crate::{Error, ErrorKind};
 
-/// The keys of a cluster of Althing or etcd. Clones share its connections.
+/// The keyspace of an Althing or etcd cluster. Clones share its connections.
 #[derive(Clone)]
 pub struct Keyspace(pub(super) Arc<Cluster>);
 
-/// What a [`Keyspace`] is.
+/// The shared state of a [`Keyspace`].
 pub(super) struct Cluster {
     name: String,
     keys: changes::Keys,
 }
 
-/// What a part of a transaction reads and writes in a [`Keyspace`].
+/// A transaction's view of a [`Keyspace`]. It tracks reads and buffers writes.
 #[derive(Debug)]
 pub struct Keys {
     cluster: Arc<Cluster>,
@@ -34,17 +34,17 @@ pub struct Keys {
 }
 
 impl Keyspace {
-    /// Its name.
+    /// Returns the name given to [`Keyspace::connect`].
     pub fn name(&self) -> &str {
         &self.0.name
     }
 
-    /// The cluster of a URL, as in `etcd://a,b,c`, under a name of our own; see
-    /// [`Database::open`](super::Database::open). Of the options, `prefix` stands before every key.
+    /// Connects to a cluster, such as `etcd://a,b,c`. See [`Database::open`](super::Database::open)
+    /// for the rules on `name`. The URL option `prefix` is prepended to every key.
     ///
     /// # Errors
-    /// The name is none, the URL is wrong, the cluster cannot be reached, or the user may not write
-    /// what begins with `althing/transactions/`.
+    /// The name or URL is invalid, the cluster is unreachable, or the user may not write keys under
+    /// `althing/transactions/`.
     pub async fn connect(name: &str, url: &str) -> Result<Self, Error> {
         let name = check_name(name)?;
         let keys = changes::Keys::open(&mut url.parse()?).await?;
@@ -69,35 +69,36 @@ impl Keys {
         Self { cluster, changes: Changes { read: BTreeMap::new(), written: BTreeMap::new() } }
     }
 
-    /// What a key holds; `None` if there is no such key. If somebody else writes it before the
-    /// transaction is committed, that is aborted: the cluster decides, so that nobody comes between
-    /// the two. Where another database has to decide, because it cannot prepare what it writes, the
-    /// key is looked at just before that.
+    /// Returns the value of a key, or `None` if it does not exist.
+    ///
+    /// The transaction aborts if another client writes the key before the commit. The cluster acts
+    /// as the last agent, so this check is atomic with the commit. If another participant must be
+    /// the last agent because it cannot prepare, the key is checked just before that one commits.
     ///
     /// # Errors
-    /// The cluster does not answer.
+    /// The cluster is unreachable.
     pub async fn get(&mut self, key: &str) -> Result<Option<Vec<u8>>, Error> {
         if let Some(value) = self.changes.written.get(key) {
             return Ok(value.clone());
         }
         let (value, revision) = self.cluster.keys.get(key).await?;
-        // What was read first counts: who has seen two values must not go on.
+        // Keeps the first revision, so that a transaction that saw two values aborts.
         self.changes.read.entry(key.to_owned()).or_insert(revision);
         Ok(value)
     }
 
-    /// Writes a key when the transaction is committed.
+    /// Sets a key when the transaction commits.
     pub fn put(&mut self, key: &str, value: impl Into<Vec<u8>>) {
         self.changes.written.insert(key.to_owned(), Some(value.into()));
     }
 
-    /// Deletes a key when the transaction is committed.
+    /// Deletes a key when the transaction commits.
     pub fn delete(&mut self, key: &str) {
         self.changes.written.insert(key.to_owned(), None);
     }
 }
 
-/// What a cluster has of one transaction.
+/// A cluster's branch of a transaction.
 pub(super) struct Branch {
     id: BranchId,
     keys: Keys,
@@ -163,7 +164,7 @@ impl Part for Branch {
             Ok(false) => self.has_changed(),
             Err(error) => Reply::Refused(self.refused(&error).caused_by(error)),
         };
-        // A request that seemed lost may still arrive, and must find that it is too late.
+        // The request may still arrive. This query fences it and returns the final outcome.
         match keys.has_committed(&name).await {
             Ok(true) => Reply::Done,
             Ok(false) => failed,
@@ -172,7 +173,7 @@ impl Part for Branch {
     }
 
     async fn finish(&mut self, _: bool) -> bool {
-        // It was never prepared.
+        // A keyspace branch is never prepared.
         true
     }
 

@@ -1,3 +1,5 @@
+//! The transaction manager and its builder.
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -18,15 +20,15 @@ use super::sweep::{Doubt, Findings, sweep};
 use super::unit::{Protocol, Transaction};
 use crate::{EngineUrl, Error, ErrorKind};
 
-/// Coordinates transactions over several databases, and resolves what was left of earlier ones.
-/// Clones share everything.
+/// The transaction manager: coordinates transactions across databases, and recovers unfinished ones
+/// in the background. Clones share their state.
 #[derive(Clone, Debug)]
 pub struct Transactions {
     shared: Arc<Shared>,
     _sweeper: Arc<Sweeper>,
 }
 
-/// [`Transactions`] that are about to be opened.
+/// Configures and opens [`Transactions`]. Created by [`Transactions::with_log`].
 #[must_use = "a builder does nothing until `open` is called"]
 pub struct Opening {
     log: String,
@@ -34,45 +36,48 @@ pub struct Opening {
     every: Duration,
 }
 
-/// What became of a transaction.
+/// The outcome of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Outcome {
-    /// It is committed, perhaps a moment before all databases show it.
+    /// The transaction is committed. Some databases may not show it yet.
     Committed,
-    /// Nothing of it remains.
+    /// The transaction has no effect in any database.
     Aborted,
-    /// It is on its way.
+    /// The transaction is still in progress.
     Undecided,
 }
 
-/// What all transactions have in common.
+/// State shared by the manager, its transactions and the sweep.
 pub(super) struct Shared {
     log: Box<dyn DecisionLog>,
     databases: BTreeMap<String, Arc<dyn Resolver>>,
     run: u64,
     next: AtomicU64,
-    /// Those that somebody takes care of, and whether they are committed already.
+    /// Transactions in progress in this process, and whether each is already committed.
     active: Mutex<BTreeMap<TransactionId, bool>>,
     turns: Arc<Semaphore>,
-    /// Something was left over.
+    /// Wakes the background sweep when a transaction leaves unresolved branches.
     leftovers: Notify,
     findings: Mutex<Findings>,
-    /// What the last sweep had left; nothing before the first. Whoever sweeps has it.
+    /// The unresolved branches of the last sweep; `None` before the first. The lock also serializes
+    /// sweeps.
     left: tokio::sync::Mutex<Option<Vec<Doubt>>>,
 }
 
 impl Transactions {
-    /// So many transactions are brought to their end at a time; others wait for their turn.
+    /// Maximum concurrent commits. Further commits wait.
     const TURNS: usize = 1024;
 
-    /// Transactions whose decisions are written to this log: `file:FOLDER` on this machine, for one
-    /// process; or `etcd://HOST/NAME`, on a cluster of Althing or etcd, where another process can
-    /// take over. Whoever opens a log there shuts out whoever had it.
+    /// Returns a builder for a manager with this decision log:
+    ///
+    /// - `file:FOLDER`: a local folder, for one process.
+    /// - `etcd://HOST/NAME`: an Althing or etcd cluster, so that another process can take over.
+    ///   Opening this log fences the process that had it open.
     pub fn with_log(log: impl Into<String>) -> Opening {
         Opening { log: log.into(), databases: Vec::new(), every: Duration::from_secs(10) }
     }
 
-    /// Begins a transaction. Nothing is sent to anybody yet.
+    /// Begins a transaction. Does not contact any database yet.
     pub fn begin(&self, protocol: Protocol) -> Transaction {
         let number = self.shared.next.fetch_add(1, Ordering::Relaxed);
         let id = TransactionId { owner: self.shared.log.owner(), run: self.shared.run, number };
@@ -80,13 +85,14 @@ impl Transactions {
         Transaction::new(protocol, Active { id, shared: self.shared.clone() })
     }
 
-    /// What became of a transaction whose outcome was unknown.
+    /// Looks up the outcome of a transaction, typically after a commit failed with
+    /// [`ErrorKind::Unknown`].
     ///
     /// The databases keep the record of a commit for 30 days. After that a committed transaction is
     /// reported as [`Outcome::Aborted`].
     ///
     /// # Errors
-    /// It is of another decision log; or the log or a database cannot be asked now.
+    /// The transaction belongs to another decision log, or the log or a database is unreachable.
     pub async fn outcome(&self, id: TransactionId) -> Result<Outcome, Error> {
         if id.owner != self.shared.log.owner() {
             let message = format!("transaction {id} belongs to another decision log");
@@ -110,27 +116,28 @@ impl Transactions {
         Ok(Outcome::Aborted)
     }
 
-    /// Ends a transaction of which a part is [`Lost`](super::DoubtKind::Lost), as it is: for
-    /// whoever has looked at it, and has put right what was to be put right.
+    /// Removes a transaction with a [`Lost`](super::InDoubtReason::Lost) branch from the decision
+    /// log. Call this after repairing the data manually.
     pub fn forget(&self, id: TransactionId) {
         self.shared.log.end(id);
     }
 
-    /// Looks through all databases now, and resolves what nobody takes care of.
+    /// Runs a recovery sweep now: resolves the prepared branches of transactions that are no longer
+    /// in progress.
     ///
     /// # Errors
-    /// The decision log cannot be read, so that nothing can be resolved.
+    /// The decision log cannot be read.
     pub async fn sweep(&self) -> Result<Findings, Error> {
         sweep(&self.shared).await
     }
 
-    /// What the last sweep found.
+    /// Returns the report of the last sweep.
     pub fn findings(&self) -> Findings {
         self.shared.findings().clone()
     }
 
-    /// Waits until every transaction that was begun has ended, but no longer than this; whether all
-    /// have. For a program that ends in good order.
+    /// Waits up to `at_most` for all transactions in progress to finish, and returns whether they
+    /// did. Use it for graceful shutdown.
     pub async fn settle(&self, at_most: Duration) -> bool {
         let settled = async {
             while !self.shared.active().is_empty() {
@@ -142,33 +149,33 @@ impl Transactions {
 }
 
 impl Opening {
-    /// Adds a database. All that ever had a part in a transaction of this log have to be there, or
-    /// what is left in them stays.
+    /// Registers a database. Register every database that was ever used with this log, or its
+    /// prepared branches are not recovered.
     pub fn database<C: Connection>(mut self, database: &Database<C>) -> Self {
         self.databases.push(database.0.clone());
         self
     }
 
-    /// The same for the keys of a cluster.
+    /// Registers a keyspace. The rule for [`database`](Self::database) applies.
     #[cfg(feature = "etcd")]
     pub fn keyspace(mut self, keyspace: &Keyspace) -> Self {
         self.databases.push(keyspace.0.clone());
         self
     }
 
-    /// How often the databases are looked through, every ten seconds if not said.
+    /// Sets the interval between background recovery sweeps. Default: 10 seconds.
     pub const fn sweeps_every(mut self, every: Duration) -> Self {
         self.every = every;
         self
     }
 
-    /// Opens the log, and begins to resolve what earlier transactions have left.
+    /// Opens the decision log and starts background recovery.
     ///
     /// # Errors
-    /// The log is in use, damaged, or cannot be reached; or two databases have the same name.
+    /// The log is in use, damaged or unreachable, or two databases have the same name.
     ///
     /// # Panics
-    /// There is no tokio runtime.
+    /// If called outside a tokio runtime.
     pub async fn open(self) -> Result<Transactions, Error> {
         let mut databases = BTreeMap::new();
         for database in self.databases {
@@ -199,13 +206,13 @@ async fn sweep_for_ever(shared: Arc<Shared>, every: Duration) {
         if let Err(error) = sweep(&shared).await {
             tracing::warn!(%error, "cannot resolve in-doubt transactions");
         }
-        // What was left over has to wait a moment too: a server that went away is not back at once.
+        // Minimum pause, even with unresolved branches: a failed server needs time to recover.
         tokio::time::sleep(every / 10).await;
         let _ = timeout(every, shared.leftovers.notified()).await;
     }
 }
 
-/// Ends the sweeping with the last of the [`Transactions`].
+/// Stops the background sweep when the last clone of [`Transactions`] is dropped.
 #[derive(Debug)]
 struct Sweeper(AbortHandle);
 
@@ -224,12 +231,11 @@ impl Shared {
         &self.databases
     }
 
-    /// The transactions that somebody takes care of.
     pub(super) fn active(&self) -> MutexGuard<'_, BTreeMap<TransactionId, bool>> {
         self.active.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// From now on whoever asks hears that it is committed.
+    /// Marks an active transaction as committed, for [`Transactions::outcome`].
     pub(super) fn note_commit(&self, id: TransactionId) {
         if let Some(is_committed) = self.active().get_mut(&id) {
             *is_committed = true;
@@ -240,17 +246,17 @@ impl Shared {
         self.findings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until nobody else sweeps; what the last sweep had left.
+    /// Waits for any running sweep to finish, and returns the branches that it left unresolved.
     pub(super) async fn left(&self) -> tokio::sync::MutexGuard<'_, Option<Vec<Doubt>>> {
         self.left.lock().await
     }
 
-    /// Waits until a transaction may be brought to its end.
+    /// Waits until the limit on concurrent commits allows another one.
     pub(super) async fn turn(&self) -> Option<OwnedSemaphorePermit> {
         self.turns.clone().acquire_owned().await.ok()
     }
 
-    /// Refuses a database in which nobody would look for what is left.
+    /// Rejects an unregistered database, because no sweep would recover its branches.
     pub(super) fn know(&self, name: &str) -> Result<(), Error> {
         if self.databases.contains_key(name) {
             return Ok(());
@@ -270,13 +276,13 @@ impl fmt::Debug for Shared {
 
 impl fmt::Debug for Opening {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // The parsed URL is shown without its password.
+        // The parsed URL hides the password.
         let log = self.log.parse::<EngineUrl>().ok();
         f.debug_struct("Opening").field("log", &log).finish_non_exhaustive()
     }
 }
 
-/// A transaction that somebody takes care of, so that no sweep touches it.
+/// Marks a transaction as in progress until dropped, so that sweeps skip it.
 pub(super) struct Active {
     id: TransactionId,
     shared: Arc<Shared>,
@@ -291,7 +297,8 @@ impl Active {
         &self.shared
     }
 
-    /// Leaves it, and to the next sweep what is left of it.
+    /// Marks the transaction as no longer in progress, and triggers a sweep if branches are
+    /// unresolved.
     pub(super) fn end(self, is_settled: bool) {
         let shared = self.shared.clone();
         drop(self);

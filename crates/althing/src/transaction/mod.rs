@@ -1,10 +1,10 @@
-//! All or nothing across databases.
+//! Atomic transactions across databases.
 //!
-//! A [`Transactions`] coordinates two-phase commit over the PostgreSQL, MySQL and MariaDB servers
-//! that are there already. Each database does its part of the work in a transaction of its own;
-//! then all prepare but the last one, which decides for all by committing, and the others commit.
-//! Whatever dies in between, the end is the same everywhere: a sweep goes through the databases,
-//! now and then, and resolves what was left prepared.
+//! [`Transactions`] runs two-phase commit across existing PostgreSQL, MySQL and MariaDB servers.
+//! Each database does its work in a local transaction, called a *branch*. By default, all branches
+//! but one prepare. That one, the *last agent*, decides the outcome by committing, and then the
+//! others commit. After a crash, a periodic recovery *sweep* resolves the prepared branches, so
+//! that all databases reach the same outcome.
 //!
 //! ```no_run
 //! use althing::transaction::{MySql, Postgres, Protocol, Transactions};
@@ -29,26 +29,24 @@
 //! # }
 //! ```
 //!
-//! Connections that a program has already take part as well: [`Database::open`] takes anything that
-//! makes them, and [`Pooled`] what pools of `tokio-postgres` lend. With the feature `sqlx`,
-//! [`Database::of_pool`] takes a pool of that.
+//! Existing connections work too. [`Database::open`] takes any connection factory, and [`Pooled`]
+//! adapts `tokio-postgres` pools. With the feature `sqlx`, [`Database::from_pool`] takes a sqlx
+//! pool.
 //!
-//! # What the outcome is
+//! # Outcomes
 //!
-//! [`Transaction::commit`] comes back with success as soon as the decision is written: from then on
-//! it is committed, and a reader may find the old state in one database for a moment longer.
-//! [`Committed::everywhere`] waits until that is over. An error of the kind
-//! [`Aborted`](crate::ErrorKind::Aborted) means that nothing of it remains, and has the reason. One
-//! of the kind [`Unknown`](crate::ErrorKind::Unknown) means that it will be known: ask
-//! [`Transactions::outcome`].
+//! [`Transaction::commit`] succeeds as soon as the decision is durable. A reader may briefly still
+//! see the old state in some databases; [`Committed::wait_for_all`] waits until all have committed.
+//! An [`Aborted`](crate::ErrorKind::Aborted) error means that the transaction had no effect. After
+//! an [`Unknown`](crate::ErrorKind::Unknown) error, query [`Transactions::outcome`].
 //!
-//! # What it costs
+//! # Cost
 //!
-//! Each database syncs twice, but for the last one, which syncs once; transactions that come at the
-//! same time share syncs. A transaction with one part is an ordinary one. One that cannot prepare
-//! decides wherever it was begun: a file of SQLite, a cluster of Althing or etcd, or a PostgreSQL
-//! that was never set up for it. Under [`Protocol::TwoPhase`] all sync twice and the decision log
-//! once, and no database has to wait for another one that went down in the wrong moment.
+//! The last agent syncs to disk once, and every other database twice. Concurrent transactions share
+//! syncs. A transaction with one branch is an ordinary local transaction. A participant that cannot
+//! prepare is always the last agent: SQLite, an Althing or etcd cluster, or PostgreSQL with
+//! prepared transactions disabled. With [`Protocol::TwoPhase`], every database syncs twice and the
+//! decision log once, but the failure of one database never blocks the others.
 
 mod barrier;
 mod branch;
@@ -90,8 +88,8 @@ pub use sqlite::{Sqlite, SqliteConnection};
 pub use sweep::{Doubt, DoubtKind, Findings};
 pub use unit::{Committed, On, Protocol, Transaction};
 
-/// Notes where a transaction is. Whoever wants to know what becomes of one that breaks off in just
-/// this moment can end the program from here.
+/// Logs the stage that a transaction has reached. Crash tests match on the stage texts to stop the
+/// process at that point.
 fn tell(id: TransactionId, stage: &'static str) {
     tracing::debug!(target: "althing::transaction", transaction = %id, stage);
 }

@@ -1,4 +1,4 @@
-//! The databases to which connections are made here. Those of other drivers and pools come in by
+//! Built-in connection factories for PostgreSQL and MySQL. Other drivers and pools use
 //! [`Database::open`].
 
 use std::sync::Arc;
@@ -7,20 +7,20 @@ use super::database::Database;
 use crate::Error;
 use crate::url::EngineUrl;
 
-/// So many connections are kept that nobody uses.
+/// Maximum idle connections per database.
 const IDLE_MAX: usize = 128;
 
-/// A database of PostgreSQL.
+/// A PostgreSQL database.
 #[cfg(feature = "postgres")]
 pub type Postgres = Database<tokio_postgres::Client>;
 
 #[cfg(feature = "postgres")]
 impl Postgres {
-    /// The database of a URL, as in `postgres://user@host/bank`, under a name of our own; see
-    /// [`Database::open`].
+    /// Connects to a URL such as `postgres://user@host/bank`. See [`Database::open`] for the rules
+    /// on `name`.
     ///
     /// # Errors
-    /// As there, and the URL is wrong.
+    /// The URL is invalid, or [`Database::open`] fails.
     pub async fn connect(name: &str, url: &str) -> Result<Self, Error> {
         let mut url: EngineUrl = url.parse()?;
         let (server, _) = crate::engines::postgres::server(&mut url)?;
@@ -33,17 +33,17 @@ impl Postgres {
     }
 }
 
-/// A database of MySQL or MariaDB.
+/// A MySQL or MariaDB database.
 #[cfg(feature = "mysql")]
 pub type MySql = Database<mysql_async::Conn>;
 
 #[cfg(feature = "mysql")]
 impl MySql {
-    /// The database of a URL, as in `mysql://user@host/shop`, under a name of our own; see
-    /// [`Database::open`].
+    /// Connects to a URL such as `mysql://user@host/shop`. See [`Database::open`] for the rules on
+    /// `name`.
     ///
     /// # Errors
-    /// As there, and the URL is wrong.
+    /// The URL is invalid, or [`Database::open`] fails.
     pub async fn connect(name: &str, url: &str) -> Result<Self, Error> {
         use crate::engines::sql::Driver as _;
 

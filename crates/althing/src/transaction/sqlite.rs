@@ -1,4 +1,4 @@
-//! A file of SQLite as a part of transactions. It cannot prepare, so it decides for the others.
+//! SQLite as a participant. It cannot prepare, so it acts as the last agent.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
@@ -14,17 +14,17 @@ use crate::engines::sqlite::path_of;
 use crate::url::EngineUrl;
 use crate::{Error, ErrorKind};
 
-/// A file of SQLite.
+/// A SQLite database file.
 pub type Sqlite = Database<SqliteConnection>;
 
 impl Sqlite {
-    /// The file of a URL, as in `sqlite:/var/lib/app/app.db`, under a name of our own; see
-    /// [`Database::open`]. It is made if it is missing.
+    /// Opens or creates the file of a URL such as `sqlite:/var/lib/app/app.db`. See
+    /// [`Database::open`] for the rules on `name`.
     ///
     /// # Errors
-    /// As there, and the URL is wrong.
+    /// The URL is invalid, or [`Database::open`] fails.
     pub async fn connect(name: &str, url: &str) -> Result<Self, Error> {
-        /// Only one of them can write.
+        /// Maximum idle connections. Few are needed, because only one can write at a time.
         const IDLE_MAX: usize = 4;
         let url: EngineUrl = url.parse()?;
         url.finish()?;
@@ -47,10 +47,9 @@ impl Sqlite {
     }
 }
 
-/// A connection to a file of SQLite.
+/// A connection to a SQLite file.
 ///
-/// A part that writes has the file for itself from its beginning to its end, so it is best begun
-/// last.
+/// A read-write branch holds the file's write lock until it ends, so begin it last.
 #[derive(Debug)]
 pub struct SqliteConnection(Mutex<Option<File>>);
 
@@ -61,13 +60,13 @@ impl From<File> for SqliteConnection {
 }
 
 impl SqliteConnection {
-    /// The connection itself. Its calls block, as those of SQLite do.
+    /// Returns the `rusqlite` connection. Its methods block the thread.
     ///
     /// # Panics
-    /// The part has ended.
+    /// If a call of [`Connection::run`] on this connection was cancelled, which closes it.
     pub fn file(&mut self) -> &mut File {
         let slot = self.0.get_mut().unwrap_or_else(PoisonError::into_inner);
-        slot.as_mut().expect("it is there until the transaction ends")
+        slot.as_mut().expect("no call of `run` was cancelled")
     }
 
     fn slot(&self) -> MutexGuard<'_, Option<File>> {
@@ -81,7 +80,7 @@ impl Connection for SqliteConnection {
 
     async fn run(&mut self, statements: &str) -> Result<Vec<Vec<String>>, Refusal> {
         let gone = || Refusal { code: None, message: "the file was closed".to_owned() };
-        // Whoever stops waiting leaves it closed, which rolls back what is open there.
+        // If this future is cancelled, the file is closed, which rolls back its transaction.
         let file = self.slot().take().ok_or_else(gone)?;
         let statements = statements.to_owned();
         let ran = tokio::task::spawn_blocking(move || {
@@ -134,7 +133,7 @@ fn text(value: ValueRef<'_>) -> String {
 
 fn refusal(error: &rusqlite::Error) -> Refusal {
     let code = match error.sqlite_error() {
-        // What a disk has failed to write it may have written all the same.
+        // After an I/O error the write may still have reached the disk.
         Some(error) if error.code == ErrorCode::SystemIoFailure => None,
         Some(error) => Some((error.extended_code.get() & 0xff).to_string()),
         None => Some(rusqlite::ffi::SQLITE_ERROR.to_string()),

@@ -1,4 +1,4 @@
-//! Databases to which a program has a pool of sqlx.
+//! Transaction support for sqlx connections.
 
 use async_trait::async_trait;
 use futures_util::stream::StreamExt as _;
@@ -16,18 +16,18 @@ use super::dialect::Dialect;
 use crate::{Error, ErrorKind};
 
 impl<C: Connection> Database<C> {
-    /// The database of a pool of sqlx, under a name of our own; see [`Database::open`]. Connections
-    /// are made as the pool makes them, and are not of it: one that is left in the middle of a
-    /// transaction has to be closed.
+    /// Opens a database with the connection options of a sqlx pool. See [`Database::open`] for the
+    /// rules on `name`. The connections do not come from the pool, because one that is abandoned
+    /// during a transaction must be closed.
     ///
     /// # Errors
-    /// As there.
+    /// [`Database::open`] fails.
     pub async fn of_pool<D>(name: &str, pool: &Pool<D>) -> Result<Self, Error>
     where
         D: sqlx::Database<Connection = C>,
         C: sqlx::Connection<Database = D>,
     {
-        /// So many are kept that nobody uses.
+        /// Maximum idle connections.
         const IDLE_MAX: usize = 16;
         let options = pool.connect_options();
         let dial = move || {
@@ -50,7 +50,7 @@ impl Connection for PgConnection {
     async fn run(&mut self, statements: &str) -> Result<Vec<Vec<String>>, Refusal> {
         let code = |error: &dyn DatabaseError| {
             let error = error.try_downcast_ref::<PgDatabaseError>()?;
-            // What a server dies of while it commits says nothing of the commit.
+            // A fatal error during a commit does not show whether the commit happened.
             let ends_session = matches!(error.severity(), PgSeverity::Fatal | PgSeverity::Panic);
             (!ends_session).then(|| error.code().to_owned())
         };
@@ -79,7 +79,7 @@ impl Connection for MySqlConnection {
     }
 }
 
-/// Runs statements, whose answers are text of the type `T`.
+/// Runs statements and decodes each column as text, through the type `T`.
 async fn run<D, T>(
     connection: &mut D::Connection,
     statements: &str,

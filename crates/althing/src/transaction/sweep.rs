@@ -1,10 +1,10 @@
-//! Resolves what nobody takes care of: the parts of transactions whose coordinator died, or whose
-//! database did not answer in time.
+//! The recovery sweep: resolves branches left prepared by a coordinator crash or a database
+//! timeout.
 //!
-//! It runs beside live transactions, again and again, since a database may prepare something long
-//! after it was asked to. What makes it safe is the order of its questions: what is prepared, who
-//! is active, what was committed. A transaction that is neither active nor committed by then never
-//! will be, for only an active one can commit.
+//! Sweeps run repeatedly, alongside live transactions, because a delayed prepare can complete at
+//! any time. Safety depends on the order of reads: prepared branches, then active transactions,
+//! then the decision log. A transaction that is neither active nor committed by then can never
+//! commit, because only active transactions commit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -20,62 +20,63 @@ use super::log::Places;
 use super::manager::Shared;
 use crate::{Error, observe};
 
-/// Witnesses are kept for so long after their transaction.
+/// Days for which commit markers are kept.
 const WITNESS_DAYS: u32 = 30;
 
-/// What a sweep has found and done.
+/// The result of a recovery sweep.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Findings {
-    /// Parts that were committed.
+    /// Number of branches that the sweep committed.
     pub committed: u64,
-    /// Parts that were rolled back.
+    /// Number of branches that the sweep rolled back.
     pub rolled_back: u64,
-    /// What it could not resolve.
+    /// The branches that the sweep could not resolve.
     pub doubts: Vec<Doubt>,
 }
 
-/// Something that a sweep left as it was.
+/// A branch that a sweep could not resolve, or a database that it could not query.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Doubt {
-    /// The database, by its name.
+    /// The name of the database.
     pub database: String,
-    /// The name that the prepared transaction has there; or what there is no name for.
+    /// The name of the prepared transaction. Empty if the database could not be listed.
     pub branch: String,
-    /// Prepared for so long, where the database knows it.
+    /// Time since the branch was prepared, if known.
     pub age: Option<Duration>,
-    /// What it is.
+    /// Why the branch is unresolved.
     pub kind: DoubtKind,
 }
 
-/// Why something was not resolved.
+/// Why a sweep could not resolve a branch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum DoubtKind {
-    /// The database cannot be asked, or did not do it; why. The next sweep tries again.
+    /// A database request failed with this message. The next sweep retries.
     Unreachable(String),
-    /// It was prepared under another decision log, or by somebody else. It holds its locks until
-    /// they resolve it.
+    /// Another decision log or another program owns the branch. It holds its locks until its owner
+    /// resolves it.
     Foreign,
-    /// It has to be committed, and the database knows neither it nor that it ever was: the server
-    /// was put back to an earlier state, or somebody rolled it back by hand. What it had written is
-    /// missing there and stands in the other databases; a person has to decide.
+    /// The transaction is committed, but the database has neither the prepared branch nor its
+    /// commit marker. The server was restored to an earlier state, or the branch was rolled back
+    /// manually. Its writes are missing while the other databases have theirs, so an operator must
+    /// repair the data.
     Lost,
-    /// Its database is not among those that were opened.
+    /// The branch's database, or its last agent, is not registered with the manager.
     NoDatabase,
 }
 
-/// So often a sweep deletes some of them in each database.
+/// Maximum batches of expired markers that one sweep deletes per database.
 const FORGETS_MAX: usize = 20;
 
-/// So many parts are resolved at a time.
+/// Maximum branches resolved concurrently.
 const AT_ONCE: usize = 16;
 
-/// Goes through all databases once.
+/// Runs one sweep over all databases.
 pub(super) async fn sweep(shared: &Shared) -> Result<Findings, Error> {
-    // Two at once would take each other's work for that of a dead coordinator.
+    // Concurrent sweeps would mistake each other's work for that of a crashed coordinator.
     let mut left = shared.left().await;
     let mut sweep = Sweep { shared, silent: Mutex::default(), findings: Findings::default() };
-    // The order matters.
+    // The order of these reads matters: see the module documentation.
     let prepared = sweep.list().await;
     let mut active: BTreeSet<TransactionId> = shared.active().keys().copied().collect();
     let mut committed = shared.log().unfinished().await?;
@@ -98,8 +99,9 @@ pub(super) async fn sweep(shared: &Shared) -> Result<Findings, Error> {
     for id in sweep.commit(&committed).await {
         shared.log().end(id);
     }
-    // What others have prepared comes and goes, and is new if the last sweep saw everything but
-    // that. Where nobody is in doubt for long, nobody will ask for what is old.
+    // Expired markers are deleted only if no branch stays in doubt, because resolving it may need
+    // them. A foreign branch is ignored if it is new: the last sweep was complete and did not see
+    // it.
     let is_new = |doubt: &Doubt| {
         let is_other = |it: &Doubt| {
             let is_same = it.database == doubt.database && it.branch == doubt.branch;
@@ -110,7 +112,7 @@ pub(super) async fn sweep(shared: &Shared) -> Result<Findings, Error> {
     };
     if sweep.findings.doubts.iter().all(is_new) {
         let forget = async |database: &dyn Resolver| {
-            // What stays is deleted next time: others may wait for what they have left.
+            // Bounded, so that cleanup does not delay recovery. The next sweep continues.
             for _ in 0..FORGETS_MAX {
                 if !matches!(database.forget(WITNESS_DAYS).await, Ok(true)) {
                     break;
@@ -127,20 +129,20 @@ pub(super) async fn sweep(shared: &Shared) -> Result<Findings, Error> {
 
 struct Sweep<'a> {
     shared: &'a Shared,
-    /// Databases that did not answer. They are not asked again in this sweep: what others have left
-    /// must not wait for them.
+    /// Databases that did not respond. This sweep skips them from then on, so that they do not
+    /// delay the recovery of other databases.
     silent: Mutex<BTreeMap<String, Refusal>>,
     findings: Findings,
 }
 
-/// A part of a transaction, and in which database.
+/// A prepared branch without an active transaction: its database, ID and age.
 type Leftover = (Arc<dyn Resolver>, BranchId, Option<Duration>);
 
-/// What is done with several parts at once: each with what became of it.
+/// Concurrent per-branch operations. Each returns its branch and its result.
 type Tasks<'a, P, T> = Vec<BoxFuture<'a, (P, Result<T, DoubtKind>)>>;
 
 impl Sweep<'_> {
-    /// What is prepared anywhere.
+    /// Lists the prepared transactions of all databases.
     async fn list(&mut self) -> Vec<(Arc<dyn Resolver>, Prepared)> {
         let databases = self.shared.databases().values();
         let lists = join_all(databases.clone().map(|it| self.ask(&**it, it.prepared()))).await;
@@ -157,7 +159,7 @@ impl Sweep<'_> {
         all
     }
 
-    /// Asks a database, unless it was silent before.
+    /// Runs a request, unless the database has already failed to respond in this sweep.
     async fn ask<T>(
         &self,
         database: &dyn Resolver,
@@ -174,8 +176,8 @@ impl Sweep<'_> {
         answer
     }
 
-    /// Resolves parts of which the log knows nothing: they were aborted, unless a last agent has
-    /// committed.
+    /// Resolves branches that have no record in the log. They are aborted unless a last agent or
+    /// another branch has committed.
     async fn resolve(&mut self, leftovers: Vec<Leftover>) {
         let mut tasks: Tasks<'_, Leftover, Option<bool>> = Vec::new();
         for (database, branch, age) in leftovers {
@@ -201,7 +203,7 @@ impl Sweep<'_> {
         }
         unclaimed.retain(|witness, _| !claimed.contains(witness));
         for (database, branch, age) in unclaimed.into_values() {
-            // It has ended by itself since it was listed, or is of a database that nobody opened.
+            // The branch has finished since it was listed, or is in an unregistered database.
             let prepared = self.ask(&*database, database.prepared()).await.unwrap_or_default();
             if prepared.iter().any(|found| found.is(&branch)) {
                 self.doubt(database.name(), branch.global(), age, DoubtKind::NoDatabase);
@@ -209,7 +211,7 @@ impl Sweep<'_> {
         }
     }
 
-    /// Whether it committed the part or rolled it back, if there was still something to do.
+    /// Resolves one branch. Returns whether it was committed, or `None` if it was not found.
     async fn resolve_one(
         &self,
         database: &dyn Resolver,
@@ -238,9 +240,9 @@ impl Sweep<'_> {
         Ok(done.then_some(is_commit))
     }
 
-    /// Whether another database has committed its part of what the log does not know. A log that
-    /// was put back to an earlier state has forgotten its last decisions. Who does not answer does
-    /// not count: as a rule nothing was forgotten, and nobody has to wait.
+    /// Returns whether any database has a commit marker for a transaction that is missing from the
+    /// log. That happens if the log was restored from an older copy. It is rare, so unreachable
+    /// databases are skipped instead of blocking recovery.
     async fn was_committed_elsewhere(&self, transaction: TransactionId) -> bool {
         let witnesses = transaction.witnesses();
         let databases = self.shared.databases().values();
@@ -248,7 +250,7 @@ impl Sweep<'_> {
         join_all(asked).await.into_iter().any(|found| found.unwrap_or(false))
     }
 
-    /// Commits all parts of these transactions; those of which all are committed now.
+    /// Commits all branches of these transactions. Returns those that are now fully committed.
     async fn commit(&mut self, committed: &BTreeMap<TransactionId, Places>) -> Vec<TransactionId> {
         let mut tasks: Tasks<'_, (BranchId, &str), bool> = Vec::new();
         for (transaction, places) in committed {
@@ -275,7 +277,7 @@ impl Sweep<'_> {
         complete.into_iter().collect()
     }
 
-    /// Makes sure that a part is committed; whether it was not before.
+    /// Ensures that a branch is committed. Returns `false` if it already was.
     async fn commit_one(&self, branch: &BranchId, place: &str) -> Result<bool, DoubtKind> {
         let unreachable = |refusal: Refusal| DoubtKind::Unreachable(refusal.to_string());
         let database = self.shared.databases().get(place).ok_or(DoubtKind::NoDatabase)?;

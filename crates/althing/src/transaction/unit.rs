@@ -1,3 +1,5 @@
+//! One open transaction: beginning branches, accessing their connections, commit and rollback.
+
 use std::fmt;
 use std::marker::PhantomData;
 use std::ops::{Index, IndexMut};
@@ -19,27 +21,27 @@ use super::manager::Active;
 use super::tell;
 use crate::{Error, ErrorKind};
 
-/// Who decides whether a transaction is committed. Both are two-phase commit.
+/// Where the commit decision is made. Both variants are forms of two-phase commit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum Protocol {
-    /// The database in which the last part was begun, or the one that cannot prepare, when all
-    /// others have prepared. It is the fastest way. Should that database go down in just the moment
-    /// of its decision, the others keep their locks until it is back.
+    /// One database decides by committing after all others have prepared: the one that cannot
+    /// prepare, or else the last one begun. This is the fastest protocol. If that database fails
+    /// during its commit, the others hold their locks until it is back.
     #[default]
     LastAgent,
-    /// The decision log, when all have prepared: no database waits for another one that is down.
-    /// With one part only there is nothing to agree on, and the database decides; so does one that
-    /// cannot prepare, and a cluster whose keys were read.
+    /// The decision log decides after all branches have prepared, so the failure of one database
+    /// never blocks the others. A last agent still decides if only one branch writes, if a
+    /// participant cannot prepare, or if a keyspace was read.
     TwoPhase,
 }
 
-/// The work of several databases that is to be done whole or not at all.
+/// An open transaction across several databases.
 ///
-/// Dropped, it is rolled back by the databases, as their connections are closed.
-/// [`Transaction::rollback`] keeps the connections.
+/// Dropping it closes its connections, and the databases roll back. [`Transaction::rollback`] keeps
+/// the connections for reuse.
 ///
 /// A `mysql_async` statement that is cancelled, for example by a timeout, aborts the transaction.
-/// Roll back immediately: that driver returns wrong results for later statements of the part.
+/// Roll back immediately: that driver returns wrong results for later statements of the branch.
 pub struct Transaction {
     id: TransactionId,
     protocol: Protocol,
@@ -47,8 +49,8 @@ pub struct Transaction {
     parts: Vec<Box<dyn Part>>,
 }
 
-/// Names a part of a [`Transaction`], and with it the connection on which it is done:
-/// `transaction[part]`.
+/// Identifies a branch of one [`Transaction`]. Get its connection with `transaction[handle]` or
+/// [`Transaction::connection`].
 pub struct On<C> {
     position: usize,
     connection: PhantomData<fn() -> C>,
@@ -69,31 +71,31 @@ impl<C> fmt::Debug for On<C> {
 }
 
 impl Transaction {
-    /// So long a caller waits for an outcome before it is called unknown.
+    /// Maximum wait for a decision, after which `commit` reports an unknown outcome.
     const PATIENCE: Duration = Duration::from_secs(30);
 
     pub(super) fn new(protocol: Protocol, active: Active) -> Self {
         Self { id: active.id(), protocol, active, parts: Vec::new() }
     }
 
-    /// Its name.
+    /// Returns the ID, which [`Transactions::outcome`](super::Transactions::outcome) accepts.
     pub const fn id(&self) -> TransactionId {
         self.id
     }
 
-    /// Begins a part in this database.
+    /// Begins a read-write branch in a database.
     ///
     /// # Errors
-    /// The database cannot be reached, or is not one of those that the [`Transactions`] were opened
-    /// with.
+    /// The database is unreachable or not registered with the [`Transactions`], or the transaction
+    /// already has 64 branches.
     ///
     /// [`Transactions`]: super::Transactions
     pub async fn on<C: Connection>(&mut self, database: &Database<C>) -> Result<On<C>, Error> {
         self.begin(database, false).await
     }
 
-    /// The same for a part that only reads, which the database sees to. It costs no sync and is
-    /// over when the others are prepared.
+    /// Begins a read-only branch, in which the database rejects writes. It needs no disk sync and
+    /// ends in the prepare phase.
     ///
     /// # Errors
     /// As [`Transaction::on`].
@@ -101,10 +103,10 @@ impl Transaction {
         self.begin(database, true).await
     }
 
-    /// Begins a part in each of two databases, at the same time.
+    /// Begins read-write branches in two databases concurrently.
     ///
     /// # Errors
-    /// As [`Transaction::on`]. Neither is begun then.
+    /// As [`Transaction::on`]. After an error, neither branch is begun.
     pub async fn on_both<C: Connection, D: Connection>(
         &mut self,
         one: &Database<C>,
@@ -135,10 +137,11 @@ impl Transaction {
         Branch::begin(database, self.id, number, only_reads).await
     }
 
-    /// Begins a part in the keys of a cluster. Nothing is sent to it yet.
+    /// Begins a branch in a keyspace. Does not contact the cluster yet.
     ///
     /// # Errors
-    /// It is not one of those that the [`Transactions`](super::Transactions) were opened with.
+    /// The keyspace is not registered with the [`Transactions`](super::Transactions), or the
+    /// transaction already has 64 branches.
     #[cfg(feature = "etcd")]
     pub fn on_keys(&mut self, keyspace: &Keyspace) -> Result<On<Keys>, Error> {
         self.active.shared().know(keyspace.name())?;
@@ -146,7 +149,7 @@ impl Transaction {
         Ok(self.take(keyspace::Branch::begin(keyspace, self.id, number)))
     }
 
-    /// The number of the next part, if there can be so many more.
+    /// Returns the next branch number. Fails if `count` more branches would exceed the limit.
     fn next_parts(&self, count: u64) -> Result<u64, Error> {
         let has = self.parts.len() as u64;
         if has + count > TransactionId::PARTS_MAX {
@@ -163,11 +166,12 @@ impl Transaction {
         On { position: self.parts.len() - 1, connection: PhantomData }
     }
 
-    /// Commits everything, or nothing. It goes on by itself when the caller stops waiting.
+    /// Commits all branches atomically. Once started, the commit continues in the background even
+    /// if this future is dropped.
     ///
     /// # Errors
-    /// [`ErrorKind::Aborted`]: nothing was done, and why. [`ErrorKind::Unknown`]: it will be known
-    /// later, from [`Transactions::outcome`](super::Transactions::outcome).
+    /// [`ErrorKind::Aborted`]: the transaction had no effect. [`ErrorKind::Unknown`]: query
+    /// [`Transactions::outcome`](super::Transactions::outcome) later.
     pub async fn commit(self) -> Result<Committed, Error> {
         let Self { id, protocol, active, parts } = self;
         let last = last_agent(protocol, &parts);
@@ -180,7 +184,7 @@ impl Transaction {
             let Ended { is_settled, untold } = course.run(active.shared()).await;
             active.end(is_settled);
             drop(turn);
-            // Whoever began it may have gone.
+            // The caller may have stopped waiting.
             if let Some((answer, error)) = untold {
                 let _ = answer.send(Err(error));
             }
@@ -196,7 +200,7 @@ impl Transaction {
         }
     }
 
-    /// Undoes everything, and keeps the connections.
+    /// Rolls back all branches and returns their connections to the pools.
     pub async fn rollback(mut self) {
         for part in &mut self.parts {
             part.leave().await;
@@ -204,11 +208,12 @@ impl Transaction {
     }
 }
 
-/// Who decides, if not the log: in any case one who cannot prepare, or is alone.
+/// Selects the last agent, or `None` if the decision log decides. A writer that cannot prepare, or
+/// the only writer, is the last agent under either protocol.
 fn last_agent(protocol: Protocol, parts: &[Box<dyn Part>]) -> Option<NodeId> {
     let writers = || (1..).zip(parts).filter(|(_, part)| !part.only_reads());
     let unable = writers().find(|(_, part)| !part.prepares());
-    // Who decides is the only one that can make sure of what it has read.
+    // Only the last agent can validate its reads atomically with the decision.
     let reader = || (1..).zip(parts).find(|(_, part)| part.can_be_overtaken());
     let reader = || reader().filter(|_| writers().next().is_some());
     let is_decided = writers().count() == 1 || protocol == Protocol::LastAgent;
@@ -217,7 +222,7 @@ fn last_agent(protocol: Protocol, parts: &[Box<dyn Part>]) -> Option<NodeId> {
     NodeId::new(number)
 }
 
-/// A transaction that is committed, perhaps a moment before all databases show it.
+/// A committed transaction. Some databases may not show it yet.
 #[derive(Debug)]
 pub struct Committed {
     id: TransactionId,
@@ -225,16 +230,16 @@ pub struct Committed {
 }
 
 impl Committed {
-    /// Its name.
+    /// Returns the ID of the transaction.
     pub const fn id(&self) -> TransactionId {
         self.id
     }
 
-    /// Waits until every database has committed its part.
+    /// Waits until every database has committed its branch.
     ///
     /// # Errors
-    /// One cannot be reached. The transaction is committed all the same, and that database follows
-    /// when it is back.
+    /// A database is unreachable. The transaction is still committed, and a sweep completes that
+    /// branch later.
     pub async fn everywhere(self) -> Result<(), Error> {
         if self.settled.await.unwrap_or(false) {
             return Ok(());

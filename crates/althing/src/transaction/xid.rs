@@ -1,4 +1,4 @@
-//! Names of XA branches, as MySQL and MariaDB list and accept them.
+//! XA branch names (XIDs), as MySQL and MariaDB list and accept them.
 
 use std::fmt;
 
@@ -35,7 +35,7 @@ impl<'a> Xid<'a> {
         Some(Self { format, global: global.to_vec(), qualifier: qualifier.to_vec() })
     }
 
-    /// The branch, if Althing prepared it.
+    /// Returns the branch ID, if Althing prepared the branch.
     pub(super) fn branch(&self) -> Option<BranchId> {
         let (global, qualifier) = (str::from_utf8(&self.global), str::from_utf8(&self.qualifier));
         BranchId::of(global.ok()?, qualifier.ok()?).filter(|_| self.format == FORMAT)

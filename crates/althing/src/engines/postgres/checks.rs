@@ -1,4 +1,4 @@
-//! What a server must be.
+//! Checks the server's version and settings, and derives the engine's guarantees from them.
 
 use std::sync::Arc;
 
@@ -7,10 +7,10 @@ use crate::engine::{Durability, Guarantees, Reach, Wakes, Weakness};
 use crate::engines::sql::{LEASE_RANGE, Pool};
 use crate::{Error, ErrorKind};
 
-/// The oldest version that has all that is used.
+/// Minimum supported version, as `server_version_num`.
 const OLDEST: i64 = 120_000;
 
-/// WAL archivers and logical subscribers, which connect to a database, are not standbys.
+/// Reads the settings to check. WAL archivers and logical subscribers do not count as standbys.
 const QUESTION: &str = "
   SELECT split_part(current_setting('server_version'), ' ', 1),
          current_setting('server_version_num')::bigint,
@@ -28,10 +28,10 @@ const QUESTION: &str = "
             FROM pg_roles WHERE rolname = session_user)
     FROM pg_database WHERE datname = current_database()";
 
-/// The oldest version that ends a session which it hears nothing of.
+/// Minimum version for `mode=advisory`, which needs `idle_session_timeout`.
 const OLDEST_WITH_ADVISORY: i64 = 140_000;
 
-/// What the server promises.
+/// Returns the guarantees of the server, or an error if its configuration is unsupported.
 pub(super) async fn examine(
     pool: &Arc<Pool<Postgres>>,
     place: &str,

@@ -1,4 +1,4 @@
-//! Turns a URL into connection settings, with the parameters of libpq's URLs.
+//! Parses a URL into connection settings. Accepts libpq's URL parameters.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -45,7 +45,7 @@ const DEFAULTS: [(&str, &str); 5] = [
 
 type Settings = BTreeMap<&'static str, String>;
 
-/// Takes the connection parameters out of a URL, except those of TLS.
+/// Removes the connection parameters from a URL, except the TLS options, and parses them.
 pub(super) fn read(url: &mut EngineUrl) -> Result<Config, Error> {
     let mut settings = Settings::from(DEFAULTS.map(|(name, value)| (name, value.to_owned())));
     settings.extend(address(url));
@@ -62,14 +62,14 @@ pub(super) fn read(url: &mut EngineUrl) -> Result<Config, Error> {
     let mut config: Config = pairs.collect::<String>().parse().map_err(|error| {
         Error::new(ErrorKind::Input, "an option of the URL has an invalid value").caused_by(error)
     })?;
-    // A silent host must leave time for the next one.
+    // Splits the timeout among the hosts, so that an unresponsive one leaves time for the next.
     let share = REQUEST_TIMEOUT / u32::try_from(hosts).unwrap_or(u32::MAX);
     let wanted = config.get_connect_timeout().copied().unwrap_or(Duration::from_secs(3));
     config.connect_timeout(wanted.min(share));
     Ok(config)
 }
 
-/// The settings in the URL's authority and path.
+/// Returns the settings given in the URL's authority and path.
 fn address(url: &EngineUrl) -> Settings {
     let hosts = url.hosts().iter();
     // A percent-encoded host is the folder of a Unix socket.
@@ -87,7 +87,7 @@ fn address(url: &EngineUrl) -> Settings {
     settings
 }
 
-/// The servers of a configuration, for messages.
+/// Formats the configured hosts and ports for error messages.
 pub(super) fn servers(config: &Config) -> String {
     let mut ports = config.get_ports().iter().copied().cycle();
     let servers = config.get_hosts().iter().map(|host| {

@@ -1,4 +1,4 @@
-//! Releases that the disk may not know of yet.
+//! Makes asynchronously committed lock releases durable in batches.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -7,15 +7,15 @@ use tokio::task::AbortHandle;
 
 use super::schema::Schema;
 
-/// How long releases are gathered, so that one write to the disk makes all of them certain.
+/// Time for which releases are collected before one synchronous commit flushes them all.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// The claims that have left since a write was last waited for.
+/// Claims that were released since the last flush.
 ///
-/// A release does not wait for the disk, which halves the price of a lock. All that a crash of the
-/// server can do then is to bring the place back, behind which others would wait for as long as its
-/// lease is renewed: so every claim that has left does so a second time. Where this process dies
-/// before that, nobody renews the lease.
+/// A release commits without waiting for the disk, which halves the cost of a lock. A server crash
+/// can therefore restore the released row, which would block waiters for as long as its lease is
+/// renewed. To prevent this, every release is repeated with a synchronous commit. If this process
+/// crashes first, the lease expires instead.
 #[derive(Debug)]
 pub(super) struct Departures {
     schema: Arc<Schema>,
@@ -25,7 +25,7 @@ pub(super) struct Departures {
 #[derive(Debug, Default)]
 struct Recent {
     claims: Vec<String>,
-    /// The task that takes care of them. It may have ended with its runtime.
+    /// The flush task. It stops early if its runtime shuts down.
     settler: Option<AbortHandle>,
 }
 
@@ -34,7 +34,7 @@ impl Departures {
         Self { schema, recent: Arc::default() }
     }
 
-    /// A claim has left.
+    /// Adds a released claim to the next flush.
     pub(super) fn note(&self, claim: String) {
         let mut recent = lock(&self.recent);
         recent.claims.push(claim);
@@ -49,7 +49,7 @@ fn lock(recent: &Mutex<Recent>) -> MutexGuard<'_, Recent> {
     recent.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Makes sure of what has left until nothing is left to be sure of.
+/// Flushes pending releases periodically until none are left.
 async fn settle_all(schema: Arc<Schema>, recent: Arc<Mutex<Recent>>) {
     loop {
         tokio::time::sleep(PAUSE).await;
@@ -64,7 +64,7 @@ async fn settle_all(schema: Arc<Schema>, recent: Arc<Mutex<Recent>>) {
         let settled = schema.call("settle", &[claims.join(",").into()]).await;
         if let Err(error) = settled {
             tracing::debug!(%error, "cannot flush lock releases to disk");
-            // Any other error stays as it is, and what has left ends with its lease.
+            // A permanent error would recur. A restored row then expires with its lease.
             if error.is_transient() {
                 continue;
             }

@@ -1,3 +1,5 @@
+//! Opens connections to PostgreSQL and runs queries for the connection pool.
+
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
@@ -14,10 +16,10 @@ use super::tls::{Stream, Tls};
 use crate::Error;
 use crate::engines::sql::{Driver, Row, Value};
 
-/// How poolers say that a session cannot have settings of its own.
+/// Error codes with which connection poolers reject per-session startup options.
 const REFUSALS: [SqlState; 2] = [SqlState::PROTOCOL_VIOLATION, SqlState::FEATURE_NOT_SUPPORTED];
 
-/// How connections to one server, or one of several, are made.
+/// Connection factory for one PostgreSQL server or a list of failover hosts.
 pub(crate) struct Postgres {
     config: Config,
     tls: Tls,
@@ -25,7 +27,7 @@ pub(crate) struct Postgres {
     is_pooled: AtomicBool,
 }
 
-/// A connection, and what reads from and writes to its socket.
+/// A client and the task that drives its socket.
 pub(crate) struct Connected {
     client: Client,
     task: AbortHandle,
@@ -37,18 +39,18 @@ impl Postgres {
         Self { config, tls, server, is_pooled: AtomicBool::new(false) }
     }
 
-    /// Whether something between us and the server hands connections around, as far as connecting
-    /// has shown. Some poolers drop an option without a word, which only the server can tell.
+    /// Returns whether a connection pooler has rejected the startup options. Some poolers drop
+    /// options silently; only a query to the server detects those.
     pub(super) fn is_pooled(&self) -> bool {
         self.is_pooled.load(Ordering::Relaxed)
     }
 
-    /// A new connection, of which the caller takes care.
+    /// Opens a connection outside the pool. The caller must drive it.
     pub(super) async fn dial(&self) -> Result<(Client, Connection<Socket, Stream>), Error> {
         self.dial_with("-c default_transaction_isolation=read\\ committed").await
     }
 
-    /// A new connection with these settings, unless there is a pooler.
+    /// Opens a connection with these startup options, or without them behind a pooler.
     async fn dial_with(
         &self,
         options: &str,
@@ -60,7 +62,7 @@ impl Postgres {
                 format!("{} {options}", self.config.get_options().unwrap_or_default()).trim(),
             );
             match self.tls.connect(config).await {
-                // A pooler refuses what it cannot give to whoever gets the connection next.
+                // A pooler rejects options that would leak to the next user of the connection.
                 Err(error) if error.code().is_some_and(|code| REFUSALS.contains(code)) => {
                     self.is_pooled.store(true, Ordering::Relaxed);
                 }
@@ -70,18 +72,18 @@ impl Postgres {
         self.tls.connect(self.config.clone()).await.map_err(|error| self.failed(error))
     }
 
-    /// A session that is ours alone and writes nothing outside of a transaction, or any where that
-    /// cannot be had; its setting `althing.session` tells.
+    /// Opens a dedicated session that is read-only outside explicit transactions. Falls back to an
+    /// ordinary session if that is not possible. The setting `althing.session` shows which it is.
     #[cfg(feature = "transactions")]
     pub(crate) async fn connect_for_transactions(&self) -> Result<Client, Error> {
-        // Of several servers the one is looked for that can be written to, by the same setting.
+        // Failover finds the writable host by the read-only setting, so it cannot be used then.
         let is_one = self.config.get_target_session_attrs() == TargetSessionAttrs::Any;
         let options = match is_one {
             true => "-c default_transaction_read_only=on -c althing.session=own",
             false => "",
         };
         let (client, connection) = self.dial_with(options).await?;
-        // It ends with the client, or when the server is silent for too long.
+        // The task ends when the client is dropped or the connection times out.
         tokio::spawn(connection);
         Ok(client)
     }
@@ -93,7 +95,7 @@ impl Postgres {
 
 impl Drop for Connected {
     fn drop(&mut self) {
-        // It may wait for an answer that never comes.
+        // The task could otherwise wait forever for a response.
         self.task.abort();
     }
 }
@@ -126,7 +128,7 @@ impl Driver for Postgres {
         query: &str,
         arguments: &[Value],
     ) -> Result<Vec<Row>, Error> {
-        // Several statements at once have neither arguments nor an answer.
+        // A multi-statement query takes no arguments and returns no rows.
         if arguments.is_empty() && query.contains(';') {
             let done = connected.client.batch_execute(query).await;
             return done.map(|()| Vec::new()).map_err(failure::of_asking);
@@ -143,7 +145,7 @@ impl Driver for Postgres {
 
 fn argument(value: &Value) -> (&(dyn ToSql + Sync), Type) {
     match value {
-        // The server finds out what it would have been.
+        // The server infers the type.
         Value::Null => (&None::<String>, Type::UNKNOWN),
         Value::Flag(flag) => (flag, Type::BOOL),
         Value::Number(number) => (number, Type::INT8),

@@ -1,4 +1,4 @@
-//! What PostgreSQL's errors mean.
+//! Converts PostgreSQL errors to Althing errors.
 
 use std::error::Error as StdError;
 
@@ -7,7 +7,7 @@ use tokio_postgres::error::SqlState;
 use crate::engines::sql::lease_expired;
 use crate::{Error, ErrorKind};
 
-/// An error while connecting: nothing was done.
+/// Converts an error from connecting. No statement was executed.
 pub(super) fn of_connecting(error: tokio_postgres::Error, server: &str) -> Error {
     let said = error.as_db_error().map_or_else(String::new, |said| said.message().to_owned());
     let code = error.code().map_or("", SqlState::code);
@@ -40,7 +40,7 @@ pub(super) fn of_connecting(error: tokio_postgres::Error, server: &str) -> Error
     found.caused_by(error)
 }
 
-/// Why the server's certificate failed verification, if it did.
+/// Returns why the server's certificate failed verification, if it did.
 pub(super) fn certificate_error(
     error: &tokio_postgres::Error,
 ) -> Option<&rustls::CertificateError> {
@@ -50,12 +50,12 @@ pub(super) fn certificate_error(
     }
 }
 
-/// The driver has no other sign of it than its words.
+/// Matches on the message, because the driver has no error kind for a missing password.
 fn is_missing_password(error: &tokio_postgres::Error) -> bool {
     error.source().is_some_and(|cause| cause.to_string().contains("password missing"))
 }
 
-/// An error in place of an answer.
+/// Converts an error from a query.
 pub(super) fn of_asking(error: tokio_postgres::Error) -> Error {
     let Some(said) = error.as_db_error() else {
         let message = "the connection to PostgreSQL was lost before the response arrived";
@@ -63,14 +63,14 @@ pub(super) fn of_asking(error: tokio_postgres::Error) -> Error {
     };
     let message = format!("PostgreSQL error: {}", said.message());
     let found = match said.code().code() {
-        // Conflicts, locks that others hold, a time limit of the role, and a server that has
-        // become a standby: nothing was done.
+        // Serialization failure, deadlock, lock timeout, statement timeout, or a server that is
+        // read-only or not ready: the statement had no effect.
         "40001" | "40P01" | "55P03" | "57014" | "25006" | "57P03" => {
             Error::new(ErrorKind::Unreachable, message)
         }
-        // Only places refer to something, which is their lease.
+        // The only foreign key is from a queue member to its lease.
         "23503" => return lease_expired(),
-        // The server has ended the session.
+        // The server terminated the session.
         "25P04" | "57P01" | "57P02" | "57P05" => Error::new(ErrorKind::Unknown, message),
         "42501" => Error::new(ErrorKind::Denied, message)
             .hint("grant the role all privileges on Althing's tables, sequence and functions"),
@@ -85,12 +85,12 @@ pub(super) fn of_asking(error: tokio_postgres::Error) -> Error {
     found.caused_by(error)
 }
 
-/// An answer that cannot be read.
+/// Converts an error from decoding a row.
 pub(super) fn of_answer(error: tokio_postgres::Error) -> Error {
     Error::new(ErrorKind::Server, "cannot decode a response from PostgreSQL").caused_by(error)
 }
 
-/// The server's own code for what went wrong.
+/// Returns the SQLSTATE code of an error, if it has one.
 pub(super) fn code(error: &Error) -> Option<&str> {
     error.source()?.downcast_ref::<tokio_postgres::Error>()?.code().map(SqlState::code)
 }

@@ -1,4 +1,4 @@
-//! The connection that hears what happens, for whoever waits in this process.
+//! One shared `LISTEN` connection that wakes the waiters of this process.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -13,15 +13,15 @@ use super::failure;
 use crate::Error;
 use crate::engines::sql::{Backoff, Pool, Subscription, Subscriptions, Topic};
 
-/// The first and the longest pause of whoever asks because nothing can be heard.
+/// Initial and maximum polling interval if notifications are unavailable.
 pub(super) const ASKS: (Duration, Duration) =
     (Duration::from_millis(5), Duration::from_millis(250));
 
-/// Listens while somebody waits.
+/// Keeps a `LISTEN` connection open while there are subscribers.
 #[derive(Debug)]
 pub(super) struct Listener {
     pool: Arc<Pool<Postgres>>,
-    /// What to listen to, where there is something to be heard.
+    /// The notification channel. `None` behind a connection pooler.
     channel: Option<Arc<str>>,
     subscriptions: Arc<Subscriptions>,
     task: Mutex<Option<AbortHandle>>,
@@ -55,7 +55,7 @@ impl Drop for Listener {
     }
 }
 
-/// Listens until nobody has waited for a while. A connection that breaks is made again.
+/// Listens until there have been no subscribers for a while. Reconnects after errors.
 async fn listen(pool: Arc<Pool<Postgres>>, channel: Arc<str>, subscriptions: Arc<Subscriptions>) {
     loop {
         let heard = hear(&pool, &channel, &subscriptions).await;
@@ -66,7 +66,7 @@ async fn listen(pool: Arc<Pool<Postgres>>, channel: Arc<str>, subscriptions: Arc
     }
 }
 
-/// Tells what one connection hears.
+/// Dispatches the notifications of one connection until it fails or is no longer needed.
 async fn hear(
     pool: &Pool<Postgres>,
     channel: &str,
@@ -104,8 +104,8 @@ async fn hear(
     }
 }
 
-/// Whether somebody waits for what a notification tells: the token of a place that is gone, or 0;
-/// and the line or the key that has changed.
+/// Returns whether a notification matches a topic. The payload is the token of a removed member (or
+/// 0), a space, and the resource or key that changed.
 fn concerns(payload: &str, topic: &Topic) -> bool {
     let Some((token, what)) = payload.split_once(' ') else { return false };
     match topic {
@@ -126,10 +126,10 @@ mod tests {
 
     #[test]
     fn a_notification_wakes_whom_it_concerns() {
-        let lock = Resource::new(Kind::Lock, "x").expect("a name");
-        let tokens = [9, 7].map(|token| Token::new(token).expect("a token"));
+        let lock = Resource::new(Kind::Lock, "x").expect("a valid name");
+        let tokens = [9, 7].map(|token| Token::new(token).expect("a nonzero token"));
         let places = Topic::Removal(lock, tokens.into());
-        let line = Topic::Resource(Resource::new(Kind::Group, "a/b c").expect("a name"));
+        let line = Topic::Resource(Resource::new(Kind::Group, "a/b c").expect("a valid name"));
         let keys = Topic::Keys("dir/".to_owned());
         let concerned = |payload| [&places, &line, &keys].map(|topic| concerns(payload, topic));
         assert_eq!(concerned("7 lock/x"), [true, false, false]);

@@ -1,21 +1,18 @@
-//! The engine `postgres://`, on PostgreSQL 12 or newer.
+//! The `postgres://` engine, for PostgreSQL 12 or newer.
 //!
-//! Every call is one statement, `SELECT * FROM althing_enter(...)`, and so one round trip and one
-//! transaction; `schema.sql` has the functions. They are made when the engine is opened, if they
-//! are missing. A line is locked by an advisory lock of the transaction that changes it, and tokens
-//! come from a sequence: it never goes back, so that nothing has to be kept for the names of lines
-//! that are empty.
+//! Every operation is one call of a function in `schema.sql`, such as `SELECT * FROM
+//! althing_enter(...)`, so it takes one round trip and one transaction. Opening the engine creates
+//! missing tables and functions. A transaction-level advisory lock serializes changes to a wait
+//! queue. Fencing tokens come from one sequence, so empty queues need no rows.
 //!
-//! Who waits is told by `NOTIFY`, on one connection for the whole process, which is open only while
-//! somebody waits. Since commits that notify come one after the other, a lock notifies only where
-//! somebody stands behind. Behind a pooler that hands connections around there is nothing to listen
-//! to: there whoever waits asks again.
+//! `NOTIFY` wakes waiters through one shared connection, which is open only while there are
+//! waiters. PostgreSQL serializes commits that notify, so a lock release notifies only if the lock
+//! has a waiter. `LISTEN` does not work behind a connection pooler; waiters poll there.
 //!
-//! To be held is worth a write to the disk that is waited for, and to be free is not:
-//! [`departures`] says why that is safe. Who needs no more than the server's memory gives has
-//! [`advisory`].
+//! Acquiring a lock waits for the disk. Releasing does not: [`release_batch`] explains why that is
+//! safe. [`advisory`] provides faster locks that exist only in the server's memory.
 //!
-//! Everything runs on connections of its own, and depends on no setting of a session.
+//! The engine uses separate connections and depends on no session settings.
 
 mod advisory;
 mod checks;
@@ -40,7 +37,7 @@ use departures::Departures;
 use listener::Listener;
 use schema::Schema;
 
-/// The functions of one prefix in one database.
+/// Calls the stored functions of one table prefix in one database.
 #[derive(Debug)]
 struct Functions {
     pool: Arc<Pool<driver::Postgres>>,
@@ -50,7 +47,7 @@ struct Functions {
     guarantees: Guarantees,
 }
 
-/// Opens the database of a URL, and makes what is missing there.
+/// Connects to the database of a URL and creates missing tables and functions.
 pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     let prefix = prefix(url)?;
     let is_advisory = is_advisory(url)?;
@@ -68,7 +65,7 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
     Ok(Arc::new(Database(functions)))
 }
 
-/// The server of a URL, and where it is. Nobody is connected yet.
+/// Parses a URL into a connection factory and its address for messages. Does not connect.
 pub(crate) fn server(url: &mut EngineUrl) -> Result<(driver::Postgres, String), Error> {
     let config = config::read(url)?;
     let tls = tls::Tls::read(url, &config)?;
@@ -77,7 +74,7 @@ pub(crate) fn server(url: &mut EngineUrl) -> Result<(driver::Postgres, String), 
     Ok((driver::Postgres::new(config, tls, &place), place))
 }
 
-/// Whether the option `mode` of the URL asks for advisory locks.
+/// Returns whether the URL has `mode=advisory`.
 fn is_advisory(url: &mut EngineUrl) -> Result<bool, Error> {
     match url.take("mode").as_deref() {
         None => Ok(false),

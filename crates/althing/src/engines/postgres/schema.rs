@@ -1,7 +1,7 @@
 //! Finds or creates the tables and functions of a prefix, and calls the functions.
 //!
-//! A database has one set of tables per prefix. The catalog says which schema holds it, because
-//! `search_path` differs between roles and would give each role separate locks.
+//! A database has one set of tables per prefix. The schema that holds it is looked up in the
+//! catalog, because `search_path` differs between roles and would give each role separate locks.
 
 use std::sync::Arc;
 
@@ -46,7 +46,7 @@ impl Schema {
         &self.prefix
     }
 
-    /// The `search_path` under which the functions find their tables.
+    /// Returns the `search_path` under which the functions find their tables.
     pub(super) fn search_path(&self) -> String {
         format!("{}, pg_temp", self.name)
     }
@@ -76,8 +76,9 @@ impl Schema {
     }
 }
 
-/// The catalog rows of a prefix's lease tables in all schemas. Every role may read them. A copy or
-/// an unrelated table of the same name has no functions beside it.
+/// Returns a SQL fragment that selects a prefix's lease tables in all schemas from the catalog,
+/// which every role may read. It skips copies and unrelated tables of the same name, because their
+/// schemas lack the functions.
 fn lease_tables(prefix: &str) -> String {
     format!(
         "pg_class leases
@@ -87,7 +88,8 @@ fn lease_tables(prefix: &str) -> String {
     )
 }
 
-/// Fails if several schemas hold the tables, or if the role may not use the one that does.
+/// Finds the schema that holds the tables. Fails if there are several, or if the role may not use
+/// it.
 async fn locate(pool: &Arc<Pool<Postgres>>, prefix: &str) -> Result<Option<Location>, Error> {
     let query = format!(
         "SELECT relnamespace::regnamespace::text, has_schema_privilege(relnamespace, 'USAGE'),
@@ -122,7 +124,7 @@ async fn locate(pool: &Arc<Pool<Postgres>>, prefix: &str) -> Result<Option<Locat
     }
 }
 
-/// Creates the missing tables and functions beside those that exist.
+/// Creates missing tables and functions, in the schema of the existing ones if there are any.
 async fn install(pool: &Arc<Pool<Postgres>>, prefix: &str) -> Result<(), Error> {
     let definitions = DEFINITIONS.replace("{prefix}", prefix);
     // The lock lets concurrent clients see the schema that the first one chose.

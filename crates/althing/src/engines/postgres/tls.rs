@@ -1,4 +1,4 @@
-//! `sslmode` and `sslrootcert`, with the meaning that they have for PostgreSQL's own programs.
+//! TLS for PostgreSQL: `sslmode` and `sslrootcert`, with libpq's semantics.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ use crate::engines::pem;
 use crate::url::EngineUrl;
 use crate::{Error, ErrorKind};
 
-/// Where systems keep the certificates that they trust.
+/// Usual paths of the system's CA bundle.
 const SYSTEM: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 
@@ -49,7 +49,8 @@ enum Mode {
 }
 
 impl Tls {
-    /// Takes the TLS options out of a URL. libpq's environment variables are their defaults.
+    /// Removes the TLS options from a URL and parses them. libpq's environment variables supply the
+    /// defaults.
     pub(super) fn read(url: &mut EngineUrl, config: &Config) -> Result<Self, Error> {
         let mut setting = |option, variable| {
             let value = url.take(option).or_else(|| std::env::var(variable).ok())?;
@@ -77,7 +78,7 @@ impl Tls {
         };
         let mut client = ClientConfig::builder_with_provider(Arc::new(provider))
             .with_safe_default_protocol_versions()
-            .expect("the provider has every version")
+            .expect("the provider supports the default TLS versions")
             .dangerous()
             .with_custom_certificate_verifier(Arc::new(verifier))
             .with_no_client_auth();
@@ -117,7 +118,7 @@ impl Tls {
     }
 }
 
-/// Whether `pg_hba.conf` rejects the connection.
+/// Returns whether `pg_hba.conf` rejected the connection.
 fn is_rejected(error: &tokio_postgres::Error) -> bool {
     error.code() == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION)
 }
@@ -140,7 +141,8 @@ impl Mode {
     }
 }
 
-/// The file of root certificates. If there is one, every mode that uses TLS verifies against it.
+/// Returns the root certificate file. If there is one, every mode that uses TLS verifies against
+/// it.
 fn root_file(mode: Mode, named: Option<String>) -> Result<Option<String>, Error> {
     let exists = |file: &String| Path::new(file).is_file();
     let personal = std::env::var("HOME").ok().map(|home| format!("{home}/.postgresql/root.crt"));
@@ -179,7 +181,7 @@ impl Roots {
     }
 }
 
-/// Verifies as much of a server's certificate as the mode asks for.
+/// Verifies a server certificate as strictly as `sslmode` requires.
 #[derive(Debug)]
 struct Verifier {
     roots: Option<Roots>,

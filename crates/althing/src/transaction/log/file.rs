@@ -1,3 +1,5 @@
+//! A decision log in a local folder.
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, SyncSender, TrySendError, sync_channel};
@@ -19,16 +21,16 @@ use super::{DecisionLog, Places, decode, encode, in_time};
 use crate::transaction::id::TransactionId;
 use crate::{Error, ErrorKind};
 
-/// What is written in the folder's identity as its protocol.
+/// The protocol name stored in the folder's identity file.
 const PROTOCOL: &str = "decisions";
-/// So many orders wait for the disk at most.
+/// Maximum requests queued for the writer thread.
 const ORDERS_MAX: usize = 4096;
-/// After so many records the log is shortened to what has not ended.
+/// Number of records after which the log is compacted to its unfinished transactions.
 const SHORTENED_AFTER: u64 = 50_000;
 
-/// A folder of this machine: the write-ahead log of a node, with decisions in it.
+/// A decision log stored in the same write-ahead log format that a server node uses.
 ///
-/// One thread writes. What comes while the disk is busy is written together, with one sync.
+/// One thread writes. Requests that arrive during a write are batched into one sync (group commit).
 #[derive(Debug)]
 pub(super) struct FileLog {
     owner: u64,
@@ -41,16 +43,16 @@ pub(super) struct FileLog {
 enum Order {
     Commit(Waiting),
     End(TransactionId),
-    /// Answered when everything is written that was ordered before. Where that fails there is no
-    /// answer: nobody may take a record for missing that may be on the disk.
+    /// Acknowledged after all earlier commits are written. After a write error it is not
+    /// acknowledged, because a record that may be on disk must not be treated as missing.
     Look(oneshot::Sender<()>),
 }
 
-/// A commit, and who waits for it.
+/// A commit record and the channel that reports its write.
 type Waiting = (TransactionId, Places, oneshot::Sender<Result<(), Error>>);
 
 impl FileLog {
-    /// Opens the log in a folder, or makes it.
+    /// Opens or creates the log in a folder.
     pub(super) fn open(folder: &str) -> Result<Self, Error> {
         let folder = Path::new(folder);
         let failed = |error| of_opening(error, folder);
@@ -88,7 +90,7 @@ impl FileLog {
         Ok(Self { owner, unfinished, orders, thread })
     }
 
-    /// Waits for room, however long the disk takes.
+    /// Queues a request for the writer. Waits without a time limit while the queue is full.
     async fn order(&self, mut order: Order) -> Result<(), Error> {
         let Some(orders) = &self.orders else { return Err(closed()) };
         loop {
@@ -102,9 +104,9 @@ impl FileLog {
     }
 }
 
-/// The log is that of one node, which is always the same.
+/// Returns the fixed node ID under which the log is stored.
 fn writer() -> NodeId {
-    NodeId::new(1).expect("one is not zero")
+    NodeId::new(1).expect("1 is a valid node ID")
 }
 
 fn of_opening(error: OpenError, folder: &Path) -> Error {
@@ -139,7 +141,7 @@ fn of_opening(error: OpenError, folder: &Path) -> Error {
     }
 }
 
-/// What had not ended when the log was last written.
+/// Rebuilds the set of unfinished transactions from the snapshot and the log.
 fn replay(opened: &Opened<RealDisk>) -> Result<BTreeMap<TransactionId, Places>, String> {
     let mut unfinished = BTreeMap::new();
     if let Some(id) = opened.snapshot {
@@ -170,22 +172,22 @@ fn replay(opened: &Opened<RealDisk>) -> Result<BTreeMap<TransactionId, Places>, 
     Ok(unfinished)
 }
 
-/// The thread that writes.
+/// The state of the writer thread.
 struct Scribe {
     wal: Wal<RealDisk>,
     snapshots: SnapshotStore<RealDisk>,
     unfinished: Arc<Mutex<BTreeMap<TransactionId, Places>>>,
     last: Index,
-    /// The log begins after this.
+    /// The index up to which the log is compacted.
     begin: Index,
 }
 
 impl Scribe {
     fn serve(mut self, orders: &Receiver<Order>) {
-        /// Whoever reads the log later looks for the witnesses of what has not ended by it, and
-        /// they are not kept for ever.
+        /// Idle time after which buffered end records are written. Without its end record, recovery
+        /// looks for a transaction's commit markers, and those expire.
         const SILENCE_MAX: Duration = Duration::from_secs(60);
-        // That a transaction has ended is written with the next commit, or when none comes.
+        // End records are buffered until the next commit or the idle timeout.
         let mut ended = Vec::new();
         loop {
             let first = match orders.recv_timeout(SILENCE_MAX) {
@@ -210,7 +212,7 @@ impl Scribe {
             if !waiting.is_empty() {
                 let written = self.write(&waiting, &mut ended);
                 for (_, _, answer) in waiting {
-                    // Whoever asked may have gone; the decision holds all the same.
+                    // The caller may have stopped waiting. The decision stands regardless.
                     let _ = answer.send(written.clone());
                 }
                 if written.is_err() || self.shorten().is_err() {
@@ -218,11 +220,10 @@ impl Scribe {
                 }
             }
             for answer in looking {
-                // The same.
                 let _ = answer.send(());
             }
         }
-        // What is not written now costs a look at the databases at the next start.
+        // A lost end record only makes the next start check the databases again.
         let _ = self.write(&[], &mut ended);
         // Without the closing mark, damage to the last decision looks like a torn write.
         let _ = self.wal.close();
@@ -252,7 +253,7 @@ impl Scribe {
         Ok(())
     }
 
-    /// If the log is long: writes down what has not ended, and drops the log before it.
+    /// Snapshots the unfinished transactions and truncates the log, if it has grown long.
     fn shorten(&mut self) -> Result<(), Error> {
         if self.last.since(self.begin) < SHORTENED_AFTER {
             return Ok(());
@@ -274,7 +275,7 @@ impl Scribe {
     }
 }
 
-/// Refuses the orders that follow a disk failure. These commits were never written.
+/// Rejects requests that arrive after a disk failure. These commits were never written.
 fn abort_remaining(orders: &Receiver<Order>) {
     for order in orders {
         if let Order::Commit((_, _, answer)) = order {
@@ -310,7 +311,7 @@ impl DecisionLog for FileLog {
 
     async fn commit(&self, id: TransactionId, places: Places) -> Result<(), Error> {
         let (answer, written) = oneshot::channel();
-        // Nothing was written then: this is no case of doubt.
+        // The request was not queued, so the transaction is certainly not committed.
         let aborted = |error: Error| error.with_kind(ErrorKind::Aborted);
         self.order(Order::Commit((id, places, answer))).await.map_err(aborted)?;
         written.await.unwrap_or_else(|_| Err(closed().with_kind(ErrorKind::Unknown)))
@@ -320,7 +321,7 @@ impl DecisionLog for FileLog {
         if lock(&self.unfinished).remove(&id).is_none() {
             return;
         }
-        // If there is no room the databases are asked once more, at the next start.
+        // If the queue is full, the next start checks the databases again.
         let _ = self.orders.as_ref().map(|orders| orders.try_send(Order::End(id)));
     }
 
@@ -336,11 +337,11 @@ impl DecisionLog for FileLog {
 }
 
 impl Drop for FileLog {
-    /// Waits until everything is written, so that the folder can be opened again.
+    /// Waits for the writer to finish, so that the folder can be reopened.
     fn drop(&mut self) {
         self.orders = None;
         if let Some(thread) = self.thread.take() {
-            // A panic there has been told already.
+            // The panic hook has already reported a panic of the writer.
             let _ = thread.join();
         }
     }
@@ -374,7 +375,7 @@ mod tests {
                 std::fs::write(&file, bytes).expect("a file");
             }
         }
-        let error = open().expect_err("the decision must not count as never made");
+        let error = open().expect_err("a damaged decision must not be treated as missing");
         assert!(error.message().contains("damaged"), "{error}");
     }
 }

@@ -1,3 +1,5 @@
+//! A decision log in an Althing or etcd cluster.
+
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -11,15 +13,14 @@ use crate::transaction::id::TransactionId;
 use crate::url::EngineUrl;
 use crate::{Error, ErrorKind};
 
-/// So many orders wait for the cluster at most.
+/// Maximum requests queued for the writer task.
 const ORDERS_MAX: usize = 4096;
-/// The pause after the cluster did not answer.
+/// Delay before retrying a failed write.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Decisions as keys of a cluster, where another coordinator finds them.
+/// Stores decisions as keys in a cluster, so that another coordinator can take over.
 ///
-/// Whoever opens the log shuts out the one before it: of two that are alive only the later one can
-/// commit anything.
+/// Opening the log fences the previous coordinator, which can then no longer write commits.
 #[derive(Debug)]
 pub(super) struct KeyspaceLog {
     owner: u64,
@@ -31,7 +32,7 @@ pub(super) struct KeyspaceLog {
 enum Order {
     Commit(TransactionId, Places, oneshot::Sender<Result<(), Error>>),
     End(TransactionId),
-    /// Answered when everything is written that was ordered before.
+    /// Acknowledged after all earlier commits are written.
     Look(oneshot::Sender<()>),
 }
 
@@ -58,7 +59,7 @@ fn taken_over() -> Error {
     Error::new(ErrorKind::Aborted, message).hint("retry the transaction on the new coordinator")
 }
 
-/// Writes what has come in, one request after the other.
+/// Writes queued requests in batches, one batch at a time.
 async fn serve(ledger: Arc<Ledger>, mut orders: mpsc::Receiver<Order>) {
     let mut batch = Vec::new();
     while orders.recv_many(&mut batch, WRITES_MAX).await > 0 {
@@ -77,30 +78,30 @@ async fn serve(ledger: Arc<Ledger>, mut orders: mpsc::Receiver<Order>) {
         if !entries.is_empty() {
             let written = write(&ledger, &entries).await;
             for answer in answers {
-                // Whoever asked may have gone; the decision holds all the same.
+                // The caller may have stopped waiting. The decision stands regardless.
                 let _ = answer.send(written.clone());
             }
         }
         if !ended.is_empty() {
-            // What stays is found to be done already, and deleted then.
+            // If this fails, a sweep finds the transactions finished and deletes them.
             let _ = ledger.delete(&ended).await;
         }
         for answer in looking {
-            // Whoever asked may have gone.
+            // The caller may have stopped waiting.
             let _ = answer.send(());
         }
     }
 }
 
-/// Insists until it is known what came of it: a commit that may still arrive must not be taken for
-/// one that never will.
+/// Retries until the write succeeds or the log is taken over. A write that may still arrive must
+/// not be reported as failed.
 async fn write(ledger: &Ledger, entries: &[(String, String)]) -> Result<(), Error> {
     let mut is_in_doubt = false;
     loop {
         match ledger.write(entries).await {
             Ok(true) => return Ok(()),
-            // The first request may have been carried out before the other coordinator came, and it
-            // has carried that through since.
+            // An earlier attempt may have succeeded before the takeover, and the new coordinator
+            // may have finished the transaction since.
             Ok(false) if is_in_doubt => {
                 let error = taken_over();
                 return Err(Error::new(ErrorKind::Unknown, error.message().to_owned()));
@@ -115,7 +116,7 @@ async fn write(ledger: &Ledger, entries: &[(String, String)]) -> Result<(), Erro
     }
 }
 
-/// As in `1=bank,2=shop`.
+/// Formats the stored value, such as `1=bank,2=shop`.
 fn show(places: &Places) -> String {
     let places: Vec<String> =
         places.iter().map(|(branch, place)| format!("{branch}={place}")).collect();
@@ -143,12 +144,12 @@ impl DecisionLog for KeyspaceLog {
     }
 
     fn end(&self, id: TransactionId) {
-        // If there is no room it is found to be done already, later.
+        // If the queue is full, a later sweep ends the transaction.
         let _ = self.orders.try_send(Order::End(id));
     }
 
     async fn unfinished(&self) -> Result<BTreeMap<TransactionId, Places>, Error> {
-        // It has carried through what was decided here, and so nothing is said of that.
+        // The new coordinator deletes finished records, so a missing record proves nothing.
         let elsewhere = || {
             let error = Error::new(ErrorKind::Unreachable, taken_over().message());
             error.hint("query the outcome on the new coordinator")

@@ -1,7 +1,7 @@
-//! Where it is written which transactions were committed.
+//! The decision log, which records committed transactions.
 //!
-//! Only commits are: a transaction of which there is no record was aborted. So a log must never
-//! lose a record, and nobody may presume anything from a log that is not the transaction's own.
+//! The protocol is presumed abort: a transaction without a record is aborted. A log must therefore
+//! never lose a record, and only a transaction's own log can be used to presume its outcome.
 
 mod file;
 #[cfg(feature = "etcd")]
@@ -19,34 +19,35 @@ use super::id::TransactionId;
 use crate::url::EngineUrl;
 use crate::{Error, ErrorKind};
 
-/// The names of the databases that have a part in a transaction, by branch.
+/// Maps each branch number of a transaction to the name of its database.
 pub(super) type Places = BTreeMap<u64, String>;
 
-/// A log of decisions.
+/// Durable storage for commit decisions.
 #[async_trait]
 pub(super) trait DecisionLog: fmt::Debug + Send + Sync + 'static {
-    /// Names the log, for ever.
+    /// Returns the permanent ID of the log.
     fn owner(&self) -> u64;
 
-    /// Writes that this transaction is committed. Only when it returns is it so.
+    /// Durably records a commit decision. The transaction is committed once this returns `Ok`.
     ///
     /// # Errors
-    /// [`ErrorKind::Aborted`]: another coordinator has taken over; it is not committed and will
-    /// not be. Any other: nobody can tell before the log is opened again.
+    /// [`ErrorKind::Aborted`]: the record is not written and never will be, for example after a
+    /// takeover. After any other error the outcome is unknown until the log is reopened.
     async fn commit(&self, id: TransactionId, places: Places) -> Result<(), Error>;
 
-    /// All parts of this transaction are committed; the log may forget it, now or later.
+    /// Records that all branches are committed. The log may delete the transaction now or later.
     fn end(&self, id: TransactionId);
 
-    /// What was committed and has not ended, also where nobody waits for that to be written any
-    /// more.
+    /// Returns the transactions that are committed but not ended. Waits for queued commits first,
+    /// including those whose callers have stopped waiting.
     ///
     /// # Errors
-    /// The log cannot be read, or another coordinator has taken over: then nothing may be presumed.
+    /// The log cannot be read, or another coordinator has taken over. No abort may be presumed
+    /// then.
     async fn unfinished(&self) -> Result<BTreeMap<TransactionId, Places>, Error>;
 }
 
-/// Opens the log of a URL: `file:FOLDER`, or the keys of a cluster under `etcd://HOST/NAME`.
+/// Opens the log at `file:FOLDER` or `etcd://HOST/NAME`.
 pub(super) async fn open(url: &str) -> Result<Box<dyn DecisionLog>, Error> {
     let url: EngineUrl = url.parse()?;
     match url.scheme() {
@@ -64,13 +65,13 @@ pub(super) async fn open(url: &str) -> Result<Box<dyn DecisionLog>, Error> {
     }
 }
 
-/// Waits until everything is written that was ordered before, but not for ever.
+/// Waits for a flush, up to the request timeout.
 async fn in_time(written: impl Future<Output = Result<(), Error>>) -> Result<(), Error> {
     let silent = |_| Error::new(ErrorKind::Unreachable, "timed out waiting for the decision log");
     timeout(PATIENCE, written).await.map_err(silent)?
 }
 
-/// Appends a transaction and where its parts are.
+/// Encodes a transaction ID and the databases of its branches.
 fn encode(id: TransactionId, places: &Places, writer: &mut Writer<'_>) {
     for number in [id.owner, id.run, id.number, places.len() as u64] {
         writer.u64(number);
