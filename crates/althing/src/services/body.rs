@@ -10,7 +10,7 @@ use serde_json::{Result, Value, from_str};
 type Object<'a> = BTreeMap<String, &'a RawValue>;
 
 /// Returns the `body` field of a step or a reservation.
-pub(super) fn of_branch(json: &str) -> Result<String> {
+pub(super) fn branch_body(json: &str) -> Result<String> {
     let branch: Object<'_> = from_str(json)?;
     Ok(branch.get("body").map_or("null", |body| body.get()).to_owned())
 }
@@ -19,7 +19,7 @@ pub(super) fn of_branch(json: &str) -> Result<String> {
 pub(super) fn extract(json: &str, field: &str) -> Result<Vec<String>> {
     let document: Object<'_> = from_str(json)?;
     let branches: Vec<&RawValue> = from_str(document.get(field).map_or("[]", |it| it.get()))?;
-    branches.into_iter().map(|branch| of_branch(branch.get())).collect()
+    branches.into_iter().map(|branch| branch_body(branch.get())).collect()
 }
 
 /// Serializes `document` with these bodies in the branches of its array `field`.

@@ -8,8 +8,8 @@ use serde::Serialize;
 use tokio::sync::Notify;
 
 use super::body;
-use super::document::{Reservation, Saga, Transaction, Work};
-use super::drive::{lead, reason};
+use super::executor::{root_cause, run_executor};
+use super::state::{Reservation, Saga, Transaction, Work};
 use crate::{Althing, Error, ErrorKind, Write};
 
 /// Accepts sagas and TCC transactions and reports their status. Services are called only while some
@@ -53,15 +53,15 @@ pub(super) struct Shared {
     pub(super) althing: Althing,
     pub(super) client: reqwest::Client,
     /// Wakes calls that are in backoff, so that they retry immediately.
-    pub(super) hurry: Notify,
+    pub(super) retry_now: Notify,
 }
 
 /// Prefix of all transaction keys, and the name of the coordinators' election.
-pub(super) const PREFIX: &str = "althing-transactions/";
+pub(super) const KEY_PREFIX: &str = "althing-transactions/";
 
 impl Coordinator {
     /// Maximum duration of one HTTP call to a service.
-    const PATIENCE: Duration = Duration::from_secs(10);
+    const CALL_TIMEOUT: Duration = Duration::from_secs(10);
 
     /// Creates a coordinator that stores its state in this engine. On a system without CA
     /// certificates it can call only `http://` services.
@@ -72,21 +72,21 @@ impl Coordinator {
         }
         let builder = || {
             reqwest::Client::builder()
-                .timeout(Self::PATIENCE)
+                .timeout(Self::CALL_TIMEOUT)
                 .redirect(reqwest::redirect::Policy::none())
         };
         let client = builder().build().unwrap_or_else(|error| {
-            let cause = reason(error);
+            let cause = root_cause(error);
             tracing::warn!(cause, "calls to https:// services fail; install ca-certificates");
             builder().tls_certs_only([]).build().expect("this client loads no certificates")
         });
-        Self(Arc::new(Shared { althing: althing.clone(), client, hurry: Notify::new() }))
+        Self(Arc::new(Shared { althing: althing.clone(), client, retry_now: Notify::new() }))
     }
 
     /// Executes transactions by calling the services. Never returns. The coordinators of one engine
     /// elect a leader, and the others stand by.
     pub async fn run(self) {
-        lead(self.0).await;
+        run_executor(self.0).await;
     }
 
     /// Submits a saga. It runs to its end even if the caller crashes. Submitting the same saga
@@ -124,7 +124,7 @@ impl Coordinator {
             return Err(error.hint("add at least one step"));
         }
         let work = Work::saga(saga)?;
-        let bodies = body::extract(json, work.field())
+        let bodies = body::extract(json, work.branches_field())
             .and_then(|bodies| bodies.iter().map(|it| body::canonical(it)).collect());
         self.create(id, work, bodies.map_err(invalid_json)?, timeout).await
     }
@@ -148,7 +148,7 @@ impl Coordinator {
     /// 512 KiB. If the engine does not respond, the reservation may have been registered.
     pub async fn reserve(&self, id: &str, reservation: Reservation) -> Result<usize, Error> {
         let body = reservation.body.to_string();
-        self.announce(id, reservation, body).await
+        self.register(id, reservation, body).await
     }
 
     /// Registers a [`Reservation`] given as JSON. Numbers in its body reach the service unchanged.
@@ -157,8 +157,8 @@ impl Coordinator {
     /// As [`Coordinator::reserve`], and [`ErrorKind::Input`] for invalid JSON.
     pub async fn reserve_json(&self, id: &str, json: &str) -> Result<usize, Error> {
         let reservation = serde_json::from_str(json).map_err(invalid_json)?;
-        let body = body::of_branch(json).and_then(|body| body::canonical(&body));
-        self.announce(id, reservation, body.map_err(invalid_json)?).await
+        let body = body::branch_body(json).and_then(|body| body::canonical(&body));
+        self.register(id, reservation, body.map_err(invalid_json)?).await
     }
 
     /// Confirms all reservations.
@@ -167,7 +167,7 @@ impl Coordinator {
     /// The transaction is already cancelled ([`ErrorKind::Aborted`]) or does not exist, or the
     /// engine is unreachable.
     pub async fn confirm(&self, id: &str) -> Result<(), Error> {
-        self.0.change(id, |it| it.work.decide(true)).await
+        self.0.update(id, |it| it.work.decide(true)).await
     }
 
     /// Cancels all reservations, or undoes the steps of a saga.
@@ -176,7 +176,7 @@ impl Coordinator {
     /// The transaction is already confirmed or completed ([`ErrorKind::Aborted`]) or does not
     /// exist, or the engine is unreachable.
     pub async fn cancel(&self, id: &str) -> Result<(), Error> {
-        self.0.change(id, |it| it.work.decide(false)).await
+        self.0.update(id, |it| it.work.decide(false)).await
     }
 
     /// Returns the status of a transaction, or `None` if it does not exist.
@@ -185,7 +185,7 @@ impl Coordinator {
     /// The engine is unreachable.
     pub async fn status(&self, id: &str) -> Result<Option<Status>, Error> {
         let found = self.0.read(id).await?;
-        Ok(found.map(|(transaction, _)| Status::of(id, transaction)))
+        Ok(found.map(|(transaction, _)| Status::new(id, transaction)))
     }
 
     /// Returns all transactions, sorted by ID.
@@ -193,10 +193,10 @@ impl Coordinator {
     /// # Errors
     /// The engine is unreachable.
     pub async fn list(&self) -> Result<Vec<Status>, Error> {
-        let entries = self.0.althing.kv().list(PREFIX).await?;
+        let entries = self.0.althing.kv().list(KEY_PREFIX).await?;
         let status = |entry: crate::Entry| {
-            let id = entry.key.strip_prefix(PREFIX)?;
-            Some(Status::of(id, Transaction::decode(&entry.value).ok()?))
+            let id = entry.key.strip_prefix(KEY_PREFIX)?;
+            Some(Status::new(id, Transaction::decode(&entry.value).ok()?))
         };
         Ok(entries.into_iter().filter_map(status).collect())
     }
@@ -216,10 +216,10 @@ impl Coordinator {
 
     /// Immediately retries all calls that are in backoff. Has an effect only on the leader.
     pub fn retry(&self) {
-        self.0.hurry.notify_waiters();
+        self.0.retry_now.notify_waiters();
     }
 
-    async fn announce(
+    async fn register(
         &self,
         id: &str,
         reservation: Reservation,
@@ -228,9 +228,9 @@ impl Coordinator {
         let reserve = |it: &mut Transaction| {
             let number = it.work.reserve(reservation.clone())?;
             it.bodies.push(body.clone());
-            it.checked().map(|_| number)
+            it.encode_checked().map(|_| number)
         };
-        self.0.change(id, reserve).await
+        self.0.update(id, reserve).await
     }
 
     async fn create(
@@ -248,7 +248,7 @@ impl Coordinator {
             Work::Tcc { .. } => String::new(),
         };
         let transaction = Transaction { work, run, began, deadline, trouble: Vec::new(), bodies };
-        let write = Write::put(key(id), transaction.checked()?).if_absent();
+        let write = Write::put(key(id), transaction.encode_checked()?).if_absent();
         if self.0.althing.kv().write(write).await?.is_some() {
             return Ok(());
         }
@@ -267,10 +267,10 @@ impl Status {
     /// Serializes the status with the numbers in its bodies as they were submitted.
     pub fn to_json(&self) -> String {
         let Transaction { work, bodies, .. } = &self.transaction;
-        body::insert(self, work.field(), bodies).expect("bodies are valid JSON")
+        body::insert(self, work.branches_field(), bodies).expect("bodies are valid JSON")
     }
 
-    fn of(id: &str, transaction: Transaction) -> Self {
+    fn new(id: &str, transaction: Transaction) -> Self {
         let state = match (transaction.work.ending(), &transaction.work) {
             (Some(true), _) => "done",
             (Some(false), _) => "undone",
@@ -293,7 +293,7 @@ impl Shared {
     }
 
     /// Updates a transaction by compare-and-swap, and retries on conflict.
-    pub(super) async fn change<T>(
+    pub(super) async fn update<T>(
         &self,
         id: &str,
         mut change: impl FnMut(&mut Transaction) -> Result<T, Error>,
@@ -304,7 +304,7 @@ impl Shared {
             };
             let before = transaction.clone();
             let done = change(&mut transaction)?;
-            transaction.tidy();
+            transaction.prune_failures();
             if transaction == before {
                 return Ok(done);
             }
@@ -339,7 +339,7 @@ fn check_id(id: &str) -> Result<(), Error> {
 }
 
 pub(super) fn key(id: &str) -> String {
-    format!("{PREFIX}{id}")
+    format!("{KEY_PREFIX}{id}")
 }
 
 /// Returns the Unix time in seconds. Deadlines use the wall clock because machines share them.

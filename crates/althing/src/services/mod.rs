@@ -34,8 +34,8 @@
 
 mod body;
 mod coordinator;
-mod document;
-mod drive;
+mod executor;
+mod state;
 
 pub use coordinator::{Coordinator, Status};
-pub use document::{Operation, Reservation, Saga, Step, Transaction, Trouble, Work};
+pub use state::{Operation, Reservation, Saga, Step, Transaction, Trouble, Work};

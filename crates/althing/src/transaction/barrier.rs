@@ -19,7 +19,7 @@ use super::connection::{Connection, Refusal, check_in_sync};
 ///
 /// client.batch_execute("BEGIN").await?;
 /// // The values come from the request headers.
-/// if Barrier::new("order-17", 0, "undo")?.enter(&mut client).await? {
+/// if Barrier::new("request-17", 0, "undo")?.enter(&mut client).await? {
 ///     client.batch_execute("UPDATE stock SET reserved = reserved - 1").await?;
 /// }
 /// client.batch_execute("COMMIT").await?;
@@ -62,30 +62,30 @@ impl Barrier {
     /// respond with an error, so that the call is retried.
     pub async fn enter<C: Connection>(&self, connection: &mut C) -> Result<bool, Refusal> {
         check_in_sync(connection).await?;
-        let origin = match &*self.operation {
+        let required_action = match &*self.operation {
             "undo" => Some("do"),
             // A reservation that was registered but never tried cannot be confirmed either.
             "confirm" | "cancel" => Some("try"),
             _ => None,
         };
-        if let Some(origin) = origin
-            && self.claim(connection, origin).await?
+        if let Some(required_action) = required_action
+            && self.insert_row(connection, required_action).await?
         {
             // The action never ran, and the new row blocks it. There is nothing to finish.
-            self.claim(connection, &self.operation).await?;
+            self.insert_row(connection, &self.operation).await?;
             return Ok(false);
         }
-        self.claim(connection, &self.operation).await
+        self.insert_row(connection, &self.operation).await
     }
 
     /// Inserts the row for an operation. Returns `false` if it already exists.
-    async fn claim<C: Connection>(
+    async fn insert_row<C: Connection>(
         &self,
         connection: &mut C,
         operation: &str,
     ) -> Result<bool, Refusal> {
         let id = format!("{}/{operation}", self.name);
-        let rows = connection.run(&C::DIALECT.claim(&id)).await?;
-        Ok(C::DIALECT.has_claimed(&rows))
+        let rows = connection.run(&C::DIALECT.insert_barrier(&id)).await?;
+        Ok(C::DIALECT.was_inserted(&rows))
     }
 }

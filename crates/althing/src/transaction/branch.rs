@@ -7,25 +7,25 @@ use async_trait::async_trait;
 use tokio::time::timeout;
 
 use super::connection::{Connection, Refusal, check_in_sync};
-use super::database::{Database, Home, PATIENCE, Resolver};
+use super::database::{Database, DatabaseInner, REQUEST_TIMEOUT, Resolver};
 use super::dialect::SESSION_RESET;
 use super::id::{BranchId, TransactionId};
 use crate::{Error, ErrorKind};
 
 /// One SQL database's branch of a transaction, with its connection.
-pub(super) struct Branch<C: Connection> {
-    home: Arc<Home<C>>,
+pub(super) struct SqlBranch<C: Connection> {
+    inner: Arc<DatabaseInner<C>>,
     /// `None` after a failure or release. Both happen only in `begin`, commit or rollback.
     connection: Option<C>,
     id: BranchId,
-    only_reads: bool,
+    is_read_only: bool,
     /// Whether the connection has a transaction that is neither prepared nor ended.
     is_open: bool,
 }
 
 /// The result of preparing a branch, or of committing it in one phase.
 #[derive(Debug)]
-pub(super) enum Reply {
+pub(super) enum BranchResult {
     Done,
     /// The branch failed and is rolled back.
     Refused(Error),
@@ -35,33 +35,33 @@ pub(super) enum Reply {
 
 /// A branch of a transaction in a SQL database or a keyspace.
 #[async_trait]
-pub(super) trait Part: Send + Sync {
+pub(super) trait Participant: Send + Sync {
     fn id(&self) -> &BranchId;
 
     /// Returns the handle for resolving this branch without its connection.
     fn resolver(&self) -> Arc<dyn Resolver>;
 
-    fn only_reads(&self) -> bool;
+    fn is_read_only(&self) -> bool;
 
     /// Returns whether the database supports prepared transactions.
-    fn prepares(&self) -> bool;
+    fn can_prepare(&self) -> bool;
 
     /// Returns whether the branch has reads that only its own commit can validate atomically.
-    fn can_be_overtaken(&self) -> bool {
+    fn has_unvalidated_reads(&self) -> bool {
         false
     }
 
     /// Prepares the branch. A read-only branch commits instead.
-    async fn prepare(&mut self, decider: Option<String>) -> Reply;
+    async fn prepare(&mut self, decider: Option<String>) -> BranchResult;
 
     /// Commits in one phase as the last agent, which decides the whole transaction.
-    async fn commit_last(&mut self) -> Reply;
+    async fn commit_as_last_agent(&mut self) -> BranchResult;
 
     /// Commits or rolls back the prepared branch. Returns whether that succeeded.
     async fn finish(&mut self, is_commit: bool) -> bool;
 
     /// Rolls back the branch if it is still open, and returns its connection to the pool.
-    async fn leave(&mut self);
+    async fn release(&mut self);
 
     /// Returns the connection, for downcasting to the type that the branch was begun with.
     fn connection(&self) -> &dyn Any;
@@ -69,61 +69,61 @@ pub(super) trait Part: Send + Sync {
     fn connection_mut(&mut self) -> &mut dyn Any;
 }
 
-impl<C: Connection> Branch<C> {
+impl<C: Connection> SqlBranch<C> {
     /// Begins a branch. Retries once on a new connection if the pooled one turns out to be dead.
     pub(super) async fn begin(
         database: &Database<C>,
         transaction: TransactionId,
         number: u64,
-        only_reads: bool,
+        is_read_only: bool,
     ) -> Result<Self, Error> {
         let id = BranchId { transaction, branch: number, decider: None };
-        let statements = match only_reads {
-            true => C::DIALECT.begin_reading().to_owned(),
-            false => C::DIALECT.begin(&id, database.0.is_own()),
+        let statements = match is_read_only {
+            true => C::DIALECT.begin_read_only().to_owned(),
+            false => C::DIALECT.begin(&id, database.0.is_dedicated()),
         };
-        let home = &database.0;
+        let inner = &database.0;
         let begin = async || {
-            let (mut connection, is_alive) = home.connection().await?;
-            let may_follow = is_alive && !only_reads && home.is_own();
-            let is_sent = may_follow && connection.send(&statements);
-            let (home, id, connection) = (home.clone(), id.clone(), Some(connection));
-            let mut branch = Self { home, connection, id, only_reads, is_open: true };
+            let (mut connection, is_alive) = inner.connection().await?;
+            let can_pipeline = is_alive && !is_read_only && inner.is_dedicated();
+            let is_sent = can_pipeline && connection.send(&statements);
+            let (inner, id, connection) = (inner.clone(), id.clone(), Some(connection));
+            let mut branch = Self { inner, connection, id, is_read_only, is_open: true };
             let begun = if is_sent { Ok(()) } else { branch.run(&statements).await };
             Ok::<_, Error>(begun.map(|()| branch))
         };
         let mut begun = begin().await?;
         if matches!(begun, Err(Refusal { code: None, .. })) {
-            home.forget_idle();
+            inner.close_idle();
             begun = begin().await?;
         }
         begun.map_err(|refusal| {
-            let message = format!("cannot begin a transaction on {}: {refusal}", home.name());
-            let is_silent = refusal.code.is_none();
-            let kind = if is_silent { ErrorKind::Unreachable } else { ErrorKind::Server };
+            let message = format!("cannot begin a transaction on {}: {refusal}", inner.name());
+            let is_unreachable = refusal.code.is_none();
+            let kind = if is_unreachable { ErrorKind::Unreachable } else { ErrorKind::Server };
             Error::new(kind, message).caused_by(refusal)
         })
     }
 
     async fn run(&mut self, statements: &str) -> Result<(), Refusal> {
-        let answer = timeout(PATIENCE, self.open_connection()?.run(statements)).await;
-        let answer = answer.unwrap_or_else(|_| Err(Refusal::timed_out()));
-        let answer = answer.map_err(|refusal| C::DIALECT.judge(refusal));
-        if answer.as_ref().is_err_and(|it| it.code.is_none() || it.is(SESSION_RESET)) {
+        let response = timeout(REQUEST_TIMEOUT, self.open_connection()?.run(statements)).await;
+        let response = response.unwrap_or_else(|_| Err(Refusal::timed_out()));
+        let response = response.map_err(|refusal| C::DIALECT.classify_error(refusal));
+        if response.as_ref().is_err_and(|it| it.code.is_none() || it.is(SESSION_RESET)) {
             self.abandon();
         }
-        answer.map(|_| ())
+        response.map(|_| ())
     }
 
     fn open_connection(&mut self) -> Result<&mut C, Refusal> {
-        let gone = || Refusal { code: None, message: "the connection is closed".to_owned() };
-        self.connection.as_mut().ok_or_else(gone)
+        let closed = || Refusal { code: None, message: "the connection is closed".to_owned() };
+        self.connection.as_mut().ok_or_else(closed)
     }
 
     /// Verifies the connection, on which the application may have cancelled a statement. A
     /// connection that is out of sync is closed, and the server rolls the branch back.
-    async fn reclaim(&mut self) -> Result<(), Refusal> {
-        let checked = timeout(PATIENCE, check_in_sync(self.open_connection()?)).await;
+    async fn verify_in_sync(&mut self) -> Result<(), Refusal> {
+        let checked = timeout(REQUEST_TIMEOUT, check_in_sync(self.open_connection()?)).await;
         checked.unwrap_or_else(|_| Err(Refusal::timed_out())).inspect_err(|_| self.abandon())
     }
 
@@ -134,82 +134,85 @@ impl<C: Connection> Branch<C> {
         }
     }
 
-    async fn reply(&mut self, statements: &str) -> Reply {
-        if let Err(refusal) = self.reclaim().await {
-            return Reply::Refused(C::DIALECT.explain(self.home.name(), &refusal));
+    async fn run_final_statements(&mut self, statements: &str) -> BranchResult {
+        if let Err(refusal) = self.verify_in_sync().await {
+            return BranchResult::Refused(C::DIALECT.abort_error(self.inner.name(), &refusal));
         }
         let Err(refusal) = self.run(statements).await else {
             self.is_open = false;
-            return Reply::Done;
+            return BranchResult::Done;
         };
-        let error = C::DIALECT.explain(self.home.name(), &refusal);
+        let error = C::DIALECT.abort_error(self.inner.name(), &refusal);
         if refusal.code.is_none() {
-            return Reply::Unknown(error);
+            return BranchResult::Unknown(error);
         }
-        self.undo().await;
-        Reply::Refused(error)
+        self.rollback().await;
+        BranchResult::Refused(error)
     }
 
-    async fn undo(&mut self) {
+    async fn rollback(&mut self) {
         self.is_open = false;
-        let statements = match self.only_reads {
-            true => vec![C::DIALECT.end_reading().to_owned()],
-            false => C::DIALECT.undo(&self.id),
+        let statements = match self.is_read_only {
+            true => vec![C::DIALECT.end_read_only().to_owned()],
+            false => C::DIALECT.rollback(&self.id),
         };
-        let mut undone = self.reclaim().await;
+        let mut rolled_back = self.verify_in_sync().await;
         for statement in statements {
             // Only the last result matters: `XA END` fails if the branch has already ended.
-            undone = self.run(&statement).await;
+            rolled_back = self.run(&statement).await;
         }
-        if undone.is_err() {
+        if rolled_back.is_err() {
             self.abandon();
         }
     }
 }
 
-impl<C: Connection> Drop for Branch<C> {
+impl<C: Connection> Drop for SqlBranch<C> {
     fn drop(&mut self) {
         self.abandon();
     }
 }
 
 #[async_trait]
-impl<C: Connection> Part for Branch<C> {
+impl<C: Connection> Participant for SqlBranch<C> {
     fn id(&self) -> &BranchId {
         &self.id
     }
 
     fn resolver(&self) -> Arc<dyn Resolver> {
-        self.home.clone()
+        self.inner.clone()
     }
 
-    fn only_reads(&self) -> bool {
-        self.only_reads
+    fn is_read_only(&self) -> bool {
+        self.is_read_only
     }
 
-    fn prepares(&self) -> bool {
-        self.home.prepares()
+    fn can_prepare(&self) -> bool {
+        self.inner.can_prepare()
     }
 
-    async fn prepare(&mut self, decider: Option<String>) -> Reply {
-        if self.only_reads {
-            return self.reply(C::DIALECT.end_reading()).await;
+    async fn prepare(&mut self, decider: Option<String>) -> BranchResult {
+        if self.is_read_only {
+            return self.run_final_statements(C::DIALECT.end_read_only()).await;
         }
-        if !self.prepares() {
-            self.undo().await;
-            let name = self.home.name();
+        if !self.can_prepare() {
+            self.rollback().await;
+            let name = self.inner.name();
             let message = format!(
                 "{name} cannot prepare its branch, and another participant decides the outcome"
             );
             let error = Error::new(ErrorKind::Aborted, message);
-            return Reply::Refused(error.hint(C::DIALECT.hint_to_prepare()));
+            return BranchResult::Refused(error.hint(C::DIALECT.cannot_prepare_hint()));
         }
         self.id.decider = decider;
-        self.reply(&C::DIALECT.prepare(&self.id, self.home.is_own())).await
+        self.run_final_statements(&C::DIALECT.prepare(&self.id, self.inner.is_dedicated())).await
     }
 
-    async fn commit_last(&mut self) -> Reply {
-        self.reply(&C::DIALECT.commit_last(&self.id, self.home.is_own())).await
+    async fn commit_as_last_agent(&mut self) -> BranchResult {
+        self.run_final_statements(
+            &C::DIALECT.commit_as_last_agent(&self.id, self.inner.is_dedicated()),
+        )
+        .await
     }
 
     async fn finish(&mut self, is_commit: bool) -> bool {
@@ -218,12 +221,12 @@ impl<C: Connection> Part for Branch<C> {
         finished.inspect_err(|_| self.abandon()).is_ok()
     }
 
-    async fn leave(&mut self) {
+    async fn release(&mut self) {
         if self.is_open {
-            self.undo().await;
+            self.rollback().await;
         }
         if let Some(connection) = self.connection.take() {
-            self.home.give_back(connection);
+            self.inner.return_connection(connection);
         }
     }
 

@@ -68,12 +68,12 @@ pub(super) async fn run_autocommitted<C: Connection>(
         return connection.run(statements).await;
     }
     let enable = "SET @althing_autocommit = @@autocommit, autocommit = 1";
-    let answer = connection.run(&format!("{enable}; {statements}")).await;
-    if !matches!(answer, Err(Refusal { code: None, .. })) {
+    let response = connection.run(&format!("{enable}; {statements}")).await;
+    if !matches!(response, Err(Refusal { code: None, .. })) {
         let restored = connection.run("SET autocommit = @althing_autocommit").await;
         restored.map_err(|refusal| Refusal { code: None, ..refusal })?;
     }
-    answer
+    response
 }
 
 /// A connection with a statement in flight. Dropping it discards the connection, so that an error
@@ -221,19 +221,20 @@ mod postgres {
     }
 
     async fn run(client: &Client, statements: &str) -> Result<Vec<Vec<String>>, Refusal> {
-        let answer = client.simple_query(statements).await.map_err(|error| {
-            let said = error.as_db_error();
-            let severity = said.and_then(DbError::parsed_severity);
+        let response = client.simple_query(statements).await.map_err(|error| {
+            let reported = error.as_db_error();
+            let severity = reported.and_then(DbError::parsed_severity);
             // A fatal error during a commit does not show whether the commit happened.
             let ends_session = matches!(severity, Some(Severity::Fatal | Severity::Panic));
             let code = error.code().filter(|_| !ends_session);
             Refusal {
                 code: code.map(SqlState::code).map(str::to_owned),
-                message: said.map_or_else(|| error.to_string(), |said| said.message().to_owned()),
+                message: reported
+                    .map_or_else(|| error.to_string(), |reported| reported.message().to_owned()),
             }
         })?;
         let mut rows = Rows::default();
-        for message in answer {
+        for message in response {
             if let SimpleQueryMessage::Row(row) = message {
                 let text = |column| row.get(column).unwrap_or_default().to_owned();
                 rows.push((0..row.len()).map(text).collect());
@@ -265,8 +266,8 @@ mod mysql {
                 return Err(Refusal::out_of_sync());
             }
             let refusal = |error: mysql_async::Error| match error {
-                mysql_async::Error::Server(said) => {
-                    Refusal { code: Some(said.code.to_string()), message: said.message }
+                mysql_async::Error::Server(reported) => {
+                    Refusal { code: Some(reported.code.to_string()), message: reported.message }
                 }
                 _ => Refusal { code: None, message: error.to_string() },
             };

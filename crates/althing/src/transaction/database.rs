@@ -9,42 +9,42 @@ use futures_util::future::BoxFuture;
 use tokio::time::timeout;
 
 use super::connection::{Connection, InFlight, Refusal, check_in_sync, run_autocommitted};
-use super::dialect::{Dialect, FORGOTTEN_AT_ONCE};
+use super::dialect::{DELETE_BATCH_SIZE, Dialect};
 use super::id::{BranchId, TransactionId};
 use crate::{Error, ErrorKind};
 
 /// A SQL database that takes part in transactions. Clones share its connection pool.
-pub struct Database<C>(pub(super) Arc<Home<C>>);
+pub struct Database<C>(pub(super) Arc<DatabaseInner<C>>);
 
 /// The shared state of a [`Database`].
-pub(super) struct Home<C> {
+pub(super) struct DatabaseInner<C> {
     name: String,
-    dial: Dial<C>,
+    dial: ConnectionFactory<C>,
     /// Up to `idle_max` idle connections, each with the time it was returned.
     idle: Mutex<Vec<(C, Instant)>>,
     idle_max: usize,
-    abilities: Abilities,
-    forgetful: Vec<String>,
+    capabilities: Capabilities,
+    non_durable: Vec<String>,
 }
 
 /// Features of a database and its sessions, detected when it is opened.
 #[derive(Clone, Copy, Debug, Default)]
-struct Abilities {
+struct Capabilities {
     /// Whether the database supports prepared transactions.
-    prepares: bool,
+    can_prepare: bool,
     /// Whether sessions are exclusive to Althing and read-only outside explicit transactions. Such
     /// a session keeps its prepared statements. `BEGIN` can also be pipelined: if it fails, the
     /// statements after it cannot write.
-    is_own: bool,
+    is_dedicated: bool,
 }
 
 /// Opens a connection or takes one from the application's pool.
-type Dial<C> = Box<dyn Fn() -> BoxFuture<'static, Result<C, Error>> + Send + Sync>;
+type ConnectionFactory<C> = Box<dyn Fn() -> BoxFuture<'static, Result<C, Error>> + Send + Sync>;
 
 /// Timeout for Althing's own statements. It does not apply to the application's statements.
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
+pub(super) const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 /// A connection used within this time is assumed to be alive.
-const TRUST: Duration = Duration::from_secs(1);
+const ASSUME_ALIVE_FOR: Duration = Duration::from_secs(1);
 
 impl<C> Clone for Database<C> {
     fn clone(&self) -> Self {
@@ -79,18 +79,18 @@ impl<C: Connection> Database<C> {
         dial: impl Fn() -> BoxFuture<'static, Result<C, Error>> + Send + Sync + 'static,
     ) -> Result<Self, Error> {
         let (name, dial) = (check_name(name)?, Box::new(dial));
-        let (idle, abilities) = (Mutex::default(), Abilities::default());
-        let forgetful = Vec::new();
-        let mut home = Home { name, dial, idle, idle_max, abilities, forgetful };
-        (home.abilities, home.forgetful) = home.install().await?;
-        if !home.forgetful.is_empty() {
-            let (name, settings) = (&home.name, home.forgetful.join(", "));
+        let (idle, capabilities) = (Mutex::default(), Capabilities::default());
+        let non_durable = Vec::new();
+        let mut inner = DatabaseInner { name, dial, idle, idle_max, capabilities, non_durable };
+        (inner.capabilities, inner.non_durable) = inner.install().await?;
+        if !inner.non_durable.is_empty() {
+            let (name, settings) = (&inner.name, inner.non_durable.join(", "));
             tracing::warn!(
                 "{name} does not sync commits to disk ({settings}): a machine crash can undo \
                  its branch of a transaction while the other branches stay committed"
             );
         }
-        Ok(Self(Arc::new(home)))
+        Ok(Self(Arc::new(inner)))
     }
 }
 
@@ -104,7 +104,7 @@ impl<C: Connection> Database<C> {
     /// `fsync` in PostgreSQL, `innodb_flush_log_at_trx_commit` and `sync_binlog` in MySQL. Such a
     /// crash breaks atomicity. Opening the database also logs them as a warning.
     pub fn forgetful_settings(&self) -> &[String] {
-        &self.0.forgetful
+        &self.0.non_durable
     }
 
     /// Lists all prepared transactions in the database, including those of other programs.
@@ -129,58 +129,64 @@ impl<C: Connection> Database<C> {
     }
 }
 
-impl<C: Connection> Home<C> {
+impl<C: Connection> DatabaseInner<C> {
     /// Creates the marker table if it is missing. Returns the capabilities and the non-durable
     /// settings.
-    async fn install(&self) -> Result<(Abilities, Vec<String>), Error> {
+    async fn install(&self) -> Result<(Capabilities, Vec<String>), Error> {
         let mut in_flight = InFlight::new(self.connection().await?.0);
         let connection = in_flight.connection();
         let failed = |refusal: Refusal| {
             let message = format!("{} cannot take part in transactions: {refusal}", self.name);
             Error::new(ErrorKind::Server, message).caused_by(refusal)
         };
-        let abilities = match C::DIALECT {
+        let capabilities = match C::DIALECT {
             Dialect::Postgres => {
-                const ASK: &str = "SELECT current_setting('max_prepared_transactions') <> '0', \
+                const QUERY: &str = "SELECT current_setting('max_prepared_transactions') <> '0', \
                                    current_setting('althing.session', true) = 'own'";
-                let set = connection.run(ASK).await.map_err(failed)?.concat();
-                let is_set = |place| set.get(place).is_some_and(|set: &String| set == "t");
-                Abilities { prepares: is_set(0), is_own: is_set(1) }
+                let set = connection.run(QUERY).await.map_err(failed)?.concat();
+                let is_set = |index| set.get(index).is_some_and(|set: &String| set == "t");
+                Capabilities { can_prepare: is_set(0), is_dedicated: is_set(1) }
             }
-            Dialect::MySql => Abilities { prepares: true, is_own: false },
-            Dialect::Sqlite => Abilities::default(),
+            Dialect::MySql => Capabilities { can_prepare: true, is_dedicated: false },
+            Dialect::Sqlite => Capabilities::default(),
         };
         // A user who may not create tables can still use an existing one.
-        if run_autocommitted(connection, &C::DIALECT.find(&[])).await.is_err() {
-            let made = connection.run(&C::DIALECT.alone(C::DIALECT.install())).await;
-            if let Err(refusal) = made {
+        if run_autocommitted(connection, &C::DIALECT.find_marker(&[])).await.is_err() {
+            let created = connection.run(&C::DIALECT.allow_writes(C::DIALECT.create_table())).await;
+            if let Err(refusal) = created {
                 // Creation fails if another client creates the table concurrently.
-                run_autocommitted(connection, &C::DIALECT.find(&[])).await.map_err(|_| {
-                    let hint = format!("run this as the database owner: {}", C::DIALECT.install());
-                    failed(refusal).hint(hint)
-                })?;
+                run_autocommitted(connection, &C::DIALECT.find_marker(&[])).await.map_err(
+                    |_| {
+                        let hint = format!(
+                            "run this as the database owner: {}",
+                            C::DIALECT.create_table()
+                        );
+                        failed(refusal).hint(hint)
+                    },
+                )?;
             }
         }
         // Recovery needs the privilege to list prepared transactions.
         connection
-            .run(C::DIALECT.list())
+            .run(C::DIALECT.list_prepared())
             .await
             .map_err(|refusal| failed(refusal).hint("grant the user XA_RECOVER_ADMIN"))?;
-        let forgetful = connection.run(C::DIALECT.list_forgetful()).await.map_err(failed)?.concat();
+        let non_durable =
+            connection.run(C::DIALECT.list_non_durable_settings()).await.map_err(failed)?.concat();
         let connection = in_flight.finish();
         // A dedicated session needs setup, which this one skipped because it needs the table.
-        if !abilities.is_own {
-            self.give_back(connection);
+        if !capabilities.is_dedicated {
+            self.return_connection(connection);
         }
-        Ok((abilities, forgetful))
+        Ok((capabilities, non_durable))
     }
 
-    pub(super) const fn prepares(&self) -> bool {
-        self.abilities.prepares
+    pub(super) const fn can_prepare(&self) -> bool {
+        self.capabilities.can_prepare
     }
 
-    pub(super) const fn is_own(&self) -> bool {
-        self.abilities.is_own
+    pub(super) const fn is_dedicated(&self) -> bool {
+        self.capabilities.is_dedicated
     }
 
     /// Returns an idle or new connection, and whether it was used recently enough to assume that it
@@ -190,15 +196,17 @@ impl<C: Connection> Home<C> {
             let idle = self.idle().pop();
             match idle {
                 Some((connection, _)) if connection.is_closed() => {}
-                Some((connection, since)) => return Ok((connection, since.elapsed() < TRUST)),
+                Some((connection, since)) => {
+                    return Ok((connection, since.elapsed() < ASSUME_ALIVE_FOR));
+                }
                 None => break,
             }
         }
         let dialed = async {
             let mut in_flight = self.dial_in_sync().await?;
             let connection = in_flight.connection();
-            if self.abilities.is_own {
-                connection.run(&C::DIALECT.set_up()).await.map_err(|refusal| {
+            if self.capabilities.is_dedicated {
+                connection.run(&C::DIALECT.init_session()).await.map_err(|refusal| {
                     let message =
                         format!("cannot open a dedicated session on {}: {refusal}", self.name);
                     Error::new(ErrorKind::Server, message).caused_by(refusal)
@@ -206,7 +214,7 @@ impl<C: Connection> Home<C> {
             }
             Ok((in_flight.finish(), true))
         };
-        timeout(PATIENCE, dialed).await.unwrap_or_else(|_| {
+        timeout(REQUEST_TIMEOUT, dialed).await.unwrap_or_else(|_| {
             let message = format!("timed out connecting to {}", self.name);
             Err(Error::new(ErrorKind::Unreachable, message))
         })
@@ -228,12 +236,12 @@ impl<C: Connection> Home<C> {
     }
 
     /// Closes all idle connections. Called after one of them turns out to be dead.
-    pub(super) fn forget_idle(&self) {
+    pub(super) fn close_idle(&self) {
         self.idle().clear();
     }
 
     /// Returns a connection without an open transaction to the pool.
-    pub(super) fn give_back(&self, connection: C) {
+    pub(super) fn return_connection(&self, connection: C) {
         let mut idle = self.idle();
         if idle.len() < self.idle_max && !connection.is_closed() {
             idle.push((connection, Instant::now()));
@@ -246,9 +254,9 @@ impl<C: Connection> Home<C> {
 
     /// Kills the MySQL session that still owns a prepared branch after its coordinator crashed or
     /// was fenced.
-    async fn close_owner(&self, branch: &BranchId) {
-        let Some(look_up) = C::DIALECT.look_up(branch) else { return };
-        let found = self.run(&look_up).await.unwrap_or_default();
+    async fn kill_owning_session(&self, branch: &BranchId) {
+        let Some(select_decider) = C::DIALECT.select_decider(branch) else { return };
+        let found = self.run(&select_decider).await.unwrap_or_default();
         if let Some(session) = found.first().and_then(|row| row.get(1)) {
             // The kill is asynchronous, so a later attempt resolves the branch.
             let _ = self.run(&format!("KILL {session}")).await;
@@ -258,13 +266,17 @@ impl<C: Connection> Home<C> {
     /// Prevents the last agent from committing if it has not yet, and then looks for one of the
     /// commit markers. Both go in one request, because a proxy could route a separate read to a
     /// lagging standby.
-    async fn forbid_and_find(
+    async fn fence_and_find_marker(
         &self,
         transaction: TransactionId,
-        witnesses: &[String],
+        markers: &[String],
     ) -> Result<bool, Refusal> {
-        let (forbid, find) = (C::DIALECT.forbid(transaction), C::DIALECT.find(witnesses));
-        Ok(!self.run(&C::DIALECT.alone(&format!("{forbid}; {find}"))).await?.is_empty())
+        let (fence_last_agent, find) =
+            (C::DIALECT.fence_last_agent(transaction), C::DIALECT.find_marker(markers));
+        Ok(!self
+            .run(&C::DIALECT.allow_writes(&format!("{fence_last_agent}; {find}")))
+            .await?
+            .is_empty())
     }
 
     /// Runs statements on a pooled connection. Closes the connection if it fails.
@@ -275,16 +287,16 @@ impl<C: Connection> Home<C> {
             let connection = self.connection().await;
             let (connection, _) = connection.map_err(|error| broken(error.to_string()))?;
             let mut in_flight = InFlight::new(connection);
-            let answer = run_autocommitted(in_flight.connection(), statements);
-            let answer = timeout(PATIENCE, answer).await;
-            let answer = answer.unwrap_or_else(|_| Err(Refusal::timed_out()));
-            let answer = answer.map_err(|refusal| C::DIALECT.judge(refusal));
-            match answer {
-                Err(Refusal { code: None, .. }) if attempt == 0 => self.forget_idle(),
+            let response = run_autocommitted(in_flight.connection(), statements);
+            let response = timeout(REQUEST_TIMEOUT, response).await;
+            let response = response.unwrap_or_else(|_| Err(Refusal::timed_out()));
+            let response = response.map_err(|refusal| C::DIALECT.classify_error(refusal));
+            match response {
+                Err(Refusal { code: None, .. }) if attempt == 0 => self.close_idle(),
                 Err(Refusal { code: None, message }) => return Err(broken(message)),
-                answer => {
-                    self.give_back(in_flight.finish());
-                    return answer;
+                response => {
+                    self.return_connection(in_flight.finish());
+                    return response;
                 }
             }
         }
@@ -316,11 +328,11 @@ pub struct Prepared {
 impl Prepared {
     /// Returns the name under which the database lists the prepared transaction.
     pub fn name(&self) -> String {
-        self.branch.as_ref().map_or_else(Clone::clone, BranchId::global)
+        self.branch.as_ref().map_or_else(Clone::clone, BranchId::gid)
     }
 
     pub(super) fn is(&self, branch: &BranchId) -> bool {
-        self.branch.as_ref().is_ok_and(|found| found.witness() == branch.witness())
+        self.branch.as_ref().is_ok_and(|found| found.marker() == branch.marker())
     }
 
     /// Returns the ID of the transaction, if Althing prepared this branch.
@@ -334,7 +346,7 @@ impl Prepared {
 pub(super) enum Decider {
     Log,
     /// The name of the last agent's database.
-    Last(String),
+    LastAgent(String),
 }
 
 /// Recovery operations on a database. They do not need a branch's original connection.
@@ -353,41 +365,41 @@ pub(super) trait Resolver: Send + Sync {
     async fn finish(&self, branch: &BranchId, is_commit: bool) -> Result<bool, Refusal>;
 
     /// Returns whether any of these commit markers exists.
-    async fn has_witness(&self, witnesses: &[String]) -> Result<bool, Refusal>;
+    async fn has_marker(&self, markers: &[String]) -> Result<bool, Refusal>;
 
     /// Returns whether any branch of the transaction committed here. If none did, this database can
     /// no longer commit it as the last agent.
-    async fn knows_of(&self, transaction: TransactionId) -> Result<bool, Refusal>;
+    async fn has_committed_branch(&self, transaction: TransactionId) -> Result<bool, Refusal>;
 
     /// Returns whether this database committed as the last agent. If it did not, it no longer can.
-    async fn ask_last(&self, transaction: TransactionId) -> Result<bool, Refusal>;
+    async fn last_agent_committed(&self, transaction: TransactionId) -> Result<bool, Refusal>;
 
     /// Deletes one batch of markers older than `days`. Returns whether more may remain.
-    async fn forget(&self, days: u32) -> Result<bool, Refusal>;
+    async fn delete_old_markers(&self, days: u32) -> Result<bool, Refusal>;
 }
 
 #[async_trait]
-impl<C: Connection> Resolver for Home<C> {
+impl<C: Connection> Resolver for DatabaseInner<C> {
     fn name(&self) -> &str {
         &self.name
     }
 
     async fn prepared(&self) -> Result<Vec<Prepared>, Refusal> {
-        let rows = self.run(C::DIALECT.list()).await?;
+        let rows = self.run(C::DIALECT.list_prepared()).await?;
         let prepared = rows.iter().map(|row| {
-            let (branch, age) = C::DIALECT.read(row);
+            let (branch, age) = C::DIALECT.parse_prepared(row);
             Prepared { branch, age: age.map(Duration::from_millis) }
         });
         Ok(prepared.collect())
     }
 
     async fn decider(&self, branch: &BranchId) -> Result<Option<Decider>, Refusal> {
-        let name = match C::DIALECT.look_up(branch) {
+        let name = match C::DIALECT.select_decider(branch) {
             // The marker row, written before the prepare, names the decider.
-            Some(look_up) => self.run(&look_up).await?.into_iter().flatten().next(),
+            Some(select_decider) => self.run(&select_decider).await?.into_iter().flatten().next(),
             None => Some(branch.decider.clone().unwrap_or_default()),
         };
-        Ok(name.map(|name| if name.is_empty() { Decider::Log } else { Decider::Last(name) }))
+        Ok(name.map(|name| if name.is_empty() { Decider::Log } else { Decider::LastAgent(name) }))
     }
 
     async fn finish(&self, branch: &BranchId, is_commit: bool) -> Result<bool, Refusal> {
@@ -398,27 +410,30 @@ impl<C: Connection> Resolver for Home<C> {
                 if !self.prepared().await?.iter().any(|found| found.is(branch)) {
                     return Ok(false);
                 }
-                self.close_owner(branch).await;
+                self.kill_owning_session(branch).await;
                 Err(refusal)
             }
             Err(refusal) => Err(refusal),
         }
     }
 
-    async fn has_witness(&self, witnesses: &[String]) -> Result<bool, Refusal> {
-        Ok(!self.run(&C::DIALECT.find(witnesses)).await?.is_empty())
+    async fn has_marker(&self, markers: &[String]) -> Result<bool, Refusal> {
+        Ok(!self.run(&C::DIALECT.find_marker(markers)).await?.is_empty())
     }
 
-    async fn knows_of(&self, transaction: TransactionId) -> Result<bool, Refusal> {
-        self.forbid_and_find(transaction, &transaction.witnesses()).await
+    async fn has_committed_branch(&self, transaction: TransactionId) -> Result<bool, Refusal> {
+        self.fence_and_find_marker(transaction, &transaction.markers()).await
     }
 
-    async fn ask_last(&self, transaction: TransactionId) -> Result<bool, Refusal> {
-        self.forbid_and_find(transaction, &[transaction.last_witness()]).await
+    async fn last_agent_committed(&self, transaction: TransactionId) -> Result<bool, Refusal> {
+        self.fence_and_find_marker(transaction, &[transaction.last_agent_marker()]).await
     }
 
-    async fn forget(&self, days: u32) -> Result<bool, Refusal> {
-        let count = self.run(&C::DIALECT.alone(&C::DIALECT.forget(days))).await?.concat();
-        Ok(count.first().is_some_and(|count| *count == FORGOTTEN_AT_ONCE.to_string()))
+    async fn delete_old_markers(&self, days: u32) -> Result<bool, Refusal> {
+        let count = self
+            .run(&C::DIALECT.allow_writes(&C::DIALECT.delete_old_markers(days)))
+            .await?
+            .concat();
+        Ok(count.first().is_some_and(|count| *count == DELETE_BATCH_SIZE.to_string()))
     }
 }

@@ -11,7 +11,7 @@ use super::xid::{FORMAT, RECOVER, Xid};
 use crate::{Error, ErrorKind};
 
 /// The table of commit markers, in the connection's default schema or database.
-pub(super) const TABLE: &str = "althing_transactions";
+pub(super) const MARKER_TABLE: &str = "althing_transactions";
 
 /// The SQL dialect of a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,19 +28,19 @@ pub enum Dialect {
 pub(super) const SESSION_RESET: &str = "26000";
 
 /// Maximum markers deleted per statement, so that inserts are not blocked for long.
-pub(super) const FORGOTTEN_AT_ONCE: usize = 1000;
+pub(super) const DELETE_BATCH_SIZE: usize = 1000;
 
 /// Hint for a transaction that writes to several participants that cannot prepare.
-pub(super) const ONLY_ONE: &str =
+pub(super) const ONE_UNPREPARED_WRITER_HINT: &str =
     "a transaction can write to at most one participant that cannot prepare";
 
 impl Dialect {
     /// Initializes a dedicated PostgreSQL session. The statements fail in any other session.
-    pub(super) fn set_up(self) -> String {
+    pub(super) fn init_session(self) -> String {
         format!(
             "SELECT current_setting('althing.session'); \
-             PREPARE althing_witness(text) AS INSERT INTO {TABLE} (id) VALUES ({})",
-            witness_of("$1", true)
+             PREPARE althing_witness(text) AS INSERT INTO {MARKER_TABLE} (id) VALUES ({})",
+            marker_expression("$1", true)
         )
     }
 
@@ -50,9 +50,9 @@ impl Dialect {
     /// whether the application has ended it. `DEFERRABLE` serves the same purpose: it has no effect
     /// on a read-write transaction and costs less than a setting. However, it survives `COMMIT AND
     /// CHAIN`.
-    pub(super) fn begin(self, branch: &BranchId, is_own: bool) -> String {
+    pub(super) fn begin(self, branch: &BranchId, is_dedicated: bool) -> String {
         match self {
-            Self::Postgres if is_own => "BEGIN READ WRITE, DEFERRABLE".to_owned(),
+            Self::Postgres if is_dedicated => "BEGIN READ WRITE, DEFERRABLE".to_owned(),
             Self::Postgres => "BEGIN; SET LOCAL althing.branch = 'open'".to_owned(),
             Self::MySql => format!("XA START {}", xid(branch)),
             // Other branches depend on this commit, so `extra` also syncs the directory.
@@ -63,7 +63,7 @@ impl Dialect {
     }
 
     /// Begins a read-only branch.
-    pub(super) const fn begin_reading(self) -> &'static str {
+    pub(super) const fn begin_read_only(self) -> &'static str {
         match self {
             Self::Postgres => "BEGIN READ ONLY",
             Self::MySql => "START TRANSACTION READ ONLY",
@@ -72,7 +72,7 @@ impl Dialect {
     }
 
     /// Ends a read-only branch.
-    pub(super) const fn end_reading(self) -> &'static str {
+    pub(super) const fn end_read_only(self) -> &'static str {
         match self {
             Self::Postgres | Self::MySql => "COMMIT",
             Self::Sqlite => "PRAGMA query_only = off; COMMIT",
@@ -85,38 +85,39 @@ impl Dialect {
     /// TRANSACTION` rolls back but reports success; the insert fails there instead. The insert also
     /// fails if the application has ended the transaction: the marker is then NULL, or the session
     /// is read-only.
-    pub(super) fn prepare(self, branch: &BranchId, is_own: bool) -> String {
-        let witness = self.write_witness(branch, &branch.witness(), is_own);
+    pub(super) fn prepare(self, branch: &BranchId, is_dedicated: bool) -> String {
+        let marker = self.insert_marker(branch, &branch.marker(), is_dedicated);
         match self {
-            Self::Postgres => format!("{witness}; PREPARE TRANSACTION '{}'", branch.global()),
-            Self::MySql => format!("{witness}; XA END {0}; XA PREPARE {0}", xid(branch)),
+            Self::Postgres => format!("{marker}; PREPARE TRANSACTION '{}'", branch.gid()),
+            Self::MySql => format!("{marker}; XA END {0}; XA PREPARE {0}", xid(branch)),
             Self::Sqlite => unreachable!("it is never asked to prepare"),
         }
     }
 
     /// Inserts the last agent's commit marker and commits in one phase.
-    pub(super) fn commit_last(self, branch: &BranchId, is_own: bool) -> String {
-        let witness = self.write_witness(branch, &branch.transaction.last_witness(), is_own);
+    pub(super) fn commit_as_last_agent(self, branch: &BranchId, is_dedicated: bool) -> String {
+        let marker =
+            self.insert_marker(branch, &branch.transaction.last_agent_marker(), is_dedicated);
         match self {
-            Self::Postgres => format!("{witness}; COMMIT"),
-            Self::MySql => format!("{witness}; XA END {0}; XA COMMIT {0} ONE PHASE", xid(branch)),
-            Self::Sqlite => format!("RELEASE althing; {witness}; COMMIT"),
+            Self::Postgres => format!("{marker}; COMMIT"),
+            Self::MySql => format!("{marker}; XA END {0}; XA COMMIT {0} ONE PHASE", xid(branch)),
+            Self::Sqlite => format!("RELEASE althing; {marker}; COMMIT"),
         }
     }
 
-    fn write_witness(self, branch: &BranchId, witness: &str, is_own: bool) -> String {
+    fn insert_marker(self, branch: &BranchId, marker: &str, is_dedicated: bool) -> String {
         match self {
-            Self::Postgres if is_own => format!("EXECUTE althing_witness('{witness}')"),
+            Self::Postgres if is_dedicated => format!("EXECUTE althing_witness('{marker}')"),
             Self::Postgres => {
-                let witness = witness_of(&format!("'{witness}'"), false);
-                format!("INSERT INTO {TABLE} (id) VALUES ({witness})")
+                let marker = marker_expression(&format!("'{marker}'"), false);
+                format!("INSERT INTO {MARKER_TABLE} (id) VALUES ({marker})")
             }
             Self::MySql => format!(
-                "INSERT INTO {TABLE} (id, session, decider) \
-                 VALUES ('{witness}', CONNECTION_ID(), '{}')",
+                "INSERT INTO {MARKER_TABLE} (id, session, decider) \
+                 VALUES ('{marker}', CONNECTION_ID(), '{}')",
                 branch.decider.as_deref().unwrap_or_default()
             ),
-            Self::Sqlite => format!("INSERT INTO {TABLE} (id) VALUES ('{witness}')"),
+            Self::Sqlite => format!("INSERT INTO {MARKER_TABLE} (id) VALUES ('{marker}')"),
         }
     }
 
@@ -124,12 +125,12 @@ impl Dialect {
     /// have to be killed. An XA name is fixed before the decider is known, so only the uncommitted
     /// marker row has it. Returns `None` for other dialects: PostgreSQL has the decider in the
     /// branch name.
-    pub(super) fn look_up(self, branch: &BranchId) -> Option<String> {
-        let witness = branch.witness();
+    pub(super) fn select_decider(self, branch: &BranchId) -> Option<String> {
+        let marker = branch.marker();
         (self == Self::MySql).then(|| {
             format!(
                 "SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED; \
-                 SELECT decider, session FROM {TABLE} WHERE id = '{witness}'"
+                 SELECT decider, session FROM {MARKER_TABLE} WHERE id = '{marker}'"
             )
         })
     }
@@ -138,7 +139,7 @@ impl Dialect {
     pub(super) fn finish(self, branch: &BranchId, is_commit: bool) -> String {
         let verb = if is_commit { "COMMIT" } else { "ROLLBACK" };
         match self {
-            Self::Postgres => format!("{verb} PREPARED {}", literal(&branch.global())),
+            Self::Postgres => format!("{verb} PREPARED {}", literal(&branch.gid())),
             Self::MySql => format!("XA {verb} {}", xid(branch)),
             // SQLite has no prepared branches. This fails with the code that means "not found".
             Self::Sqlite => "ROLLBACK".to_owned(),
@@ -146,7 +147,7 @@ impl Dialect {
     }
 
     /// Rolls back an unprepared branch. Run the statements separately, because the first may fail.
-    pub(super) fn undo(self, branch: &BranchId) -> Vec<String> {
+    pub(super) fn rollback(self, branch: &BranchId) -> Vec<String> {
         match self {
             Self::Postgres | Self::Sqlite => vec!["ROLLBACK".to_owned()],
             Self::MySql => {
@@ -156,7 +157,7 @@ impl Dialect {
     }
 
     /// Lists the settings that let a machine crash undo a prepared or committed branch.
-    pub(super) const fn list_forgetful(self) -> &'static str {
+    pub(super) const fn list_non_durable_settings(self) -> &'static str {
         match self {
             Self::Postgres => {
                 "SELECT name FROM pg_settings WHERE name = 'fsync' AND setting = 'off'"
@@ -173,7 +174,7 @@ impl Dialect {
 
     /// Lists all prepared transactions. PostgreSQL's list is filtered to the current database,
     /// because a session cannot resolve those of other databases.
-    pub(super) const fn list(self) -> &'static str {
+    pub(super) const fn list_prepared(self) -> &'static str {
         match self {
             Self::Postgres => {
                 "SELECT gid, floor(1000 * extract(epoch FROM clock_timestamp() - prepared)) \
@@ -186,8 +187,8 @@ impl Dialect {
 
     /// Parses a row of `list_prepared` into the branch ID (or the raw name, if another program
     /// prepared it) and its age in milliseconds, if known.
-    pub(super) fn read(self, row: &[String]) -> (Result<BranchId, String>, Option<u64>) {
-        let column = |place: usize| row.get(place).map_or("", String::as_str);
+    pub(super) fn parse_prepared(self, row: &[String]) -> (Result<BranchId, String>, Option<u64>) {
+        let column = |index: usize| row.get(index).map_or("", String::as_str);
         match self {
             Self::Postgres | Self::Sqlite => {
                 let branch = BranchId::parse(column(0)).ok_or_else(|| column(0).to_owned());
@@ -201,10 +202,10 @@ impl Dialect {
     }
 
     /// Selects one of these commit markers, if any exists.
-    pub(super) fn find(self, witnesses: &[String]) -> String {
-        let names = witnesses.join("', '");
+    pub(super) fn find_marker(self, markers: &[String]) -> String {
+        let names = markers.join("', '");
         let select = format!(
-            "SELECT id FROM {TABLE} WHERE id IN ('{names}') AND outcome = 'commit' LIMIT 1"
+            "SELECT id FROM {MARKER_TABLE} WHERE id IN ('{names}') AND outcome = 'commit' LIMIT 1"
         );
         match self {
             Self::Postgres | Self::Sqlite => select,
@@ -216,30 +217,30 @@ impl Dialect {
     /// Inserts an abort marker, which prevents the last agent from committing unless it already
     /// has. A commit in progress blocks the insert. The wait is limited, so that an abandoned query
     /// does not occupy a connection; the caller retries.
-    pub(super) fn forbid(self, transaction: TransactionId) -> String {
-        let id = transaction.last_witness();
+    pub(super) fn fence_last_agent(self, transaction: TransactionId) -> String {
+        let id = transaction.last_agent_marker();
         let insert = format!(
-            "INSERT INTO {TABLE} (id, outcome) VALUES ('{id}', 'abort') ON CONFLICT DO NOTHING"
+            "INSERT INTO {MARKER_TABLE} (id, outcome) VALUES ('{id}', 'abort') ON CONFLICT DO NOTHING"
         );
         match self {
             Self::Postgres => format!("SET LOCAL lock_timeout = '5s'; {insert}"),
             Self::Sqlite => insert,
             Self::MySql => {
-                format!("INSERT IGNORE INTO {TABLE} (id, outcome) VALUES ('{id}', 'abort')")
+                format!("INSERT IGNORE INTO {MARKER_TABLE} (id, outcome) VALUES ('{id}', 'abort')")
             }
         }
     }
 
     /// Inserts a barrier row unless it exists. The row is postdated to outlast commit markers by
     /// eleven months, because a compensation can arrive for as long as it is retried.
-    pub(super) fn claim(self, id: &str) -> String {
-        const LONGER_DAYS: u32 = 335;
+    pub(super) fn insert_barrier(self, id: &str) -> String {
+        const EXTRA_RETENTION_DAYS: u32 = 335;
         let written = match self {
-            Self::Postgres => format!("now() + interval '{LONGER_DAYS} days'"),
-            Self::Sqlite => format!("datetime('now', '{LONGER_DAYS} days')"),
-            Self::MySql => format!("NOW() + INTERVAL {LONGER_DAYS} DAY"),
+            Self::Postgres => format!("now() + interval '{EXTRA_RETENTION_DAYS} days'"),
+            Self::Sqlite => format!("datetime('now', '{EXTRA_RETENTION_DAYS} days')"),
+            Self::MySql => format!("NOW() + INTERVAL {EXTRA_RETENTION_DAYS} DAY"),
         };
-        let row = format!("INTO {TABLE} (id, written) VALUES ('{id}', {written})");
+        let row = format!("INTO {MARKER_TABLE} (id, written) VALUES ('{id}', {written})");
         match self {
             Self::Postgres | Self::Sqlite => {
                 format!("INSERT {row} ON CONFLICT DO NOTHING RETURNING id")
@@ -249,7 +250,7 @@ impl Dialect {
     }
 
     /// Returns whether the result of `insert_barrier` shows a new row.
-    pub(super) fn has_claimed(self, rows: &[Vec<String>]) -> bool {
+    pub(super) fn was_inserted(self, rows: &[Vec<String>]) -> bool {
         let first = rows.first().and_then(|row| row.first());
         first.is_some_and(|first| self != Self::MySql || first == "1")
     }
@@ -274,7 +275,7 @@ impl Dialect {
     }
 
     /// Lets statements write outside an explicit transaction, even in a read-only session.
-    pub(super) fn alone(self, statements: &str) -> String {
+    pub(super) fn allow_writes(self, statements: &str) -> String {
         match self {
             Self::Postgres => format!("SET transaction_read_only = off; {statements}"),
             Self::MySql | Self::Sqlite => statements.to_owned(),
@@ -282,7 +283,7 @@ impl Dialect {
     }
 
     /// Creates the table of commit markers.
-    pub(super) const fn install(self) -> &'static str {
+    pub(super) const fn create_table(self) -> &'static str {
         match self {
             Self::Postgres => {
                 "CREATE TABLE IF NOT EXISTS althing_transactions (\
@@ -310,41 +311,41 @@ impl Dialect {
     }
 
     /// Deletes one batch of markers older than `days`, and selects their count.
-    pub(super) fn forget(self, days: u32) -> String {
-        const MAX: usize = FORGOTTEN_AT_ONCE;
+    pub(super) fn delete_old_markers(self, days: u32) -> String {
+        const MAX: usize = DELETE_BATCH_SIZE;
         match self {
             Self::Postgres => format!(
-                "WITH gone AS (DELETE FROM {TABLE} WHERE id IN (SELECT id FROM {TABLE} \
+                "WITH gone AS (DELETE FROM {MARKER_TABLE} WHERE id IN (SELECT id FROM {MARKER_TABLE} \
                  WHERE written < now() - interval '{days} days' LIMIT {MAX}) RETURNING id) \
                  SELECT count(*) FROM gone"
             ),
             Self::MySql => format!(
-                "DELETE FROM {TABLE} WHERE written < NOW() - INTERVAL {days} DAY LIMIT {MAX}; \
+                "DELETE FROM {MARKER_TABLE} WHERE written < NOW() - INTERVAL {days} DAY LIMIT {MAX}; \
                  SELECT ROW_COUNT()"
             ),
             Self::Sqlite => format!(
-                "DELETE FROM {TABLE} WHERE id IN (SELECT id FROM {TABLE} \
+                "DELETE FROM {MARKER_TABLE} WHERE id IN (SELECT id FROM {MARKER_TABLE} \
                  WHERE written < datetime('now', '-{days} days') LIMIT {MAX}); SELECT changes()"
             ),
         }
     }
 
     /// Returns the hint for a database that must prepare but cannot.
-    pub(super) const fn hint_to_prepare(self) -> &'static str {
+    pub(super) const fn cannot_prepare_hint(self) -> &'static str {
         match self {
             Self::Postgres => {
                 "set max_prepared_transactions in postgresql.conf to at least max_connections, \
                  and restart the server"
             }
-            Self::MySql | Self::Sqlite => ONLY_ONE,
+            Self::MySql | Self::Sqlite => ONE_UNPREPARED_WRITER_HINT,
         }
     }
 
     /// Removes the code from connection-level errors, which marks the outcome as unknown. Servers
     /// and proxies can return these errors for a commit that succeeded.
-    pub(super) fn judge(self, refusal: Refusal) -> Refusal {
+    pub(super) fn classify_error(self, refusal: Refusal) -> Refusal {
         let code = refusal.code.as_deref().unwrap_or_default();
-        let is_of_connection = match self {
+        let is_connection_error = match self {
             // Class 08 is connection exception, and class 57 is operator intervention.
             Self::Postgres => code.starts_with("08") || code.starts_with("57"),
             // Server shutdown, network errors, a killed statement or session, and a failed binary
@@ -357,7 +358,7 @@ impl Dialect {
             .contains(&code),
             Self::Sqlite => false,
         };
-        if is_of_connection { Refusal { code: None, ..refusal } } else { refusal }
+        if is_connection_error { Refusal { code: None, ..refusal } } else { refusal }
     }
 
     /// Returns whether the error means that the prepared branch does not exist.
@@ -371,13 +372,13 @@ impl Dialect {
     }
 
     /// Converts a failed prepare or commit into an `Aborted` error with a hint.
-    pub(super) fn explain(self, place: &str, refusal: &Refusal) -> Error {
-        const ENDED_BY_HAND: &str =
+    pub(super) fn abort_error(self, database: &str, refusal: &Refusal) -> Error {
+        const ENDED_BY_APPLICATION: &str =
             "the transaction was ended by a COMMIT or ROLLBACK from the application";
-        let said = format!("{place} could not prepare its branch: {refusal}");
+        let message = format!("{database} could not prepare its branch: {refusal}");
         let hint = match refusal.code.as_deref().unwrap_or_default() {
             "25P02" => "an earlier statement failed; check its error",
-            "23502" | "25006" => ENDED_BY_HAND,
+            "23502" | "25006" => ENDED_BY_APPLICATION,
             SESSION_RESET => {
                 "the session was reset by a DISCARD or DEALLOCATE from the application"
             }
@@ -387,14 +388,14 @@ impl Dialect {
             "0A000" => {
                 "a branch can use neither temporary tables nor LISTEN, NOTIFY or cursors WITH HOLD"
             }
-            "1" if refusal.message.contains("savepoint") => ENDED_BY_HAND,
+            "1" if refusal.message.contains("savepoint") => ENDED_BY_APPLICATION,
             "5" => "another connection locked the SQLite file for too long; retry the transaction",
             "42P01" | "1146" => {
                 "the table althing_transactions is missing; reopen the database to create it"
             }
             _ => "",
         };
-        let error = Error::new(ErrorKind::Aborted, said).caused_by(refusal.clone());
+        let error = Error::new(ErrorKind::Aborted, message).caused_by(refusal.clone());
         if hint.is_empty() { error } else { error.hint(hint) }
     }
 }
@@ -403,8 +404,8 @@ impl Dialect {
 /// the current transaction is not the one that Althing began. It also turns `synchronous_commit` on
 /// if it is off, because other branches depend on this commit. Other values of that setting are
 /// kept.
-fn witness_of(name: &str, is_own: bool) -> String {
-    let is_same = match is_own {
+fn marker_expression(name: &str, is_dedicated: bool) -> String {
+    let is_same = match is_dedicated {
         true => "current_setting('transaction_deferrable') = 'on'",
         false => "current_setting('althing.branch', true) = 'open'",
     };

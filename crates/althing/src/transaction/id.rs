@@ -12,7 +12,7 @@ use crate::{Error, ErrorKind};
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TransactionId {
     /// The ID of the decision log.
-    pub(crate) owner: u64,
+    pub(crate) log_id: u64,
     /// Chosen randomly each time the log is opened, so that IDs are unique across restarts.
     pub(crate) run: u64,
     /// Sequence number within the run.
@@ -35,29 +35,30 @@ const PREFIX: &str = "althing:";
 
 impl BranchId {
     /// Returns the name of the prepared transaction in PostgreSQL, which allows 199 bytes.
-    pub(crate) fn global(&self) -> String {
+    pub(crate) fn gid(&self) -> String {
         let decider = self.decider.as_ref().map_or_else(String::new, |name| format!("@{name}"));
-        format!("{PREFIX}{}{decider}", self.witness())
+        format!("{PREFIX}{}{decider}", self.marker())
     }
 
     /// Returns the ID of this branch's commit marker.
-    pub(crate) fn witness(&self) -> String {
+    pub(crate) fn marker(&self) -> String {
         format!("{}:{}", self.transaction, self.branch)
     }
 
     /// Parses the output of [`Self::gid`]. Returns `None` for names from other programs.
-    pub(crate) fn parse(global: &str) -> Option<Self> {
-        let (transaction, rest) = global.strip_prefix(PREFIX)?.split_once(':')?;
+    pub(crate) fn parse(gid: &str) -> Option<Self> {
+        let (transaction, rest) = gid.strip_prefix(PREFIX)?.split_once(':')?;
         match rest.split_once('@') {
-            Some((branch, decider)) => {
-                Some(Self { decider: Some(decider.to_owned()), ..Self::of(transaction, branch)? })
-            }
-            None => Self::of(transaction, rest),
+            Some((branch, decider)) => Some(Self {
+                decider: Some(decider.to_owned()),
+                ..Self::from_xid(transaction, branch)?
+            }),
+            None => Self::from_xid(transaction, rest),
         }
     }
 
     /// Parses the two parts of an XA name. MySQL allows 64 bytes for each.
-    pub(crate) fn of(transaction: &str, branch: &str) -> Option<Self> {
+    pub(crate) fn from_xid(transaction: &str, branch: &str) -> Option<Self> {
         let (transaction, branch) = (transaction.parse().ok()?, branch.parse().ok()?);
         Some(Self { transaction, branch, decider: None })
     }
@@ -65,25 +66,25 @@ impl BranchId {
 
 impl TransactionId {
     /// Maximum branches of a transaction.
-    pub(crate) const PARTS_MAX: u64 = 64;
+    pub(crate) const BRANCHES_MAX: u64 = 64;
 
     /// Returns every marker ID that the transaction can have. Markers are looked up by exact ID,
     /// because not every server can use an index for a prefix search.
-    pub(crate) fn witnesses(self) -> Vec<String> {
-        let parts = (1..=Self::PARTS_MAX).map(|branch| format!("{self}:{branch}"));
-        parts.chain([self.last_witness()]).collect()
+    pub(crate) fn markers(self) -> Vec<String> {
+        let parts = (1..=Self::BRANCHES_MAX).map(|branch| format!("{self}:{branch}"));
+        parts.chain([self.last_agent_marker()]).collect()
     }
 
     /// Returns the ID of the last agent's commit marker.
-    pub(crate) fn last_witness(self) -> String {
+    pub(crate) fn last_agent_marker(self) -> String {
         format!("{self}:last")
     }
 }
 
 impl fmt::Display for TransactionId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { owner, run, number } = self;
-        write!(f, "{owner:016x}-{run:016x}-{number:x}")
+        let Self { log_id, run, number } = self;
+        write!(f, "{log_id:016x}-{run:016x}-{number:x}")
     }
 }
 
@@ -97,12 +98,12 @@ impl FromStr for TransactionId {
     type Err = Error;
 
     fn from_str(text: &str) -> Result<Self, Error> {
-        let wrong = || Error::new(ErrorKind::Input, format!("invalid transaction ID `{text}`"));
+        let invalid = || Error::new(ErrorKind::Input, format!("invalid transaction ID `{text}`"));
         let mut parts = text.split('-').map(|part| u64::from_str_radix(part, 16));
-        let mut part = || parts.next().and_then(Result::ok).ok_or_else(wrong);
-        let id = Self { owner: part()?, run: part()?, number: part()? };
+        let mut part = || parts.next().and_then(Result::ok).ok_or_else(invalid);
+        let id = Self { log_id: part()?, run: part()?, number: part()? };
         // Accepts only the canonical form, so that a parsed ID formats to the same text.
-        if id.to_string() == text { Ok(id) } else { Err(wrong()) }
+        if id.to_string() == text { Ok(id) } else { Err(invalid()) }
     }
 }
 
@@ -111,13 +112,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_fit_and_are_read_back() {
-        let transaction = TransactionId { owner: u64::MAX, run: u64::MAX, number: u64::MAX };
+    fn names_fit_the_length_limits_and_round_trip() {
+        let transaction = TransactionId { log_id: u64::MAX, run: u64::MAX, number: u64::MAX };
         for decider in [None, Some("a".repeat(24))] {
             let branch = BranchId { transaction, branch: u64::MAX, decider };
-            assert_eq!(BranchId::parse(&branch.global()).as_ref(), Some(&branch));
-            assert!(branch.global().len() <= 199 && transaction.to_string().len() <= 64);
-            assert!(branch.witness().len() <= 120);
+            assert_eq!(BranchId::parse(&branch.gid()).as_ref(), Some(&branch));
+            assert!(branch.gid().len() <= 199 && transaction.to_string().len() <= 64);
+            assert!(branch.marker().len() <= 120);
         }
         for foreign in ["", "other", "althing:", "althing:1-2-3:1", "althing:x:1"] {
             assert_eq!(BranchId::parse(foreign), None, "{foreign}");

@@ -8,10 +8,10 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 
-use super::branch::{Part, Reply};
+use super::branch::{BranchResult, Participant};
 use super::connection::Refusal;
 use super::database::{Decider, Prepared, Resolver, check_name};
-use super::dialect::ONLY_ONE;
+use super::dialect::ONE_UNPREPARED_WRITER_HINT;
 use super::id::{BranchId, TransactionId};
 use crate::engines::etcd::changes::{self, Changes};
 use crate::{Error, ErrorKind};
@@ -99,12 +99,12 @@ impl Keys {
 }
 
 /// A cluster's branch of a transaction.
-pub(super) struct Branch {
+pub(super) struct KeyspaceBranch {
     id: BranchId,
     keys: Keys,
 }
 
-impl Branch {
+impl KeyspaceBranch {
     pub(super) fn begin(keyspace: &Keyspace, transaction: TransactionId, number: u64) -> Self {
         let id = BranchId { transaction, branch: number, decider: None };
         Self { id, keys: Keys::new(keyspace.0.clone()) }
@@ -115,14 +115,14 @@ impl Branch {
         Error::new(ErrorKind::Aborted, format!("the branch on {name} failed: {why}"))
     }
 
-    fn has_changed(&self) -> Reply {
+    fn conflict(&self) -> BranchResult {
         let error = self.refused("a key was modified after the transaction read it");
-        Reply::Refused(error.hint("retry the transaction"))
+        BranchResult::Refused(error.hint("retry the transaction"))
     }
 }
 
 #[async_trait]
-impl Part for Branch {
+impl Participant for KeyspaceBranch {
     fn id(&self) -> &BranchId {
         &self.id
     }
@@ -131,44 +131,44 @@ impl Part for Branch {
         self.keys.cluster.clone()
     }
 
-    fn only_reads(&self) -> bool {
+    fn is_read_only(&self) -> bool {
         self.keys.changes.written.is_empty()
     }
 
-    fn prepares(&self) -> bool {
+    fn can_prepare(&self) -> bool {
         false
     }
 
-    fn can_be_overtaken(&self) -> bool {
+    fn has_unvalidated_reads(&self) -> bool {
         !self.keys.changes.read.is_empty()
     }
 
-    async fn prepare(&mut self, _: Option<String>) -> Reply {
-        if !self.only_reads() {
+    async fn prepare(&mut self, _: Option<String>) -> BranchResult {
+        if !self.is_read_only() {
             let error =
                 self.refused("it cannot prepare, and another participant decides the outcome");
-            return Reply::Refused(error.hint(ONLY_ONE));
+            return BranchResult::Refused(error.hint(ONE_UNPREPARED_WRITER_HINT));
         }
         match self.keys.cluster.keys.are_unchanged(&self.keys.changes).await {
-            Ok(true) => Reply::Done,
-            Ok(false) => self.has_changed(),
-            Err(error) => Reply::Refused(self.refused(&error).caused_by(error)),
+            Ok(true) => BranchResult::Done,
+            Ok(false) => self.conflict(),
+            Err(error) => BranchResult::Refused(self.refused(&error).caused_by(error)),
         }
     }
 
-    async fn commit_last(&mut self) -> Reply {
+    async fn commit_as_last_agent(&mut self) -> BranchResult {
         let keys = &self.keys.cluster.keys;
-        let name = self.id.transaction.last_witness();
+        let name = self.id.transaction.last_agent_marker();
         let failed = match keys.commit(&name, &self.keys.changes).await {
-            Ok(true) => return Reply::Done,
-            Ok(false) => self.has_changed(),
-            Err(error) => Reply::Refused(self.refused(&error).caused_by(error)),
+            Ok(true) => return BranchResult::Done,
+            Ok(false) => self.conflict(),
+            Err(error) => BranchResult::Refused(self.refused(&error).caused_by(error)),
         };
         // The request may still arrive. This query fences it and returns the final outcome.
         match keys.has_committed(&name).await {
-            Ok(true) => Reply::Done,
+            Ok(true) => BranchResult::Done,
             Ok(false) => failed,
-            Err(error) => Reply::Unknown(self.refused(&error).caused_by(error)),
+            Err(error) => BranchResult::Unknown(self.refused(&error).caused_by(error)),
         }
     }
 
@@ -177,7 +177,7 @@ impl Part for Branch {
         true
     }
 
-    async fn leave(&mut self) {}
+    async fn release(&mut self) {}
 
     fn connection(&self) -> &dyn Any {
         &self.keys
@@ -206,23 +206,23 @@ impl Resolver for Cluster {
         Ok(false)
     }
 
-    async fn has_witness(&self, _: &[String]) -> Result<bool, Refusal> {
+    async fn has_marker(&self, _: &[String]) -> Result<bool, Refusal> {
         Ok(false)
     }
 
-    async fn knows_of(&self, transaction: TransactionId) -> Result<bool, Refusal> {
-        self.ask_last(transaction).await
+    async fn has_committed_branch(&self, transaction: TransactionId) -> Result<bool, Refusal> {
+        self.last_agent_committed(transaction).await
     }
 
-    async fn ask_last(&self, transaction: TransactionId) -> Result<bool, Refusal> {
-        self.keys.has_committed(&transaction.last_witness()).await.map_err(silent)
+    async fn last_agent_committed(&self, transaction: TransactionId) -> Result<bool, Refusal> {
+        self.keys.has_committed(&transaction.last_agent_marker()).await.map_err(connection_error)
     }
 
-    async fn forget(&self, days: u32) -> Result<bool, Refusal> {
-        self.keys.forget(24 * days).await.map_err(silent)
+    async fn delete_old_markers(&self, days: u32) -> Result<bool, Refusal> {
+        self.keys.forget(24 * days).await.map_err(connection_error)
     }
 }
 
-fn silent(error: Error) -> Refusal {
+fn connection_error(error: Error) -> Refusal {
     Refusal { code: None, message: error.to_string() }
 }

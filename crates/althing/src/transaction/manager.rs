@@ -12,12 +12,12 @@ use tokio::time::timeout;
 
 use super::connection::Connection;
 use super::database::{Database, Resolver};
+use super::handle::{Protocol, Transaction};
 use super::id::TransactionId;
 #[cfg(feature = "etcd")]
 use super::keyspace::Keyspace;
 use super::log::{self, DecisionLog};
 use super::sweep::{Doubt, Findings, sweep};
-use super::unit::{Protocol, Transaction};
 use crate::{EngineUrl, Error, ErrorKind};
 
 /// The transaction manager: coordinates transactions across databases, and recovers unfinished ones
@@ -33,7 +33,7 @@ pub struct Transactions {
 pub struct Opening {
     log: String,
     databases: Vec<Arc<dyn Resolver>>,
-    every: Duration,
+    interval: Duration,
 }
 
 /// The outcome of a transaction.
@@ -55,18 +55,18 @@ pub(super) struct Shared {
     next: AtomicU64,
     /// Transactions in progress in this process, and whether each is already committed.
     active: Mutex<BTreeMap<TransactionId, bool>>,
-    turns: Arc<Semaphore>,
+    commit_permits: Arc<Semaphore>,
     /// Wakes the background sweep when a transaction leaves unresolved branches.
-    leftovers: Notify,
+    sweep_needed: Notify,
     findings: Mutex<Findings>,
     /// The unresolved branches of the last sweep; `None` before the first. The lock also serializes
     /// sweeps.
-    left: tokio::sync::Mutex<Option<Vec<Doubt>>>,
+    last_unresolved: tokio::sync::Mutex<Option<Vec<Doubt>>>,
 }
 
 impl Transactions {
     /// Maximum concurrent commits. Further commits wait.
-    const TURNS: usize = 1024;
+    const CONCURRENT_COMMITS_MAX: usize = 1024;
 
     /// Returns a builder for a manager with this decision log:
     ///
@@ -74,15 +74,15 @@ impl Transactions {
     /// - `etcd://HOST/NAME`: an Althing or etcd cluster, so that another process can take over.
     ///   Opening this log fences the process that had it open.
     pub fn with_log(log: impl Into<String>) -> Opening {
-        Opening { log: log.into(), databases: Vec::new(), every: Duration::from_secs(10) }
+        Opening { log: log.into(), databases: Vec::new(), interval: Duration::from_secs(10) }
     }
 
     /// Begins a transaction. Does not contact any database yet.
     pub fn begin(&self, protocol: Protocol) -> Transaction {
         let number = self.shared.next.fetch_add(1, Ordering::Relaxed);
-        let id = TransactionId { owner: self.shared.log.owner(), run: self.shared.run, number };
+        let id = TransactionId { log_id: self.shared.log.log_id(), run: self.shared.run, number };
         self.shared.active().insert(id, false);
-        Transaction::new(protocol, Active { id, shared: self.shared.clone() })
+        Transaction::new(protocol, ActiveGuard { id, shared: self.shared.clone() })
     }
 
     /// Looks up the outcome of a transaction, typically after a commit failed with
@@ -94,7 +94,7 @@ impl Transactions {
     /// # Errors
     /// The transaction belongs to another decision log, or the log or a database is unreachable.
     pub async fn outcome(&self, id: TransactionId) -> Result<Outcome, Error> {
-        if id.owner != self.shared.log.owner() {
+        if id.log_id != self.shared.log.log_id() {
             let message = format!("transaction {id} belongs to another decision log");
             return Err(Error::new(ErrorKind::Input, message));
         }
@@ -105,7 +105,7 @@ impl Transactions {
             return Ok(Outcome::Committed);
         }
         for (name, database) in &self.shared.databases {
-            let found = database.knows_of(id).await.map_err(|refusal| {
+            let found = database.has_committed_branch(id).await.map_err(|refusal| {
                 let message = format!("cannot query {name} for the outcome of {id}: {refusal}");
                 Error::new(ErrorKind::Unreachable, message).caused_by(refusal)
             })?;
@@ -164,8 +164,8 @@ impl Opening {
     }
 
     /// Sets the interval between background recovery sweeps. Default: 10 seconds.
-    pub const fn sweeps_every(mut self, every: Duration) -> Self {
-        self.every = every;
+    pub const fn sweeps_every(mut self, interval: Duration) -> Self {
+        self.interval = interval;
         self
     }
 
@@ -191,24 +191,25 @@ impl Opening {
             run: rand::random(),
             next: AtomicU64::new(1),
             active: Mutex::default(),
-            turns: Arc::new(Semaphore::new(Transactions::TURNS)),
-            leftovers: Notify::new(),
+            commit_permits: Arc::new(Semaphore::new(Transactions::CONCURRENT_COMMITS_MAX)),
+            sweep_needed: Notify::new(),
             findings: Mutex::default(),
-            left: tokio::sync::Mutex::default(),
+            last_unresolved: tokio::sync::Mutex::default(),
         });
-        let sweeper = tokio::spawn(sweep_for_ever(shared.clone(), self.every)).abort_handle();
+        let sweeper =
+            tokio::spawn(sweep_periodically(shared.clone(), self.interval)).abort_handle();
         Ok(Transactions { shared, _sweeper: Arc::new(Sweeper(sweeper)) })
     }
 }
 
-async fn sweep_for_ever(shared: Arc<Shared>, every: Duration) {
+async fn sweep_periodically(shared: Arc<Shared>, interval: Duration) {
     loop {
         if let Err(error) = sweep(&shared).await {
             tracing::warn!(%error, "cannot resolve in-doubt transactions");
         }
         // Minimum pause, even with unresolved branches: a failed server needs time to recover.
-        tokio::time::sleep(every / 10).await;
-        let _ = timeout(every, shared.leftovers.notified()).await;
+        tokio::time::sleep(interval / 10).await;
+        let _ = timeout(interval, shared.sweep_needed.notified()).await;
     }
 }
 
@@ -236,7 +237,7 @@ impl Shared {
     }
 
     /// Marks an active transaction as committed, for [`Transactions::outcome`].
-    pub(super) fn note_commit(&self, id: TransactionId) {
+    pub(super) fn mark_committed(&self, id: TransactionId) {
         if let Some(is_committed) = self.active().get_mut(&id) {
             *is_committed = true;
         }
@@ -247,17 +248,17 @@ impl Shared {
     }
 
     /// Waits for any running sweep to finish, and returns the branches that it left unresolved.
-    pub(super) async fn left(&self) -> tokio::sync::MutexGuard<'_, Option<Vec<Doubt>>> {
-        self.left.lock().await
+    pub(super) async fn last_unresolved(&self) -> tokio::sync::MutexGuard<'_, Option<Vec<Doubt>>> {
+        self.last_unresolved.lock().await
     }
 
     /// Waits until the limit on concurrent commits allows another one.
-    pub(super) async fn turn(&self) -> Option<OwnedSemaphorePermit> {
-        self.turns.clone().acquire_owned().await.ok()
+    pub(super) async fn commit_permit(&self) -> Option<OwnedSemaphorePermit> {
+        self.commit_permits.clone().acquire_owned().await.ok()
     }
 
     /// Rejects an unregistered database, because no sweep would recover its branches.
-    pub(super) fn know(&self, name: &str) -> Result<(), Error> {
+    pub(super) fn check_registered(&self, name: &str) -> Result<(), Error> {
         if self.databases.contains_key(name) {
             return Ok(());
         }
@@ -283,12 +284,12 @@ impl fmt::Debug for Opening {
 }
 
 /// Marks a transaction as in progress until dropped, so that sweeps skip it.
-pub(super) struct Active {
+pub(super) struct ActiveGuard {
     id: TransactionId,
     shared: Arc<Shared>,
 }
 
-impl Active {
+impl ActiveGuard {
     pub(super) const fn id(&self) -> TransactionId {
         self.id
     }
@@ -299,16 +300,16 @@ impl Active {
 
     /// Marks the transaction as no longer in progress, and triggers a sweep if branches are
     /// unresolved.
-    pub(super) fn end(self, is_settled: bool) {
+    pub(super) fn end(self, is_complete: bool) {
         let shared = self.shared.clone();
         drop(self);
-        if !is_settled {
-            shared.leftovers.notify_one();
+        if !is_complete {
+            shared.sweep_needed.notify_one();
         }
     }
 }
 
-impl Drop for Active {
+impl Drop for ActiveGuard {
     fn drop(&mut self) {
         self.shared.active().remove(&self.id);
     }

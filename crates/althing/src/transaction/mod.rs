@@ -50,10 +50,11 @@
 
 mod barrier;
 mod branch;
+mod commit;
 mod connection;
-mod course;
 mod database;
 mod dialect;
+mod handle;
 mod id;
 #[cfg(feature = "etcd")]
 mod keyspace;
@@ -66,7 +67,6 @@ mod sqlite;
 #[cfg(feature = "sqlx")]
 mod sqlx;
 mod sweep;
-mod unit;
 mod xid;
 
 pub use barrier::Barrier;
@@ -75,6 +75,7 @@ pub use connection::Pooled;
 pub use connection::{Connection, Refusal};
 pub use database::{Database, Prepared};
 pub use dialect::Dialect;
+pub use handle::{Committed, On, Protocol, Transaction};
 pub use id::TransactionId;
 #[cfg(feature = "etcd")]
 pub use keyspace::{Keys, Keyspace};
@@ -86,10 +87,9 @@ pub use servers::Postgres;
 #[cfg(feature = "sqlite")]
 pub use sqlite::{Sqlite, SqliteConnection};
 pub use sweep::{Doubt, DoubtKind, Findings};
-pub use unit::{Committed, On, Protocol, Transaction};
 
 /// Logs the stage that a transaction has reached. Crash tests match on the stage texts to stop the
 /// process at that point.
-fn tell(id: TransactionId, stage: &'static str) {
+fn trace_stage(id: TransactionId, stage: &'static str) {
     tracing::debug!(target: "althing::transaction", transaction = %id, stage);
 }

@@ -96,9 +96,9 @@ where
         Refusal { code, message: error.to_string() }
     };
     let mut rows = Rows::default();
-    let mut answers = sqlx::raw_sql(AssertSqlSafe(statements)).fetch_many(connection);
-    while let Some(answer) = answers.next().await {
-        match answer.map_err(refusal)? {
+    let mut responses = sqlx::raw_sql(AssertSqlSafe(statements)).fetch_many(connection);
+    while let Some(response) = responses.next().await {
+        match response.map_err(refusal)? {
             Either::Left(_) => rows.end(),
             Either::Right(row) => {
                 let text = |column| {

@@ -16,12 +16,12 @@ use futures_util::stream::{self, StreamExt as _};
 use super::connection::Refusal;
 use super::database::{Decider, Prepared, Resolver};
 use super::id::{BranchId, TransactionId};
-use super::log::Places;
+use super::log::BranchDatabases;
 use super::manager::Shared;
 use crate::{Error, observe};
 
 /// Days for which commit markers are kept.
-const WITNESS_DAYS: u32 = 30;
+const MARKER_RETENTION_DAYS: u32 = 30;
 
 /// The result of a recovery sweep.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -66,16 +66,16 @@ pub enum DoubtKind {
 }
 
 /// Maximum batches of expired markers that one sweep deletes per database.
-const FORGETS_MAX: usize = 20;
+const DELETE_BATCHES_MAX: usize = 20;
 
 /// Maximum branches resolved concurrently.
-const AT_ONCE: usize = 16;
+const CONCURRENCY: usize = 16;
 
 /// Runs one sweep over all databases.
 pub(super) async fn sweep(shared: &Shared) -> Result<Findings, Error> {
     // Concurrent sweeps would mistake each other's work for that of a crashed coordinator.
-    let mut left = shared.left().await;
-    let mut sweep = Sweep { shared, silent: Mutex::default(), findings: Findings::default() };
+    let mut previous = shared.last_unresolved().await;
+    let mut sweep = Sweep { shared, unresponsive: Mutex::default(), findings: Findings::default() };
     // The order of these reads matters: see the module documentation.
     let prepared = sweep.list().await;
     let mut active: BTreeSet<TransactionId> = shared.active().keys().copied().collect();
@@ -83,19 +83,21 @@ pub(super) async fn sweep(shared: &Shared) -> Result<Findings, Error> {
     // A transaction can begin and be decided while the log is read.
     active.extend(shared.active().keys());
     committed.retain(|id, _| !active.contains(id));
-    let mut leftovers = Vec::new();
+    let mut orphans = Vec::new();
     for (database, found) in prepared {
         match found.branch {
-            Ok(branch) if branch.transaction.owner == shared.log().owner() => {
+            Ok(branch) if branch.transaction.log_id == shared.log().log_id() => {
                 let id = branch.transaction;
                 if !active.contains(&id) && !committed.contains_key(&id) {
-                    leftovers.push((database, branch, found.age));
+                    orphans.push((database, branch, found.age));
                 }
             }
-            _ => sweep.doubt(database.name(), found.name(), found.age, DoubtKind::Foreign),
+            _ => {
+                sweep.record_in_doubt(database.name(), found.name(), found.age, DoubtKind::Foreign)
+            }
         }
     }
-    sweep.resolve(leftovers).await;
+    sweep.resolve(orphans).await;
     for id in sweep.commit(&committed).await {
         shared.log().end(id);
     }
@@ -108,20 +110,20 @@ pub(super) async fn sweep(shared: &Shared) -> Result<Findings, Error> {
             it.kind == DoubtKind::Foreign && !is_same
         };
         doubt.kind == DoubtKind::Foreign
-            && left.as_ref().is_some_and(|left| left.iter().all(is_other))
+            && previous.as_ref().is_some_and(|previous| previous.iter().all(is_other))
     };
     if sweep.findings.doubts.iter().all(is_new) {
-        let forget = async |database: &dyn Resolver| {
+        let delete_markers = async |database: &dyn Resolver| {
             // Bounded, so that cleanup does not delay recovery. The next sweep continues.
-            for _ in 0..FORGETS_MAX {
-                if !matches!(database.forget(WITNESS_DAYS).await, Ok(true)) {
+            for _ in 0..DELETE_BATCHES_MAX {
+                if !matches!(database.delete_old_markers(MARKER_RETENTION_DAYS).await, Ok(true)) {
                     break;
                 }
             }
         };
-        join_all(shared.databases().values().map(|database| forget(&**database))).await;
+        join_all(shared.databases().values().map(|database| delete_markers(&**database))).await;
     }
-    *left = Some(sweep.findings.doubts.clone());
+    *previous = Some(sweep.findings.doubts.clone());
     observe::record_sweep(&sweep.findings);
     *shared.findings() = sweep.findings.clone();
     Ok(sweep.findings)
@@ -131,12 +133,12 @@ struct Sweep<'a> {
     shared: &'a Shared,
     /// Databases that did not respond. This sweep skips them from then on, so that they do not
     /// delay the recovery of other databases.
-    silent: Mutex<BTreeMap<String, Refusal>>,
+    unresponsive: Mutex<BTreeMap<String, Refusal>>,
     findings: Findings,
 }
 
 /// A prepared branch without an active transaction: its database, ID and age.
-type Leftover = (Arc<dyn Resolver>, BranchId, Option<Duration>);
+type Orphan = (Arc<dyn Resolver>, BranchId, Option<Duration>);
 
 /// Concurrent per-branch operations. Each returns its branch and its result.
 type Tasks<'a, P, T> = Vec<BoxFuture<'a, (P, Result<T, DoubtKind>)>>;
@@ -145,14 +147,14 @@ impl Sweep<'_> {
     /// Lists the prepared transactions of all databases.
     async fn list(&mut self) -> Vec<(Arc<dyn Resolver>, Prepared)> {
         let databases = self.shared.databases().values();
-        let lists = join_all(databases.clone().map(|it| self.ask(&**it, it.prepared()))).await;
+        let lists = join_all(databases.clone().map(|it| self.request(&**it, it.prepared()))).await;
         let mut all = Vec::new();
         for (database, list) in databases.zip(lists) {
             match list {
                 Ok(list) => all.extend(list.into_iter().map(|found| (database.clone(), found))),
                 Err(refusal) => {
                     let kind = DoubtKind::Unreachable(refusal.to_string());
-                    self.doubt(database.name(), String::new(), None, kind);
+                    self.record_in_doubt(database.name(), String::new(), None, kind);
                 }
             }
         }
@@ -160,53 +162,53 @@ impl Sweep<'_> {
     }
 
     /// Runs a request, unless the database has already failed to respond in this sweep.
-    async fn ask<T>(
+    async fn request<T>(
         &self,
         database: &dyn Resolver,
-        question: impl Future<Output = Result<T, Refusal>>,
+        future: impl Future<Output = Result<T, Refusal>>,
     ) -> Result<T, Refusal> {
-        let silent = || self.silent.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(refusal) = silent().get(database.name()) {
+        let unresponsive = || self.unresponsive.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(refusal) = unresponsive().get(database.name()) {
             return Err(refusal.clone());
         }
-        let answer = question.await;
-        if let Err(refusal @ Refusal { code: None, .. }) = &answer {
-            silent().insert(database.name().to_owned(), refusal.clone());
+        let response = future.await;
+        if let Err(refusal @ Refusal { code: None, .. }) = &response {
+            unresponsive().insert(database.name().to_owned(), refusal.clone());
         }
-        answer
+        response
     }
 
     /// Resolves branches that have no record in the log. They are aborted unless a last agent or
     /// another branch has committed.
-    async fn resolve(&mut self, leftovers: Vec<Leftover>) {
-        let mut tasks: Tasks<'_, Leftover, Option<bool>> = Vec::new();
-        for (database, branch, age) in leftovers {
+    async fn resolve(&mut self, orphans: Vec<Orphan>) {
+        let mut tasks: Tasks<'_, Orphan, Option<bool>> = Vec::new();
+        for (database, branch, age) in orphans {
             let this = &*self;
             tasks.push(Box::pin(async move {
                 let done = this.resolve_one(&*database, &branch).await;
                 ((database, branch, age), done)
             }));
         }
-        let done: Vec<_> = stream::iter(tasks).buffer_unordered(AT_ONCE).collect().await;
+        let done: Vec<_> = stream::iter(tasks).buffer_unordered(CONCURRENCY).collect().await;
         let mut unclaimed = BTreeMap::new();
         let mut claimed = BTreeSet::new();
         for ((database, branch, age), done) in done {
             if !matches!(done, Ok(None)) {
-                claimed.insert(branch.witness());
+                claimed.insert(branch.marker());
             }
             match done {
                 Ok(Some(true)) => self.findings.committed += 1,
                 Ok(Some(false)) => self.findings.rolled_back += 1,
-                Ok(None) => drop(unclaimed.insert(branch.witness(), (database, branch, age))),
-                Err(kind) => self.doubt(database.name(), branch.global(), age, kind),
+                Ok(None) => drop(unclaimed.insert(branch.marker(), (database, branch, age))),
+                Err(kind) => self.record_in_doubt(database.name(), branch.gid(), age, kind),
             }
         }
-        unclaimed.retain(|witness, _| !claimed.contains(witness));
+        unclaimed.retain(|marker, _| !claimed.contains(marker));
         for (database, branch, age) in unclaimed.into_values() {
             // The branch has finished since it was listed, or is in an unregistered database.
-            let prepared = self.ask(&*database, database.prepared()).await.unwrap_or_default();
+            let prepared = self.request(&*database, database.prepared()).await.unwrap_or_default();
             if prepared.iter().any(|found| found.is(&branch)) {
-                self.doubt(database.name(), branch.global(), age, DoubtKind::NoDatabase);
+                self.record_in_doubt(database.name(), branch.gid(), age, DoubtKind::NoDatabase);
             }
         }
     }
@@ -218,17 +220,20 @@ impl Sweep<'_> {
         branch: &BranchId,
     ) -> Result<Option<bool>, DoubtKind> {
         let unreachable = |refusal: Refusal| DoubtKind::Unreachable(refusal.to_string());
-        let decider = self.ask(database, database.decider(branch)).await.map_err(unreachable)?;
+        let decider =
+            self.request(database, database.decider(branch)).await.map_err(unreachable)?;
         let is_commit = match &decider {
             None => return Ok(None),
             Some(Decider::Log) => self.was_committed_elsewhere(branch.transaction).await,
-            Some(Decider::Last(name)) => {
+            Some(Decider::LastAgent(name)) => {
                 let decider = self.shared.databases().get(name).ok_or(DoubtKind::NoDatabase)?;
-                let asked = self.ask(&**decider, decider.ask_last(branch.transaction)).await;
+                let asked = self
+                    .request(&**decider, decider.last_agent_committed(branch.transaction))
+                    .await;
                 asked.map_err(unreachable)?
             }
         };
-        let done = self.ask(database, database.finish(branch, is_commit)).await;
+        let done = self.request(database, database.finish(branch, is_commit)).await;
         let done = done.map_err(unreachable)?;
         if done && is_commit && decider == Some(Decider::Log) {
             let transaction = branch.transaction;
@@ -244,33 +249,36 @@ impl Sweep<'_> {
     /// log. That happens if the log was restored from an older copy. It is rare, so unreachable
     /// databases are skipped instead of blocking recovery.
     async fn was_committed_elsewhere(&self, transaction: TransactionId) -> bool {
-        let witnesses = transaction.witnesses();
+        let markers = transaction.markers();
         let databases = self.shared.databases().values();
-        let asked = databases.map(|it| self.ask(&**it, it.has_witness(&witnesses)));
+        let asked = databases.map(|it| self.request(&**it, it.has_marker(&markers)));
         join_all(asked).await.into_iter().any(|found| found.unwrap_or(false))
     }
 
     /// Commits all branches of these transactions. Returns those that are now fully committed.
-    async fn commit(&mut self, committed: &BTreeMap<TransactionId, Places>) -> Vec<TransactionId> {
+    async fn commit(
+        &mut self,
+        committed: &BTreeMap<TransactionId, BranchDatabases>,
+    ) -> Vec<TransactionId> {
         let mut tasks: Tasks<'_, (BranchId, &str), bool> = Vec::new();
-        for (transaction, places) in committed {
-            for (branch, place) in places {
+        for (transaction, databases) in committed {
+            for (branch, database_name) in databases {
                 let branch = BranchId { transaction: *transaction, branch: *branch, decider: None };
                 let this = &*self;
                 tasks.push(Box::pin(async move {
-                    let done = this.commit_one(&branch, place).await;
-                    ((branch, &**place), done)
+                    let done = this.commit_one(&branch, database_name).await;
+                    ((branch, &**database_name), done)
                 }));
             }
         }
-        let done: Vec<_> = stream::iter(tasks).buffer_unordered(AT_ONCE).collect().await;
+        let done: Vec<_> = stream::iter(tasks).buffer_unordered(CONCURRENCY).collect().await;
         let mut complete: BTreeSet<TransactionId> = committed.keys().copied().collect();
-        for ((branch, place), done) in done {
+        for ((branch, database_name), done) in done {
             match done {
                 Ok(is_new) => self.findings.committed += u64::from(is_new),
                 Err(kind) => {
                     complete.remove(&branch.transaction);
-                    self.doubt(place, branch.global(), None, kind);
+                    self.record_in_doubt(database_name, branch.gid(), None, kind);
                 }
             }
         }
@@ -278,17 +286,24 @@ impl Sweep<'_> {
     }
 
     /// Ensures that a branch is committed. Returns `false` if it already was.
-    async fn commit_one(&self, branch: &BranchId, place: &str) -> Result<bool, DoubtKind> {
+    async fn commit_one(&self, branch: &BranchId, database_name: &str) -> Result<bool, DoubtKind> {
         let unreachable = |refusal: Refusal| DoubtKind::Unreachable(refusal.to_string());
-        let database = self.shared.databases().get(place).ok_or(DoubtKind::NoDatabase)?;
-        if self.ask(&**database, database.finish(branch, true)).await.map_err(unreachable)? {
+        let database = self.shared.databases().get(database_name).ok_or(DoubtKind::NoDatabase)?;
+        if self.request(&**database, database.finish(branch, true)).await.map_err(unreachable)? {
             return Ok(true);
         }
-        let has_committed = self.ask(&**database, database.has_witness(&[branch.witness()])).await;
+        let has_committed =
+            self.request(&**database, database.has_marker(&[branch.marker()])).await;
         if has_committed.map_err(unreachable)? { Ok(false) } else { Err(DoubtKind::Lost) }
     }
 
-    fn doubt(&mut self, database: &str, branch: String, age: Option<Duration>, kind: DoubtKind) {
+    fn record_in_doubt(
+        &mut self,
+        database: &str,
+        branch: String,
+        age: Option<Duration>,
+        kind: DoubtKind,
+    ) {
         let database = database.to_owned();
         self.findings.doubts.push(Doubt { database, branch, age, kind });
     }

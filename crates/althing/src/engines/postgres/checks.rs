@@ -8,10 +8,10 @@ use crate::engines::sql::{LEASE_RANGE, Pool};
 use crate::{Error, ErrorKind};
 
 /// Minimum supported version, as `server_version_num`.
-const OLDEST: i64 = 120_000;
+const VERSION_MIN: i64 = 120_000;
 
 /// Reads the settings to check. WAL archivers and logical subscribers do not count as standbys.
-const QUESTION: &str = "
+const SETTINGS_QUERY: &str = "
   SELECT split_part(current_setting('server_version'), ' ', 1),
          current_setting('server_version_num')::bigint,
          pg_is_in_recovery() OR current_setting('default_transaction_read_only') = 'on',
@@ -29,15 +29,15 @@ const QUESTION: &str = "
     FROM pg_database WHERE datname = current_database()";
 
 /// Minimum version for `mode=advisory`, which needs `idle_session_timeout`.
-const OLDEST_WITH_ADVISORY: i64 = 140_000;
+const ADVISORY_VERSION_MIN: i64 = 140_000;
 
 /// Returns the guarantees of the server, or an error if its configuration is unsupported.
-pub(super) async fn examine(
+pub(super) async fn check_server(
     pool: &Arc<Pool<Postgres>>,
-    place: &str,
+    address: &str,
     is_advisory: bool,
 ) -> Result<Guarantees, Error> {
-    let rows = pool.run(QUESTION).await?;
+    let rows = pool.run(SETTINGS_QUERY).await?;
     let [row] = &rows[..] else {
         return Err(Error::new(
             ErrorKind::Server,
@@ -48,11 +48,11 @@ pub(super) async fn examine(
     let (is_read_only, is_unsynced) = (row.flag(2)?, row.flag(3)?);
     let (isolation, encoding) = (row.text(4)?, row.text(5)?);
     let (is_direct, standbys) = (row.flag(6)?, row.number(7)?);
-    let name = format!("PostgreSQL {version} at {place}");
-    let oldest = if is_advisory { OLDEST_WITH_ADVISORY } else { OLDEST };
-    if number < oldest {
+    let name = format!("PostgreSQL {version} at {address}");
+    let version_min = if is_advisory { ADVISORY_VERSION_MIN } else { VERSION_MIN };
+    if number < version_min {
         let message = format!("{name} is too old");
-        let hint = format!("upgrade to PostgreSQL {} or newer", oldest / 10_000);
+        let hint = format!("upgrade to PostgreSQL {} or newer", version_min / 10_000);
         return Err(Error::new(ErrorKind::Unsupported, message).hint(hint));
     }
     if is_read_only {
@@ -62,7 +62,7 @@ pub(super) async fn examine(
         return Err(Error::new(ErrorKind::Server, message).hint("connect to the primary"));
     }
     if !["UTF8", "SQL_ASCII"].contains(&&*encoding) {
-        let message = format!("the database at {place} has the encoding {encoding}, not UTF8");
+        let message = format!("the database at {address} has the encoding {encoding}, not UTF8");
         let hint = "create a database with `createdb --encoding=UTF8 --template=template0`";
         return Err(Error::new(ErrorKind::Unsupported, message).hint(hint));
     }
@@ -74,28 +74,32 @@ pub(super) async fn examine(
         let hint = "ALTER ROLE ... SET default_transaction_isolation TO 'read committed'";
         return Err(Error::new(ErrorKind::Unsupported, message).hint(hint));
     }
-    let (tears_pages, allows_one_connection) = (row.flag(8)?, row.flag(9)?);
+    let (allows_torn_pages, allows_one_connection) = (row.flag(8)?, row.flag(9)?);
     if is_advisory && allows_one_connection {
         let message = format!("{name} allows one connection, and `mode=advisory` needs two");
         let hint = "raise the CONNECTION LIMIT of the role or the database, or omit the option";
         return Err(Error::new(ErrorKind::Unsupported, message).hint(hint));
     }
-    let has_news = is_direct && !pool.driver().is_pooled();
+    let can_listen = is_direct && !pool.driver().is_pooled();
     Ok(Guarantees {
         engine: name,
         reach: Reach::Network,
         durability: Durability::Restart,
         is_fair: true,
-        wakes: if has_news { Wakes::Told } else { Wakes::Asks(super::listener::ASKS.1) },
+        wakes: if can_listen {
+            Wakes::Told
+        } else {
+            Wakes::Asks(super::listener::POLL_INTERVALS.1)
+        },
         lease: LEASE_RANGE,
         has_expiring_entries: true,
         ends_with_connection: false,
         refused: Vec::new(),
-        weaknesses: weaknesses(is_unsynced, tears_pages, standbys),
+        weaknesses: weaknesses(is_unsynced, allows_torn_pages, standbys),
     })
 }
 
-fn weaknesses(is_unsynced: bool, tears_pages: bool, standbys: i64) -> Vec<Weakness> {
+fn weaknesses(is_unsynced: bool, allows_torn_pages: bool, standbys: i64) -> Vec<Weakness> {
     let unsynced = is_unsynced.then(|| Weakness {
         word: "fsync",
         found: "`fsync` is off, so a machine crash can lose locks and make fencing tokens go \
@@ -104,7 +108,7 @@ fn weaknesses(is_unsynced: bool, tears_pages: bool, standbys: i64) -> Vec<Weakne
         remedy: "set `fsync` to `on`".to_owned(),
         is_grave: true,
     });
-    let torn = tears_pages.then(|| Weakness {
+    let torn = allows_torn_pages.then(|| Weakness {
         word: "full-page-writes",
         found: "`full_page_writes` is off, so a crash can corrupt its tables unless the file \
                 system prevents partial page writes, as ZFS does"

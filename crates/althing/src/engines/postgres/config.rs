@@ -11,7 +11,7 @@ use crate::engines::sql::REQUEST_TIMEOUT;
 use crate::url::EngineUrl;
 use crate::{Error, ErrorKind};
 
-const PORT: u16 = 5432;
+const DEFAULT_PORT: u16 = 5432;
 
 /// The parameters that the driver parses. As in libpq, they override the other parts of the URL.
 const PARAMETERS: [&str; 18] = [
@@ -48,7 +48,7 @@ type Settings = BTreeMap<&'static str, String>;
 /// Removes the connection parameters from a URL, except the TLS options, and parses them.
 pub(super) fn read(url: &mut EngineUrl) -> Result<Config, Error> {
     let mut settings = Settings::from(DEFAULTS.map(|(name, value)| (name, value.to_owned())));
-    settings.extend(address(url));
+    settings.extend(url_settings(url));
     settings.extend(url.take("keepalives_count").map(|count| ("keepalives_retries", count)));
     settings.extend(PARAMETERS.into_iter().filter_map(|name| Some((name, url.take(name)?))));
     let local = settings.get("hostaddr").map_or("localhost", String::as_str).to_owned();
@@ -63,18 +63,18 @@ pub(super) fn read(url: &mut EngineUrl) -> Result<Config, Error> {
         Error::new(ErrorKind::Input, "an option of the URL has an invalid value").caused_by(error)
     })?;
     // Splits the timeout among the hosts, so that an unresponsive one leaves time for the next.
-    let share = REQUEST_TIMEOUT / u32::try_from(hosts).unwrap_or(u32::MAX);
+    let timeout_per_host = REQUEST_TIMEOUT / u32::try_from(hosts).unwrap_or(u32::MAX);
     let wanted = config.get_connect_timeout().copied().unwrap_or(Duration::from_secs(3));
-    config.connect_timeout(wanted.min(share));
+    config.connect_timeout(wanted.min(timeout_per_host));
     Ok(config)
 }
 
 /// Returns the settings given in the URL's authority and path.
-fn address(url: &EngineUrl) -> Settings {
+fn url_settings(url: &EngineUrl) -> Settings {
     let hosts = url.hosts().iter();
     // A percent-encoded host is the folder of a Unix socket.
     let names = hosts.clone().map(|host| percent_decode_str(&host.name).decode_utf8_lossy());
-    let ports = hosts.map(|host| host.port.unwrap_or(PORT).to_string());
+    let ports = hosts.map(|host| host.port.unwrap_or(DEFAULT_PORT).to_string());
     let password = url.password().map(str::to_owned).or_else(|| std::env::var("PGPASSWORD").ok());
     let mut settings = Settings::from([
         ("host", names.collect::<Vec<_>>().join(",")),

@@ -17,10 +17,10 @@
 mod advisory;
 mod checks;
 mod config;
-mod departures;
 mod driver;
-mod failure;
+mod errors;
 mod listener;
+mod release_batch;
 mod schema;
 mod tls;
 
@@ -33,17 +33,17 @@ use crate::engine::{Engine, Guarantees, Wakes};
 use crate::url::EngineUrl;
 use crate::{Error, ErrorKind};
 use advisory::Advisory;
-use departures::Departures;
 use listener::Listener;
+use release_batch::ReleaseBatch;
 use schema::Schema;
 
 /// Calls the stored functions of one table prefix in one database.
 #[derive(Debug)]
-struct Functions {
+struct StoredFunctions {
     pool: Arc<Pool<driver::Postgres>>,
     schema: Arc<Schema>,
     listener: Listener,
-    departures: Departures,
+    releases: ReleaseBatch,
     guarantees: Guarantees,
 }
 
@@ -51,14 +51,14 @@ struct Functions {
 pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
     let prefix = prefix(url)?;
     let is_advisory = is_advisory(url)?;
-    let (server, place) = server(url)?;
+    let (server, address) = server(url)?;
     let pool = Pool::new(server);
-    let guarantees = checks::examine(&pool, &place, is_advisory).await?;
+    let guarantees = checks::check_server(&pool, &address, is_advisory).await?;
     let schema = Arc::new(Schema::open(pool.clone(), prefix).await?);
     let channel = (guarantees.wakes == Wakes::Told).then_some(schema.prefix());
     let listener = Listener::new(pool.clone(), channel);
-    let departures = Departures::new(schema.clone());
-    let functions = Functions { pool, schema, listener, departures, guarantees };
+    let releases = ReleaseBatch::new(schema.clone());
+    let functions = StoredFunctions { pool, schema, listener, releases, guarantees };
     if is_advisory {
         return Ok(Arc::new(Advisory::new(functions)?));
     }
@@ -70,8 +70,8 @@ pub(crate) fn server(url: &mut EngineUrl) -> Result<(driver::Postgres, String), 
     let config = config::read(url)?;
     let tls = tls::Tls::read(url, &config)?;
     url.finish()?;
-    let place = config::servers(&config);
-    Ok((driver::Postgres::new(config, tls, &place), place))
+    let address = config::servers(&config);
+    Ok((driver::Postgres::new(config, tls, &address), address))
 }
 
 /// Returns whether the URL has `mode=advisory`.
@@ -88,7 +88,7 @@ fn is_advisory(url: &mut EngineUrl) -> Result<bool, Error> {
 }
 
 #[async_trait]
-impl Server for Functions {
+impl Server for StoredFunctions {
     type ChangeWaiter = Subscription;
 
     fn guarantees(&self) -> &Guarantees {
@@ -104,7 +104,7 @@ impl Server for Functions {
         if let ("leave", [_, _, Value::Text(claim)]) = (routine, arguments)
             && !rows.is_empty()
         {
-            self.departures.note(claim.clone());
+            self.releases.push(claim.clone());
         }
         Ok(rows)
     }

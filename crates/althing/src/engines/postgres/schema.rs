@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use super::driver::Postgres;
-use super::failure;
+use super::errors;
 use crate::engines::sql::{Pool, Row, Value};
 use crate::{Error, ErrorKind};
 
@@ -135,7 +135,7 @@ async fn install(pool: &Arc<Pool<Postgres>>, prefix: &str) -> Result<(), Error> 
         lease_tables(prefix)
     );
     pool.run(statements).await.map(|_| ()).map_err(|error| {
-        if !matches!(failure::code(&error), Some("42501" | "3F000")) {
+        if !matches!(errors::code(&error), Some("42501" | "3F000")) {
             return error;
         }
         let message =

@@ -20,13 +20,13 @@ use tokio_postgres::tls::MakeTlsConnect;
 use tokio_postgres::{Client, Config, Connection, Socket};
 use tokio_postgres_rustls::MakeRustlsConnect;
 
-use super::failure;
+use super::errors;
 use crate::engines::pem;
 use crate::url::EngineUrl;
 use crate::{Error, ErrorKind};
 
 /// Usual paths of the system's CA bundle.
-const SYSTEM: [&str; 3] =
+const SYSTEM_CA_BUNDLES: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
 
 pub(super) type Stream = <MakeRustlsConnect as MakeTlsConnect<Socket>>::Stream;
@@ -104,7 +104,7 @@ impl Tls {
         };
         // rustls rejects certificates that libpq accepts. Those must not cause a downgrade.
         let is_untrusted =
-            failure::certificate_error(&error) == Some(&CertificateError::UnknownIssuer);
+            errors::certificate_error(&error) == Some(&CertificateError::UnknownIssuer);
         let Some(second) = second.filter(|_| is_rejected(&error) || is_untrusted) else {
             return Err(error);
         };
@@ -147,7 +147,8 @@ fn root_file(mode: Mode, named: Option<String>) -> Result<Option<String>, Error>
     let exists = |file: &String| Path::new(file).is_file();
     let personal = std::env::var("HOME").ok().map(|home| format!("{home}/.postgresql/root.crt"));
     let file = named.or_else(|| personal.filter(exists)).filter(|file| file != "system");
-    let mut system = std::env::var("SSL_CERT_FILE").into_iter().chain(SYSTEM.map(str::to_owned));
+    let mut system =
+        std::env::var("SSL_CERT_FILE").into_iter().chain(SYSTEM_CA_BUNDLES.map(str::to_owned));
     let required = match mode {
         Mode::Disable => return Ok(None),
         Mode::Allow | Mode::Prefer | Mode::Require => return Ok(file),

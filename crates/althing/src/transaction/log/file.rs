@@ -17,49 +17,49 @@ use althing_storage::{
 use async_trait::async_trait;
 use tokio::sync::oneshot;
 
-use super::{DecisionLog, Places, decode, encode, in_time};
+use super::{BranchDatabases, DecisionLog, await_flush, decode, encode};
 use crate::transaction::id::TransactionId;
 use crate::{Error, ErrorKind};
 
 /// The protocol name stored in the folder's identity file.
 const PROTOCOL: &str = "decisions";
 /// Maximum requests queued for the writer thread.
-const ORDERS_MAX: usize = 4096;
+const QUEUED_REQUESTS_MAX: usize = 4096;
 /// Number of records after which the log is compacted to its unfinished transactions.
-const SHORTENED_AFTER: u64 = 50_000;
+const COMPACT_AFTER_RECORDS: u64 = 50_000;
 
 /// A decision log stored in the same write-ahead log format that a server node uses.
 ///
 /// One thread writes. Requests that arrive during a write are batched into one sync (group commit).
 #[derive(Debug)]
 pub(super) struct FileLog {
-    owner: u64,
-    unfinished: Arc<Mutex<BTreeMap<TransactionId, Places>>>,
-    orders: Option<SyncSender<Order>>,
+    log_id: u64,
+    unfinished: Arc<Mutex<BTreeMap<TransactionId, BranchDatabases>>>,
+    requests: Option<SyncSender<Request>>,
     thread: Option<JoinHandle<()>>,
 }
 
 #[derive(Debug)]
-enum Order {
-    Commit(Waiting),
+enum Request {
+    Commit(PendingCommit),
     End(TransactionId),
     /// Acknowledged after all earlier commits are written. After a write error it is not
     /// acknowledged, because a record that may be on disk must not be treated as missing.
-    Look(oneshot::Sender<()>),
+    Flush(oneshot::Sender<()>),
 }
 
 /// A commit record and the channel that reports its write.
-type Waiting = (TransactionId, Places, oneshot::Sender<Result<(), Error>>);
+type PendingCommit = (TransactionId, BranchDatabases, oneshot::Sender<Result<(), Error>>);
 
 impl FileLog {
     /// Opens or creates the log in a folder.
     pub(super) fn open(folder: &str) -> Result<Self, Error> {
         let folder = Path::new(folder);
-        let failed = |error| of_opening(error, folder);
+        let failed = |error| open_error(error, folder);
         let disk = RealDisk::open(folder).map_err(failed)?;
         let found = Store::identity(&disk).map_err(failed)?;
         let cluster = found.map_or_else(|| ClusterId(rand::random()), |found| found.cluster);
-        let identity = Identity { cluster, node: writer(), protocol: PROTOCOL.to_owned() };
+        let identity = Identity { cluster, node: node_id(), protocol: PROTOCOL.to_owned() };
         let opened =
             Store::open(disk, identity, Options::default(), rand::random()).map_err(failed)?;
         let unfinished = replay(&opened).map_err(|why| {
@@ -68,36 +68,36 @@ impl FileLog {
         })?;
         let unfinished = Arc::new(Mutex::new(unfinished));
         let last = opened.recovered.entries.last().map_or(opened.recovered.begin, |last| last.id);
-        let scribe = Scribe {
+        let log_writer = LogWriter {
             wal: opened.wal,
             snapshots: opened.snapshots,
             unfinished: unfinished.clone(),
             last: last.index,
-            begin: opened.recovered.begin.index,
+            compacted: opened.recovered.begin.index,
         };
-        let (sender, orders) = sync_channel(ORDERS_MAX);
+        let (sender, requests) = sync_channel(QUEUED_REQUESTS_MAX);
         let thread = std::thread::Builder::new()
             .name("althing-decisions".to_owned())
             .spawn(move || {
-                scribe.serve(&orders);
-                abort_remaining(&orders);
+                log_writer.serve(&requests);
+                abort_remaining(&requests);
             })
             .map_err(|error| {
                 Error::new(ErrorKind::Server, "cannot start the writer thread of the decision log")
                     .caused_by(error)
             })?;
-        let (owner, orders, thread) = (cluster.0, Some(sender), Some(thread));
-        Ok(Self { owner, unfinished, orders, thread })
+        let (log_id, requests, thread) = (cluster.0, Some(sender), Some(thread));
+        Ok(Self { log_id, unfinished, requests, thread })
     }
 
     /// Queues a request for the writer. Waits without a time limit while the queue is full.
-    async fn order(&self, mut order: Order) -> Result<(), Error> {
-        let Some(orders) = &self.orders else { return Err(closed()) };
+    async fn request(&self, mut request: Request) -> Result<(), Error> {
+        let Some(requests) = &self.requests else { return Err(log_failed_error()) };
         loop {
-            match orders.try_send(order) {
+            match requests.try_send(request) {
                 Ok(()) => return Ok(()),
-                Err(TrySendError::Full(back)) => order = back,
-                Err(TrySendError::Disconnected(_)) => return Err(closed()),
+                Err(TrySendError::Full(back)) => request = back,
+                Err(TrySendError::Disconnected(_)) => return Err(log_failed_error()),
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
@@ -105,44 +105,43 @@ impl FileLog {
 }
 
 /// Returns the fixed node ID under which the log is stored.
-fn writer() -> NodeId {
+fn node_id() -> NodeId {
     NodeId::new(1).expect("1 is a valid node ID")
 }
 
-fn of_opening(error: OpenError, folder: &Path) -> Error {
-    let place = folder.display();
+fn open_error(error: OpenError, folder: &Path) -> Error {
+    let path = folder.display();
     match &error {
         OpenError::InUse { .. } => {
-            let message = format!("the decision log in {place} is in use by another process");
+            let message = format!("the decision log in {path} is in use by another process");
             let hint = "give each process a separate folder, or use an `etcd://` decision log";
             Error::new(ErrorKind::Busy, message).hint(hint)
         }
         OpenError::Damaged { file, offset, why } => {
             let message = format!(
-                "the decision log in {place} is damaged: {file} at byte {offset}: {why}; it is \
+                "the decision log in {path} is damaged: {file} at byte {offset}: {why}; it is \
                  not used for recovery, because a committed transaction could appear aborted"
             );
-            let hint = "open a new log and resolve the prepared transactions manually; do not restore \
-                 an older copy, which would roll back later commits";
+            let hint = "open a new log and resolve the prepared transactions manually; do not \
+                        restore an older copy, which would roll back later commits";
             Error::new(ErrorKind::Server, message).hint(hint)
         }
         OpenError::OtherProtocol { .. } | OpenError::NoIdentity { .. } => {
-            let message = format!("the folder {place} is not a decision log");
+            let message = format!("the folder {path} is not a decision log");
             Error::new(ErrorKind::Input, message)
         }
         OpenError::Disk(_) => Error::new(
             ErrorKind::Server,
-            format!("cannot open the decision log in {place}: {error}"),
+            format!("cannot open the decision log in {path}: {error}"),
         ),
-        _ => Error::new(
-            ErrorKind::Input,
-            format!("cannot open the decision log in {place}: {error}"),
-        ),
+        _ => {
+            Error::new(ErrorKind::Input, format!("cannot open the decision log in {path}: {error}"))
+        }
     }
 }
 
 /// Rebuilds the set of unfinished transactions from the snapshot and the log.
-fn replay(opened: &Opened<RealDisk>) -> Result<BTreeMap<TransactionId, Places>, String> {
+fn replay(opened: &Opened<RealDisk>) -> Result<BTreeMap<TransactionId, BranchDatabases>, String> {
     let mut unfinished = BTreeMap::new();
     if let Some(id) = opened.snapshot {
         let text = |error: SnapshotError| error.to_string();
@@ -153,8 +152,8 @@ fn replay(opened: &Opened<RealDisk>) -> Result<BTreeMap<TransactionId, Places>, 
         }
         let mut reader = Reader::new(&bytes);
         while reader.remaining() > 0 {
-            let (id, places) = decode(&mut reader).map_err(|error| error.to_string())?;
-            unfinished.insert(id, places);
+            let (id, databases) = decode(&mut reader).map_err(|error| error.to_string())?;
+            unfinished.insert(id, databases);
         }
     }
     let after = opened.snapshot.unwrap_or_default().index;
@@ -162,9 +161,9 @@ fn replay(opened: &Opened<RealDisk>) -> Result<BTreeMap<TransactionId, Places>, 
         let Payload::Command(bytes) = &entry.payload else { continue };
         let mut reader = Reader::new(bytes);
         let is_commit = reader.bool().map_err(|error| error.to_string())?;
-        let (id, places) = decode(&mut reader).map_err(|error| error.to_string())?;
+        let (id, databases) = decode(&mut reader).map_err(|error| error.to_string())?;
         if is_commit {
-            unfinished.insert(id, places);
+            unfinished.insert(id, databases);
         } else {
             unfinished.remove(&id);
         }
@@ -173,24 +172,24 @@ fn replay(opened: &Opened<RealDisk>) -> Result<BTreeMap<TransactionId, Places>, 
 }
 
 /// The state of the writer thread.
-struct Scribe {
+struct LogWriter {
     wal: Wal<RealDisk>,
     snapshots: SnapshotStore<RealDisk>,
-    unfinished: Arc<Mutex<BTreeMap<TransactionId, Places>>>,
+    unfinished: Arc<Mutex<BTreeMap<TransactionId, BranchDatabases>>>,
     last: Index,
     /// The index up to which the log is compacted.
-    begin: Index,
+    compacted: Index,
 }
 
-impl Scribe {
-    fn serve(mut self, orders: &Receiver<Order>) {
+impl LogWriter {
+    fn serve(mut self, requests: &Receiver<Request>) {
         /// Idle time after which buffered end records are written. Without its end record, recovery
         /// looks for a transaction's commit markers, and those expire.
-        const SILENCE_MAX: Duration = Duration::from_secs(60);
+        const IDLE_FLUSH_INTERVAL: Duration = Duration::from_secs(60);
         // End records are buffered until the next commit or the idle timeout.
         let mut ended = Vec::new();
         loop {
-            let first = match orders.recv_timeout(SILENCE_MAX) {
+            let first = match requests.recv_timeout(IDLE_FLUSH_INTERVAL) {
                 Ok(first) => first,
                 Err(RecvTimeoutError::Timeout) => {
                     if !ended.is_empty() && self.write(&[], &mut ended).is_err() {
@@ -200,27 +199,27 @@ impl Scribe {
                 }
                 Err(RecvTimeoutError::Disconnected) => break,
             };
-            let batch: Vec<Order> = std::iter::once(first).chain(orders.try_iter()).collect();
-            let (mut waiting, mut looking) = (Vec::new(), Vec::new());
-            for order in batch {
-                match order {
-                    Order::Commit(commit) => waiting.push(commit),
-                    Order::End(id) => ended.push(id),
-                    Order::Look(answer) => looking.push(answer),
+            let batch: Vec<Request> = std::iter::once(first).chain(requests.try_iter()).collect();
+            let (mut commits, mut flushes) = (Vec::new(), Vec::new());
+            for request in batch {
+                match request {
+                    Request::Commit(commit) => commits.push(commit),
+                    Request::End(id) => ended.push(id),
+                    Request::Flush(response) => flushes.push(response),
                 }
             }
-            if !waiting.is_empty() {
-                let written = self.write(&waiting, &mut ended);
-                for (_, _, answer) in waiting {
+            if !commits.is_empty() {
+                let written = self.write(&commits, &mut ended);
+                for (_, _, response) in commits {
                     // The caller may have stopped waiting. The decision stands regardless.
-                    let _ = answer.send(written.clone());
+                    let _ = response.send(written.clone());
                 }
-                if written.is_err() || self.shorten().is_err() {
+                if written.is_err() || self.compact_if_needed().is_err() {
                     return;
                 }
             }
-            for answer in looking {
-                let _ = answer.send(());
+            for response in flushes {
+                let _ = response.send(());
             }
         }
         // A lost end record only makes the next start check the databases again.
@@ -229,66 +228,70 @@ impl Scribe {
         let _ = self.wal.close();
     }
 
-    fn write(&mut self, commits: &[Waiting], ended: &mut Vec<TransactionId>) -> Result<(), Error> {
-        let none = Places::new();
-        let records = commits.iter().map(|(id, places, _)| (true, id, places));
+    fn write(
+        &mut self,
+        commits: &[PendingCommit],
+        ended: &mut Vec<TransactionId>,
+    ) -> Result<(), Error> {
+        let none = BranchDatabases::new();
+        let records = commits.iter().map(|(id, databases, _)| (true, id, databases));
         let records = records.chain(ended.iter().map(|id| (false, id, &none)));
         let entries: Vec<Entry> = records
-            .map(|(is_commit, id, places)| {
+            .map(|(is_commit, id, databases)| {
                 self.last = self.last.next();
                 let mut bytes = Vec::new();
                 let mut writer = Writer(&mut bytes);
                 writer.bool(is_commit);
-                encode(*id, places, &mut writer);
-                Entry { id: log_id(self.last), payload: Payload::Command(bytes.into()) }
+                encode(*id, databases, &mut writer);
+                Entry { id: entry_id(self.last), payload: Payload::Command(bytes.into()) }
             })
             .collect();
         if entries.is_empty() {
             return Ok(());
         }
-        self.wal.commit(&[Record::Append(entries)]).map_err(failed)?;
+        self.wal.commit(&[Record::Append(entries)]).map_err(write_error)?;
         ended.clear();
-        let kept = commits.iter().map(|(id, places, _)| (*id, places.clone()));
+        let kept = commits.iter().map(|(id, databases, _)| (*id, databases.clone()));
         lock(&self.unfinished).extend(kept);
         Ok(())
     }
 
     /// Snapshots the unfinished transactions and truncates the log, if it has grown long.
-    fn shorten(&mut self) -> Result<(), Error> {
-        if self.last.since(self.begin) < SHORTENED_AFTER {
+    fn compact_if_needed(&mut self) -> Result<(), Error> {
+        if self.last.since(self.compacted) < COMPACT_AFTER_RECORDS {
             return Ok(());
         }
-        let id = log_id(self.last);
+        let id = entry_id(self.last);
         let mut bytes = Vec::new();
-        for (id, places) in &*lock(&self.unfinished) {
-            encode(*id, places, &mut Writer(&mut bytes));
+        for (id, databases) in &*lock(&self.unfinished) {
+            encode(*id, databases, &mut Writer(&mut bytes));
         }
-        let members = Configuration::of([writer()]);
-        let mut snapshot = self.snapshots.write(id, &members).map_err(failed)?;
-        snapshot.write(&bytes).map_err(failed)?;
-        snapshot.finish().map_err(failed)?;
-        self.wal.commit(&[Record::Begin(id)]).map_err(failed)?;
-        self.wal.purge_before(id).map_err(failed)?;
-        self.snapshots.remove_older_than(id).map_err(failed)?;
-        self.begin = self.last;
+        let members = Configuration::of([node_id()]);
+        let mut snapshot = self.snapshots.write(id, &members).map_err(write_error)?;
+        snapshot.write(&bytes).map_err(write_error)?;
+        snapshot.finish().map_err(write_error)?;
+        self.wal.commit(&[Record::Begin(id)]).map_err(write_error)?;
+        self.wal.purge_before(id).map_err(write_error)?;
+        self.snapshots.remove_older_than(id).map_err(write_error)?;
+        self.compacted = self.last;
         Ok(())
     }
 }
 
 /// Rejects requests that arrive after a disk failure. These commits were never written.
-fn abort_remaining(orders: &Receiver<Order>) {
-    for order in orders {
-        if let Order::Commit((_, _, answer)) = order {
-            let _ = answer.send(Err(closed().with_kind(ErrorKind::Aborted)));
+fn abort_remaining(requests: &Receiver<Request>) {
+    for request in requests {
+        if let Request::Commit((_, _, response)) = request {
+            let _ = response.send(Err(log_failed_error().with_kind(ErrorKind::Aborted)));
         }
     }
 }
 
-const fn log_id(index: Index) -> LogId {
+const fn entry_id(index: Index) -> LogId {
     LogId::new(Ballot::unvoted(1), index)
 }
 
-fn failed(error: impl std::error::Error + Send + Sync + 'static) -> Error {
+fn write_error(error: impl std::error::Error + Send + Sync + 'static) -> Error {
     let message = "cannot write the decision log; the outcome of the transaction is unknown";
     let hint = "repair the disk and restart the program; recovery then resolves the transaction";
     Error::new(ErrorKind::Unknown, message).hint(hint).caused_by(error)
@@ -298,23 +301,23 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-fn closed() -> Error {
+fn log_failed_error() -> Error {
     let message = "the decision log has failed and accepts no more commits";
     Error::new(ErrorKind::Server, message).hint("repair the disk and restart the program")
 }
 
 #[async_trait]
 impl DecisionLog for FileLog {
-    fn owner(&self) -> u64 {
-        self.owner
+    fn log_id(&self) -> u64 {
+        self.log_id
     }
 
-    async fn commit(&self, id: TransactionId, places: Places) -> Result<(), Error> {
-        let (answer, written) = oneshot::channel();
+    async fn commit(&self, id: TransactionId, databases: BranchDatabases) -> Result<(), Error> {
+        let (response, written) = oneshot::channel();
         // The request was not queued, so the transaction is certainly not committed.
         let aborted = |error: Error| error.with_kind(ErrorKind::Aborted);
-        self.order(Order::Commit((id, places, answer))).await.map_err(aborted)?;
-        written.await.unwrap_or_else(|_| Err(closed().with_kind(ErrorKind::Unknown)))
+        self.request(Request::Commit((id, databases, response))).await.map_err(aborted)?;
+        written.await.unwrap_or_else(|_| Err(log_failed_error().with_kind(ErrorKind::Unknown)))
     }
 
     fn end(&self, id: TransactionId) {
@@ -322,16 +325,16 @@ impl DecisionLog for FileLog {
             return;
         }
         // If the queue is full, the next start checks the databases again.
-        let _ = self.orders.as_ref().map(|orders| orders.try_send(Order::End(id)));
+        let _ = self.requests.as_ref().map(|requests| requests.try_send(Request::End(id)));
     }
 
-    async fn unfinished(&self) -> Result<BTreeMap<TransactionId, Places>, Error> {
-        let (answer, written) = oneshot::channel();
-        let looked = async {
-            self.order(Order::Look(answer)).await?;
-            written.await.map_err(|_| closed())
+    async fn unfinished(&self) -> Result<BTreeMap<TransactionId, BranchDatabases>, Error> {
+        let (response, written) = oneshot::channel();
+        let flushed = async {
+            self.request(Request::Flush(response)).await?;
+            written.await.map_err(|_| log_failed_error())
         };
-        in_time(looked).await?;
+        await_flush(flushed).await?;
         Ok(lock(&self.unfinished).clone())
     }
 }
@@ -339,7 +342,7 @@ impl DecisionLog for FileLog {
 impl Drop for FileLog {
     /// Waits for the writer to finish, so that the folder can be reopened.
     fn drop(&mut self) {
-        self.orders = None;
+        self.requests = None;
         if let Some(thread) = self.thread.take() {
             // The panic hook has already reported a panic of the writer.
             let _ = thread.join();
@@ -364,8 +367,8 @@ mod tests {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let open = || FileLog::open(folder.path().to_str().expect("UTF-8"));
         let log = open().expect("a new log");
-        let id = TransactionId { owner: log.owner(), run: 1, number: 1 };
-        log.commit(id, Places::from([(1, NAME.to_owned())])).await.expect("a write");
+        let id = TransactionId { log_id: log.log_id(), run: 1, number: 1 };
+        log.commit(id, BranchDatabases::from([(1, NAME.to_owned())])).await.expect("a write");
         drop(log);
         for file in files(folder.path().to_owned()) {
             let mut bytes = std::fs::read(&file).expect("a file");

@@ -7,50 +7,50 @@ use std::time::Duration;
 use async_trait::async_trait;
 use tokio::sync::{mpsc, oneshot};
 
-use super::{DecisionLog, Places, in_time};
+use super::{BranchDatabases, DecisionLog, await_flush};
 use crate::engines::etcd::ledger::{Ledger, WRITES_MAX};
 use crate::transaction::id::TransactionId;
 use crate::url::EngineUrl;
 use crate::{Error, ErrorKind};
 
 /// Maximum requests queued for the writer task.
-const ORDERS_MAX: usize = 4096;
+const QUEUED_REQUESTS_MAX: usize = 4096;
 /// Delay before retrying a failed write.
-const PAUSE: Duration = Duration::from_millis(200);
+const RETRY_DELAY: Duration = Duration::from_millis(200);
 
 /// Stores decisions as keys in a cluster, so that another coordinator can take over.
 ///
 /// Opening the log fences the previous coordinator, which can then no longer write commits.
 #[derive(Debug)]
 pub(super) struct KeyspaceLog {
-    owner: u64,
+    log_id: u64,
     ledger: Arc<Ledger>,
-    orders: mpsc::Sender<Order>,
+    requests: mpsc::Sender<Request>,
 }
 
 #[derive(Debug)]
-enum Order {
-    Commit(TransactionId, Places, oneshot::Sender<Result<(), Error>>),
+enum Request {
+    Commit(TransactionId, BranchDatabases, oneshot::Sender<Result<(), Error>>),
     End(TransactionId),
     /// Acknowledged after all earlier commits are written.
-    Look(oneshot::Sender<()>),
+    Flush(oneshot::Sender<()>),
 }
 
 impl KeyspaceLog {
     pub(super) async fn open(url: EngineUrl) -> Result<Self, Error> {
         let ledger = Ledger::seize(url, &format!("{:016x}", rand::random::<u64>())).await?;
-        let owner = u64::from_str_radix(ledger.title(), 16).map_err(|error| {
+        let log_id = u64::from_str_radix(ledger.title(), 16).map_err(|error| {
             let message = "the decision log in the cluster has an invalid ID";
             Error::new(ErrorKind::Server, message).caused_by(error)
         })?;
         let ledger = Arc::new(ledger);
-        let (orders, waiting) = mpsc::channel(ORDERS_MAX);
-        tokio::spawn(serve(ledger.clone(), waiting));
-        Ok(Self { owner, ledger, orders })
+        let (requests, receiver) = mpsc::channel(QUEUED_REQUESTS_MAX);
+        tokio::spawn(serve(ledger.clone(), receiver));
+        Ok(Self { log_id, ledger, requests })
     }
 }
 
-fn ending() -> Error {
+fn shutting_down() -> Error {
     Error::new(ErrorKind::Unknown, "the program is shutting down")
 }
 
@@ -60,35 +60,35 @@ fn taken_over() -> Error {
 }
 
 /// Writes queued requests in batches, one batch at a time.
-async fn serve(ledger: Arc<Ledger>, mut orders: mpsc::Receiver<Order>) {
+async fn serve(ledger: Arc<Ledger>, mut requests: mpsc::Receiver<Request>) {
     let mut batch = Vec::new();
-    while orders.recv_many(&mut batch, WRITES_MAX).await > 0 {
-        let (mut entries, mut answers, mut ended) = (Vec::new(), Vec::new(), Vec::new());
-        let mut looking = Vec::new();
-        for order in batch.drain(..) {
-            match order {
-                Order::Commit(id, places, answer) => {
-                    entries.push((id.to_string(), show(&places)));
-                    answers.push(answer);
+    while requests.recv_many(&mut batch, WRITES_MAX).await > 0 {
+        let (mut entries, mut responses, mut ended) = (Vec::new(), Vec::new(), Vec::new());
+        let mut flushes = Vec::new();
+        for request in batch.drain(..) {
+            match request {
+                Request::Commit(id, databases, response) => {
+                    entries.push((id.to_string(), format_databases(&databases)));
+                    responses.push(response);
                 }
-                Order::End(id) => ended.push(id.to_string()),
-                Order::Look(answer) => looking.push(answer),
+                Request::End(id) => ended.push(id.to_string()),
+                Request::Flush(response) => flushes.push(response),
             }
         }
         if !entries.is_empty() {
             let written = write(&ledger, &entries).await;
-            for answer in answers {
+            for response in responses {
                 // The caller may have stopped waiting. The decision stands regardless.
-                let _ = answer.send(written.clone());
+                let _ = response.send(written.clone());
             }
         }
         if !ended.is_empty() {
             // If this fails, a sweep finds the transactions finished and deletes them.
             let _ = ledger.delete(&ended).await;
         }
-        for answer in looking {
+        for response in flushes {
             // The caller may have stopped waiting.
-            let _ = answer.send(());
+            let _ = response.send(());
         }
     }
 }
@@ -110,60 +110,63 @@ async fn write(ledger: &Ledger, entries: &[(String, String)]) -> Result<(), Erro
             Err(error) => {
                 is_in_doubt |= error.kind() != ErrorKind::Unreachable;
                 tracing::warn!(%error, "cannot write the decision log; retrying");
-                tokio::time::sleep(PAUSE).await;
+                tokio::time::sleep(RETRY_DELAY).await;
             }
         }
     }
 }
 
 /// Formats the stored value, such as `1=bank,2=shop`.
-fn show(places: &Places) -> String {
-    let places: Vec<String> =
-        places.iter().map(|(branch, place)| format!("{branch}={place}")).collect();
-    places.join(",")
+fn format_databases(databases: &BranchDatabases) -> String {
+    let databases: Vec<String> =
+        databases.iter().map(|(branch, database)| format!("{branch}={database}")).collect();
+    databases.join(",")
 }
 
-fn read(text: &str) -> Option<Places> {
-    let place = |text: &str| {
-        let (branch, place) = text.split_once('=')?;
-        Some((branch.parse().ok()?, place.to_owned()))
+fn parse_databases(text: &str) -> Option<BranchDatabases> {
+    let database = |text: &str| {
+        let (branch, database) = text.split_once('=')?;
+        Some((branch.parse().ok()?, database.to_owned()))
     };
-    text.split(',').map(place).collect()
+    text.split(',').map(database).collect()
 }
 
 #[async_trait]
 impl DecisionLog for KeyspaceLog {
-    fn owner(&self) -> u64 {
-        self.owner
+    fn log_id(&self) -> u64 {
+        self.log_id
     }
 
-    async fn commit(&self, id: TransactionId, places: Places) -> Result<(), Error> {
-        let (answer, written) = oneshot::channel();
-        self.orders.send(Order::Commit(id, places, answer)).await.map_err(|_| ending())?;
-        written.await.unwrap_or_else(|_| Err(ending()))
+    async fn commit(&self, id: TransactionId, databases: BranchDatabases) -> Result<(), Error> {
+        let (response, written) = oneshot::channel();
+        self.requests
+            .send(Request::Commit(id, databases, response))
+            .await
+            .map_err(|_| shutting_down())?;
+        written.await.unwrap_or_else(|_| Err(shutting_down()))
     }
 
     fn end(&self, id: TransactionId) {
         // If the queue is full, a later sweep ends the transaction.
-        let _ = self.orders.try_send(Order::End(id));
+        let _ = self.requests.try_send(Request::End(id));
     }
 
-    async fn unfinished(&self) -> Result<BTreeMap<TransactionId, Places>, Error> {
+    async fn unfinished(&self) -> Result<BTreeMap<TransactionId, BranchDatabases>, Error> {
         // The new coordinator deletes finished records, so a missing record proves nothing.
-        let elsewhere = || {
+        let fenced = || {
             let error = Error::new(ErrorKind::Unreachable, taken_over().message());
             error.hint("query the outcome on the new coordinator")
         };
-        let (answer, written) = oneshot::channel();
-        let looked = async {
-            self.orders.send(Order::Look(answer)).await.map_err(|_| ending())?;
-            written.await.map_err(|_| ending())
+        let (response, written) = oneshot::channel();
+        let flushed = async {
+            self.requests.send(Request::Flush(response)).await.map_err(|_| shutting_down())?;
+            written.await.map_err(|_| shutting_down())
         };
-        in_time(looked).await?;
-        let entries = self.ledger.read().await?.ok_or_else(elsewhere)?;
+        await_flush(flushed).await?;
+        let entries = self.ledger.read().await?.ok_or_else(fenced)?;
         let entry = |(key, value): (String, String)| {
-            let places = read(&value);
-            places.and_then(|places| Some((key.parse().ok()?, places))).ok_or_else(|| {
+            let databases = parse_databases(&value);
+            databases.and_then(|databases| Some((key.parse().ok()?, databases))).ok_or_else(|| {
                 let message = format!("the decision log has an invalid entry: {key}");
                 Error::new(ErrorKind::Server, message)
             })

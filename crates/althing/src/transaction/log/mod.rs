@@ -14,26 +14,26 @@ use althing_core::codec::{DecodeError, Reader, Writer};
 use async_trait::async_trait;
 use tokio::time::timeout;
 
-use super::database::PATIENCE;
+use super::database::REQUEST_TIMEOUT;
 use super::id::TransactionId;
 use crate::url::EngineUrl;
 use crate::{Error, ErrorKind};
 
 /// Maps each branch number of a transaction to the name of its database.
-pub(super) type Places = BTreeMap<u64, String>;
+pub(super) type BranchDatabases = BTreeMap<u64, String>;
 
 /// Durable storage for commit decisions.
 #[async_trait]
 pub(super) trait DecisionLog: fmt::Debug + Send + Sync + 'static {
     /// Returns the permanent ID of the log.
-    fn owner(&self) -> u64;
+    fn log_id(&self) -> u64;
 
     /// Durably records a commit decision. The transaction is committed once this returns `Ok`.
     ///
     /// # Errors
     /// [`ErrorKind::Aborted`]: the record is not written and never will be, for example after a
     /// takeover. After any other error the outcome is unknown until the log is reopened.
-    async fn commit(&self, id: TransactionId, places: Places) -> Result<(), Error>;
+    async fn commit(&self, id: TransactionId, databases: BranchDatabases) -> Result<(), Error>;
 
     /// Records that all branches are committed. The log may delete the transaction now or later.
     fn end(&self, id: TransactionId);
@@ -44,7 +44,7 @@ pub(super) trait DecisionLog: fmt::Debug + Send + Sync + 'static {
     /// # Errors
     /// The log cannot be read, or another coordinator has taken over. No abort may be presumed
     /// then.
-    async fn unfinished(&self) -> Result<BTreeMap<TransactionId, Places>, Error>;
+    async fn unfinished(&self) -> Result<BTreeMap<TransactionId, BranchDatabases>, Error>;
 }
 
 /// Opens the log at `file:FOLDER` or `etcd://HOST/NAME`.
@@ -66,27 +66,28 @@ pub(super) async fn open(url: &str) -> Result<Box<dyn DecisionLog>, Error> {
 }
 
 /// Waits for a flush, up to the request timeout.
-async fn in_time(written: impl Future<Output = Result<(), Error>>) -> Result<(), Error> {
-    let silent = |_| Error::new(ErrorKind::Unreachable, "timed out waiting for the decision log");
-    timeout(PATIENCE, written).await.map_err(silent)?
+async fn await_flush(written: impl Future<Output = Result<(), Error>>) -> Result<(), Error> {
+    let timed_out =
+        |_| Error::new(ErrorKind::Unreachable, "timed out waiting for the decision log");
+    timeout(REQUEST_TIMEOUT, written).await.map_err(timed_out)?
 }
 
 /// Encodes a transaction ID and the databases of its branches.
-fn encode(id: TransactionId, places: &Places, writer: &mut Writer<'_>) {
-    for number in [id.owner, id.run, id.number, places.len() as u64] {
+fn encode(id: TransactionId, databases: &BranchDatabases, writer: &mut Writer<'_>) {
+    for number in [id.log_id, id.run, id.number, databases.len() as u64] {
         writer.u64(number);
     }
-    for (branch, place) in places {
+    for (branch, database) in databases {
         writer.u64(*branch);
-        writer.bytes(place.as_bytes());
+        writer.bytes(database.as_bytes());
     }
 }
 
-fn decode(reader: &mut Reader<'_>) -> Result<(TransactionId, Places), DecodeError> {
-    let id = TransactionId { owner: reader.u64()?, run: reader.u64()?, number: reader.u64()? };
-    let mut places = Places::new();
+fn decode(reader: &mut Reader<'_>) -> Result<(TransactionId, BranchDatabases), DecodeError> {
+    let id = TransactionId { log_id: reader.u64()?, run: reader.u64()?, number: reader.u64()? };
+    let mut databases = BranchDatabases::new();
     for _ in 0..reader.u64()? {
-        places.insert(reader.u64()?, reader.string(64)?);
+        databases.insert(reader.u64()?, reader.string(64)?);
     }
-    Ok((id, places))
+    Ok((id, databases))
 }

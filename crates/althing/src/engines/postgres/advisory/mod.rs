@@ -36,9 +36,9 @@ use async_trait::async_trait;
 use futures_util::future::{FutureExt as _, join, join_all, select_all};
 use tokio::time::timeout;
 
-use super::Functions;
+use super::StoredFunctions;
 use super::driver::Postgres;
-use super::listener::ASKS;
+use super::listener::POLL_INTERVALS;
 use crate::engine::{
     Claim, Durability, Engine, Entries, Entry, Guarantees, Kind, Lease, Member, QueuePosition,
     Resource, Token, WaitQueues, Wakes, Write, Written,
@@ -60,7 +60,7 @@ const LEASE_MAX: Duration = Duration::from_millis(i32::MAX as u64);
 /// Advisory locks beside the rows of everything else.
 #[derive(Debug)]
 pub(super) struct Advisory {
-    rows: Database<Functions>,
+    rows: Database<StoredFunctions>,
     pool: Arc<Pool<Postgres>>,
     sessions: Arc<Sessions>,
     holds: Arc<Holds>,
@@ -74,7 +74,7 @@ impl Advisory {
     ///
     /// # Errors
     /// A pooler hands the server's sessions around.
-    pub(super) fn new(rows: Functions) -> Result<Self, Error> {
+    pub(super) fn new(rows: StoredFunctions) -> Result<Self, Error> {
         let guarantees = rows.guarantees.clone();
         if guarantees.wakes != Wakes::Told {
             let message = "`mode=advisory` does not work behind a connection pooler";
@@ -338,7 +338,7 @@ impl WaitQueues for Advisory {
                 select_all(gone).await;
             }
             None => {
-                let mut pause = Backoff::new(ASKS.0, ASKS.1);
+                let mut pause = Backoff::new(POLL_INTERVALS.0, POLL_INTERVALS.1);
                 loop {
                     let seen = self.seen(line).await?;
                     if !places.iter().all(|place| seen.iter().any(|it| it.token == *place)) {
@@ -391,7 +391,7 @@ impl WaitQueues for Advisory {
         if !is_advisory(line) {
             return self.rows.changed(line, known).await;
         }
-        let mut pause = Backoff::new(ASKS.0, ASKS.1);
+        let mut pause = Backoff::new(POLL_INTERVALS.0, POLL_INTERVALS.1);
         while Member::are_as_known(&self.seen(line).await?, known) {
             pause.next(Duration::MAX).await;
         }

@@ -16,7 +16,7 @@ use tokio_postgres::types::Type;
 use tokio_postgres::{Client, Row, Statement};
 
 use super::super::driver::Postgres;
-use super::super::failure;
+use super::super::errors;
 use super::super::schema::Schema;
 use super::key::Key;
 use crate::engine::{Claim, Token};
@@ -71,7 +71,7 @@ impl Drop for Connection {
 
 impl Session {
     async fn open(pool: &Pool<Postgres>, schema: &Schema, ttl: Duration) -> Result<Self, Error> {
-        let (client, connection) = pool.driver().dial().await?;
+        let (client, connection) = pool.driver().connect_unpooled().await?;
         let (sender, alive) = watch::channel(());
         let connected = async move {
             let _alive = sender;
@@ -87,7 +87,7 @@ impl Session {
             let process = client.query_one(&attend, &[]).await?.try_get(0)?;
             Ok((process, client.prepare("SELECT pg_advisory_unlock_all()").await?))
         };
-        let (process, free) = prepared.await.map_err(failure::of_asking)?;
+        let (process, free) = prepared.await.map_err(errors::query_error)?;
         Ok(Self {
             client,
             prefix: prefix.to_owned(),
@@ -160,7 +160,9 @@ impl Session {
         let prepare = async || self.client.prepare(&lock(&self.prefix, is_shared, waits)).await;
         let prepared = match statement.get() {
             Some(prepared) => prepared,
-            None => statement.get_or_try_init(prepare).boxed().await.map_err(failure::of_asking)?,
+            None => {
+                statement.get_or_try_init(prepare).boxed().await.map_err(errors::query_error)?
+            }
         };
         let key = Key::new(&self.prefix, &claim.line);
         let row = match self.say(&claim.payload) {
@@ -172,7 +174,7 @@ impl Session {
                 row?
             }
         };
-        let number: Option<i64> = row.try_get(0).map_err(failure::of_asking)?;
+        let number: Option<i64> = row.try_get(0).map_err(errors::query_error)?;
         number.map(token).transpose()
     }
 
@@ -182,8 +184,8 @@ impl Session {
         // this stays small enough to be allocated in no time.
         let rows = boxed::in_place(|| self.client.query_raw(statement, key)).await;
         // What follows the row says nothing more about it.
-        let answer = pin!(rows.map_err(failure::of_asking)?).try_next().await;
-        let answer = answer.map_err(failure::of_asking)?;
+        let answer = pin!(rows.map_err(errors::query_error)?).try_next().await;
+        let answer = answer.map_err(errors::query_error)?;
         answer.ok_or_else(|| Error::new(ErrorKind::Server, "PostgreSQL returned no row"))
     }
 
@@ -220,7 +222,7 @@ impl Session {
             let mut said = self.payload.lock().await;
             *said = None;
             let asked = self.client.query_typed(SAY, &[(&shown(&payload), Type::TEXT)]).await;
-            asked.map_err(failure::of_asking)?;
+            asked.map_err(errors::query_error)?;
             *said = Some(payload);
             Ok(())
         };

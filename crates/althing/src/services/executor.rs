@@ -8,43 +8,43 @@ use reqwest::{Client, StatusCode};
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::{AbortHandle, JoinSet};
 
-use super::coordinator::{PREFIX, Shared, now};
-use super::document::{Call, Generation, Transaction};
+use super::coordinator::{KEY_PREFIX, Shared, now};
+use super::state::{Call, Generation, Transaction};
 use crate::observe::{self, GaugeGuard};
 use crate::{Change, Error, Write};
 
 /// Initial and maximum backoff between attempts of a call.
-const PAUSES: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(60));
+const BACKOFF: (Duration, Duration) = (Duration::from_millis(200), Duration::from_secs(60));
 /// Delay before retrying a failed write to the engine.
-const REWRITING: Duration = Duration::from_secs(1);
+const WRITE_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// Maximum responses saved in one write. Each one replays the whole transaction.
-const ANSWERS_MAX: usize = 32;
+const RESPONSES_PER_WRITE_MAX: usize = 32;
 /// Time for which a finished transaction is kept, in seconds from its creation: one week.
-const KEPT: u64 = 7 * 24 * 3_600;
+const RETENTION_SECONDS: u64 = 7 * 24 * 3_600;
 /// Interval between scans for expired transactions.
-const CLEARING: Duration = Duration::from_secs(3_600);
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(3_600);
 /// Failures after which a call is logged and recorded as failing. They take about a second.
-const TROUBLE: u32 = 4;
+const FAILURES_BEFORE_REPORT: u32 = 4;
 /// Maximum concurrent first attempts. Retries have a separate limit of the same size.
-const CALLS_MAX: usize = 256;
+const CONCURRENT_CALLS_MAX: usize = 256;
 
 /// Concurrency limits for service calls. Retries have a separate limit, so that calls to a hung
 /// service, which each run into the timeout, cannot starve first attempts.
-struct Turns {
-    first: Semaphore,
-    again: Semaphore,
+struct CallLimits {
+    first_attempts: Semaphore,
+    retries: Semaphore,
 }
 
 /// Identifies the transaction of a task. A client can delete it and reuse its ID at any time.
 #[derive(Clone)]
-struct Subject {
+struct TransactionRef {
     id: String,
     generation: Generation,
 }
 
-impl Subject {
+impl TransactionRef {
     /// Updates this transaction. Does nothing if its ID has been reused.
-    async fn change(
+    async fn update(
         &self,
         shared: &Shared,
         change: impl Fn(&mut Transaction) -> Result<(), Error>,
@@ -52,62 +52,62 @@ impl Subject {
         let guarded = |it: &mut Transaction| {
             if it.generation() == self.generation { change(it) } else { Ok(()) }
         };
-        shared.change(&self.id, guarded).await
+        shared.update(&self.id, guarded).await
     }
 }
 
 /// Campaigns for leadership and executes transactions while leading. Repeats after any error.
-pub(super) async fn lead(shared: Arc<Shared>) {
+pub(super) async fn run_executor(shared: Arc<Shared>) {
     GaugeGuard::begin();
     loop {
-        let led = async {
-            let leadership = shared.althing.election(PREFIX).campaign("").await?;
-            let led = leadership.run(look_on(shared.clone())).await;
-            led.and_then(|ended| ended)
+        let result = async {
+            let leadership = shared.althing.election(KEY_PREFIX).campaign("").await?;
+            let result = leadership.run(execute_all(shared.clone())).await;
+            result.and_then(|ended| ended)
         };
-        if let Err(error) = led.await {
+        if let Err(error) = result.await {
             tracing::warn!(
                 %error,
                 "the coordinator is not calling services; retrying the leader election"
             );
-            tokio::time::sleep(PAUSES.0).await;
+            tokio::time::sleep(BACKOFF.0).await;
         }
     }
 }
 
 /// Watches all transactions and spawns a task for each unfinished one.
-async fn look_on(shared: Arc<Shared>) -> Result<(), Error> {
+async fn execute_all(shared: Arc<Shared>) -> Result<(), Error> {
     let _leads = GaugeGuard::new(GaugeGuard::LEADS);
-    let [first, again] = [(); 2].map(|()| Semaphore::new(CALLS_MAX));
-    let turns = Arc::new(Turns { first, again });
+    let [first_attempts, retries] = [(); 2].map(|()| Semaphore::new(CONCURRENT_CALLS_MAX));
+    let limits = Arc::new(CallLimits { first_attempts, retries });
     let mut tasks: BTreeMap<String, (Generation, Arc<Notify>, AbortHandle)> = BTreeMap::new();
     // Losing leadership drops this set, which aborts all tasks.
     let mut running = JoinSet::new();
-    running.spawn(clear(shared.clone()));
-    let mut watch = shared.althing.kv().watch(PREFIX);
+    running.spawn(delete_expired(shared.clone()));
+    let mut watch = shared.althing.kv().watch(KEY_PREFIX);
     loop {
         for change in watch.next().await? {
             let Change::Set(entry) = change else { continue };
-            let Some(id) = entry.key.strip_prefix(PREFIX) else { continue };
+            let Some(id) = entry.key.strip_prefix(KEY_PREFIX) else { continue };
             let Ok(generation) = serde_json::from_slice::<Generation>(&entry.value) else {
                 tracing::warn!(transaction = id, "the entry is not a transaction; delete it");
                 continue;
             };
             tasks.retain(|_, (.., task)| !task.is_finished());
-            if let Some((driven, changed, _)) = tasks.get(id) {
+            if let Some((executing, changed, _)) = tasks.get(id) {
                 // A task of an earlier generation wakes up and exits.
                 changed.notify_one();
-                if *driven == generation {
+                if *executing == generation {
                     continue;
                 }
             }
-            let is_over = serde_json::from_slice::<Transaction>(&entry.value)
+            let is_finished = serde_json::from_slice::<Transaction>(&entry.value)
                 .is_ok_and(|transaction| transaction.work.ending().is_some());
-            if !is_over {
+            if !is_finished {
                 let changed = Arc::new(Notify::new());
-                let subject = Subject { id: id.to_owned(), generation: generation.clone() };
-                let drive = drive(shared.clone(), subject, changed.clone(), turns.clone());
-                tasks.insert(id.to_owned(), (generation, changed, running.spawn(drive)));
+                let target = TransactionRef { id: id.to_owned(), generation: generation.clone() };
+                let task = execute(shared.clone(), target, changed.clone(), limits.clone());
+                tasks.insert(id.to_owned(), (generation, changed, running.spawn(task)));
             }
         }
         while running.try_join_next().is_some() {}
@@ -115,80 +115,87 @@ async fn look_on(shared: Arc<Shared>) -> Result<(), Error> {
 }
 
 /// Periodically deletes finished transactions that are past their retention time.
-async fn clear(shared: Arc<Shared>) {
+async fn delete_expired(shared: Arc<Shared>) {
     loop {
         // Errors are ignored, because the next scan tries again.
-        for entry in shared.althing.kv().list(PREFIX).await.unwrap_or_default() {
+        for entry in shared.althing.kv().list(KEY_PREFIX).await.unwrap_or_default() {
             let is_old = serde_json::from_slice::<Transaction>(&entry.value).is_ok_and(|it| {
-                it.work.ending().is_some() && it.began.saturating_add(KEPT) < now()
+                it.work.ending().is_some() && it.began.saturating_add(RETENTION_SECONDS) < now()
             });
             if is_old {
                 let delete = Write::delete(&entry.key).if_revision(entry.revision);
                 let _ = shared.althing.kv().write(delete).await;
             }
         }
-        tokio::time::sleep(CLEARING).await;
+        tokio::time::sleep(CLEANUP_INTERVAL).await;
     }
 }
 
 /// Makes the calls of one transaction until it finishes.
-async fn drive(shared: Arc<Shared>, subject: Subject, changed: Arc<Notify>, turns: Arc<Turns>) {
+async fn execute(
+    shared: Arc<Shared>,
+    target: TransactionRef,
+    changed: Arc<Notify>,
+    limits: Arc<CallLimits>,
+) {
     let _counted = GaugeGuard::new(GaugeGuard::TRANSACTIONS);
-    let id = &subject.id;
+    let id = &target.id;
     let mut calls = JoinSet::new();
     // Calls whose responses are not saved yet, and the responses received for them.
-    let mut made: BTreeMap<Call, AbortHandle> = BTreeMap::new();
-    let mut answers = Vec::new();
+    let mut in_flight: BTreeMap<Call, AbortHandle> = BTreeMap::new();
+    let mut responses = Vec::new();
     loop {
         let transaction = match shared.read(id).await {
-            Ok(Some((other, _))) if other.generation() != subject.generation => return,
+            Ok(Some((other, _))) if other.generation() != target.generation => return,
             Ok(Some((transaction, _))) if transaction.work.ending().is_none() => transaction,
             Ok(_) => return,
             Err(error) => {
                 tracing::warn!(%error, transaction = id, "cannot read the transaction; retrying");
-                tokio::time::sleep(PAUSES.0).await;
+                tokio::time::sleep(BACKOFF.0).await;
                 continue;
             }
         };
-        let due = transaction.work.due();
+        let due_calls = transaction.work.due_calls();
         // Aborts calls that are no longer due, such as a `do` after cancellation.
-        for (_, task) in made.extract_if(.., |call, _| !due.contains(call)) {
+        for (_, task) in in_flight.extract_if(.., |call, _| !due_calls.contains(call)) {
             task.abort();
         }
-        for call in due {
-            let Some(url) = transaction.work.target(call) else { continue };
-            let make = || {
-                let request = insist(
-                    (shared.clone(), turns.clone()),
-                    (subject.clone(), transaction.name(id)),
+        for call in due_calls {
+            let Some(url) = transaction.work.url_of(call) else { continue };
+            let spawn_call = || {
+                let request = call_with_retries(
+                    (shared.clone(), limits.clone()),
+                    (target.clone(), transaction.service_id(id)),
                     call,
                     url.to_owned(),
                     transaction.bodies[call.1].clone(),
                 );
                 calls.spawn(async move { (call, request.await) })
             };
-            made.entry(call).or_insert_with(make);
+            in_flight.entry(call).or_insert_with(spawn_call);
         }
-        let left = transaction.deadline.map(|deadline| deadline.saturating_sub(now()));
-        let is_late = left == Some(0);
-        let look = Duration::from_secs(left.unwrap_or(3_600));
+        let remaining = transaction.deadline.map(|deadline| deadline.saturating_sub(now()));
+        let is_expired = remaining == Some(0);
+        let until_deadline = Duration::from_secs(remaining.unwrap_or(3_600));
         let decided = tokio::select! {
-            Some(answered) = calls.join_next() => {
+            Some(record_response) = calls.join_next() => {
                 // Aborted tasks yield no response.
-                answers.extend(answered);
-                answers.extend(std::iter::from_fn(|| calls.try_join_next()).flatten());
+                responses.extend(record_response);
+                responses.extend(std::iter::from_fn(|| calls.try_join_next()).flatten());
                 Ok(())
             }
-            () = std::future::ready(()), if !answers.is_empty() => Ok(()),
+            () = std::future::ready(()), if !responses.is_empty() => Ok(()),
             () = changed.notified() => Ok(()),
-            () = tokio::time::sleep(look), if !is_late => Ok(()),
-            () = std::future::ready(()), if is_late && transaction.work.can_expire() => {
-                subject.change(&shared, |it| it.work.decide(false)).await
+            () = tokio::time::sleep(until_deadline), if !is_expired => Ok(()),
+            () = std::future::ready(()), if is_expired && transaction.work.can_expire() => {
+                target.update(&shared, |it| it.work.decide(false)).await
             }
         };
-        let together = answers.len().min(ANSWERS_MAX);
+        let batch_size = responses.len().min(RESPONSES_PER_WRITE_MAX);
         let written = match decided {
-            Ok(()) if together > 0 => write_down(&shared, &subject, &answers[..together]).await,
+            Ok(()) if batch_size > 0 => {
+                save_responses(&shared, &target, &responses[..batch_size]).await
+            }
             other => other,
         };
         if let Err(error) = written {
@@ -197,59 +204,59 @@ async fn drive(shared: Arc<Shared>, subject: Subject, changed: Arc<Notify>, turn
                 transaction = id,
                 "cannot save the progress of the transaction; retrying"
             );
-            tokio::time::sleep(REWRITING).await;
+            tokio::time::sleep(WRITE_RETRY_DELAY).await;
             continue;
         }
-        for (call, _) in answers.drain(..together) {
-            made.remove(&call);
+        for (call, _) in responses.drain(..batch_size) {
+            in_flight.remove(&call);
         }
     }
 }
 
 /// Saves responses in the transaction's stored state.
-async fn write_down(
+async fn save_responses(
     shared: &Shared,
-    subject: &Subject,
-    answers: &[(Call, bool)],
+    target: &TransactionRef,
+    responses: &[(Call, bool)],
 ) -> Result<(), Error> {
     let write = |it: &mut Transaction| {
-        for (call, is_refused) in answers {
-            it.work.answered(*call, *is_refused);
+        for (call, is_refused) in responses {
+            it.work.record_response(*call, *is_refused);
         }
         Ok(())
     };
-    subject.change(shared, write).await
+    target.update(shared, write).await
 }
 
 /// Calls a service until it succeeds or refuses. Returns `true` if it refused.
-async fn insist(
-    (shared, turns): (Arc<Shared>, Arc<Turns>),
-    (subject, name): (Subject, String),
+async fn call_with_retries(
+    (shared, limits): (Arc<Shared>, Arc<CallLimits>),
+    (target, name): (TransactionRef, String),
     call: Call,
     url: String,
     body: String,
 ) -> bool {
-    let id = &subject.id;
-    let mut pause = PAUSES.0;
+    let id = &target.id;
+    let mut backoff = BACKOFF.0;
     // The last recorded error, and the guard that counts this call as failing.
-    let mut trouble: Option<(String, GaugeGuard)> = None;
+    let mut reported_failure: Option<(String, GaugeGuard)> = None;
     for failures in 1_u32.. {
-        let answer = {
-            let turns = if failures == 1 { &turns.first } else { &turns.again };
-            let _turn = turns.acquire().await;
+        let response = {
+            let limits = if failures == 1 { &limits.first_attempts } else { &limits.retries };
+            let _permit = limits.acquire().await;
             let began = Instant::now();
-            let answer = ask(&shared.client, &name, call, &url, &body).await;
-            observe::record_service_call(answer.word(), began.elapsed());
-            answer
+            let response = call_once(&shared.client, &name, call, &url, &body).await;
+            observe::record_service_call(response.label(), began.elapsed());
+            response
         };
-        let error = match answer {
-            Answer::Done => break,
-            Answer::Refused => return true,
-            Answer::Failed(error) => error,
+        let error = match response {
+            CallResult::Done => break,
+            CallResult::Refused => return true,
+            CallResult::Failed(error) => error,
         };
-        let is_known = trouble.as_ref().is_some_and(|(noted, _)| *noted == error);
-        if failures >= TROUBLE && !is_known {
-            let service = host(&url);
+        let is_known = reported_failure.as_ref().is_some_and(|(reported, _)| *reported == error);
+        if failures >= FAILURES_BEFORE_REPORT && !is_known {
+            let service = origin(&url);
             tracing::warn!(
                 transaction = id,
                 service,
@@ -257,22 +264,22 @@ async fn insist(
                 "service call keeps failing; retrying"
             );
             // Best effort: the transaction may have finished or been deleted in the meantime.
-            let note = |it: &mut Transaction| {
-                it.note(call, &error);
+            let record = |it: &mut Transaction| {
+                it.record_failure(call, &error);
                 Ok(())
             };
-            let _ = subject.change(&shared, note).await;
-            trouble = Some((error, GaugeGuard::new(GaugeGuard::FAILING)));
+            let _ = target.update(&shared, record).await;
+            reported_failure = Some((error, GaugeGuard::new(GaugeGuard::FAILING)));
         }
-        let wait = pause.mul_f64(rand::random_range(0.5..1.0));
+        let wait = backoff.mul_f64(rand::random_range(0.5..1.0));
         // `Coordinator::retry` cuts the backoff short.
-        let _ = tokio::time::timeout(wait, shared.hurry.notified()).await;
-        pause = (pause * 2).min(PAUSES.1);
+        let _ = tokio::time::timeout(wait, shared.retry_now.notified()).await;
+        backoff = (backoff * 2).min(BACKOFF.1);
     }
-    if trouble.is_some() {
+    if reported_failure.is_some() {
         tracing::info!(
             transaction = id,
-            service = host(&url),
+            service = origin(&url),
             "service call succeeded after retries"
         );
     }
@@ -280,21 +287,21 @@ async fn insist(
 }
 
 /// Returns the origin of a URL for logging. The rest of the URL may contain passwords.
-fn host(url: &str) -> String {
+fn origin(url: &str) -> String {
     reqwest::Url::parse(url).map_or_else(|_| String::new(), |it| it.origin().ascii_serialization())
 }
 
 /// The result of one attempt to call a service.
-enum Answer {
+enum CallResult {
     Done,
     Refused,
     /// The call may or may not have taken effect.
     Failed(String),
 }
 
-impl Answer {
+impl CallResult {
     /// Returns the metric label value.
-    const fn word(&self) -> &'static str {
+    const fn label(&self) -> &'static str {
         match self {
             Self::Done => "done",
             Self::Refused => "refused",
@@ -304,7 +311,7 @@ impl Answer {
 }
 
 /// Calls a service once.
-async fn ask(client: &Client, name: &str, call: Call, url: &str, body: &str) -> Answer {
+async fn call_once(client: &Client, name: &str, call: Call, url: &str, body: &str) -> CallResult {
     let (operation, number) = call;
     let request = client
         .post(url)
@@ -312,17 +319,17 @@ async fn ask(client: &Client, name: &str, call: Call, url: &str, body: &str) -> 
         .body(body.to_owned())
         .header("althing-transaction", name)
         .header("althing-branch", number)
-        .header("althing-operation", operation.word());
-    match request.send().await.map(|answer| answer.status()) {
-        Ok(status) if status.is_success() => Answer::Done,
-        Ok(StatusCode::CONFLICT) if operation.can_be_refused() => Answer::Refused,
-        Ok(status) => Answer::Failed(format!("HTTP status {status}")),
-        Err(error) => Answer::Failed(reason(error)),
+        .header("althing-operation", operation.as_str());
+    match request.send().await.map(|response| response.status()) {
+        Ok(status) if status.is_success() => CallResult::Done,
+        Ok(StatusCode::CONFLICT) if operation.is_refusable() => CallResult::Refused,
+        Ok(status) => CallResult::Failed(format!("HTTP status {status}")),
+        Err(error) => CallResult::Failed(root_cause(error)),
     }
 }
 
 /// Returns the innermost cause of an HTTP error, which is more specific than the error itself.
-pub(super) fn reason(error: reqwest::Error) -> String {
+pub(super) fn root_cause(error: reqwest::Error) -> String {
     let error = error.without_url();
     let causes = std::iter::successors(Some(&error as &dyn std::error::Error), |it| it.source());
     causes.last().map_or_else(String::new, ToString::to_string)

@@ -8,7 +8,7 @@ use tokio::task::AbortHandle;
 use super::schema::Schema;
 
 /// Time for which releases are collected before one synchronous commit flushes them all.
-const PAUSE: Duration = Duration::from_millis(200);
+const FLUSH_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Claims that were released since the last flush.
 ///
@@ -17,58 +17,59 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// renewed. To prevent this, every release is repeated with a synchronous commit. If this process
 /// crashes first, the lease expires instead.
 #[derive(Debug)]
-pub(super) struct Departures {
+pub(super) struct ReleaseBatch {
     schema: Arc<Schema>,
-    recent: Arc<Mutex<Recent>>,
+    pending: Arc<Mutex<Pending>>,
 }
 
 #[derive(Debug, Default)]
-struct Recent {
+struct Pending {
     claims: Vec<String>,
     /// The flush task. It stops early if its runtime shuts down.
-    settler: Option<AbortHandle>,
+    flusher: Option<AbortHandle>,
 }
 
-impl Departures {
+impl ReleaseBatch {
     pub(super) fn new(schema: Arc<Schema>) -> Self {
-        Self { schema, recent: Arc::default() }
+        Self { schema, pending: Arc::default() }
     }
 
     /// Adds a released claim to the next flush.
-    pub(super) fn note(&self, claim: String) {
-        let mut recent = lock(&self.recent);
-        recent.claims.push(claim);
-        if recent.settler.as_ref().is_none_or(AbortHandle::is_finished) {
-            let settler = tokio::spawn(settle_all(self.schema.clone(), self.recent.clone()));
-            recent.settler = Some(settler.abort_handle());
+    pub(super) fn push(&self, claim: String) {
+        let mut pending = lock(&self.pending);
+        pending.claims.push(claim);
+        if pending.flusher.as_ref().is_none_or(AbortHandle::is_finished) {
+            let flusher =
+                tokio::spawn(flush_until_empty(self.schema.clone(), self.pending.clone()));
+            pending.flusher = Some(flusher.abort_handle());
         }
     }
 }
 
-fn lock(recent: &Mutex<Recent>) -> MutexGuard<'_, Recent> {
-    recent.lock().unwrap_or_else(PoisonError::into_inner)
+fn lock(pending: &Mutex<Pending>) -> MutexGuard<'_, Pending> {
+    pending.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 /// Flushes pending releases periodically until none are left.
-async fn settle_all(schema: Arc<Schema>, recent: Arc<Mutex<Recent>>) {
+async fn flush_until_empty(schema: Arc<Schema>, pending: Arc<Mutex<Pending>>) {
     loop {
-        tokio::time::sleep(PAUSE).await;
+        tokio::time::sleep(FLUSH_INTERVAL).await;
         let claims = {
-            let mut recent = lock(&recent);
-            if recent.claims.is_empty() {
-                recent.settler = None;
+            let mut pending = lock(&pending);
+            if pending.claims.is_empty() {
+                pending.flusher = None;
                 return;
             }
-            recent.claims.clone()
+            pending.claims.clone()
         };
-        let settled = schema.call("settle", &[claims.join(",").into()]).await;
-        if let Err(error) = settled {
+        let flushed = schema.call("settle", &[claims.join(",").into()]).await;
+        if let Err(error) = flushed {
             tracing::debug!(%error, "cannot flush lock releases to disk");
             // A permanent error would recur. A restored row then expires with its lease.
             if error.is_transient() {
                 continue;
             }
         }
-        lock(&recent).claims.drain(..claims.len());
+        lock(&pending).claims.drain(..claims.len());
     }
 }

@@ -10,15 +10,15 @@ use futures_util::future::try_join;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 
-use super::branch::{Branch, Part};
+use super::branch::{Participant, SqlBranch};
+use super::commit::{CommitDriver, CommitEnd};
 use super::connection::Connection;
-use super::course::{Course, Ended};
 use super::database::Database;
 use super::id::TransactionId;
 #[cfg(feature = "etcd")]
 use super::keyspace::{self, Keys, Keyspace};
-use super::manager::Active;
-use super::tell;
+use super::manager::ActiveGuard;
+use super::trace_stage;
 use crate::{Error, ErrorKind};
 
 /// Where the commit decision is made. Both variants are forms of two-phase commit.
@@ -45,8 +45,8 @@ pub enum Protocol {
 pub struct Transaction {
     id: TransactionId,
     protocol: Protocol,
-    active: Active,
-    parts: Vec<Box<dyn Part>>,
+    active: ActiveGuard,
+    participants: Vec<Box<dyn Participant>>,
 }
 
 /// Identifies a branch of one [`Transaction`]. Get its connection with `transaction[handle]` or
@@ -72,10 +72,10 @@ impl<C> fmt::Debug for On<C> {
 
 impl Transaction {
     /// Maximum wait for a decision, after which `commit` reports an unknown outcome.
-    const PATIENCE: Duration = Duration::from_secs(30);
+    const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-    pub(super) fn new(protocol: Protocol, active: Active) -> Self {
-        Self { id: active.id(), protocol, active, parts: Vec::new() }
+    pub(super) fn new(protocol: Protocol, active: ActiveGuard) -> Self {
+        Self { id: active.id(), protocol, active, participants: Vec::new() }
     }
 
     /// Returns the ID, which [`Transactions::outcome`](super::Transactions::outcome) accepts.
@@ -112,29 +112,33 @@ impl Transaction {
         one: &Database<C>,
         other: &Database<D>,
     ) -> Result<(On<C>, On<D>), Error> {
-        let next = self.next_parts(2)?;
-        let parts = try_join(self.part(one, next, false), self.part(other, next + 1, false));
-        let (one, other) = parts.await?;
-        Ok((self.take(one), self.take(other)))
+        let next = self.next_branch_number(2)?;
+        let participants = try_join(
+            self.begin_branch(one, next, false),
+            self.begin_branch(other, next + 1, false),
+        );
+        let (one, other) = participants.await?;
+        Ok((self.add(one), self.add(other)))
     }
 
     async fn begin<C: Connection>(
         &mut self,
         database: &Database<C>,
-        only_reads: bool,
+        is_read_only: bool,
     ) -> Result<On<C>, Error> {
-        let part = self.part(database, self.next_parts(1)?, only_reads).await?;
-        Ok(self.take(part))
+        let participant =
+            self.begin_branch(database, self.next_branch_number(1)?, is_read_only).await?;
+        Ok(self.add(participant))
     }
 
-    async fn part<C: Connection>(
+    async fn begin_branch<C: Connection>(
         &self,
         database: &Database<C>,
         number: u64,
-        only_reads: bool,
-    ) -> Result<Branch<C>, Error> {
-        self.active.shared().know(database.name())?;
-        Branch::begin(database, self.id, number, only_reads).await
+        is_read_only: bool,
+    ) -> Result<SqlBranch<C>, Error> {
+        self.active.shared().check_registered(database.name())?;
+        SqlBranch::begin(database, self.id, number, is_read_only).await
     }
 
     /// Begins a branch in a keyspace. Does not contact the cluster yet.
@@ -144,26 +148,26 @@ impl Transaction {
     /// transaction already has 64 branches.
     #[cfg(feature = "etcd")]
     pub fn on_keys(&mut self, keyspace: &Keyspace) -> Result<On<Keys>, Error> {
-        self.active.shared().know(keyspace.name())?;
-        let number = self.next_parts(1)?;
-        Ok(self.take(keyspace::Branch::begin(keyspace, self.id, number)))
+        self.active.shared().check_registered(keyspace.name())?;
+        let number = self.next_branch_number(1)?;
+        Ok(self.add(keyspace::KeyspaceBranch::begin(keyspace, self.id, number)))
     }
 
     /// Returns the next branch number. Fails if `count` more branches would exceed the limit.
-    fn next_parts(&self, count: u64) -> Result<u64, Error> {
-        let has = self.parts.len() as u64;
-        if has + count > TransactionId::PARTS_MAX {
+    fn next_branch_number(&self, count: u64) -> Result<u64, Error> {
+        let existing = self.participants.len() as u64;
+        if existing + count > TransactionId::BRANCHES_MAX {
             let message =
-                format!("a transaction has at most {} branches", TransactionId::PARTS_MAX);
+                format!("a transaction has at most {} branches", TransactionId::BRANCHES_MAX);
             return Err(Error::new(ErrorKind::Input, message));
         }
-        Ok(has + 1)
+        Ok(existing + 1)
     }
 
-    fn take<C>(&mut self, part: impl Part + 'static) -> On<C> {
-        self.parts.push(Box::new(part));
-        tell(self.id, "a part has begun");
-        On { position: self.parts.len() - 1, connection: PhantomData }
+    fn add<C>(&mut self, participant: impl Participant + 'static) -> On<C> {
+        self.participants.push(Box::new(participant));
+        trace_stage(self.id, "a part has begun");
+        On { position: self.participants.len() - 1, connection: PhantomData }
     }
 
     /// Commits all branches atomically. Once started, the commit continues in the background even
@@ -173,25 +177,31 @@ impl Transaction {
     /// [`ErrorKind::Aborted`]: the transaction had no effect. [`ErrorKind::Unknown`]: query
     /// [`Transactions::outcome`](super::Transactions::outcome) later.
     pub async fn commit(self) -> Result<Committed, Error> {
-        let Self { id, protocol, active, parts } = self;
-        let last = last_agent(protocol, &parts);
-        let (answer, outcome) = oneshot::channel();
-        let (done, settled) = oneshot::channel();
-        let parts = (1..).filter_map(NodeId::new).zip(parts).collect();
-        let course = Course { id, parts, last, answer: Some(answer), why: None };
-        let turn = active.shared().turn().await;
+        let Self { id, protocol, active, participants } = self;
+        let last_agent = select_last_agent(protocol, &participants);
+        let (response, outcome) = oneshot::channel();
+        let (done, completed) = oneshot::channel();
+        let participants = (1..).filter_map(NodeId::new).zip(participants).collect();
+        let driver = CommitDriver {
+            id,
+            participants,
+            last_agent,
+            response: Some(response),
+            first_error: None,
+        };
+        let commit_permit = active.shared().commit_permit().await;
         tokio::spawn(async move {
-            let Ended { is_settled, untold } = course.run(active.shared()).await;
-            active.end(is_settled);
-            drop(turn);
+            let CommitEnd { is_complete, unreported_error } = driver.run(active.shared()).await;
+            active.end(is_complete);
+            drop(commit_permit);
             // The caller may have stopped waiting.
-            if let Some((answer, error)) = untold {
-                let _ = answer.send(Err(error));
+            if let Some((response, error)) = unreported_error {
+                let _ = response.send(Err(error));
             }
-            let _ = done.send(is_settled);
+            let _ = done.send(is_complete);
         });
-        match timeout(Self::PATIENCE, outcome).await {
-            Ok(Ok(outcome)) => outcome.map(|()| Committed { id, settled }),
+        match timeout(Self::COMMIT_TIMEOUT, outcome).await {
+            Ok(Ok(outcome)) => outcome.map(|()| Committed { id, completed }),
             Ok(Err(_)) | Err(_) => {
                 let message = format!("the outcome of transaction {id} is not known yet");
                 let hint = "query it later with `Transactions::outcome`";
@@ -202,23 +212,24 @@ impl Transaction {
 
     /// Rolls back all branches and returns their connections to the pools.
     pub async fn rollback(mut self) {
-        for part in &mut self.parts {
-            part.leave().await;
+        for participant in &mut self.participants {
+            participant.release().await;
         }
     }
 }
 
 /// Selects the last agent, or `None` if the decision log decides. A writer that cannot prepare, or
 /// the only writer, is the last agent under either protocol.
-fn last_agent(protocol: Protocol, parts: &[Box<dyn Part>]) -> Option<NodeId> {
-    let writers = || (1..).zip(parts).filter(|(_, part)| !part.only_reads());
-    let unable = writers().find(|(_, part)| !part.prepares());
+fn select_last_agent(protocol: Protocol, participants: &[Box<dyn Participant>]) -> Option<NodeId> {
+    let writers = || (1..).zip(participants).filter(|(_, participant)| !participant.is_read_only());
+    let cannot_prepare = writers().find(|(_, participant)| !participant.can_prepare());
     // Only the last agent can validate its reads atomically with the decision.
-    let reader = || (1..).zip(parts).find(|(_, part)| part.can_be_overtaken());
+    let reader =
+        || (1..).zip(participants).find(|(_, participant)| participant.has_unvalidated_reads());
     let reader = || reader().filter(|_| writers().next().is_some());
     let is_decided = writers().count() == 1 || protocol == Protocol::LastAgent;
     let last = || writers().last().filter(|_| is_decided);
-    let (number, _) = unable.or_else(reader).or_else(last)?;
+    let (number, _) = cannot_prepare.or_else(reader).or_else(last)?;
     NodeId::new(number)
 }
 
@@ -226,7 +237,7 @@ fn last_agent(protocol: Protocol, parts: &[Box<dyn Part>]) -> Option<NodeId> {
 #[derive(Debug)]
 pub struct Committed {
     id: TransactionId,
-    settled: oneshot::Receiver<bool>,
+    completed: oneshot::Receiver<bool>,
 }
 
 impl Committed {
@@ -241,7 +252,7 @@ impl Committed {
     /// A database is unreachable. The transaction is still committed, and a sweep completes that
     /// branch later.
     pub async fn everywhere(self) -> Result<(), Error> {
-        if self.settled.await.unwrap_or(false) {
+        if self.completed.await.unwrap_or(false) {
             return Ok(());
         }
         let message =
@@ -257,14 +268,14 @@ impl<C: 'static> Index<On<C>> for Transaction {
     /// # Panics
     /// The part is of another transaction, or its connection broke.
     fn index(&self, on: On<C>) -> &C {
-        let connection = self.parts[on.position].connection().downcast_ref();
+        let connection = self.participants[on.position].connection().downcast_ref();
         connection.expect("the part is of this transaction")
     }
 }
 
 impl<C: 'static> IndexMut<On<C>> for Transaction {
     fn index_mut(&mut self, on: On<C>) -> &mut C {
-        let connection = self.parts[on.position].connection_mut().downcast_mut();
+        let connection = self.participants[on.position].connection_mut().downcast_mut();
         connection.expect("the part is of this transaction")
     }
 }

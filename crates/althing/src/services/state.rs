@@ -142,13 +142,14 @@ impl Transaction {
     /// Parses the stored form.
     pub(super) fn decode(stored: &[u8]) -> serde_json::Result<Self> {
         let transaction: Self = serde_json::from_slice(stored)?;
-        let bodies = body::extract(&String::from_utf8_lossy(stored), transaction.work.field())?;
+        let bodies =
+            body::extract(&String::from_utf8_lossy(stored), transaction.work.branches_field())?;
         Ok(Self { bodies, ..transaction })
     }
 
     /// Returns the stored form.
     pub(super) fn encode(&self) -> Vec<u8> {
-        body::insert(self, self.work.field(), &self.bodies)
+        body::insert(self, self.work.branches_field(), &self.bodies)
             .expect("bodies are valid JSON")
             .into_bytes()
     }
@@ -171,37 +172,37 @@ impl Transaction {
     }
 
     /// Returns the value of the `althing-transaction` header for the transaction `id`.
-    pub(super) fn name(&self, id: &str) -> String {
+    pub(super) fn service_id(&self, id: &str) -> String {
         if self.run.is_empty() { id.to_owned() } else { format!("{id}.{}", self.run) }
     }
 
     /// Returns the stored form. Fails if it is too large or could not be parsed again.
-    pub(super) fn checked(&self) -> Result<Vec<u8>, Error> {
-        let kept = self.encode();
-        if kept.len() > BYTES_MAX {
+    pub(super) fn encode_checked(&self) -> Result<Vec<u8>, Error> {
+        let encoded = self.encode();
+        if encoded.len() > BYTES_MAX {
             let message =
                 format!("the transaction would exceed the size limit of {BYTES_MAX} bytes");
             let hint = "send IDs in the request bodies instead of large data";
             return Err(Error::new(ErrorKind::Input, message).hint(hint));
         }
         // `serde_json` limits nesting when parsing, but not when serializing.
-        serde_json::from_slice::<Self>(&kept).map_err(|error| {
+        serde_json::from_slice::<Self>(&encoded).map_err(|error| {
             Error::new(ErrorKind::Input, "a request body is nested too deeply").caused_by(error)
         })?;
-        Ok(kept)
+        Ok(encoded)
     }
 
     /// Records the latest error of a call.
-    pub(super) fn note(&mut self, call: Call, error: &str) {
+    pub(super) fn record_failure(&mut self, call: Call, error: &str) {
         self.trouble.retain(|it| it.call() != call);
         let (operation, branch) = call;
         self.trouble.push(Trouble { operation, branch, error: error.to_owned() });
     }
 
     /// Removes the recorded errors of calls that are no longer due.
-    pub(super) fn tidy(&mut self) {
+    pub(super) fn prune_failures(&mut self) {
         if !self.trouble.is_empty() {
-            let due = self.work.due();
+            let due = self.work.due_calls();
             self.trouble.retain(|it| due.contains(&it.call()));
         }
     }
@@ -224,11 +225,11 @@ pub enum Operation {
 impl Operation {
     /// Returns whether a service may refuse. Undo, confirm and cancel are retried until they
     /// succeed.
-    pub(super) const fn can_be_refused(self) -> bool {
+    pub(super) const fn is_refusable(self) -> bool {
         matches!(self, Self::Do)
     }
 
-    pub(super) const fn word(self) -> &'static str {
+    pub(super) const fn as_str(self) -> &'static str {
         match self {
             Self::Do => "do",
             Self::Undo => "undo",
@@ -243,9 +244,9 @@ pub(super) type Call = (Operation, usize);
 
 impl Saga {
     fn plan(&self) -> Result<Plan, Error> {
-        let before = |place: usize| place.checked_sub(1).into_iter().collect();
+        let before = |index: usize| index.checked_sub(1).into_iter().collect();
         let steps = self.steps.iter().enumerate();
-        let steps = steps.map(|(place, step)| step.after.clone().unwrap_or_else(|| before(place)));
+        let steps = steps.map(|(index, step)| step.after.clone().unwrap_or_else(|| before(index)));
         Plan::new(steps.collect()).map_err(|error| Error::new(ErrorKind::Input, error.to_string()))
     }
 }
@@ -259,8 +260,8 @@ impl Work {
         }
         saga.plan()?;
         for (number, step) in saga.steps.iter().enumerate() {
-            check(&step.action, &format!("`do` of step {number}"))?;
-            check(&step.undo, &format!("`undo` of step {number}"))?;
+            check_url(&step.action, &format!("`do` of step {number}"))?;
+            check_url(&step.undo, &format!("`undo` of step {number}"))?;
         }
         Ok(Self::Saga { saga, answers: Vec::new(), is_cancelled: false })
     }
@@ -272,8 +273,8 @@ impl Work {
 
     /// Registers a reservation and returns its branch number.
     pub(super) fn reserve(&mut self, reservation: Reservation) -> Result<usize, Error> {
-        check(&reservation.confirm, "`confirm`")?;
-        check(&reservation.cancel, "`cancel`")?;
+        check_url(&reservation.confirm, "`confirm`")?;
+        check_url(&reservation.cancel, "`cancel`")?;
         let Self::Tcc { reservations, is_confirmed: None, .. } = self else {
             let message =
                 "the transaction does not accept reservations: it is already decided, or is a saga";
@@ -284,26 +285,26 @@ impl Work {
     }
 
     /// Decides to confirm or to cancel. Fails if the opposite is already decided.
-    pub(super) fn decide(&mut self, is_wanted: bool) -> Result<(), Error> {
-        let holds = match self {
-            Self::Tcc { is_confirmed, .. } => *is_confirmed.get_or_insert(is_wanted),
-            Self::Saga { .. } if is_wanted => {
+    pub(super) fn decide(&mut self, should_commit: bool) -> Result<(), Error> {
+        let is_committed = match self {
+            Self::Tcc { is_confirmed, .. } => *is_confirmed.get_or_insert(should_commit),
+            Self::Saga { .. } if should_commit => {
                 let message = "a saga cannot be confirmed: it runs automatically";
                 return Err(Error::new(ErrorKind::Aborted, message));
             }
             Self::Saga { .. } => {
-                let mut machine = self.machine();
-                let turns = machine.cancel();
+                let mut machine = self.saga_machine();
+                let is_cancellable = machine.cancel();
                 if let Self::Saga { is_cancelled, .. } = self {
-                    *is_cancelled |= turns;
+                    *is_cancelled |= is_cancellable;
                 }
-                !turns
+                !is_cancellable
             }
         };
-        if holds == is_wanted {
+        if is_committed == should_commit {
             return Ok(());
         }
-        let message = if holds {
+        let message = if is_committed {
             "the transaction is already confirmed or completed"
         } else {
             "the transaction is already cancelled"
@@ -312,9 +313,9 @@ impl Work {
     }
 
     /// Returns the calls that can be made now and have no recorded response.
-    pub(super) fn due(&self) -> Vec<Call> {
+    pub(super) fn due_calls(&self) -> Vec<Call> {
         match self {
-            Self::Saga { .. } => self.machine().due().into_iter().map(call).collect(),
+            Self::Saga { .. } => self.saga_machine().due().into_iter().map(call).collect(),
             Self::Tcc { .. } => {
                 let settle = |due| match due {
                     tcc::Call::Confirm(number) => (Operation::Confirm, number),
@@ -326,8 +327,8 @@ impl Work {
     }
 
     /// Records a response. Returns `false` if the call was not due.
-    pub(super) fn answered(&mut self, (operation, number): Call, is_refused: bool) -> bool {
-        if !self.due().contains(&(operation, number)) {
+    pub(super) fn record_response(&mut self, (operation, number): Call, is_refused: bool) -> bool {
+        if !self.due_calls().contains(&(operation, number)) {
             return false;
         }
         match self {
@@ -341,7 +342,9 @@ impl Work {
     /// while the transaction is unfinished.
     pub fn ending(&self) -> Option<bool> {
         match self {
-            Self::Saga { .. } => self.machine().ending().map(|ending| ending == Outcome::Completed),
+            Self::Saga { .. } => {
+                self.saga_machine().ending().map(|ending| ending == Outcome::Completed)
+            }
             Self::Tcc { is_confirmed, .. } => is_confirmed.filter(|_| self.tcc_machine().is_over()),
         }
     }
@@ -350,14 +353,14 @@ impl Work {
     pub(super) fn can_expire(&self) -> bool {
         match self {
             Self::Saga { .. } => {
-                self.machine().due().iter().any(|due| matches!(due, saga::Call::Do(_)))
+                self.saga_machine().due().iter().any(|due| matches!(due, saga::Call::Do(_)))
             }
             Self::Tcc { is_confirmed, .. } => is_confirmed.is_none(),
         }
     }
 
     /// Returns the name of the JSON field that lists the branches.
-    pub(super) const fn field(&self) -> &'static str {
+    pub(super) const fn branches_field(&self) -> &'static str {
         match self {
             Self::Saga { .. } => "steps",
             Self::Tcc { .. } => "reservations",
@@ -365,7 +368,7 @@ impl Work {
     }
 
     /// Returns the URL for a call.
-    pub(super) fn target(&self, (operation, number): Call) -> Option<&str> {
+    pub(super) fn url_of(&self, (operation, number): Call) -> Option<&str> {
         match self {
             Self::Saga { saga, .. } => {
                 let step = saga.steps.get(number)?;
@@ -380,7 +383,7 @@ impl Work {
         }
     }
 
-    fn machine(&self) -> saga::Saga {
+    fn saga_machine(&self) -> saga::Saga {
         let Self::Saga { saga, answers, is_cancelled } = self else {
             return saga::Saga::new(Plan::parallel(0));
         };
@@ -430,7 +433,7 @@ const fn call(due: saga::Call) -> Call {
 }
 
 /// Validates a service URL. The error names the field, because the URL may contain a password.
-fn check(url: &str, field: &str) -> Result<(), Error> {
+fn check_url(url: &str, field: &str) -> Result<(), Error> {
     let cause = match reqwest::Url::parse(url) {
         Ok(parsed) if matches!(parsed.scheme(), "http" | "https") => return Ok(()),
         Ok(_) => "unsupported scheme".to_owned(),

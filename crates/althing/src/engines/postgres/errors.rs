@@ -8,19 +8,20 @@ use crate::engines::sql::lease_expired;
 use crate::{Error, ErrorKind};
 
 /// Converts an error from connecting. No statement was executed.
-pub(super) fn of_connecting(error: tokio_postgres::Error, server: &str) -> Error {
-    let said = error.as_db_error().map_or_else(String::new, |said| said.message().to_owned());
+pub(super) fn connect_error(error: tokio_postgres::Error, server: &str) -> Error {
+    let reported =
+        error.as_db_error().map_or_else(String::new, |reported| reported.message().to_owned());
     let code = error.code().map_or("", SqlState::code);
-    let found = match code {
+    let converted = match code {
         "28P01" | "28000" => {
-            let message = format!("authentication failed for {server}: {said}");
+            let message = format!("authentication failed for {server}: {reported}");
             let hint = "check the user and the password of the URL, and the server's pg_hba.conf";
             Error::new(ErrorKind::Denied, message).hint(hint)
         }
-        "3D000" => Error::new(ErrorKind::Input, format!("{server}: {said}"))
+        "3D000" => Error::new(ErrorKind::Input, format!("{server}: {reported}"))
             .hint("create the database with `createdb`, or change the database name in the URL"),
-        "42501" => Error::new(ErrorKind::Denied, format!("{server}: {said}")),
-        "53300" => Error::new(ErrorKind::Unreachable, format!("{server}: {said}")).hint(
+        "42501" => Error::new(ErrorKind::Denied, format!("{server}: {reported}")),
+        "53300" => Error::new(ErrorKind::Unreachable, format!("{server}: {reported}")).hint(
             "raise `max_connections` or the role's CONNECTION LIMIT; with `mode=advisory` each \
              lock takes a connection",
         ),
@@ -35,9 +36,9 @@ pub(super) fn of_connecting(error: tokio_postgres::Error, server: &str) -> Error
         }
         "" => Error::new(ErrorKind::Unreachable, format!("{server} cannot be reached"))
             .hint("is PostgreSQL running there? Check the host, the port and `sslmode`"),
-        _ => Error::new(ErrorKind::Unreachable, format!("{server}: {said}")),
+        _ => Error::new(ErrorKind::Unreachable, format!("{server}: {reported}")),
     };
-    found.caused_by(error)
+    converted.caused_by(error)
 }
 
 /// Returns why the server's certificate failed verification, if it did.
@@ -56,13 +57,13 @@ fn is_missing_password(error: &tokio_postgres::Error) -> bool {
 }
 
 /// Converts an error from a query.
-pub(super) fn of_asking(error: tokio_postgres::Error) -> Error {
-    let Some(said) = error.as_db_error() else {
+pub(super) fn query_error(error: tokio_postgres::Error) -> Error {
+    let Some(reported) = error.as_db_error() else {
         let message = "the connection to PostgreSQL was lost before the response arrived";
         return Error::new(ErrorKind::Unknown, message).caused_by(error);
     };
-    let message = format!("PostgreSQL error: {}", said.message());
-    let found = match said.code().code() {
+    let message = format!("PostgreSQL error: {}", reported.message());
+    let converted = match reported.code().code() {
         // Serialization failure, deadlock, lock timeout, statement timeout, or a server that is
         // read-only or not ready: the statement had no effect.
         "40001" | "40P01" | "55P03" | "57014" | "25006" | "57P03" => {
@@ -82,11 +83,11 @@ pub(super) fn of_asking(error: tokio_postgres::Error) -> Error {
         }
         _ => Error::new(ErrorKind::Server, message),
     };
-    found.caused_by(error)
+    converted.caused_by(error)
 }
 
 /// Converts an error from decoding a row.
-pub(super) fn of_answer(error: tokio_postgres::Error) -> Error {
+pub(super) fn decode_error(error: tokio_postgres::Error) -> Error {
     Error::new(ErrorKind::Server, "cannot decode a response from PostgreSQL").caused_by(error)
 }
 
