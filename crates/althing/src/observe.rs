@@ -104,7 +104,7 @@ impl Drop for GaugeGuard {
 /// `althing_transactions_in_doubt` (unresolved branches) and
 /// `althing_transactions_in_doubt_seconds` (age of the oldest).
 #[cfg(feature = "transactions")]
-pub(crate) fn record_sweep(findings: &crate::transaction::Findings) {
+pub(crate) fn record_sweep(findings: &crate::transaction::SweepReport) {
     let (resolved, doubts) = (findings.committed + findings.rolled_back, &findings.doubts);
     let oldest = doubts.iter().filter_map(|doubt| doubt.age).max().unwrap_or_default();
     #[cfg(feature = "metrics")]

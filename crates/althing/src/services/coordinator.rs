@@ -9,7 +9,7 @@ use tokio::sync::Notify;
 
 use super::body;
 use super::executor::{root_cause, run_executor};
-use super::state::{Reservation, Saga, Transaction, Work};
+use super::state::{Reservation, Saga, Transaction, Workflow};
 use crate::{Althing, Error, ErrorKind, Write};
 
 /// Accepts sagas and TCC transactions and reports their status. Services are called only while some
@@ -104,7 +104,7 @@ impl Coordinator {
         timeout: Option<Duration>,
     ) -> Result<(), Error> {
         let bodies = saga.steps.iter().map(|step| step.body.to_string()).collect();
-        self.create(id, Work::saga(saga)?, bodies, timeout).await
+        self.create(id, Workflow::saga(saga)?, bodies, timeout).await
     }
 
     /// Submits a [`Saga`] given as JSON. Numbers in its bodies reach the services unchanged,
@@ -123,7 +123,7 @@ impl Coordinator {
             let error = Error::new(ErrorKind::Input, "the saga has no steps");
             return Err(error.hint("add at least one step"));
         }
-        let work = Work::saga(saga)?;
+        let work = Workflow::saga(saga)?;
         let bodies = body::extract(json, work.branches_field())
             .and_then(|bodies| bodies.iter().map(|it| body::canonical(it)).collect());
         self.create(id, work, bodies.map_err(invalid_json)?, timeout).await
@@ -137,7 +137,7 @@ impl Coordinator {
     /// # Errors
     /// The ID is invalid or belongs to a saga, or the engine is unreachable.
     pub async fn begin(&self, id: &str, timeout: Duration) -> Result<(), Error> {
-        self.create(id, Work::tcc(), Vec::new(), Some(timeout)).await
+        self.create(id, Workflow::tcc(), Vec::new(), Some(timeout)).await
     }
 
     /// Registers a reservation and returns its branch number. Send the `try` request to the service
@@ -207,7 +207,7 @@ impl Coordinator {
     /// The transaction has not finished ([`ErrorKind::Busy`]), or the engine is unreachable.
     pub async fn forget(&self, id: &str) -> Result<bool, Error> {
         let Some((transaction, revision)) = self.0.read(id).await? else { return Ok(false) };
-        if transaction.work.ending().is_none() {
+        if transaction.work.outcome().is_none() {
             return Err(Error::new(ErrorKind::Busy, format!("transaction {id} has not finished")));
         }
         let delete = Write::delete(key(id)).if_revision(revision);
@@ -236,7 +236,7 @@ impl Coordinator {
     async fn create(
         &self,
         id: &str,
-        work: Work,
+        work: Workflow,
         bodies: Vec<String>,
         timeout: Option<Duration>,
     ) -> Result<(), Error> {
@@ -244,8 +244,8 @@ impl Coordinator {
         let began = now();
         let deadline = timeout.map(|timeout| began.saturating_add(timeout.as_secs().max(1)));
         let run = match work {
-            Work::Saga { .. } => format!("{:08x}", rand::random::<u32>()),
-            Work::Tcc { .. } => String::new(),
+            Workflow::Saga { .. } => format!("{:08x}", rand::random::<u32>()),
+            Workflow::Tcc { .. } => String::new(),
         };
         let transaction = Transaction { work, run, began, deadline, trouble: Vec::new(), bodies };
         let write = Write::put(key(id), transaction.encode_checked()?).if_absent();
@@ -271,10 +271,10 @@ impl Status {
     }
 
     fn new(id: &str, transaction: Transaction) -> Self {
-        let state = match (transaction.work.ending(), &transaction.work) {
+        let state = match (transaction.work.outcome(), &transaction.work) {
             (Some(true), _) => "done",
             (Some(false), _) => "undone",
-            (None, Work::Tcc { is_confirmed: None, .. }) => "open",
+            (None, Workflow::Tcc { is_confirmed: None, .. }) => "open",
             (None, _) => "running",
         };
         Self { id: id.to_owned(), state, transaction }

@@ -102,7 +102,7 @@ async fn execute_all(shared: Arc<Shared>) -> Result<(), Error> {
                 }
             }
             let is_finished = serde_json::from_slice::<Transaction>(&entry.value)
-                .is_ok_and(|transaction| transaction.work.ending().is_some());
+                .is_ok_and(|transaction| transaction.work.outcome().is_some());
             if !is_finished {
                 let changed = Arc::new(Notify::new());
                 let target = TransactionRef { id: id.to_owned(), generation: generation.clone() };
@@ -120,7 +120,7 @@ async fn delete_expired(shared: Arc<Shared>) {
         // Errors are ignored, because the next scan tries again.
         for entry in shared.althing.kv().list(KEY_PREFIX).await.unwrap_or_default() {
             let is_old = serde_json::from_slice::<Transaction>(&entry.value).is_ok_and(|it| {
-                it.work.ending().is_some() && it.began.saturating_add(RETENTION_SECONDS) < now()
+                it.work.outcome().is_some() && it.began.saturating_add(RETENTION_SECONDS) < now()
             });
             if is_old {
                 let delete = Write::delete(&entry.key).if_revision(entry.revision);
@@ -147,7 +147,7 @@ async fn execute(
     loop {
         let transaction = match shared.read(id).await {
             Ok(Some((other, _))) if other.generation() != target.generation => return,
-            Ok(Some((transaction, _))) if transaction.work.ending().is_none() => transaction,
+            Ok(Some((transaction, _))) if transaction.work.outcome().is_none() => transaction,
             Ok(_) => return,
             Err(error) => {
                 tracing::warn!(%error, transaction = id, "cannot read the transaction; retrying");

@@ -38,4 +38,13 @@ mod executor;
 mod state;
 
 pub use coordinator::{Coordinator, Status};
-pub use state::{Operation, Reservation, Saga, Step, Transaction, Trouble, Work};
+pub use state::{FailingCall, Operation, Reservation, Saga, Step, Transaction, Workflow};
+
+// A type alias would break `use Work::*`.
+#[doc(hidden)]
+#[deprecated(since = "0.1.0", note = "use `Workflow`")]
+pub use state::Workflow as Work;
+
+/// Former name of [`FailingCall`].
+#[deprecated(since = "0.1.0", note = "use `FailingCall`")]
+pub type Trouble = FailingCall;

@@ -59,7 +59,7 @@ pub struct Reservation {
 /// The definition and progress of a saga or TCC transaction.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(tag = "kind", rename_all = "lowercase")]
-pub enum Work {
+pub enum Workflow {
     /// A saga and the responses received so far.
     Saga {
         /// The steps as submitted.
@@ -86,7 +86,7 @@ pub enum Work {
 pub struct Transaction {
     /// The definition and progress.
     #[serde(flatten)]
-    pub work: Work,
+    pub work: Workflow,
     /// Random suffix that distinguishes sagas with the same ID, because services remember calls.
     /// Empty for TCC, whose clients call the services too and know only the ID.
     #[serde(default, skip_serializing_if = "String::is_empty")]
@@ -98,7 +98,7 @@ pub struct Transaction {
     pub deadline: Option<u64>,
     /// Calls that have failed repeatedly and are still being retried.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub trouble: Vec<Trouble>,
+    pub trouble: Vec<FailingCall>,
     /// The exact JSON text of each body in `work`.
     #[serde(skip)]
     pub(super) bodies: Vec<String>,
@@ -123,7 +123,7 @@ pub(super) struct Generation {
 
 /// A service call that keeps failing.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
-pub struct Trouble {
+pub struct FailingCall {
     /// The requested operation.
     pub operation: Operation,
     /// Zero-based index of the step or reservation.
@@ -132,7 +132,7 @@ pub struct Trouble {
     pub error: String,
 }
 
-impl Trouble {
+impl FailingCall {
     const fn call(&self) -> Call {
         (self.operation, self.branch)
     }
@@ -158,11 +158,11 @@ impl Transaction {
     pub(super) fn is_same_request(&self, other: &Self) -> bool {
         let canonical = |body: &String| body::canonical(body).ok();
         match (&self.work, &other.work) {
-            (Work::Saga { saga, .. }, Work::Saga { saga: again, .. }) => {
+            (Workflow::Saga { saga, .. }, Workflow::Saga { saga: again, .. }) => {
                 saga == again
                     && self.bodies.iter().map(canonical).eq(other.bodies.iter().map(canonical))
             }
-            (Work::Tcc { .. }, Work::Tcc { .. }) => true,
+            (Workflow::Tcc { .. }, Workflow::Tcc { .. }) => true,
             _ => false,
         }
     }
@@ -196,7 +196,7 @@ impl Transaction {
     pub(super) fn record_failure(&mut self, call: Call, error: &str) {
         self.trouble.retain(|it| it.call() != call);
         let (operation, branch) = call;
-        self.trouble.push(Trouble { operation, branch, error: error.to_owned() });
+        self.trouble.push(FailingCall { operation, branch, error: error.to_owned() });
     }
 
     /// Removes the recorded errors of calls that are no longer due.
@@ -251,7 +251,7 @@ impl Saga {
     }
 }
 
-impl Work {
+impl Workflow {
     /// Validates a saga and returns its initial state.
     pub(super) fn saga(saga: Saga) -> Result<Self, Error> {
         if saga.steps.len() > STEPS_MAX {
@@ -340,13 +340,19 @@ impl Work {
 
     /// Returns `Some(true)` if all branches are done, `Some(false)` if all are undone, and `None`
     /// while the transaction is unfinished.
-    pub fn ending(&self) -> Option<bool> {
+    pub fn outcome(&self) -> Option<bool> {
         match self {
             Self::Saga { .. } => {
-                self.saga_machine().ending().map(|ending| ending == Outcome::Completed)
+                self.saga_machine().ending().map(|outcome| outcome == Outcome::Completed)
             }
             Self::Tcc { is_confirmed, .. } => is_confirmed.filter(|_| self.tcc_machine().is_over()),
         }
+    }
+
+    /// Former name of [`Self::outcome`].
+    #[deprecated(since = "0.1.0", note = "use `outcome`")]
+    pub fn ending(&self) -> Option<bool> {
+        self.outcome()
     }
 
     /// Returns whether the deadline can still cancel the transaction.

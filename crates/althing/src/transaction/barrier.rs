@@ -1,6 +1,6 @@
 //! Makes a service's handling of saga and TCC calls idempotent and safe against reordering.
 
-use super::connection::{Connection, Refusal, check_in_sync};
+use super::connection::{Connection, StatementError, check_in_sync};
 
 /// Protects a service from duplicate and out-of-order saga and TCC calls.
 ///
@@ -40,13 +40,13 @@ impl Barrier {
     ///
     /// # Errors
     /// The transaction ID or the operation is invalid.
-    pub fn new(transaction: &str, branch: u64, operation: &str) -> Result<Self, Refusal> {
+    pub fn new(transaction: &str, branch: u64, operation: &str) -> Result<Self, StatementError> {
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
         let is_known = ["do", "try", "undo", "confirm", "cancel"].contains(&operation);
         if !is_known || transaction.len() > NAME_LENGTH_MAX || !transaction.bytes().all(is_plain) {
             let message =
                 "invalid transaction ID or operation in the coordinator's headers".to_owned();
-            return Err(Refusal { code: None, message });
+            return Err(StatementError { code: None, message });
         }
         let name = format!("{transaction}/{branch}");
         Ok(Self { name, operation: operation.to_owned() })
@@ -60,7 +60,7 @@ impl Barrier {
     /// # Errors
     /// The statement failed, for example in a deadlock between two calls. The service should
     /// respond with an error, so that the call is retried.
-    pub async fn enter<C: Connection>(&self, connection: &mut C) -> Result<bool, Refusal> {
+    pub async fn enter<C: Connection>(&self, connection: &mut C) -> Result<bool, StatementError> {
         check_in_sync(connection).await?;
         let required_action = match &*self.operation {
             "undo" => Some("do"),
@@ -83,7 +83,7 @@ impl Barrier {
         &self,
         connection: &mut C,
         operation: &str,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<bool, StatementError> {
         let id = format!("{}/{operation}", self.name);
         let rows = connection.run(&C::DIALECT.insert_barrier(&id)).await?;
         Ok(C::DIALECT.was_inserted(&rows))

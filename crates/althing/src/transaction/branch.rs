@@ -6,7 +6,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use tokio::time::timeout;
 
-use super::connection::{Connection, Refusal, check_in_sync};
+use super::connection::{Connection, StatementError, check_in_sync};
 use super::database::{Database, DatabaseInner, REQUEST_TIMEOUT, Resolver};
 use super::dialect::SESSION_RESET;
 use super::id::{BranchId, TransactionId};
@@ -93,38 +93,39 @@ impl<C: Connection> SqlBranch<C> {
             Ok::<_, Error>(begun.map(|()| branch))
         };
         let mut begun = begin().await?;
-        if matches!(begun, Err(Refusal { code: None, .. })) {
+        if matches!(begun, Err(StatementError { code: None, .. })) {
             inner.close_idle();
             begun = begin().await?;
         }
-        begun.map_err(|refusal| {
-            let message = format!("cannot begin a transaction on {}: {refusal}", inner.name());
-            let is_unreachable = refusal.code.is_none();
+        begun.map_err(|error| {
+            let message = format!("cannot begin a transaction on {}: {error}", inner.name());
+            let is_unreachable = error.code.is_none();
             let kind = if is_unreachable { ErrorKind::Unreachable } else { ErrorKind::Server };
-            Error::new(kind, message).caused_by(refusal)
+            Error::new(kind, message).caused_by(error)
         })
     }
 
-    async fn run(&mut self, statements: &str) -> Result<(), Refusal> {
+    async fn run(&mut self, statements: &str) -> Result<(), StatementError> {
         let response = timeout(REQUEST_TIMEOUT, self.open_connection()?.run(statements)).await;
-        let response = response.unwrap_or_else(|_| Err(Refusal::timed_out()));
-        let response = response.map_err(|refusal| C::DIALECT.classify_error(refusal));
+        let response = response.unwrap_or_else(|_| Err(StatementError::timed_out()));
+        let response = response.map_err(|error| C::DIALECT.classify_error(error));
         if response.as_ref().is_err_and(|it| it.code.is_none() || it.is(SESSION_RESET)) {
             self.abandon();
         }
         response.map(|_| ())
     }
 
-    fn open_connection(&mut self) -> Result<&mut C, Refusal> {
-        let closed = || Refusal { code: None, message: "the connection is closed".to_owned() };
+    fn open_connection(&mut self) -> Result<&mut C, StatementError> {
+        let closed =
+            || StatementError { code: None, message: "the connection is closed".to_owned() };
         self.connection.as_mut().ok_or_else(closed)
     }
 
     /// Verifies the connection, on which the application may have cancelled a statement. A
     /// connection that is out of sync is closed, and the server rolls the branch back.
-    async fn verify_in_sync(&mut self) -> Result<(), Refusal> {
+    async fn verify_in_sync(&mut self) -> Result<(), StatementError> {
         let checked = timeout(REQUEST_TIMEOUT, check_in_sync(self.open_connection()?)).await;
-        checked.unwrap_or_else(|_| Err(Refusal::timed_out())).inspect_err(|_| self.abandon())
+        checked.unwrap_or_else(|_| Err(StatementError::timed_out())).inspect_err(|_| self.abandon())
     }
 
     /// Discards the connection, so that the server rolls back its open transaction.
@@ -135,15 +136,16 @@ impl<C: Connection> SqlBranch<C> {
     }
 
     async fn run_final_statements(&mut self, statements: &str) -> BranchResult {
-        if let Err(refusal) = self.verify_in_sync().await {
-            return BranchResult::Refused(C::DIALECT.abort_error(self.inner.name(), &refusal));
+        if let Err(error) = self.verify_in_sync().await {
+            return BranchResult::Refused(C::DIALECT.abort_error(self.inner.name(), &error));
         }
-        let Err(refusal) = self.run(statements).await else {
+        let Err(error) = self.run(statements).await else {
             self.is_open = false;
             return BranchResult::Done;
         };
-        let error = C::DIALECT.abort_error(self.inner.name(), &refusal);
-        if refusal.code.is_none() {
+        let is_unknown = error.code.is_none();
+        let error = C::DIALECT.abort_error(self.inner.name(), &error);
+        if is_unknown {
             return BranchResult::Unknown(error);
         }
         self.rollback().await;

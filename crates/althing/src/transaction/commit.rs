@@ -226,11 +226,11 @@ async fn await_last_agent(participant: &dyn Participant) -> Decision {
         match resolver.last_agent_committed(participant.id().transaction).await {
             Ok(true) => return Decision::Commit,
             Ok(false) => return Decision::Abort,
-            Err(refusal) => {
+            Err(error) => {
                 let database = resolver.name();
                 tracing::warn!(
                     database,
-                    %refusal,
+                    %error,
                     "cannot read the outcome from the deciding database; retrying"
                 );
                 tokio::time::sleep(RETRY_DELAY).await;

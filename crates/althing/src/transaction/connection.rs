@@ -18,7 +18,7 @@ pub trait Connection: Send + Sync + 'static {
     ///
     /// # Errors
     /// A statement failed, or the connection broke.
-    async fn run(&mut self, statements: &str) -> Result<Vec<Vec<String>>, Refusal>;
+    async fn run(&mut self, statements: &str) -> Result<Vec<Vec<String>>, StatementError>;
 
     /// Sends statements without waiting for the response (pipelining). Returns `false`, and sends
     /// nothing, if the driver does not support that.
@@ -44,16 +44,16 @@ pub trait Connection: Send + Sync + 'static {
 ///
 /// After a cancelled statement, a MySQL driver can return each response for the statement that
 /// follows it. The PostgreSQL drivers skip the responses to cancelled statements.
-pub(super) async fn check_in_sync<C: Connection>(connection: &mut C) -> Result<(), Refusal> {
+pub(super) async fn check_in_sync<C: Connection>(connection: &mut C) -> Result<(), StatementError> {
     if C::DIALECT != Dialect::MySql {
         return Ok(());
     }
     let nonce = format!("{:x}", rand::random::<u64>());
     match connection.run(&format!("SELECT '{nonce}'")).await {
         Ok(rows) if rows == [[nonce]] => Ok(()),
-        Ok(_) => Err(Refusal::out_of_sync()),
+        Ok(_) => Err(StatementError::out_of_sync()),
         // The error code could belong to the cancelled statement.
-        Err(refusal) => Err(Refusal { code: None, ..refusal }),
+        Err(error) => Err(StatementError { code: None, ..error }),
     }
 }
 
@@ -63,15 +63,15 @@ pub(super) async fn check_in_sync<C: Connection>(connection: &mut C) -> Result<(
 pub(super) async fn run_autocommitted<C: Connection>(
     connection: &mut C,
     statements: &str,
-) -> Result<Vec<Vec<String>>, Refusal> {
+) -> Result<Vec<Vec<String>>, StatementError> {
     if C::DIALECT != Dialect::MySql {
         return connection.run(statements).await;
     }
     let enable = "SET @althing_autocommit = @@autocommit, autocommit = 1";
     let response = connection.run(&format!("{enable}; {statements}")).await;
-    if !matches!(response, Err(Refusal { code: None, .. })) {
+    if !matches!(response, Err(StatementError { code: None, .. })) {
         let restored = connection.run("SET autocommit = @althing_autocommit").await;
-        restored.map_err(|refusal| Refusal { code: None, ..refusal })?;
+        restored.map_err(|error| StatementError { code: None, ..error })?;
     }
     response
 }
@@ -132,7 +132,7 @@ impl Rows {
 
 /// An error from a SQL statement or its connection.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refusal {
+pub struct StatementError {
     /// The database's error code: a SQLSTATE for PostgreSQL, a number for MySQL and SQLite. `None`
     /// if there was no definite response, so the statement may have taken effect.
     pub code: Option<String>,
@@ -140,7 +140,7 @@ pub struct Refusal {
     pub message: String,
 }
 
-impl Refusal {
+impl StatementError {
     pub(super) fn out_of_sync() -> Self {
         let message = "a statement was cancelled or interrupted before its response arrived";
         Self { code: None, message: message.to_owned() }
@@ -156,13 +156,13 @@ impl Refusal {
     }
 }
 
-impl fmt::Display for Refusal {
+impl fmt::Display for StatementError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(&self.message)
     }
 }
 
-impl std::error::Error for Refusal {}
+impl std::error::Error for StatementError {}
 
 #[cfg(feature = "postgres")]
 mod postgres {
@@ -173,13 +173,13 @@ mod postgres {
     use tokio_postgres::error::{DbError, Severity, SqlState};
     use tokio_postgres::{Client, SimpleQueryMessage};
 
-    use super::{Connection, Dialect, Refusal, Rows, async_trait};
+    use super::{Connection, Dialect, Rows, StatementError, async_trait};
 
     #[async_trait]
     impl Connection for Client {
         const DIALECT: Dialect = Dialect::Postgres;
 
-        async fn run(&mut self, statements: &str) -> Result<Vec<Vec<String>>, Refusal> {
+        async fn run(&mut self, statements: &str) -> Result<Vec<Vec<String>>, StatementError> {
             run(self, statements).await
         }
 
@@ -201,7 +201,7 @@ mod postgres {
     impl<T: Deref<Target = Client> + Send + Sync + 'static> Connection for Pooled<T> {
         const DIALECT: Dialect = Dialect::Postgres;
 
-        async fn run(&mut self, statements: &str) -> Result<Vec<Vec<String>>, Refusal> {
+        async fn run(&mut self, statements: &str) -> Result<Vec<Vec<String>>, StatementError> {
             run(&self.0, statements).await
         }
 
@@ -220,14 +220,14 @@ mod postgres {
         }
     }
 
-    async fn run(client: &Client, statements: &str) -> Result<Vec<Vec<String>>, Refusal> {
+    async fn run(client: &Client, statements: &str) -> Result<Vec<Vec<String>>, StatementError> {
         let response = client.simple_query(statements).await.map_err(|error| {
             let reported = error.as_db_error();
             let severity = reported.and_then(DbError::parsed_severity);
             // A fatal error during a commit does not show whether the commit happened.
             let ends_session = matches!(severity, Some(Severity::Fatal | Severity::Panic));
             let code = error.code().filter(|_| !ends_session);
-            Refusal {
+            StatementError {
                 code: code.map(SqlState::code).map(str::to_owned),
                 message: reported
                     .map_or_else(|| error.to_string(), |reported| reported.message().to_owned()),
@@ -255,28 +255,29 @@ mod mysql {
     use mysql_async::prelude::Queryable as _;
     use mysql_async::{Conn, Value};
 
-    use super::{Connection, Dialect, Refusal, async_trait};
+    use super::{Connection, Dialect, StatementError, async_trait};
 
     #[async_trait]
     impl Connection for Conn {
         const DIALECT: Dialect = Dialect::MySql;
 
-        async fn run(&mut self, statements: &str) -> Result<Vec<Vec<String>>, Refusal> {
+        async fn run(&mut self, statements: &str) -> Result<Vec<Vec<String>>, StatementError> {
             if self.is_disconnected() {
-                return Err(Refusal::out_of_sync());
+                return Err(StatementError::out_of_sync());
             }
-            let refusal = |error: mysql_async::Error| match error {
-                mysql_async::Error::Server(reported) => {
-                    Refusal { code: Some(reported.code.to_string()), message: reported.message }
-                }
-                _ => Refusal { code: None, message: error.to_string() },
+            let convert = |error: mysql_async::Error| match error {
+                mysql_async::Error::Server(reported) => StatementError {
+                    code: Some(reported.code.to_string()),
+                    message: reported.message,
+                },
+                _ => StatementError { code: None, message: error.to_string() },
             };
             let mut rows = Vec::new();
-            let mut results = self.query_iter(statements).await.map_err(refusal)?;
+            let mut results = self.query_iter(statements).await.map_err(convert)?;
             loop {
                 // `is_empty` is also true if an error is pending, so collect once more.
                 let is_last = results.is_empty();
-                let found: Vec<mysql_async::Row> = results.collect().await.map_err(refusal)?;
+                let found: Vec<mysql_async::Row> = results.collect().await.map_err(convert)?;
                 if !found.is_empty() {
                     let row = |row: mysql_async::Row| row.unwrap().iter().map(text).collect();
                     rows = found.into_iter().map(row).collect();

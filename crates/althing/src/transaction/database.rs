@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use futures_util::future::BoxFuture;
 use tokio::time::timeout;
 
-use super::connection::{Connection, InFlight, Refusal, check_in_sync, run_autocommitted};
+use super::connection::{Connection, InFlight, StatementError, check_in_sync, run_autocommitted};
 use super::dialect::{DELETE_BATCH_SIZE, Dialect};
 use super::id::{BranchId, TransactionId};
 use crate::{Error, ErrorKind};
@@ -103,15 +103,21 @@ impl<C: Connection> Database<C> {
     /// Returns the server settings that let a machine crash undo a prepared or committed branch:
     /// `fsync` in PostgreSQL, `innodb_flush_log_at_trx_commit` and `sync_binlog` in MySQL. Such a
     /// crash breaks atomicity. Opening the database also logs them as a warning.
-    pub fn forgetful_settings(&self) -> &[String] {
+    pub fn non_durable_settings(&self) -> &[String] {
         &self.0.non_durable
+    }
+
+    /// Former name of [`Self::non_durable_settings`].
+    #[deprecated(since = "0.1.0", note = "use `non_durable_settings`")]
+    pub fn forgetful_settings(&self) -> &[String] {
+        self.non_durable_settings()
     }
 
     /// Lists all prepared transactions in the database, including those of other programs.
     ///
     /// # Errors
     /// The database is unreachable.
-    pub async fn prepared(&self) -> Result<Vec<Prepared>, Refusal> {
+    pub async fn prepared(&self) -> Result<Vec<Prepared>, StatementError> {
         Resolver::prepared(&*self.0).await
     }
 
@@ -120,8 +126,8 @@ impl<C: Connection> Database<C> {
     ///
     /// # Errors
     /// No prepared transaction has this name, or the database is unreachable.
-    pub async fn resolve(&self, name: &str, is_commit: bool) -> Result<(), Refusal> {
-        let statement = C::DIALECT.finish_named(name, is_commit).ok_or_else(|| Refusal {
+    pub async fn resolve(&self, name: &str, is_commit: bool) -> Result<(), StatementError> {
+        let statement = C::DIALECT.finish_named(name, is_commit).ok_or_else(|| StatementError {
             code: None,
             message: format!("`{name}` is not a valid name of a prepared transaction"),
         })?;
@@ -135,9 +141,9 @@ impl<C: Connection> DatabaseInner<C> {
     async fn install(&self) -> Result<(Capabilities, Vec<String>), Error> {
         let mut in_flight = InFlight::new(self.connection().await?.0);
         let connection = in_flight.connection();
-        let failed = |refusal: Refusal| {
-            let message = format!("{} cannot take part in transactions: {refusal}", self.name);
-            Error::new(ErrorKind::Server, message).caused_by(refusal)
+        let failed = |error: StatementError| {
+            let message = format!("{} cannot take part in transactions: {error}", self.name);
+            Error::new(ErrorKind::Server, message).caused_by(error)
         };
         let capabilities = match C::DIALECT {
             Dialect::Postgres => {
@@ -153,7 +159,7 @@ impl<C: Connection> DatabaseInner<C> {
         // A user who may not create tables can still use an existing one.
         if run_autocommitted(connection, &C::DIALECT.find_marker(&[])).await.is_err() {
             let created = connection.run(&C::DIALECT.allow_writes(C::DIALECT.create_table())).await;
-            if let Err(refusal) = created {
+            if let Err(error) = created {
                 // Creation fails if another client creates the table concurrently.
                 run_autocommitted(connection, &C::DIALECT.find_marker(&[])).await.map_err(
                     |_| {
@@ -161,7 +167,7 @@ impl<C: Connection> DatabaseInner<C> {
                             "run this as the database owner: {}",
                             C::DIALECT.create_table()
                         );
-                        failed(refusal).hint(hint)
+                        failed(error).hint(hint)
                     },
                 )?;
             }
@@ -170,7 +176,7 @@ impl<C: Connection> DatabaseInner<C> {
         connection
             .run(C::DIALECT.list_prepared())
             .await
-            .map_err(|refusal| failed(refusal).hint("grant the user XA_RECOVER_ADMIN"))?;
+            .map_err(|error| failed(error).hint("grant the user XA_RECOVER_ADMIN"))?;
         let non_durable =
             connection.run(C::DIALECT.list_non_durable_settings()).await.map_err(failed)?.concat();
         let connection = in_flight.finish();
@@ -206,10 +212,10 @@ impl<C: Connection> DatabaseInner<C> {
             let mut in_flight = self.dial_in_sync().await?;
             let connection = in_flight.connection();
             if self.capabilities.is_dedicated {
-                connection.run(&C::DIALECT.init_session()).await.map_err(|refusal| {
+                connection.run(&C::DIALECT.init_session()).await.map_err(|error| {
                     let message =
-                        format!("cannot open a dedicated session on {}: {refusal}", self.name);
-                    Error::new(ErrorKind::Server, message).caused_by(refusal)
+                        format!("cannot open a dedicated session on {}: {error}", self.name);
+                    Error::new(ErrorKind::Server, message).caused_by(error)
                 })?;
             }
             Ok((in_flight.finish(), true))
@@ -225,12 +231,12 @@ impl<C: Connection> DatabaseInner<C> {
         let mut is_replacement = false;
         loop {
             let mut in_flight = InFlight::new((self.dial)().await?);
-            let Err(refusal) = check_in_sync(in_flight.connection()).await else {
+            let Err(error) = check_in_sync(in_flight.connection()).await else {
                 return Ok(in_flight);
             };
             if std::mem::replace(&mut is_replacement, true) {
-                let message = format!("a connection to {} is unusable: {refusal}", self.name);
-                return Err(Error::new(ErrorKind::Unreachable, message).caused_by(refusal));
+                let message = format!("a connection to {} is unusable: {error}", self.name);
+                return Err(Error::new(ErrorKind::Unreachable, message).caused_by(error));
             }
         }
     }
@@ -270,7 +276,7 @@ impl<C: Connection> DatabaseInner<C> {
         &self,
         transaction: TransactionId,
         markers: &[String],
-    ) -> Result<bool, Refusal> {
+    ) -> Result<bool, StatementError> {
         let (fence_last_agent, find) =
             (C::DIALECT.fence_last_agent(transaction), C::DIALECT.find_marker(markers));
         Ok(!self
@@ -280,8 +286,8 @@ impl<C: Connection> DatabaseInner<C> {
     }
 
     /// Runs statements on a pooled connection. Closes the connection if it fails.
-    async fn run(&self, statements: &str) -> Result<Vec<Vec<String>>, Refusal> {
-        let broken = |message| Refusal { code: None, message };
+    async fn run(&self, statements: &str) -> Result<Vec<Vec<String>>, StatementError> {
+        let broken = |message| StatementError { code: None, message };
         // An idle connection may be dead, so a connection error is retried once.
         for attempt in 0.. {
             let connection = self.connection().await;
@@ -289,11 +295,11 @@ impl<C: Connection> DatabaseInner<C> {
             let mut in_flight = InFlight::new(connection);
             let response = run_autocommitted(in_flight.connection(), statements);
             let response = timeout(REQUEST_TIMEOUT, response).await;
-            let response = response.unwrap_or_else(|_| Err(Refusal::timed_out()));
-            let response = response.map_err(|refusal| C::DIALECT.classify_error(refusal));
+            let response = response.unwrap_or_else(|_| Err(StatementError::timed_out()));
+            let response = response.map_err(|error| C::DIALECT.classify_error(error));
             match response {
-                Err(Refusal { code: None, .. }) if attempt == 0 => self.close_idle(),
-                Err(Refusal { code: None, message }) => return Err(broken(message)),
+                Err(StatementError { code: None, .. }) if attempt == 0 => self.close_idle(),
+                Err(StatementError { code: None, message }) => return Err(broken(message)),
                 response => {
                     self.return_connection(in_flight.finish());
                     return response;
@@ -355,27 +361,33 @@ pub(super) trait Resolver: Send + Sync {
     fn name(&self) -> &str;
 
     /// Lists the prepared transactions.
-    async fn prepared(&self) -> Result<Vec<Prepared>, Refusal>;
+    async fn prepared(&self) -> Result<Vec<Prepared>, StatementError>;
 
     /// Returns the source of the decision for a prepared branch. Returns `None` if the branch has
     /// finished since it was listed, or belongs to another database on the same server.
-    async fn decider(&self, branch: &BranchId) -> Result<Option<Decider>, Refusal>;
+    async fn decider(&self, branch: &BranchId) -> Result<Option<Decider>, StatementError>;
 
     /// Commits or rolls back a prepared branch. Returns `false` if it does not exist.
-    async fn finish(&self, branch: &BranchId, is_commit: bool) -> Result<bool, Refusal>;
+    async fn finish(&self, branch: &BranchId, is_commit: bool) -> Result<bool, StatementError>;
 
     /// Returns whether any of these commit markers exists.
-    async fn has_marker(&self, markers: &[String]) -> Result<bool, Refusal>;
+    async fn has_marker(&self, markers: &[String]) -> Result<bool, StatementError>;
 
     /// Returns whether any branch of the transaction committed here. If none did, this database can
     /// no longer commit it as the last agent.
-    async fn has_committed_branch(&self, transaction: TransactionId) -> Result<bool, Refusal>;
+    async fn has_committed_branch(
+        &self,
+        transaction: TransactionId,
+    ) -> Result<bool, StatementError>;
 
     /// Returns whether this database committed as the last agent. If it did not, it no longer can.
-    async fn last_agent_committed(&self, transaction: TransactionId) -> Result<bool, Refusal>;
+    async fn last_agent_committed(
+        &self,
+        transaction: TransactionId,
+    ) -> Result<bool, StatementError>;
 
     /// Deletes one batch of markers older than `days`. Returns whether more may remain.
-    async fn delete_old_markers(&self, days: u32) -> Result<bool, Refusal>;
+    async fn delete_old_markers(&self, days: u32) -> Result<bool, StatementError>;
 }
 
 #[async_trait]
@@ -384,7 +396,7 @@ impl<C: Connection> Resolver for DatabaseInner<C> {
         &self.name
     }
 
-    async fn prepared(&self) -> Result<Vec<Prepared>, Refusal> {
+    async fn prepared(&self) -> Result<Vec<Prepared>, StatementError> {
         let rows = self.run(C::DIALECT.list_prepared()).await?;
         let prepared = rows.iter().map(|row| {
             let (branch, age) = C::DIALECT.parse_prepared(row);
@@ -393,7 +405,7 @@ impl<C: Connection> Resolver for DatabaseInner<C> {
         Ok(prepared.collect())
     }
 
-    async fn decider(&self, branch: &BranchId) -> Result<Option<Decider>, Refusal> {
+    async fn decider(&self, branch: &BranchId) -> Result<Option<Decider>, StatementError> {
         let name = match C::DIALECT.select_decider(branch) {
             // The marker row, written before the prepare, names the decider.
             Some(select_decider) => self.run(&select_decider).await?.into_iter().flatten().next(),
@@ -402,34 +414,40 @@ impl<C: Connection> Resolver for DatabaseInner<C> {
         Ok(name.map(|name| if name.is_empty() { Decider::Log } else { Decider::LastAgent(name) }))
     }
 
-    async fn finish(&self, branch: &BranchId, is_commit: bool) -> Result<bool, Refusal> {
+    async fn finish(&self, branch: &BranchId, is_commit: bool) -> Result<bool, StatementError> {
         match self.run(&C::DIALECT.finish(branch, is_commit)).await {
             Ok(_) => Ok(true),
-            Err(refusal) if C::DIALECT.is_not_found(&refusal) => {
+            Err(error) if C::DIALECT.is_not_found(&error) => {
                 // MariaDB also reports "not found" while the branch's original connection is open.
                 if !self.prepared().await?.iter().any(|found| found.is(branch)) {
                     return Ok(false);
                 }
                 self.kill_owning_session(branch).await;
-                Err(refusal)
+                Err(error)
             }
-            Err(refusal) => Err(refusal),
+            Err(error) => Err(error),
         }
     }
 
-    async fn has_marker(&self, markers: &[String]) -> Result<bool, Refusal> {
+    async fn has_marker(&self, markers: &[String]) -> Result<bool, StatementError> {
         Ok(!self.run(&C::DIALECT.find_marker(markers)).await?.is_empty())
     }
 
-    async fn has_committed_branch(&self, transaction: TransactionId) -> Result<bool, Refusal> {
+    async fn has_committed_branch(
+        &self,
+        transaction: TransactionId,
+    ) -> Result<bool, StatementError> {
         self.fence_and_find_marker(transaction, &transaction.markers()).await
     }
 
-    async fn last_agent_committed(&self, transaction: TransactionId) -> Result<bool, Refusal> {
+    async fn last_agent_committed(
+        &self,
+        transaction: TransactionId,
+    ) -> Result<bool, StatementError> {
         self.fence_and_find_marker(transaction, &[transaction.last_agent_marker()]).await
     }
 
-    async fn delete_old_markers(&self, days: u32) -> Result<bool, Refusal> {
+    async fn delete_old_markers(&self, days: u32) -> Result<bool, StatementError> {
         let count = self
             .run(&C::DIALECT.allow_writes(&C::DIALECT.delete_old_markers(days)))
             .await?

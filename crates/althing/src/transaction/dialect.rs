@@ -5,7 +5,7 @@
 //! "lost". A server restored from a backup, or a promoted standby that lagged, has neither the
 //! branch nor its marker.
 
-use super::connection::Refusal;
+use super::connection::StatementError;
 use super::id::{BranchId, TransactionId};
 use super::xid::{FORMAT, RECOVER, Xid};
 use crate::{Error, ErrorKind};
@@ -343,8 +343,8 @@ impl Dialect {
 
     /// Removes the code from connection-level errors, which marks the outcome as unknown. Servers
     /// and proxies can return these errors for a commit that succeeded.
-    pub(super) fn classify_error(self, refusal: Refusal) -> Refusal {
-        let code = refusal.code.as_deref().unwrap_or_default();
+    pub(super) fn classify_error(self, error: StatementError) -> StatementError {
+        let code = error.code.as_deref().unwrap_or_default();
         let is_connection_error = match self {
             // Class 08 is connection exception, and class 57 is operator intervention.
             Self::Postgres => code.starts_with("08") || code.starts_with("57"),
@@ -358,25 +358,25 @@ impl Dialect {
             .contains(&code),
             Self::Sqlite => false,
         };
-        if is_connection_error { Refusal { code: None, ..refusal } } else { refusal }
+        if is_connection_error { StatementError { code: None, ..error } } else { error }
     }
 
     /// Returns whether the error means that the prepared branch does not exist.
-    pub(super) fn is_not_found(self, refusal: &Refusal) -> bool {
+    pub(super) fn is_not_found(self, error: &StatementError) -> bool {
         match self {
-            Self::Postgres => refusal.is("42704"),
+            Self::Postgres => error.is("42704"),
             // 1402: MariaDB has rolled back a branch that wrote nothing.
-            Self::MySql => refusal.is("1397") || refusal.is("1402"),
-            Self::Sqlite => refusal.is("1"),
+            Self::MySql => error.is("1397") || error.is("1402"),
+            Self::Sqlite => error.is("1"),
         }
     }
 
     /// Converts a failed prepare or commit into an `Aborted` error with a hint.
-    pub(super) fn abort_error(self, database: &str, refusal: &Refusal) -> Error {
+    pub(super) fn abort_error(self, database: &str, error: &StatementError) -> Error {
         const ENDED_BY_APPLICATION: &str =
             "the transaction was ended by a COMMIT or ROLLBACK from the application";
-        let message = format!("{database} could not prepare its branch: {refusal}");
-        let hint = match refusal.code.as_deref().unwrap_or_default() {
+        let message = format!("{database} could not prepare its branch: {error}");
+        let hint = match error.code.as_deref().unwrap_or_default() {
             "25P02" => "an earlier statement failed; check its error",
             "23502" | "25006" => ENDED_BY_APPLICATION,
             SESSION_RESET => {
@@ -388,14 +388,14 @@ impl Dialect {
             "0A000" => {
                 "a branch can use neither temporary tables nor LISTEN, NOTIFY or cursors WITH HOLD"
             }
-            "1" if refusal.message.contains("savepoint") => ENDED_BY_APPLICATION,
+            "1" if error.message.contains("savepoint") => ENDED_BY_APPLICATION,
             "5" => "another connection locked the SQLite file for too long; retry the transaction",
             "42P01" | "1146" => {
                 "the table althing_transactions is missing; reopen the database to create it"
             }
             _ => "",
         };
-        let error = Error::new(ErrorKind::Aborted, message).caused_by(refusal.clone());
+        let error = Error::new(ErrorKind::Aborted, message).caused_by(error.clone());
         if hint.is_empty() { error } else { error.hint(hint) }
     }
 }

@@ -51,22 +51,22 @@ pub struct Transaction {
 
 /// Identifies a branch of one [`Transaction`]. Get its connection with `transaction[handle]` or
 /// [`Transaction::connection`].
-pub struct On<C> {
+pub struct BranchHandle<C> {
     position: usize,
     connection: PhantomData<fn() -> C>,
 }
 
-impl<C> Clone for On<C> {
+impl<C> Clone for BranchHandle<C> {
     fn clone(&self) -> Self {
         *self
     }
 }
 
-impl<C> Copy for On<C> {}
+impl<C> Copy for BranchHandle<C> {}
 
-impl<C> fmt::Debug for On<C> {
+impl<C> fmt::Debug for BranchHandle<C> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "On({})", self.position)
+        write!(f, "BranchHandle({})", self.position)
     }
 }
 
@@ -90,7 +90,10 @@ impl Transaction {
     /// already has 64 branches.
     ///
     /// [`Transactions`]: super::Transactions
-    pub async fn on<C: Connection>(&mut self, database: &Database<C>) -> Result<On<C>, Error> {
+    pub async fn on<C: Connection>(
+        &mut self,
+        database: &Database<C>,
+    ) -> Result<BranchHandle<C>, Error> {
         self.begin(database, false).await
     }
 
@@ -99,8 +102,20 @@ impl Transaction {
     ///
     /// # Errors
     /// As [`Transaction::on`].
-    pub async fn reading<C: Connection>(&mut self, database: &Database<C>) -> Result<On<C>, Error> {
+    pub async fn on_read_only<C: Connection>(
+        &mut self,
+        database: &Database<C>,
+    ) -> Result<BranchHandle<C>, Error> {
         self.begin(database, true).await
+    }
+
+    /// Former name of [`Self::on_read_only`].
+    #[deprecated(since = "0.1.0", note = "use `on_read_only`")]
+    pub async fn reading<C: Connection>(
+        &mut self,
+        database: &Database<C>,
+    ) -> Result<BranchHandle<C>, Error> {
+        self.on_read_only(database).await
     }
 
     /// Begins read-write branches in two databases concurrently.
@@ -111,7 +126,7 @@ impl Transaction {
         &mut self,
         one: &Database<C>,
         other: &Database<D>,
-    ) -> Result<(On<C>, On<D>), Error> {
+    ) -> Result<(BranchHandle<C>, BranchHandle<D>), Error> {
         let next = self.next_branch_number(2)?;
         let participants = try_join(
             self.begin_branch(one, next, false),
@@ -125,7 +140,7 @@ impl Transaction {
         &mut self,
         database: &Database<C>,
         is_read_only: bool,
-    ) -> Result<On<C>, Error> {
+    ) -> Result<BranchHandle<C>, Error> {
         let participant =
             self.begin_branch(database, self.next_branch_number(1)?, is_read_only).await?;
         Ok(self.add(participant))
@@ -147,7 +162,7 @@ impl Transaction {
     /// The keyspace is not registered with the [`Transactions`](super::Transactions), or the
     /// transaction already has 64 branches.
     #[cfg(feature = "etcd")]
-    pub fn on_keys(&mut self, keyspace: &Keyspace) -> Result<On<Keys>, Error> {
+    pub fn on_keys(&mut self, keyspace: &Keyspace) -> Result<BranchHandle<Keys>, Error> {
         self.active.shared().check_registered(keyspace.name())?;
         let number = self.next_branch_number(1)?;
         Ok(self.add(keyspace::KeyspaceBranch::begin(keyspace, self.id, number)))
@@ -164,10 +179,10 @@ impl Transaction {
         Ok(existing + 1)
     }
 
-    fn add<C>(&mut self, participant: impl Participant + 'static) -> On<C> {
+    fn add<C>(&mut self, participant: impl Participant + 'static) -> BranchHandle<C> {
         self.participants.push(Box::new(participant));
         trace_stage(self.id, "a part has begun");
-        On { position: self.participants.len() - 1, connection: PhantomData }
+        BranchHandle { position: self.participants.len() - 1, connection: PhantomData }
     }
 
     /// Commits all branches atomically. Once started, the commit continues in the background even
@@ -251,7 +266,7 @@ impl Committed {
     /// # Errors
     /// A database is unreachable. The transaction is still committed, and a sweep completes that
     /// branch later.
-    pub async fn everywhere(self) -> Result<(), Error> {
+    pub async fn wait_for_all(self) -> Result<(), Error> {
         if self.completed.await.unwrap_or(false) {
             return Ok(());
         }
@@ -260,21 +275,27 @@ impl Committed {
         Err(Error::new(ErrorKind::Unreachable, message)
             .hint("a recovery sweep completes it when the database is reachable again"))
     }
+
+    /// Former name of [`Self::wait_for_all`].
+    #[deprecated(since = "0.1.0", note = "use `wait_for_all`")]
+    pub async fn everywhere(self) -> Result<(), Error> {
+        self.wait_for_all().await
+    }
 }
 
-impl<C: 'static> Index<On<C>> for Transaction {
+impl<C: 'static> Index<BranchHandle<C>> for Transaction {
     type Output = C;
 
     /// # Panics
     /// The part is of another transaction, or its connection broke.
-    fn index(&self, on: On<C>) -> &C {
+    fn index(&self, on: BranchHandle<C>) -> &C {
         let connection = self.participants[on.position].connection().downcast_ref();
         connection.expect("the part is of this transaction")
     }
 }
 
-impl<C: 'static> IndexMut<On<C>> for Transaction {
-    fn index_mut(&mut self, on: On<C>) -> &mut C {
+impl<C: 'static> IndexMut<BranchHandle<C>> for Transaction {
+    fn index_mut(&mut self, on: BranchHandle<C>) -> &mut C {
         let connection = self.participants[on.position].connection_mut().downcast_mut();
         connection.expect("the part is of this transaction")
     }

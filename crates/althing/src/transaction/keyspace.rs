@@ -9,7 +9,7 @@ use std::sync::Arc;
 use async_trait::async_trait;
 
 use super::branch::{BranchResult, Participant};
-use super::connection::Refusal;
+use super::connection::StatementError;
 use super::database::{Decider, Prepared, Resolver, check_name};
 use super::dialect::ONE_UNPREPARED_WRITER_HINT;
 use super::id::{BranchId, TransactionId};
@@ -194,35 +194,41 @@ impl Resolver for Cluster {
         &self.name
     }
 
-    async fn prepared(&self) -> Result<Vec<Prepared>, Refusal> {
+    async fn prepared(&self) -> Result<Vec<Prepared>, StatementError> {
         Ok(Vec::new())
     }
 
-    async fn decider(&self, _: &BranchId) -> Result<Option<Decider>, Refusal> {
+    async fn decider(&self, _: &BranchId) -> Result<Option<Decider>, StatementError> {
         Ok(None)
     }
 
-    async fn finish(&self, _: &BranchId, _: bool) -> Result<bool, Refusal> {
+    async fn finish(&self, _: &BranchId, _: bool) -> Result<bool, StatementError> {
         Ok(false)
     }
 
-    async fn has_marker(&self, _: &[String]) -> Result<bool, Refusal> {
+    async fn has_marker(&self, _: &[String]) -> Result<bool, StatementError> {
         Ok(false)
     }
 
-    async fn has_committed_branch(&self, transaction: TransactionId) -> Result<bool, Refusal> {
+    async fn has_committed_branch(
+        &self,
+        transaction: TransactionId,
+    ) -> Result<bool, StatementError> {
         self.last_agent_committed(transaction).await
     }
 
-    async fn last_agent_committed(&self, transaction: TransactionId) -> Result<bool, Refusal> {
+    async fn last_agent_committed(
+        &self,
+        transaction: TransactionId,
+    ) -> Result<bool, StatementError> {
         self.keys.has_committed(&transaction.last_agent_marker()).await.map_err(connection_error)
     }
 
-    async fn delete_old_markers(&self, days: u32) -> Result<bool, Refusal> {
+    async fn delete_old_markers(&self, days: u32) -> Result<bool, StatementError> {
         self.keys.forget(24 * days).await.map_err(connection_error)
     }
 }
 
-fn connection_error(error: Error) -> Refusal {
-    Refusal { code: None, message: error.to_string() }
+fn connection_error(error: Error) -> StatementError {
+    StatementError { code: None, message: error.to_string() }
 }

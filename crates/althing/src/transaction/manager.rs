@@ -17,7 +17,7 @@ use super::id::TransactionId;
 #[cfg(feature = "etcd")]
 use super::keyspace::Keyspace;
 use super::log::{self, DecisionLog};
-use super::sweep::{Doubt, Findings, sweep};
+use super::sweep::{InDoubt, SweepReport, sweep};
 use crate::{EngineUrl, Error, ErrorKind};
 
 /// The transaction manager: coordinates transactions across databases, and recovers unfinished ones
@@ -30,7 +30,7 @@ pub struct Transactions {
 
 /// Configures and opens [`Transactions`]. Created by [`Transactions::with_log`].
 #[must_use = "a builder does nothing until `open` is called"]
-pub struct Opening {
+pub struct TransactionsBuilder {
     log: String,
     databases: Vec<Arc<dyn Resolver>>,
     interval: Duration,
@@ -58,10 +58,10 @@ pub(super) struct Shared {
     commit_permits: Arc<Semaphore>,
     /// Wakes the background sweep when a transaction leaves unresolved branches.
     sweep_needed: Notify,
-    findings: Mutex<Findings>,
+    report: Mutex<SweepReport>,
     /// The unresolved branches of the last sweep; `None` before the first. The lock also serializes
     /// sweeps.
-    last_unresolved: tokio::sync::Mutex<Option<Vec<Doubt>>>,
+    last_unresolved: tokio::sync::Mutex<Option<Vec<InDoubt>>>,
 }
 
 impl Transactions {
@@ -73,8 +73,12 @@ impl Transactions {
     /// - `file:FOLDER`: a local folder, for one process.
     /// - `etcd://HOST/NAME`: an Althing or etcd cluster, so that another process can take over.
     ///   Opening this log fences the process that had it open.
-    pub fn with_log(log: impl Into<String>) -> Opening {
-        Opening { log: log.into(), databases: Vec::new(), interval: Duration::from_secs(10) }
+    pub fn with_log(log: impl Into<String>) -> TransactionsBuilder {
+        TransactionsBuilder {
+            log: log.into(),
+            databases: Vec::new(),
+            interval: Duration::from_secs(10),
+        }
     }
 
     /// Begins a transaction. Does not contact any database yet.
@@ -105,9 +109,9 @@ impl Transactions {
             return Ok(Outcome::Committed);
         }
         for (name, database) in &self.shared.databases {
-            let found = database.has_committed_branch(id).await.map_err(|refusal| {
-                let message = format!("cannot query {name} for the outcome of {id}: {refusal}");
-                Error::new(ErrorKind::Unreachable, message).caused_by(refusal)
+            let found = database.has_committed_branch(id).await.map_err(|error| {
+                let message = format!("cannot query {name} for the outcome of {id}: {error}");
+                Error::new(ErrorKind::Unreachable, message).caused_by(error)
             })?;
             if found {
                 return Ok(Outcome::Committed);
@@ -127,18 +131,24 @@ impl Transactions {
     ///
     /// # Errors
     /// The decision log cannot be read.
-    pub async fn sweep(&self) -> Result<Findings, Error> {
+    pub async fn sweep(&self) -> Result<SweepReport, Error> {
         sweep(&self.shared).await
     }
 
     /// Returns the report of the last sweep.
-    pub fn findings(&self) -> Findings {
-        self.shared.findings().clone()
+    pub fn last_sweep(&self) -> SweepReport {
+        self.shared.report().clone()
+    }
+
+    /// Former name of [`Self::last_sweep`].
+    #[deprecated(since = "0.1.0", note = "use `last_sweep`")]
+    pub fn findings(&self) -> SweepReport {
+        self.last_sweep()
     }
 
     /// Waits up to `at_most` for all transactions in progress to finish, and returns whether they
     /// did. Use it for graceful shutdown.
-    pub async fn settle(&self, at_most: Duration) -> bool {
+    pub async fn wait_idle(&self, at_most: Duration) -> bool {
         let settled = async {
             while !self.shared.active().is_empty() {
                 tokio::time::sleep(Duration::from_millis(5)).await;
@@ -146,9 +156,15 @@ impl Transactions {
         };
         timeout(at_most, settled).await.is_ok()
     }
+
+    /// Former name of [`Self::wait_idle`].
+    #[deprecated(since = "0.1.0", note = "use `wait_idle`")]
+    pub async fn settle(&self, at_most: Duration) -> bool {
+        self.wait_idle(at_most).await
+    }
 }
 
-impl Opening {
+impl TransactionsBuilder {
     /// Registers a database. Register every database that was ever used with this log, or its
     /// prepared branches are not recovered.
     pub fn database<C: Connection>(mut self, database: &Database<C>) -> Self {
@@ -164,9 +180,15 @@ impl Opening {
     }
 
     /// Sets the interval between background recovery sweeps. Default: 10 seconds.
-    pub const fn sweeps_every(mut self, interval: Duration) -> Self {
+    pub const fn sweep_interval(mut self, interval: Duration) -> Self {
         self.interval = interval;
         self
+    }
+
+    /// Former name of [`Self::sweep_interval`].
+    #[deprecated(since = "0.1.0", note = "use `sweep_interval`")]
+    pub const fn sweeps_every(self, interval: Duration) -> Self {
+        self.sweep_interval(interval)
     }
 
     /// Opens the decision log and starts background recovery.
@@ -193,7 +215,7 @@ impl Opening {
             active: Mutex::default(),
             commit_permits: Arc::new(Semaphore::new(Transactions::CONCURRENT_COMMITS_MAX)),
             sweep_needed: Notify::new(),
-            findings: Mutex::default(),
+            report: Mutex::default(),
             last_unresolved: tokio::sync::Mutex::default(),
         });
         let sweeper =
@@ -243,12 +265,14 @@ impl Shared {
         }
     }
 
-    pub(super) fn findings(&self) -> MutexGuard<'_, Findings> {
-        self.findings.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn report(&self) -> MutexGuard<'_, SweepReport> {
+        self.report.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Waits for any running sweep to finish, and returns the branches that it left unresolved.
-    pub(super) async fn last_unresolved(&self) -> tokio::sync::MutexGuard<'_, Option<Vec<Doubt>>> {
+    pub(super) async fn last_unresolved(
+        &self,
+    ) -> tokio::sync::MutexGuard<'_, Option<Vec<InDoubt>>> {
         self.last_unresolved.lock().await
     }
 
@@ -275,11 +299,11 @@ impl fmt::Debug for Shared {
     }
 }
 
-impl fmt::Debug for Opening {
+impl fmt::Debug for TransactionsBuilder {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         // The parsed URL hides the password.
         let log = self.log.parse::<EngineUrl>().ok();
-        f.debug_struct("Opening").field("log", &log).finish_non_exhaustive()
+        f.debug_struct("TransactionsBuilder").field("log", &log).finish_non_exhaustive()
     }
 }
 

@@ -72,21 +72,46 @@ mod xid;
 pub use barrier::Barrier;
 #[cfg(feature = "postgres")]
 pub use connection::Pooled;
-pub use connection::{Connection, Refusal};
+pub use connection::{Connection, StatementError};
 pub use database::{Database, Prepared};
 pub use dialect::Dialect;
-pub use handle::{Committed, On, Protocol, Transaction};
+pub use handle::{BranchHandle, Committed, Protocol, Transaction};
 pub use id::TransactionId;
 #[cfg(feature = "etcd")]
 pub use keyspace::{Keys, Keyspace};
-pub use manager::{Opening, Outcome, Transactions};
+pub use manager::{Outcome, Transactions, TransactionsBuilder};
 #[cfg(feature = "mysql")]
 pub use servers::MySql;
 #[cfg(feature = "postgres")]
 pub use servers::Postgres;
 #[cfg(feature = "sqlite")]
 pub use sqlite::{Sqlite, SqliteConnection};
-pub use sweep::{Doubt, DoubtKind, Findings};
+pub use sweep::{InDoubt, InDoubtReason, SweepReport};
+
+// A type alias would break `use DoubtKind::*`.
+#[doc(hidden)]
+#[deprecated(since = "0.1.0", note = "use `InDoubtReason`")]
+pub use sweep::InDoubtReason as DoubtKind;
+
+/// Former name of [`InDoubt`].
+#[deprecated(since = "0.1.0", note = "use `InDoubt`")]
+pub type Doubt = InDoubt;
+
+/// Former name of [`SweepReport`].
+#[deprecated(since = "0.1.0", note = "use `SweepReport`")]
+pub type Findings = SweepReport;
+
+/// Former name of [`BranchHandle`].
+#[deprecated(since = "0.1.0", note = "use `BranchHandle`")]
+pub type On<C> = BranchHandle<C>;
+
+/// Former name of [`TransactionsBuilder`].
+#[deprecated(since = "0.1.0", note = "use `TransactionsBuilder`")]
+pub type Opening = TransactionsBuilder;
+
+/// Former name of [`StatementError`].
+#[deprecated(since = "0.1.0", note = "use `StatementError`")]
+pub type Refusal = StatementError;
 
 /// Logs the stage that a transaction has reached. Crash tests match on the stage texts to stop the
 /// process at that point.

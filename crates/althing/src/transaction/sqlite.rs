@@ -7,7 +7,7 @@ use rusqlite::fallible_iterator::FallibleIterator as _;
 use rusqlite::types::ValueRef;
 use rusqlite::{Batch, Connection as File, ErrorCode, Statement};
 
-use super::connection::{Connection, Refusal};
+use super::connection::{Connection, StatementError};
 use super::database::Database;
 use super::dialect::Dialect;
 use crate::engines::sqlite::path_of;
@@ -78,8 +78,8 @@ impl SqliteConnection {
 impl Connection for SqliteConnection {
     const DIALECT: Dialect = Dialect::Sqlite;
 
-    async fn run(&mut self, statements: &str) -> Result<Vec<Vec<String>>, Refusal> {
-        let gone = || Refusal { code: None, message: "the file was closed".to_owned() };
+    async fn run(&mut self, statements: &str) -> Result<Vec<Vec<String>>, StatementError> {
+        let gone = || StatementError { code: None, message: "the file was closed".to_owned() };
         // If this future is cancelled, the file is closed, which rolls back its transaction.
         let file = self.slot().take().ok_or_else(gone)?;
         let statements = statements.to_owned();
@@ -89,7 +89,7 @@ impl Connection for SqliteConnection {
         });
         let (file, rows) = ran.await.map_err(|_| gone())?;
         *self.slot() = Some(file);
-        rows.map_err(|error| refusal(&error))
+        rows.map_err(|error| statement_error(&error))
     }
 
     fn is_closed(&self) -> bool {
@@ -131,12 +131,12 @@ fn text(value: ValueRef<'_>) -> String {
     }
 }
 
-fn refusal(error: &rusqlite::Error) -> Refusal {
+fn statement_error(error: &rusqlite::Error) -> StatementError {
     let code = match error.sqlite_error() {
         // After an I/O error the write may still have reached the disk.
         Some(error) if error.code == ErrorCode::SystemIoFailure => None,
         Some(error) => Some((error.extended_code.get() & 0xff).to_string()),
         None => Some(rusqlite::ffi::SQLITE_ERROR.to_string()),
     };
-    Refusal { code, message: error.to_string() }
+    StatementError { code, message: error.to_string() }
 }

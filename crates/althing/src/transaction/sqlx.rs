@@ -10,7 +10,7 @@ use sqlx::{
     PgConnection, Pool, Postgres, Row as _,
 };
 
-use super::connection::{Connection, Refusal, Rows};
+use super::connection::{Connection, Rows, StatementError};
 use super::database::Database;
 use super::dialect::Dialect;
 use crate::{Error, ErrorKind};
@@ -22,7 +22,7 @@ impl<C: Connection> Database<C> {
     ///
     /// # Errors
     /// [`Database::open`] fails.
-    pub async fn of_pool<D>(name: &str, pool: &Pool<D>) -> Result<Self, Error>
+    pub async fn from_pool<D>(name: &str, pool: &Pool<D>) -> Result<Self, Error>
     where
         D: sqlx::Database<Connection = C>,
         C: sqlx::Connection<Database = D>,
@@ -41,13 +41,23 @@ impl<C: Connection> Database<C> {
         };
         Self::open(name, IDLE_MAX, dial).await
     }
+
+    /// Former name of [`Self::from_pool`].
+    #[deprecated(since = "0.1.0", note = "use `from_pool`")]
+    pub async fn of_pool<D>(name: &str, pool: &Pool<D>) -> Result<Self, Error>
+    where
+        D: sqlx::Database<Connection = C>,
+        C: sqlx::Connection<Database = D>,
+    {
+        Self::from_pool(name, pool).await
+    }
 }
 
 #[async_trait]
 impl Connection for PgConnection {
     const DIALECT: Dialect = Dialect::Postgres;
 
-    async fn run(&mut self, statements: &str) -> Result<Vec<Vec<String>>, Refusal> {
+    async fn run(&mut self, statements: &str) -> Result<Vec<Vec<String>>, StatementError> {
         let code = |error: &dyn DatabaseError| {
             let error = error.try_downcast_ref::<PgDatabaseError>()?;
             // A fatal error during a commit does not show whether the commit happened.
@@ -66,7 +76,7 @@ impl Connection for PgConnection {
 impl Connection for MySqlConnection {
     const DIALECT: Dialect = Dialect::MySql;
 
-    async fn run(&mut self, statements: &str) -> Result<Vec<Vec<String>>, Refusal> {
+    async fn run(&mut self, statements: &str) -> Result<Vec<Vec<String>>, StatementError> {
         let code = |error: &dyn DatabaseError| {
             let error = error.try_downcast_ref::<MySqlDatabaseError>()?;
             Some(error.number().to_string())
@@ -84,25 +94,25 @@ async fn run<D, T>(
     connection: &mut D::Connection,
     statements: &str,
     code: impl Fn(&dyn DatabaseError) -> Option<String>,
-) -> Result<Vec<Vec<String>>, Refusal>
+) -> Result<Vec<Vec<String>>, StatementError>
 where
     D: sqlx::Database,
     T: for<'r> Decode<'r, D> + Into<Vec<u8>>,
     usize: sqlx::ColumnIndex<D::Row>,
     for<'c> &'c mut D::Connection: Executor<'c, Database = D>,
 {
-    let refusal = |error: sqlx::Error| {
+    let convert = |error: sqlx::Error| {
         let code = error.as_database_error().and_then(&code);
-        Refusal { code, message: error.to_string() }
+        StatementError { code, message: error.to_string() }
     };
     let mut rows = Rows::default();
     let mut responses = sqlx::raw_sql(AssertSqlSafe(statements)).fetch_many(connection);
     while let Some(response) = responses.next().await {
-        match response.map_err(refusal)? {
+        match response.map_err(convert)? {
             Either::Left(_) => rows.end(),
             Either::Right(row) => {
                 let text = |column| {
-                    let value: Option<T> = row.try_get_unchecked(column).map_err(refusal)?;
+                    let value: Option<T> = row.try_get_unchecked(column).map_err(convert)?;
                     let bytes = value.map_or_else(Vec::new, Into::into);
                     Ok(String::from_utf8_lossy(&bytes).into_owned())
                 };

@@ -13,7 +13,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::{self, StreamExt as _};
 
-use super::connection::Refusal;
+use super::connection::StatementError;
 use super::database::{Decider, Prepared, Resolver};
 use super::id::{BranchId, TransactionId};
 use super::log::BranchDatabases;
@@ -25,18 +25,18 @@ const MARKER_RETENTION_DAYS: u32 = 30;
 
 /// The result of a recovery sweep.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Findings {
+pub struct SweepReport {
     /// Number of branches that the sweep committed.
     pub committed: u64,
     /// Number of branches that the sweep rolled back.
     pub rolled_back: u64,
     /// The branches that the sweep could not resolve.
-    pub doubts: Vec<Doubt>,
+    pub doubts: Vec<InDoubt>,
 }
 
 /// A branch that a sweep could not resolve, or a database that it could not query.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Doubt {
+pub struct InDoubt {
     /// The name of the database.
     pub database: String,
     /// The name of the prepared transaction. Empty if the database could not be listed.
@@ -44,13 +44,13 @@ pub struct Doubt {
     /// Time since the branch was prepared, if known.
     pub age: Option<Duration>,
     /// Why the branch is unresolved.
-    pub kind: DoubtKind,
+    pub kind: InDoubtReason,
 }
 
 /// Why a sweep could not resolve a branch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
-pub enum DoubtKind {
+pub enum InDoubtReason {
     /// A database request failed with this message. The next sweep retries.
     Unreachable(String),
     /// Another decision log or another program owns the branch. It holds its locks until its owner
@@ -72,10 +72,11 @@ const DELETE_BATCHES_MAX: usize = 20;
 const CONCURRENCY: usize = 16;
 
 /// Runs one sweep over all databases.
-pub(super) async fn sweep(shared: &Shared) -> Result<Findings, Error> {
+pub(super) async fn sweep(shared: &Shared) -> Result<SweepReport, Error> {
     // Concurrent sweeps would mistake each other's work for that of a crashed coordinator.
     let mut previous = shared.last_unresolved().await;
-    let mut sweep = Sweep { shared, unresponsive: Mutex::default(), findings: Findings::default() };
+    let mut sweep =
+        Sweep { shared, unresponsive: Mutex::default(), report: SweepReport::default() };
     // The order of these reads matters: see the module documentation.
     let prepared = sweep.list().await;
     let mut active: BTreeSet<TransactionId> = shared.active().keys().copied().collect();
@@ -92,9 +93,12 @@ pub(super) async fn sweep(shared: &Shared) -> Result<Findings, Error> {
                     orphans.push((database, branch, found.age));
                 }
             }
-            _ => {
-                sweep.record_in_doubt(database.name(), found.name(), found.age, DoubtKind::Foreign)
-            }
+            _ => sweep.record_in_doubt(
+                database.name(),
+                found.name(),
+                found.age,
+                InDoubtReason::Foreign,
+            ),
         }
     }
     sweep.resolve(orphans).await;
@@ -104,15 +108,15 @@ pub(super) async fn sweep(shared: &Shared) -> Result<Findings, Error> {
     // Expired markers are deleted only if no branch stays in doubt, because resolving it may need
     // them. A foreign branch is ignored if it is new: the last sweep was complete and did not see
     // it.
-    let is_new = |doubt: &Doubt| {
-        let is_other = |it: &Doubt| {
+    let is_new = |doubt: &InDoubt| {
+        let is_other = |it: &InDoubt| {
             let is_same = it.database == doubt.database && it.branch == doubt.branch;
-            it.kind == DoubtKind::Foreign && !is_same
+            it.kind == InDoubtReason::Foreign && !is_same
         };
-        doubt.kind == DoubtKind::Foreign
+        doubt.kind == InDoubtReason::Foreign
             && previous.as_ref().is_some_and(|previous| previous.iter().all(is_other))
     };
-    if sweep.findings.doubts.iter().all(is_new) {
+    if sweep.report.doubts.iter().all(is_new) {
         let delete_markers = async |database: &dyn Resolver| {
             // Bounded, so that cleanup does not delay recovery. The next sweep continues.
             for _ in 0..DELETE_BATCHES_MAX {
@@ -123,25 +127,25 @@ pub(super) async fn sweep(shared: &Shared) -> Result<Findings, Error> {
         };
         join_all(shared.databases().values().map(|database| delete_markers(&**database))).await;
     }
-    *previous = Some(sweep.findings.doubts.clone());
-    observe::record_sweep(&sweep.findings);
-    *shared.findings() = sweep.findings.clone();
-    Ok(sweep.findings)
+    *previous = Some(sweep.report.doubts.clone());
+    observe::record_sweep(&sweep.report);
+    *shared.report() = sweep.report.clone();
+    Ok(sweep.report)
 }
 
 struct Sweep<'a> {
     shared: &'a Shared,
     /// Databases that did not respond. This sweep skips them from then on, so that they do not
     /// delay the recovery of other databases.
-    unresponsive: Mutex<BTreeMap<String, Refusal>>,
-    findings: Findings,
+    unresponsive: Mutex<BTreeMap<String, StatementError>>,
+    report: SweepReport,
 }
 
 /// A prepared branch without an active transaction: its database, ID and age.
 type Orphan = (Arc<dyn Resolver>, BranchId, Option<Duration>);
 
 /// Concurrent per-branch operations. Each returns its branch and its result.
-type Tasks<'a, P, T> = Vec<BoxFuture<'a, (P, Result<T, DoubtKind>)>>;
+type Tasks<'a, P, T> = Vec<BoxFuture<'a, (P, Result<T, InDoubtReason>)>>;
 
 impl Sweep<'_> {
     /// Lists the prepared transactions of all databases.
@@ -152,8 +156,8 @@ impl Sweep<'_> {
         for (database, list) in databases.zip(lists) {
             match list {
                 Ok(list) => all.extend(list.into_iter().map(|found| (database.clone(), found))),
-                Err(refusal) => {
-                    let kind = DoubtKind::Unreachable(refusal.to_string());
+                Err(error) => {
+                    let kind = InDoubtReason::Unreachable(error.to_string());
                     self.record_in_doubt(database.name(), String::new(), None, kind);
                 }
             }
@@ -165,15 +169,15 @@ impl Sweep<'_> {
     async fn request<T>(
         &self,
         database: &dyn Resolver,
-        future: impl Future<Output = Result<T, Refusal>>,
-    ) -> Result<T, Refusal> {
+        future: impl Future<Output = Result<T, StatementError>>,
+    ) -> Result<T, StatementError> {
         let unresponsive = || self.unresponsive.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(refusal) = unresponsive().get(database.name()) {
-            return Err(refusal.clone());
+        if let Some(error) = unresponsive().get(database.name()) {
+            return Err(error.clone());
         }
         let response = future.await;
-        if let Err(refusal @ Refusal { code: None, .. }) = &response {
-            unresponsive().insert(database.name().to_owned(), refusal.clone());
+        if let Err(error @ StatementError { code: None, .. }) = &response {
+            unresponsive().insert(database.name().to_owned(), error.clone());
         }
         response
     }
@@ -197,8 +201,8 @@ impl Sweep<'_> {
                 claimed.insert(branch.marker());
             }
             match done {
-                Ok(Some(true)) => self.findings.committed += 1,
-                Ok(Some(false)) => self.findings.rolled_back += 1,
+                Ok(Some(true)) => self.report.committed += 1,
+                Ok(Some(false)) => self.report.rolled_back += 1,
                 Ok(None) => drop(unclaimed.insert(branch.marker(), (database, branch, age))),
                 Err(kind) => self.record_in_doubt(database.name(), branch.gid(), age, kind),
             }
@@ -208,7 +212,7 @@ impl Sweep<'_> {
             // The branch has finished since it was listed, or is in an unregistered database.
             let prepared = self.request(&*database, database.prepared()).await.unwrap_or_default();
             if prepared.iter().any(|found| found.is(&branch)) {
-                self.record_in_doubt(database.name(), branch.gid(), age, DoubtKind::NoDatabase);
+                self.record_in_doubt(database.name(), branch.gid(), age, InDoubtReason::NoDatabase);
             }
         }
     }
@@ -218,15 +222,15 @@ impl Sweep<'_> {
         &self,
         database: &dyn Resolver,
         branch: &BranchId,
-    ) -> Result<Option<bool>, DoubtKind> {
-        let unreachable = |refusal: Refusal| DoubtKind::Unreachable(refusal.to_string());
+    ) -> Result<Option<bool>, InDoubtReason> {
+        let unreachable = |error: StatementError| InDoubtReason::Unreachable(error.to_string());
         let decider =
             self.request(database, database.decider(branch)).await.map_err(unreachable)?;
         let is_commit = match &decider {
             None => return Ok(None),
             Some(Decider::Log) => self.was_committed_elsewhere(branch.transaction).await,
             Some(Decider::LastAgent(name)) => {
-                let decider = self.shared.databases().get(name).ok_or(DoubtKind::NoDatabase)?;
+                let decider = self.shared.databases().get(name).ok_or(InDoubtReason::NoDatabase)?;
                 let asked = self
                     .request(&**decider, decider.last_agent_committed(branch.transaction))
                     .await;
@@ -275,7 +279,7 @@ impl Sweep<'_> {
         let mut complete: BTreeSet<TransactionId> = committed.keys().copied().collect();
         for ((branch, database_name), done) in done {
             match done {
-                Ok(is_new) => self.findings.committed += u64::from(is_new),
+                Ok(is_new) => self.report.committed += u64::from(is_new),
                 Err(kind) => {
                     complete.remove(&branch.transaction);
                     self.record_in_doubt(database_name, branch.gid(), None, kind);
@@ -286,15 +290,20 @@ impl Sweep<'_> {
     }
 
     /// Ensures that a branch is committed. Returns `false` if it already was.
-    async fn commit_one(&self, branch: &BranchId, database_name: &str) -> Result<bool, DoubtKind> {
-        let unreachable = |refusal: Refusal| DoubtKind::Unreachable(refusal.to_string());
-        let database = self.shared.databases().get(database_name).ok_or(DoubtKind::NoDatabase)?;
+    async fn commit_one(
+        &self,
+        branch: &BranchId,
+        database_name: &str,
+    ) -> Result<bool, InDoubtReason> {
+        let unreachable = |error: StatementError| InDoubtReason::Unreachable(error.to_string());
+        let database =
+            self.shared.databases().get(database_name).ok_or(InDoubtReason::NoDatabase)?;
         if self.request(&**database, database.finish(branch, true)).await.map_err(unreachable)? {
             return Ok(true);
         }
         let has_committed =
             self.request(&**database, database.has_marker(&[branch.marker()])).await;
-        if has_committed.map_err(unreachable)? { Ok(false) } else { Err(DoubtKind::Lost) }
+        if has_committed.map_err(unreachable)? { Ok(false) } else { Err(InDoubtReason::Lost) }
     }
 
     fn record_in_doubt(
@@ -302,9 +311,9 @@ impl Sweep<'_> {
         database: &str,
         branch: String,
         age: Option<Duration>,
-        kind: DoubtKind,
+        kind: InDoubtReason,
     ) {
         let database = database.to_owned();
-        self.findings.doubts.push(Doubt { database, branch, age, kind });
+        self.report.doubts.push(InDoubt { database, branch, age, kind });
     }
 }
