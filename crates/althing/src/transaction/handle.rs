@@ -52,6 +52,7 @@ pub struct Transaction {
 /// Identifies a branch of one [`Transaction`]. Get its connection with `transaction[handle]` or
 /// [`Transaction::connection`].
 pub struct BranchHandle<C> {
+    transaction: TransactionId,
     position: usize,
     connection: PhantomData<fn() -> C>,
 }
@@ -182,7 +183,25 @@ impl Transaction {
     fn add<C>(&mut self, participant: impl Participant + 'static) -> BranchHandle<C> {
         self.participants.push(Box::new(participant));
         trace_stage(self.id, "a part has begun");
-        BranchHandle { position: self.participants.len() - 1, connection: PhantomData }
+        BranchHandle {
+            transaction: self.id,
+            position: self.participants.len() - 1,
+            connection: PhantomData,
+        }
+    }
+
+    /// Returns the connection of a branch, or `None` if the handle belongs to another transaction.
+    ///
+    /// A broken connection is returned too. Its statements fail, and so does the commit.
+    pub fn connection<C: 'static>(&self, branch: BranchHandle<C>) -> Option<&C> {
+        let participant = self.participants.get(branch.position)?;
+        participant.connection().downcast_ref().filter(|_| branch.transaction == self.id)
+    }
+
+    /// Like [`Transaction::connection`], but returns a mutable reference.
+    pub fn connection_mut<C: 'static>(&mut self, branch: BranchHandle<C>) -> Option<&mut C> {
+        let participant = self.participants.get_mut(branch.position)?;
+        participant.connection_mut().downcast_mut().filter(|_| branch.transaction == self.id)
     }
 
     /// Commits all branches atomically. Once started, the commit continues in the background even
@@ -286,23 +305,74 @@ impl Committed {
 impl<C: 'static> Index<BranchHandle<C>> for Transaction {
     type Output = C;
 
+    /// Returns the connection of a branch. See [`Transaction::connection`].
+    ///
     /// # Panics
-    /// The part is of another transaction, or its connection broke.
-    fn index(&self, on: BranchHandle<C>) -> &C {
-        let connection = self.participants[on.position].connection().downcast_ref();
-        connection.expect("the part is of this transaction")
+    /// If the handle belongs to another transaction. A broken connection does not cause a panic.
+    fn index(&self, branch: BranchHandle<C>) -> &C {
+        self.connection(branch).expect("the branch handle belongs to this transaction")
     }
 }
 
 impl<C: 'static> IndexMut<BranchHandle<C>> for Transaction {
-    fn index_mut(&mut self, on: BranchHandle<C>) -> &mut C {
-        let connection = self.participants[on.position].connection_mut().downcast_mut();
-        connection.expect("the part is of this transaction")
+    /// Returns the connection of a branch. See [`Transaction::connection_mut`].
+    ///
+    /// # Panics
+    /// If the handle belongs to another transaction. A broken connection does not cause a panic.
+    fn index_mut(&mut self, branch: BranchHandle<C>) -> &mut C {
+        self.connection_mut(branch).expect("the branch handle belongs to this transaction")
     }
 }
 
 impl fmt::Debug for Transaction {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Transaction").field("id", &self.id).finish_non_exhaustive()
+    }
+}
+
+#[cfg(all(test, feature = "sqlite"))]
+mod tests {
+    use std::panic::{AssertUnwindSafe, catch_unwind};
+
+    use futures_util::future::FutureExt as _;
+
+    use super::*;
+    use crate::transaction::{Sqlite, Transactions};
+
+    async fn open(folder: &tempfile::TempDir) -> (Sqlite, Transactions) {
+        let folder = folder.path().display();
+        let url = format!("sqlite:{folder}/data.db");
+        let database = Sqlite::connect("data", &url).await.expect("a database");
+        let builder = Transactions::with_log(format!("file:{folder}/log")).database(&database);
+        (database, builder.open().await.expect("a decision log"))
+    }
+
+    #[tokio::test]
+    async fn a_handle_of_another_transaction_is_rejected() {
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let (database, transactions) = open(&folder).await;
+        let [mut first, mut second] = [(); 2].map(|()| transactions.begin(Protocol::LastAgent));
+        let foreign = first.on_read_only(&database).await.expect("a branch");
+        assert!(second.connection(foreign).is_none());
+
+        // This branch has the same position and connection type as the foreign one.
+        let own = second.on_read_only(&database).await.expect("a branch");
+        assert!(second.connection(own).is_some() && second.connection_mut(own).is_some());
+        assert!(second.connection(foreign).is_none() && second.connection_mut(foreign).is_none());
+        assert!(catch_unwind(AssertUnwindSafe(|| _ = &second[foreign])).is_err());
+    }
+
+    #[tokio::test]
+    async fn a_broken_connection_fails_the_commit_without_a_panic() {
+        let folder = tempfile::tempdir().expect("a temporary folder");
+        let (database, transactions) = open(&folder).await;
+        let mut transaction = transactions.begin(Protocol::LastAgent);
+        let branch = transaction.on(&database).await.expect("a branch");
+        // Cancelling a statement closes a SQLite connection.
+        while transaction[branch].run("SELECT 1").now_or_never().is_some() {}
+        assert!(transaction[branch].is_closed());
+        assert!(transaction[branch].run("SELECT 1").await.is_err());
+        let error = transaction.commit().await.expect_err("the branch is rolled back");
+        assert_eq!(error.kind(), ErrorKind::Aborted, "{error}");
     }
 }
