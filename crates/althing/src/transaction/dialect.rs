@@ -11,7 +11,7 @@ use super::xid::{FORMAT, RECOVER, Xid};
 use crate::{Error, ErrorKind};
 
 /// The table of commit markers, in the connection's default schema or database.
-pub(super) const MARKER_TABLE: &str = "althing_transactions";
+pub(super) const TABLE: &str = "althing_transactions";
 
 /// The SQL dialect of a database.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -39,7 +39,7 @@ impl Dialect {
     pub(super) fn init_session(self) -> String {
         format!(
             "SELECT current_setting('althing.session'); \
-             PREPARE althing_witness(text) AS INSERT INTO {MARKER_TABLE} (id) VALUES ({})",
+             PREPARE althing_witness(text) AS INSERT INTO {TABLE} (id) VALUES ({})",
             marker_expression("$1", true)
         )
     }
@@ -110,14 +110,14 @@ impl Dialect {
             Self::Postgres if is_dedicated => format!("EXECUTE althing_witness('{marker}')"),
             Self::Postgres => {
                 let marker = marker_expression(&format!("'{marker}'"), false);
-                format!("INSERT INTO {MARKER_TABLE} (id) VALUES ({marker})")
+                format!("INSERT INTO {TABLE} (id) VALUES ({marker})")
             }
             Self::MySql => format!(
-                "INSERT INTO {MARKER_TABLE} (id, session, decider) \
+                "INSERT INTO {TABLE} (id, session, decider) \
                  VALUES ('{marker}', CONNECTION_ID(), '{}')",
                 branch.decider.as_deref().unwrap_or_default()
             ),
-            Self::Sqlite => format!("INSERT INTO {MARKER_TABLE} (id) VALUES ('{marker}')"),
+            Self::Sqlite => format!("INSERT INTO {TABLE} (id) VALUES ('{marker}')"),
         }
     }
 
@@ -130,7 +130,7 @@ impl Dialect {
         (self == Self::MySql).then(|| {
             format!(
                 "SET TRANSACTION ISOLATION LEVEL READ UNCOMMITTED; \
-                 SELECT decider, session FROM {MARKER_TABLE} WHERE id = '{marker}'"
+                 SELECT decider, session FROM {TABLE} WHERE id = '{marker}'"
             )
         })
     }
@@ -205,7 +205,7 @@ impl Dialect {
     pub(super) fn find_marker(self, markers: &[String]) -> String {
         let names = markers.join("', '");
         let select = format!(
-            "SELECT id FROM {MARKER_TABLE} WHERE id IN ('{names}') AND outcome = 'commit' LIMIT 1"
+            "SELECT id FROM {TABLE} WHERE id IN ('{names}') AND outcome = 'commit' LIMIT 1"
         );
         match self {
             Self::Postgres | Self::Sqlite => select,
@@ -220,13 +220,13 @@ impl Dialect {
     pub(super) fn fence_last_agent(self, transaction: TransactionId) -> String {
         let id = transaction.last_agent_marker();
         let insert = format!(
-            "INSERT INTO {MARKER_TABLE} (id, outcome) VALUES ('{id}', 'abort') ON CONFLICT DO NOTHING"
+            "INSERT INTO {TABLE} (id, outcome) VALUES ('{id}', 'abort') ON CONFLICT DO NOTHING"
         );
         match self {
             Self::Postgres => format!("SET LOCAL lock_timeout = '5s'; {insert}"),
             Self::Sqlite => insert,
             Self::MySql => {
-                format!("INSERT IGNORE INTO {MARKER_TABLE} (id, outcome) VALUES ('{id}', 'abort')")
+                format!("INSERT IGNORE INTO {TABLE} (id, outcome) VALUES ('{id}', 'abort')")
             }
         }
     }
@@ -240,7 +240,7 @@ impl Dialect {
             Self::Sqlite => format!("datetime('now', '{EXTRA_RETENTION_DAYS} days')"),
             Self::MySql => format!("NOW() + INTERVAL {EXTRA_RETENTION_DAYS} DAY"),
         };
-        let row = format!("INTO {MARKER_TABLE} (id, written) VALUES ('{id}', {written})");
+        let row = format!("INTO {TABLE} (id, written) VALUES ('{id}', {written})");
         match self {
             Self::Postgres | Self::Sqlite => {
                 format!("INSERT {row} ON CONFLICT DO NOTHING RETURNING id")
@@ -315,16 +315,16 @@ impl Dialect {
         const MAX: usize = DELETE_BATCH_SIZE;
         match self {
             Self::Postgres => format!(
-                "WITH gone AS (DELETE FROM {MARKER_TABLE} WHERE id IN (SELECT id FROM {MARKER_TABLE} \
+                "WITH gone AS (DELETE FROM {TABLE} WHERE id IN (SELECT id FROM {TABLE} \
                  WHERE written < now() - interval '{days} days' LIMIT {MAX}) RETURNING id) \
                  SELECT count(*) FROM gone"
             ),
             Self::MySql => format!(
-                "DELETE FROM {MARKER_TABLE} WHERE written < NOW() - INTERVAL {days} DAY LIMIT {MAX}; \
+                "DELETE FROM {TABLE} WHERE written < NOW() - INTERVAL {days} DAY LIMIT {MAX}; \
                  SELECT ROW_COUNT()"
             ),
             Self::Sqlite => format!(
-                "DELETE FROM {MARKER_TABLE} WHERE id IN (SELECT id FROM {MARKER_TABLE} \
+                "DELETE FROM {TABLE} WHERE id IN (SELECT id FROM {TABLE} \
                  WHERE written < datetime('now', '-{days} days') LIMIT {MAX}); SELECT changes()"
             ),
         }

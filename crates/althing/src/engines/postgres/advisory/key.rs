@@ -1,3 +1,5 @@
+//! The text from which PostgreSQL derives the ID of an advisory lock.
+
 use std::error::Error;
 
 use bytes::BytesMut;
@@ -5,14 +7,14 @@ use tokio_postgres::types::{IsNull, ToSql, Type, accepts, to_sql_checked};
 
 use crate::engine::Resource;
 
-/// What the lock of a line is known by, before the server hashes it. It is put together where it is
-/// sent.
+/// The name of a lock, which the server hashes to 64 bits. Its parts are written directly into the
+/// request, to avoid an allocation.
 #[derive(Debug)]
 pub(super) struct Key<'a>([&'a str; 5]);
 
 impl<'a> Key<'a> {
-    pub(super) fn new(prefix: &'a str, line: &'a Resource) -> Self {
-        Self([prefix, " advisory ", line.kind().word(), "/", line.name()])
+    pub(super) fn new(prefix: &'a str, resource: &'a Resource) -> Self {
+        Self([prefix, " advisory ", resource.kind().word(), "/", resource.name()])
     }
 
     pub(super) fn text(&self) -> String {

@@ -1,3 +1,5 @@
+//! Queues the claims of one process, so that only one of them waits on the server.
+
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -5,50 +7,46 @@ use tokio::sync::Semaphore;
 
 use crate::engine::Token;
 
-/// Those of this process who want one lock. One of them at a time waits on the server, in line with
-/// those of other processes; the rest wait here until it is their turn to do so. Each who waits
-/// there takes a connection, and slows down all others.
+/// The claims of this process for one lock. Only the holder of the permit waits on the server,
+/// because each waiter there needs a connection and slows down the others.
 #[derive(Debug)]
-pub(super) struct Queue {
-    turns: Semaphore,
-    last_place: AtomicU64,
+pub(super) struct LocalQueue {
+    permits: Semaphore,
+    last_waiter_id: AtomicU64,
 }
 
-impl Default for Queue {
+impl Default for LocalQueue {
     fn default() -> Self {
-        /// No number of the server's is as high.
-        const PLACES: u64 = 1 << 62;
-        Self { turns: Semaphore::new(1), last_place: AtomicU64::new(PLACES) }
+        /// Local waiter IDs start above all tokens and IDs from the server.
+        const WAITER_ID_BASE: u64 = 1 << 62;
+        Self { permits: Semaphore::new(1), last_waiter_id: AtomicU64::new(WAITER_ID_BASE) }
     }
 }
 
-impl Queue {
-    /// A number for one more place.
-    pub(super) fn place(&self) -> Token {
-        let number = self.last_place.fetch_add(1, Ordering::Relaxed) + 1;
-        Token::new(number).expect("it is greater than zero")
+impl LocalQueue {
+    pub(super) fn next_waiter_id(&self) -> Token {
+        let number = self.last_waiter_id.fetch_add(1, Ordering::Relaxed) + 1;
+        Token::new(number).expect("the ID is above the nonzero base")
     }
 
-    /// The turn, if nobody has it.
-    pub(super) fn try_turn(self: &Arc<Self>) -> Option<Turn> {
-        self.turns.try_acquire().ok()?.forget();
-        Some(Turn(self.clone()))
+    pub(super) fn try_acquire(self: &Arc<Self>) -> Option<QueuePermit> {
+        self.permits.try_acquire().ok()?.forget();
+        Some(QueuePermit(self.clone()))
     }
 
-    /// Waits for the turn.
-    pub(super) async fn turn(self: &Arc<Self>) -> Turn {
-        self.turns.acquire().await.expect("nobody closes it").forget();
-        Turn(self.clone())
+    pub(super) async fn acquire(self: &Arc<Self>) -> QueuePermit {
+        self.permits.acquire().await.expect("the semaphore is never closed").forget();
+        QueuePermit(self.clone())
     }
 }
 
-/// The turn to ask the server, until this is dropped.
+/// The right to wait on the server. Dropping it admits the next claim in the local queue.
 #[derive(Debug)]
-pub(super) struct Turn(Arc<Queue>);
+pub(super) struct QueuePermit(Arc<LocalQueue>);
 
-impl Drop for Turn {
+impl Drop for QueuePermit {
     fn drop(&mut self) {
-        self.0.turns.add_permits(1);
+        self.0.permits.add_permits(1);
     }
 }
 
@@ -57,13 +55,13 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn one_at_a_time_has_the_turn() {
-        let queue = Arc::new(Queue::default());
-        let turn = queue.try_turn().expect("nobody has it");
-        assert!(queue.try_turn().is_none());
-        let (next, ()) = tokio::join!(queue.turn(), async { drop(turn) });
-        assert!(queue.try_turn().is_none());
+    async fn only_one_permit_exists_at_a_time() {
+        let queue = Arc::new(LocalQueue::default());
+        let permit = queue.try_acquire().expect("the permit is free");
+        assert!(queue.try_acquire().is_none());
+        let (next, ()) = tokio::join!(queue.acquire(), async { drop(permit) });
+        assert!(queue.try_acquire().is_none());
         drop(next);
-        assert!(queue.try_turn().is_some());
+        assert!(queue.try_acquire().is_some());
     }
 }

@@ -1,4 +1,4 @@
-//! A session of the server that holds one advisory lock at most, or waits for it.
+//! PostgreSQL sessions that each hold or wait for one advisory lock, and a pool of idle ones.
 
 use std::fmt;
 use std::pin::pin;
@@ -23,47 +23,52 @@ use crate::engine::{Claim, Token};
 use crate::engines::sql::{Pool, REQUEST_TIMEOUT};
 use crate::{Error, ErrorKind, boxed, clock};
 
-/// How sessions are set. What has to be on the disk is waited for all the same; and there is one
-/// way only to take a lock, which need not be thought about again.
-const SET: &str = "SET synchronous_commit TO off; SET plan_cache_mode TO force_generic_plan";
+/// Skips the disk sync (the stored functions turn it on where they need it), and avoids replanning
+/// the lock statement.
+const SESSION_SETTINGS: &str =
+    "SET synchronous_commit TO off; SET plan_cache_mode TO force_generic_plan";
+
+/// Whether a lock request waits if the lock is taken.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LockMode {
+    Try,
+    Wait,
+}
 
 pub(super) struct Session {
     client: Client,
     prefix: String,
-    /// What takes a lock, as far as it was needed: by whether that is shared, and whether it waits.
-    locks: [[OnceCell<Statement>; 2]; 2],
-    free: Statement,
-    /// The number of the server's process.
-    process: i64,
-    /// The runtime that its connection ends with.
-    home: runtime::Id,
-    /// After so long the server ends it, if it hears nothing.
+    /// Lazily prepared lock statements, indexed by `[is_shared][waits]`.
+    lock_statements: [[OnceCell<Statement>; 2]; 2],
+    unlock: Statement,
+    backend_pid: i64,
+    /// The runtime that drives the connection.
+    runtime_id: runtime::Id,
+    /// The server's `idle_session_timeout` for this session.
     ttl: Duration,
-    /// What it says, as its name on the server, where that is known.
+    /// The payload currently set as `application_name`, if known.
     payload: tokio::sync::Mutex<Option<Vec<u8>>>,
-    /// Set when it is closed here. Its connection ends a moment later, or when somebody drives the
-    /// runtime that it is on.
+    /// Set by `close`. The socket closes later, when its runtime is next driven.
     closing: SetOnce<()>,
-    /// Its sender is gone when the connection is.
+    /// The sender is dropped when the connection ends.
     alive: watch::Receiver<()>,
-    /// Whether it has served others before, so that it may have ended unnoticed.
-    may_have_ended: AtomicBool,
-    prompted: Mutex<Prompted>,
-    connection: Connection,
+    /// Whether the session has been idle in the pool, where it may have closed unnoticed.
+    is_reused: AtomicBool,
+    last_request: Mutex<LastRequest>,
+    connection: ConnectionTask,
 }
 
-/// The last question that it could answer at once.
+/// The session's most recent non-blocking request.
 #[derive(Clone, Copy)]
-struct Prompted {
+struct LastRequest {
     since: Duration,
-    has_answered: bool,
+    has_response: bool,
 }
 
-/// The task that talks to the server. It may wait for an answer that never comes, and ends with
-/// this.
-struct Connection(AbortHandle);
+/// The task that drives the socket. Aborted on drop, because it could wait forever for a response.
+struct ConnectionTask(AbortHandle);
 
-impl Drop for Connection {
+impl Drop for ConnectionTask {
     fn drop(&mut self) {
         self.0.abort();
     }
@@ -75,89 +80,89 @@ impl Session {
         let (sender, alive) = watch::channel(());
         let connected = async move {
             let _alive = sender;
-            // Whoever asks for something is told why it ends.
+            // Pending requests report the error.
             let _ = connection.await;
         };
-        let connection = Connection(tokio::spawn(connected).abort_handle());
+        let connection = ConnectionTask(tokio::spawn(connected).abort_handle());
         let prefix = schema.prefix();
-        let set = format!("{SET}; SET search_path TO {}", schema.search_path());
-        let attend = format!("SELECT {prefix}_attend({})", ttl.as_millis());
+        let set = format!("{SESSION_SETTINGS}; SET search_path TO {}", schema.search_path());
+        let init = format!("SELECT {prefix}_attend({})", ttl.as_millis());
         let prepared = async {
             client.batch_execute(&set).await?;
-            let process = client.query_one(&attend, &[]).await?.try_get(0)?;
-            Ok((process, client.prepare("SELECT pg_advisory_unlock_all()").await?))
+            let backend_pid = client.query_one(&init, &[]).await?.try_get(0)?;
+            Ok((backend_pid, client.prepare("SELECT pg_advisory_unlock_all()").await?))
         };
-        let (process, free) = prepared.await.map_err(errors::query_error)?;
+        let (backend_pid, unlock) = prepared.await.map_err(errors::query_error)?;
         Ok(Self {
             client,
             prefix: prefix.to_owned(),
-            locks: Default::default(),
-            free,
-            process,
-            home: Handle::current().id(),
+            lock_statements: Default::default(),
+            unlock,
+            backend_pid,
+            runtime_id: Handle::current().id(),
             ttl,
             payload: tokio::sync::Mutex::default(),
             closing: SetOnce::new(),
             alive,
-            may_have_ended: AtomicBool::new(false),
-            prompted: Mutex::new(Prompted { since: clock::now(), has_answered: true }),
+            is_reused: AtomicBool::new(false),
+            last_request: Mutex::new(LastRequest { since: clock::now(), has_response: true }),
             connection,
         })
     }
 
-    /// The number of the server's process.
-    pub(super) fn process(&self) -> i64 {
-        self.process
+    pub(super) fn backend_pid(&self) -> i64 {
+        self.backend_pid
     }
 
     pub(super) fn is_closed(&self) -> bool {
         self.closing.initialized() || self.client.is_closed()
     }
 
-    /// Whether it can be used after it was idle. The server ends it when it has heard nothing of it
-    /// for twice as long.
+    /// Returns whether an idle session is safe to reuse: less than half of its idle timeout has
+    /// passed.
     fn is_fresh(&self) -> bool {
-        !self.is_closed() && clock::since(self.prompted().since) < self.ttl / 2
+        !self.is_closed() && clock::since(self.last_request().since) < self.ttl / 2
     }
 
-    fn prompted(&self) -> MutexGuard<'_, Prompted> {
-        self.prompted.lock().unwrap_or_else(PoisonError::into_inner)
+    fn last_request(&self) -> MutexGuard<'_, LastRequest> {
+        self.last_request.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Waits until it has ended.
+    /// Waits until the session is closed by either side.
     pub(super) async fn closed(&self) {
         let mut alive = self.alive.clone();
         tokio::select! {
-            // Nothing is ever sent.
+            // No value is ever sent, so this returns only when the sender is dropped.
             _ = alive.changed() => {}
             _ = self.closing.wait() => {}
         }
     }
 
-    /// Ends it, and with it what it holds, as soon as the server learns of that.
+    /// Closes the connection. The server frees the lock when it notices.
     pub(super) fn close(&self) {
         let _ = self.closing.set(());
         self.connection.0.abort();
     }
 
-    /// Takes the lock that `claim` wants, if it is free; its token.
-    pub(super) async fn try_lock(&self, claim: &Claim) -> Result<Option<Token>, Error> {
-        let prompt = Prompt::new(self);
-        let taken = self.ask(claim, false).await;
-        prompt.answered();
-        taken
+    /// Takes the lock and returns its fencing token, or `None` if [`LockMode::Try`] finds it taken.
+    pub(super) async fn lock(&self, claim: &Claim, mode: LockMode) -> Result<Option<Token>, Error> {
+        let guard = (mode == LockMode::Try).then(|| CloseOnDrop::new(self));
+        let result = self.run_lock_statement(claim, mode == LockMode::Wait).await;
+        match guard {
+            Some(guard) => guard.disarm(),
+            None if matches!(result, Ok(None)) => {
+                return Err(Error::new(ErrorKind::Server, "PostgreSQL returned no fencing token"));
+            }
+            None => {}
+        }
+        result
     }
 
-    /// Takes the lock as soon as it is its turn; its token.
-    pub(super) async fn lock(&self, claim: &Claim) -> Result<Token, Error> {
-        let taken = self.ask(claim, true).await?;
-        taken.ok_or_else(|| Error::new(ErrorKind::Server, "PostgreSQL returned no fencing token"))
-    }
-
-    async fn ask(&self, claim: &Claim, waits: bool) -> Result<Option<Token>, Error> {
+    async fn run_lock_statement(&self, claim: &Claim, waits: bool) -> Result<Option<Token>, Error> {
         let is_shared = claim.access.is_shared();
-        let statement = &self.locks[usize::from(is_shared)][usize::from(waits)];
-        let prepare = async || self.client.prepare(&lock(&self.prefix, is_shared, waits)).await;
+        let statement = &self.lock_statements[usize::from(is_shared)][usize::from(waits)];
+        let prepare =
+            async || self.client.prepare(&lock_statement(&self.prefix, is_shared, waits)).await;
         let prepared = match statement.get() {
             Some(prepared) => prepared,
             None => {
@@ -165,203 +170,203 @@ impl Session {
             }
         };
         let key = Key::new(&self.prefix, &claim.line);
-        let row = match self.say(&claim.payload) {
+        let row = match self.set_payload(&claim.payload) {
             None => self.query(prepared, Some(&key)).await?,
-            Some(saying) => {
-                // Both are on their way at once.
-                let (said, row) = join(saying, self.query(prepared, Some(&key))).boxed().await;
-                said?;
+            Some(update) => {
+                // Pipelines both requests.
+                let (updated, row) = join(update, self.query(prepared, Some(&key))).boxed().await;
+                updated?;
                 row?
             }
         };
         let number: Option<i64> = row.try_get(0).map_err(errors::query_error)?;
-        number.map(token).transpose()
+        number.map(parse_token).transpose()
     }
 
-    /// Asks what has one row for an answer.
+    /// Runs a statement that returns one row.
     async fn query(&self, statement: &Statement, key: Option<&Key<'_>>) -> Result<Row, Error> {
-        // In a box, since the driver carries a lot around that is of no use here. What is around
-        // this stays small enough to be allocated in no time.
+        // The driver's future is large. Boxing it keeps the outer futures cheap to allocate.
         let rows = boxed::in_place(|| self.client.query_raw(statement, key)).await;
-        // What follows the row says nothing more about it.
-        let answer = pin!(rows.map_err(errors::query_error)?).try_next().await;
-        let answer = answer.map_err(errors::query_error)?;
-        answer.ok_or_else(|| Error::new(ErrorKind::Server, "PostgreSQL returned no row"))
+        // Returns at the first row, without waiting for the end of the response.
+        let row = pin!(rows.map_err(errors::query_error)?).try_next().await;
+        let row = row.map_err(errors::query_error)?;
+        row.ok_or_else(|| Error::new(ErrorKind::Server, "PostgreSQL returned no row"))
     }
 
-    /// Whether it is on this runtime.
-    pub(super) fn is_at_home(&self) -> bool {
-        self.home == Handle::current().id()
+    pub(super) fn is_on_current_runtime(&self) -> bool {
+        self.runtime_id == Handle::current().id()
     }
 
-    /// Gives back whatever it holds. Where it cannot, it is closed, and what it holds goes with it.
-    pub(super) async fn free(&self) -> Result<(), Error> {
-        let prompt = Prompt::new(self);
-        self.query(&self.free, None).await?;
-        prompt.answered();
+    /// Releases all locks of the session. On failure it closes the session, which also frees them.
+    pub(super) async fn unlock(&self) -> Result<(), Error> {
+        let guard = CloseOnDrop::new(self);
+        self.query(&self.unlock, None).await?;
+        guard.disarm();
         Ok(())
     }
 
-    /// Shows that somebody is there. Where there is no answer in time, it is closed.
-    pub(super) async fn greet(&self) {
-        let answered = timeout(self.ttl / 4, self.client.batch_execute("")).await;
-        if !matches!(answered, Ok(Ok(()))) {
+    /// Resets the server's idle timeout. Closes the session if there is no response in time.
+    pub(super) async fn ping(&self) {
+        let result = timeout(self.ttl / 4, self.client.batch_execute("")).await;
+        if !matches!(result, Ok(Ok(()))) {
             self.close();
         }
     }
 
-    /// Changes what others see of it; there is nothing to wait for where it says that already.
-    pub(super) fn say(&self, payload: &[u8]) -> Option<BoxFuture<'_, Result<(), Error>>> {
-        const SAY: &str = "SELECT set_config('application_name', $1, false)";
-        if self.payload.try_lock().is_ok_and(|said| said.as_deref() == Some(payload)) {
+    /// Publishes the payload as `application_name`. Returns `None` if it is already set.
+    pub(super) fn set_payload(&self, payload: &[u8]) -> Option<BoxFuture<'_, Result<(), Error>>> {
+        const SET_NAME: &str = "SELECT set_config('application_name', $1, false)";
+        if self.payload.try_lock().is_ok_and(|current| current.as_deref() == Some(payload)) {
             return None;
         }
         let payload = payload.to_owned();
-        let saying = async move {
-            // One at a time, so that the last that was said is the one that is remembered.
-            let mut said = self.payload.lock().await;
-            *said = None;
-            let asked = self.client.query_typed(SAY, &[(&shown(&payload), Type::TEXT)]).await;
-            asked.map_err(errors::query_error)?;
-            *said = Some(payload);
+        let update = async move {
+            // Serializes updates, so that the cached payload matches the server's.
+            let mut current = self.payload.lock().await;
+            *current = None;
+            let result = self
+                .client
+                .query_typed(SET_NAME, &[(&application_name(&payload), Type::TEXT)])
+                .await;
+            result.map_err(errors::query_error)?;
+            *current = Some(payload);
             Ok(())
         };
-        Some(saying.boxed())
+        Some(update.boxed())
     }
 }
 
 impl fmt::Debug for Session {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Session").field("process", &self.process).finish_non_exhaustive()
+        f.debug_struct("Session").field("backend_pid", &self.backend_pid).finish_non_exhaustive()
     }
 }
 
-/// Takes the lock that `$1` names, and draws the token when it is held. Where it would have to
-/// wait, it does so or gives nothing.
+/// Returns the statement that takes the lock named `$1` and then draws the fencing token. It yields
+/// NULL if it does not wait and the lock is busy.
 ///
-/// One plain statement, with nothing in it that is not needed: most of a hand-over is the time that
-/// the server takes for this, and a function would make it half as long again.
-fn lock(prefix: &str, is_shared: bool, waits: bool) -> String {
+/// This statement dominates the latency of a handover. A stored function would be about 50% slower.
+fn lock_statement(prefix: &str, is_shared: bool, waits: bool) -> String {
     const KEY: &str = "hashtextextended($1, 0)";
     let shared = if is_shared { "_shared" } else { "" };
-    let takes = if waits {
+    let lock_call = if waits {
         format!("pg_advisory_lock{shared}({KEY}) IS NOT NULL")
     } else {
         format!("pg_try_advisory_lock{shared}({KEY})")
     };
-    let draws = format!("nextval('{prefix}_numbers') | (1::bigint << 62)");
+    let next_token = format!("nextval('{prefix}_numbers') | (1::bigint << 62)");
     format!(
-        "SELECT CASE WHEN {takes} THEN
-           CASE WHEN pg_try_advisory_lock_shared({draws}) IS NOT NULL THEN lastval() END END"
+        "SELECT CASE WHEN {lock_call} THEN
+           CASE WHEN pg_try_advisory_lock_shared({next_token}) IS NOT NULL THEN lastval() END END"
     )
 }
 
-fn token(number: i64) -> Result<Token, Error> {
-    let wrong = || {
-        Error::new(
-            ErrorKind::Server,
-            format!("PostgreSQL returned the invalid fencing token {number}"),
-        )
+fn parse_token(number: i64) -> Result<Token, Error> {
+    let invalid = || {
+        let message = format!("PostgreSQL returned the invalid fencing token {number}");
+        Error::new(ErrorKind::Server, message)
     };
-    u64::try_from(number).ok().and_then(Token::new).ok_or_else(wrong)
+    u64::try_from(number).ok().and_then(Token::new).ok_or_else(invalid)
 }
 
-/// What the server shows of a payload: sessions have short names.
-fn shown(payload: &[u8]) -> String {
+/// Converts a payload to an `application_name`, which has at most 63 bytes.
+fn application_name(payload: &[u8]) -> String {
     const BYTES_MAX: usize = 63;
     let mut text = String::from_utf8_lossy(payload).replace('\0', " ");
     text.truncate(text.floor_char_boundary(BYTES_MAX));
     text
 }
 
-/// A question that the server can answer at once. Where nobody waits for that, the session is
-/// closed, and what it has goes with it.
-struct Prompt<'a>(&'a Session);
+/// Guards a request that should not block. Closes the session, which frees its lock, if the request
+/// is abandoned. Also starts the timeout that [`watchdog`] enforces.
+struct CloseOnDrop<'a>(Option<&'a Session>);
 
-impl<'a> Prompt<'a> {
+impl<'a> CloseOnDrop<'a> {
     fn new(session: &'a Session) -> Self {
-        *session.prompted() = Prompted { since: clock::now(), has_answered: false };
-        Self(session)
+        *session.last_request() = LastRequest { since: clock::now(), has_response: false };
+        Self(Some(session))
     }
 
-    fn answered(self) {
-        self.0.prompted().has_answered = true;
-        std::mem::forget(self);
+    /// Records the response and keeps the session open.
+    fn disarm(mut self) {
+        if let Some(session) = self.0.take() {
+            session.last_request().has_response = true;
+        }
     }
 }
 
-impl Drop for Prompt<'_> {
+impl Drop for CloseOnDrop<'_> {
     fn drop(&mut self) {
-        self.0.close();
+        self.0.iter().for_each(|session| session.close());
     }
 }
 
-/// Closes a session that leaves such a question unanswered. One timer for each session costs less
-/// than one for each question.
-async fn watch_over(session: Weak<Session>) {
+/// Closes the session if a non-blocking request times out. One timer per session is cheaper than
+/// one per request.
+async fn watchdog(session: Weak<Session>) {
     loop {
         sleep(REQUEST_TIMEOUT / 2).await;
         let Some(session) = session.upgrade().filter(|session| !session.is_closed()) else {
             return;
         };
-        let prompted = *session.prompted();
-        if !prompted.has_answered && clock::since(prompted.since) > REQUEST_TIMEOUT {
-            // Another one would have no answer either.
-            session.may_have_ended.store(false, Ordering::Relaxed);
+        let last_request = *session.last_request();
+        if !last_request.has_response && clock::since(last_request.since) > REQUEST_TIMEOUT {
+            // Prevents a retry, which would time out too.
+            session.is_reused.store(false, Ordering::Relaxed);
             return session.close();
         }
     }
 }
 
-/// Sessions that hold nothing at present.
+/// Idle sessions, which hold no lock.
 #[derive(Debug)]
-pub(super) struct Sessions {
+pub(super) struct SessionPool {
     pool: Arc<Pool<Postgres>>,
     schema: Arc<Schema>,
     idle: Mutex<Vec<Arc<Session>>>,
-    opening: Semaphore,
+    open_permits: Semaphore,
 }
 
-impl Sessions {
-    /// How many are opened at once. Each is a process that the server has to begin: with hundreds
-    /// at a time none would be done before somebody's patience ends.
-    const OPENING_MAX: usize = 32;
+impl SessionPool {
+    /// Maximum sessions opened concurrently. Each forks a server process, and hundreds in parallel
+    /// would all time out.
+    const CONCURRENT_OPENS_MAX: usize = 32;
 
     pub(super) fn new(pool: Arc<Pool<Postgres>>, schema: Arc<Schema>) -> Self {
-        let opening = Semaphore::new(Self::OPENING_MAX);
-        Self { pool, schema, idle: Mutex::default(), opening }
+        let open_permits = Semaphore::new(Self::CONCURRENT_OPENS_MAX);
+        Self { pool, schema, idle: Mutex::default(), open_permits }
     }
 
-    /// One of this runtime, which the server keeps for this long without hearing of it.
-    pub(super) async fn take(self: &Arc<Self>, ttl: Duration) -> Result<Arc<Session>, Error> {
-        if let Some(session) = self.idle(ttl) {
+    /// Returns an idle or new session on the current runtime, with `ttl` as its idle timeout.
+    pub(super) async fn get(self: &Arc<Self>, ttl: Duration) -> Result<Arc<Session>, Error> {
+        if let Some(session) = self.take_idle(ttl) {
             return Ok(session);
         }
-        // By a task of its own, since timers end with their runtime: whoever goes on with a request
-        // may be on another one than who began it.
+        // A separate task, because the caller's future can move to another runtime, and timers stop
+        // with the runtime that created them.
         let sessions = self.clone();
         let opened = tokio::spawn(async move { sessions.open(ttl).await }).await;
         opened.unwrap_or_else(|_| Err(self.pool.unreachable()))
     }
 
     async fn open(&self, ttl: Duration) -> Result<Arc<Session>, Error> {
-        let Ok(_slot) = timeout(REQUEST_TIMEOUT, self.opening.acquire()).await else {
+        let Ok(_slot) = timeout(REQUEST_TIMEOUT, self.open_permits.acquire()).await else {
             return Err(self.pool.unreachable());
         };
-        // Somebody may have given one back in the meantime.
-        if let Some(session) = self.idle(ttl) {
+        // A session may have become idle during the wait.
+        if let Some(session) = self.take_idle(ttl) {
             return Ok(session);
         }
         let opened = timeout(REQUEST_TIMEOUT, Session::open(&self.pool, &self.schema, ttl)).await;
         let session = Arc::new(opened.unwrap_or_else(|_| Err(self.pool.unreachable()))?);
-        tokio::spawn(watch_over(Arc::downgrade(&session)));
+        tokio::spawn(watchdog(Arc::downgrade(&session)));
         Ok(session)
     }
 
-    fn idle(&self, ttl: Duration) -> Option<Arc<Session>> {
+    fn take_idle(&self, ttl: Duration) -> Option<Arc<Session>> {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
-        let here = Handle::current().id();
-        let fits = |session: &Session| session.ttl == ttl && session.home == here;
+        let current_runtime = Handle::current().id();
+        let fits = |session: &Session| session.ttl == ttl && session.runtime_id == current_runtime;
         loop {
             let position = idle.iter().rposition(|session| fits(session))?;
             let session = idle.remove(position);
@@ -371,24 +376,24 @@ impl Sessions {
         }
     }
 
-    /// Forgets those that the server has ended or is about to.
-    pub(super) fn tidy(&self) {
+    /// Drops sessions that the server has closed or will close soon.
+    pub(super) fn prune(&self) {
         let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
         idle.retain(|session| session.is_fresh());
     }
 
-    /// Closes a session that has failed; whether another one may do better. The server may have
-    /// ended it while nobody used it, and those that are idle too.
-    pub(super) fn give_up(&self, session: &Session) -> bool {
+    /// Closes a failed session and all idle ones, which may be dead too. Returns whether a retry is
+    /// worthwhile, which it is if the session came from the pool.
+    pub(super) fn discard(&self, session: &Session) -> bool {
         session.close();
         self.idle.lock().unwrap_or_else(PoisonError::into_inner).clear();
-        session.may_have_ended.load(Ordering::Relaxed)
+        session.is_reused.load(Ordering::Relaxed)
     }
 
-    /// Keeps one that holds nothing for the next who needs one.
+    /// Returns a session without locks to the pool, unless it is closed.
     pub(super) fn put_back(&self, session: Arc<Session>) {
         if !session.is_closed() {
-            session.may_have_ended.store(true, Ordering::Relaxed);
+            session.is_reused.store(true, Ordering::Relaxed);
             let mut idle = self.idle.lock().unwrap_or_else(PoisonError::into_inner);
             idle.push(session);
         }
@@ -400,9 +405,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_payload_is_shown_as_far_as_there_is_room() {
-        assert_eq!(shown(b"ann"), "ann");
-        assert_eq!(shown(b"a\0b"), "a b");
-        assert_eq!(shown("é".repeat(40).as_bytes()), "é".repeat(31));
+    fn a_payload_is_sanitized_and_truncated() {
+        assert_eq!(application_name(b"ann"), "ann");
+        assert_eq!(application_name(b"a\0b"), "a b");
+        assert_eq!(application_name("é".repeat(40).as_bytes()), "é".repeat(31));
     }
 }
