@@ -1,19 +1,19 @@
--- What Althing keeps in a database, and how it is changed. Every change is one call of one
--- function, so that no client that stops in the middle can leave a lock behind.
+-- Althing's tables and functions. Every change is a single function call, so a client that crashes
+-- cannot leave a transaction or its locks open.
 
--- It begins with the time, so that tokens grow even where somebody has dropped all of this.
+-- Fencing tokens and revisions. The sequence starts at the current time in microseconds, so tokens
+-- keep increasing even if the schema is dropped and recreated.
 CREATE SEQUENCE IF NOT EXISTS {prefix}_numbers;
 SELECT setval('{prefix}_numbers', floor(extract(epoch FROM clock_timestamp()) * 1000000)::bigint)
   FROM {prefix}_numbers WHERE NOT is_called;
 
--- A lease lives while its row is there. Whoever finds one whose time is over deletes it, which
--- waits for a renewal that is on its way: so nobody takes over from a holder that is just being
--- confirmed.
+-- A lease is valid while its row exists. A client that finds an expired lease deletes it. The
+-- delete waits for a concurrent renewal, so a holder is never replaced while it renews.
 CREATE TABLE IF NOT EXISTS {prefix}_leases (
   id bigint PRIMARY KEY,
   ends timestamptz NOT NULL
 ) WITH (fillfactor = 50);
--- Of a lease that was begun before there was this column, nobody knows when.
+-- Leases created before this column existed have an unknown start time.
 ALTER TABLE {prefix}_leases
   ADD COLUMN IF NOT EXISTS begins timestamptz NOT NULL DEFAULT '-infinity';
 
@@ -39,8 +39,8 @@ CREATE TABLE IF NOT EXISTS {prefix}_entries (
 );
 CREATE INDEX IF NOT EXISTS {prefix}_entries_ends ON {prefix}_entries (ends) WHERE ends IS NOT NULL;
 
--- Begins a change of one line or key, or of none. Changes of one line come one after the other, and
--- a number that is drawn in between is greater than all that were drawn before.
+-- Starts a change and locks the given resource or key, if any. Changes to one resource are
+-- serialized, so a number drawn under the lock exceeds all earlier ones for it.
 CREATE OR REPLACE FUNCTION {prefix}_begin(of_what text) RETURNS void LANGUAGE plpgsql AS $$
 BEGIN
   IF current_setting('transaction_isolation') <> 'read committed' THEN
@@ -56,17 +56,17 @@ BEGIN
   END IF;
 END $$;
 
--- Whether all changes of such a line are told, for somebody may look on.
+-- Whether this kind of resource can have observers, so that every change must notify.
 CREATE OR REPLACE FUNCTION {prefix}_is_watched(of_kind text) RETURNS boolean
 LANGUAGE sql IMMUTABLE AS $$ SELECT of_kind IN ('election', 'group', 'barrier') $$;
 
--- What begins later than now was begun before the clock was set back. It begins anew: the time that
--- it had left is not known, and its holder may live.
+-- Restarts leases that begin in the future, which means that the clock was set back. Their
+-- remaining time is unknown, and their holders may still be running.
 CREATE OR REPLACE FUNCTION {prefix}_mend() RETURNS void LANGUAGE sql AS $$
   UPDATE {prefix}_leases SET begins = clock_timestamp(), ends = ends - begins + clock_timestamp()
    WHERE begins > clock_timestamp() $$;
 
--- The nearest places that stand in the way, none of which hangs on a lease whose time is over.
+-- Returns the tokens of the nearest members that block a claim. Deletes their expired leases first.
 CREATE OR REPLACE FUNCTION {prefix}_ahead(
   of_kind text, of_name text, below bigint, shares boolean, permits bigint
 ) RETURNS bigint[] LANGUAGE plpgsql AS $$
@@ -101,7 +101,7 @@ CREATE OR REPLACE FUNCTION {prefix}_grant(of_lease bigint, lasts bigint) RETURNS
 LANGUAGE plpgsql AS $$
 BEGIN
   PERFORM {prefix}_begin(NULL);
-  -- What nobody stands behind is found by nobody else.
+  -- Deletes expired leases that block no waiter, because nothing else would.
   PERFORM {prefix}_mend();
   DELETE FROM {prefix}_leases WHERE id IN (
     SELECT id FROM {prefix}_leases WHERE ends <= clock_timestamp()
@@ -130,8 +130,8 @@ BEGIN
   DELETE FROM {prefix}_leases WHERE id = of_lease;
 END $$;
 
--- The token of the claim's place, then the nearest that stand in its way. Nothing where it would
--- have to wait and does not want to; 0 where its lease has ended.
+-- Joins a wait queue. Returns the claim's token, and then those of its nearest blockers. Returns no
+-- rows if the claim is blocked and does not wait, and 0 if its lease has expired.
 CREATE OR REPLACE FUNCTION {prefix}_enter(
   of_kind text, of_name text, of_claim text, of_lease bigint,
   shares boolean, permits bigint, waits boolean, says bytea
@@ -166,7 +166,7 @@ BEGIN
   RETURN QUERY SELECT unnest(ahead);
 END $$;
 
--- As when it enters; nothing where the claim has no place.
+-- Returns the same rows as the function above, or none if the claim is not in the queue.
 CREATE OR REPLACE FUNCTION {prefix}_look(
   of_kind text, of_name text, of_claim text, shares boolean, permits bigint
 ) RETURNS SETOF bigint LANGUAGE plpgsql AS $$
@@ -185,8 +185,8 @@ BEGIN
   END IF;
 END $$;
 
--- How long all of these places are there for certain, in microseconds; nothing where one is gone, or
--- it is worth another look whether it is.
+-- Returns the shortest remaining lease of these members, in microseconds. Returns no rows if one of
+-- them is gone, or its lease has expired or begins in the future.
 CREATE OR REPLACE FUNCTION {prefix}_rest(of_kind text, of_name text, tokens text)
 RETURNS SETOF bigint LANGUAGE plpgsql AS $$
 DECLARE
@@ -200,14 +200,14 @@ BEGIN
   HAVING count(*) = cardinality(wanted);
 END $$;
 
--- Does not wait for the disk: a crash may bring the place back, and its lease may live on. So whoever
--- has left says so once more a little later, to the function below.
+-- Leaves a wait queue without waiting for the disk. A crash can restore the row while its lease is
+-- still valid, so the client later repeats the release with the function below.
 CREATE OR REPLACE FUNCTION {prefix}_leave(of_kind text, of_name text, of_claim text)
 RETURNS SETOF bigint LANGUAGE plpgsql AS $$
 DECLARE
   own bigint;
 BEGIN
-  -- Whoever enters now either sees that the place is gone, or is seen and told.
+  -- Under this lock, a concurrent claim either sees the removal or gets the notification.
   PERFORM {prefix}_begin(of_kind || '/' || of_name);
   PERFORM set_config('synchronous_commit', 'off', true);
   DELETE FROM {prefix}_places
@@ -223,7 +223,7 @@ BEGIN
   RETURN NEXT own;
 END $$;
 
--- Makes it certain that these claims have left: what was done before is on the disk after this.
+-- Repeats the release of these claims, and makes it and all earlier commits durable.
 CREATE OR REPLACE FUNCTION {prefix}_settle(claims text) RETURNS void LANGUAGE plpgsql AS $$
 DECLARE
   place record;
@@ -233,7 +233,7 @@ BEGIN
                RETURNING token, kind, name LOOP
     PERFORM pg_notify('{prefix}', place.token || ' ' || place.kind || '/' || place.name);
   END LOOP;
-  -- A transaction that writes nothing would not wait for the disk.
+  -- A transaction without writes would not wait for the disk.
   PERFORM pg_logical_emit_message(true, '{prefix}', '');
 END $$;
 
@@ -246,7 +246,7 @@ BEGIN
   PERFORM pg_notify('{prefix}', '0 ' || of_kind || '/' || of_name);
 END $$;
 
--- Each place with its age and the rest of its lease, in microseconds.
+-- Lists the members of a queue, with their age and remaining lease in microseconds.
 CREATE OR REPLACE FUNCTION {prefix}_line(of_kind text, of_name text)
 RETURNS TABLE (token bigint, shared bigint, payload bytea, age bigint, rest bigint)
 LANGUAGE sql AS $$
@@ -264,7 +264,7 @@ LANGUAGE sql AS $$
     FROM {prefix}_places place JOIN {prefix}_leases lease ON lease.id = place.lease
    WHERE lease.ends > clock_timestamp() $$;
 
--- The entries from one key to another, with the rest of their time in microseconds.
+-- Lists the entries in an inclusive key range, with their remaining time in microseconds.
 CREATE OR REPLACE FUNCTION {prefix}_list(first_key text, last_key text, with_values boolean)
 RETURNS TABLE (key text, revision bigint, rest bigint, value bytea) LANGUAGE sql AS $$
   SELECT entry.key, entry.revision,
@@ -275,7 +275,8 @@ RETURNS TABLE (key text, revision bigint, rest bigint, value bytea) LANGUAGE sql
      AND (entry.ends IS NULL OR entry.ends > clock_timestamp())
    ORDER BY entry.key $$;
 
--- The new revision; nothing where the entry is not as expected: -1 is anything, 0 is no entry.
+-- Writes or deletes an entry and returns the new revision. Returns no rows if the current revision
+-- is not the expected one: -1 matches any, and 0 matches a missing entry.
 CREATE OR REPLACE FUNCTION {prefix}_write(of_key text, expected bigint, says bytea, lasts bigint)
 RETURNS SETOF bigint LANGUAGE plpgsql AS $$
 DECLARE
@@ -305,14 +306,14 @@ BEGIN
   RETURN NEXT new_revision;
 END $$;
 
--- What an unlogged table holds is forgotten in a crash, and in nothing else.
+-- Detects server crashes: an unlogged table is emptied by crash recovery only.
 CREATE UNLOGGED TABLE IF NOT EXISTS {prefix}_awake (since timestamptz NOT NULL);
 
--- Makes a session fit for advisory locks, which the server ends when it has heard nothing of it for
--- so many milliseconds. Its number.
+-- Prepares a session for advisory locks, sets its idle timeout in milliseconds, and returns its
+-- backend PID.
 --
--- Such a session does not wait for the disk, and so a crash may forget numbers that it has drawn:
--- fewer than 2^30 for certain, which are left out by the first one that comes after a crash.
+-- Such a session does not wait for the disk, so a crash can lose numbers that it drew. Fewer than
+-- 2^30 are lost, and the first session after a crash skips that many.
 CREATE OR REPLACE FUNCTION {prefix}_attend(lasts bigint) RETURNS bigint LANGUAGE plpgsql AS $$
 BEGIN
   IF NOT EXISTS (SELECT FROM {prefix}_awake) THEN
@@ -323,11 +324,11 @@ BEGIN
     END IF;
   END IF;
   PERFORM set_config('idle_session_timeout', lasts::text, false);
-  -- Whoever waits does so for as long as it takes. The last one is not known everywhere.
+  -- Lock waits have no time limit. Older servers lack transaction_timeout.
   PERFORM set_config(name, '0', false) FROM pg_settings
     WHERE name IN ('statement_timeout', 'lock_timeout', 'transaction_timeout');
   BEGIN
-    -- Whoever dies while they wait must not be next. Not every system can tell.
+    -- Removes disconnected waiters from the queue. Some platforms do not support this.
     PERFORM set_config('client_connection_check_interval', '1s', false);
   EXCEPTION WHEN invalid_parameter_value THEN
     NULL;
@@ -335,15 +336,14 @@ BEGIN
   RETURN pg_backend_pid();
 END $$;
 
--- The number of the place in which a session waits since then. No token is as high.
+-- Returns the waiter ID of a backend that started waiting at this time. It exceeds all tokens.
 CREATE OR REPLACE FUNCTION {prefix}_place(since timestamptz, process int) RETURNS bigint
 LANGUAGE sql AS $$
   SELECT (1::bigint << 61) + ((extract(epoch FROM since) * 1000000)::bigint << 9) + (process & 511)
 $$;
 
--- Which of these sessions wait for an advisory lock, each with the number of its place. They are named
--- by their processes, with commas between. Older servers do not know since when; they have no such
--- sessions, and are not to look at this before it is called.
+-- Returns which of these backends (comma-separated PIDs) wait for an advisory lock, with their
+-- waiter IDs. PL/pgSQL defers resolving waitstart, which servers before version 14 lack.
 CREATE OR REPLACE FUNCTION {prefix}_waits(processes text)
 RETURNS TABLE (process bigint, place bigint) LANGUAGE plpgsql AS $$
 BEGIN
@@ -352,11 +352,11 @@ BEGIN
      AND pid = ANY (string_to_array(processes, ',')::int[]);
 END $$;
 
--- Who holds an advisory lock or waits for it, the holders first: the number of each place, whether
--- it is shared, and what the session is called.
+-- Lists the holders and then the waiters of an advisory lock: token or waiter ID, whether the lock
+-- is shared, and application name.
 --
--- A session shows the token that it has drawn as a lock of its own, under the number and 2^62:
--- nothing else costs as little, and goes with the session.
+-- A holder publishes its token as a second advisory lock with the key token + 2^62. That is the
+-- cheapest state that ends with the session.
 CREATE OR REPLACE FUNCTION {prefix}_sessions(of_line text)
 RETURNS TABLE (token bigint, shares boolean, says text) LANGUAGE plpgsql AS $$
 BEGIN
@@ -377,5 +377,5 @@ BEGIN
    ORDER BY lock.granted DESC, 1;
 END $$;
 
--- Says that all of the above is there.
+-- Marks the schema as complete and at version 5.
 CREATE OR REPLACE FUNCTION {prefix}_schema_5() RETURNS void LANGUAGE sql AS $$ SELECT $$;
