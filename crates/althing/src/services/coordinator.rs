@@ -121,7 +121,7 @@ impl Coordinator {
         let saga: Saga = serde_json::from_str(json).map_err(invalid_json)?;
         if saga.steps.is_empty() {
             let error = Error::new(ErrorKind::Input, "the saga has no steps");
-            return Err(error.hint("add at least one step"));
+            return Err(error.with_hint("add at least one step"));
         }
         let work = Workflow::saga(saga)?;
         let bodies = body::extract(json, work.branches_field())
@@ -287,7 +287,7 @@ impl Shared {
         let Some(entry) = self.althing.kv().get(&key(id)).await? else { return Ok(None) };
         let transaction = Transaction::decode(&entry.value).map_err(|error| {
             let message = format!("the stored state of transaction {id} is invalid");
-            Error::new(ErrorKind::Server, message).caused_by(error)
+            Error::new(ErrorKind::Server, message).with_source(error)
         })?;
         Ok(Some((transaction, entry.revision)))
     }
@@ -335,7 +335,7 @@ fn check_id(id: &str) -> Result<(), Error> {
     }
     let message = format!("invalid transaction ID `{}`", id.escape_debug());
     let hint = "use 1 to 64 letters, digits, `_`, `.` and `-`";
-    Err(Error::new(ErrorKind::Input, message).hint(hint))
+    Err(Error::new(ErrorKind::Input, message).with_hint(hint))
 }
 
 pub(super) fn key(id: &str) -> String {

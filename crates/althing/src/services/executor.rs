@@ -86,7 +86,7 @@ async fn execute_all(shared: Arc<Shared>) -> Result<(), Error> {
     running.spawn(delete_expired(shared.clone()));
     let mut watch = shared.althing.kv().watch(KEY_PREFIX);
     loop {
-        for change in watch.next().await? {
+        for change in watch.changed().await? {
             let Change::Set(entry) = change else { continue };
             let Some(id) = entry.key.strip_prefix(KEY_PREFIX) else { continue };
             let Ok(generation) = serde_json::from_slice::<Generation>(&entry.value) else {

@@ -183,11 +183,11 @@ impl Transaction {
             let message =
                 format!("the transaction would exceed the size limit of {BYTES_MAX} bytes");
             let hint = "send IDs in the request bodies instead of large data";
-            return Err(Error::new(ErrorKind::Input, message).hint(hint));
+            return Err(Error::new(ErrorKind::Input, message).with_hint(hint));
         }
         // `serde_json` limits nesting when parsing, but not when serializing.
         serde_json::from_slice::<Self>(&encoded).map_err(|error| {
-            Error::new(ErrorKind::Input, "a request body is nested too deeply").caused_by(error)
+            Error::new(ErrorKind::Input, "a request body is nested too deeply").with_source(error)
         })?;
         Ok(encoded)
     }
@@ -446,5 +446,5 @@ fn check_url(url: &str, field: &str) -> Result<(), Error> {
         Err(error) => error.to_string(),
     };
     let error = Error::new(ErrorKind::Input, format!("{field} is not a service URL: {cause}"));
-    Err(error.hint("write http://HOST/PATH or https://HOST/PATH"))
+    Err(error.with_hint("write http://HOST/PATH or https://HOST/PATH"))
 }

@@ -101,7 +101,7 @@ impl<C: Connection> SqlBranch<C> {
             let message = format!("cannot begin a transaction on {}: {error}", inner.name());
             let is_unreachable = error.code.is_none();
             let kind = if is_unreachable { ErrorKind::Unreachable } else { ErrorKind::Server };
-            Error::new(kind, message).caused_by(error)
+            Error::new(kind, message).with_source(error)
         })
     }
 
@@ -204,7 +204,7 @@ impl<C: Connection> Participant for SqlBranch<C> {
                 "{name} cannot prepare its branch, and another participant decides the outcome"
             );
             let error = Error::new(ErrorKind::Aborted, message);
-            return BranchResult::Refused(error.hint(C::DIALECT.cannot_prepare_hint()));
+            return BranchResult::Refused(error.with_hint(C::DIALECT.cannot_prepare_hint()));
         }
         self.id.decider = decider;
         self.run_final_statements(&C::DIALECT.prepare(&self.id, self.inner.is_dedicated())).await

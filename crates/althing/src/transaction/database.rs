@@ -143,7 +143,7 @@ impl<C: Connection> DatabaseInner<C> {
         let connection = in_flight.connection();
         let failed = |error: StatementError| {
             let message = format!("{} cannot take part in transactions: {error}", self.name);
-            Error::new(ErrorKind::Server, message).caused_by(error)
+            Error::new(ErrorKind::Server, message).with_source(error)
         };
         let capabilities = match C::DIALECT {
             Dialect::Postgres => {
@@ -167,7 +167,7 @@ impl<C: Connection> DatabaseInner<C> {
                             "run this as the database owner: {}",
                             C::DIALECT.create_table()
                         );
-                        failed(error).hint(hint)
+                        failed(error).with_hint(hint)
                     },
                 )?;
             }
@@ -176,7 +176,7 @@ impl<C: Connection> DatabaseInner<C> {
         connection
             .run(C::DIALECT.list_prepared())
             .await
-            .map_err(|error| failed(error).hint("grant the user XA_RECOVER_ADMIN"))?;
+            .map_err(|error| failed(error).with_hint("grant the user XA_RECOVER_ADMIN"))?;
         let non_durable =
             connection.run(C::DIALECT.list_non_durable_settings()).await.map_err(failed)?.concat();
         let connection = in_flight.finish();
@@ -215,7 +215,7 @@ impl<C: Connection> DatabaseInner<C> {
                 connection.run(&C::DIALECT.init_session()).await.map_err(|error| {
                     let message =
                         format!("cannot open a dedicated session on {}: {error}", self.name);
-                    Error::new(ErrorKind::Server, message).caused_by(error)
+                    Error::new(ErrorKind::Server, message).with_source(error)
                 })?;
             }
             Ok((in_flight.finish(), true))
@@ -236,7 +236,7 @@ impl<C: Connection> DatabaseInner<C> {
             };
             if std::mem::replace(&mut is_replacement, true) {
                 let message = format!("a connection to {} is unusable: {error}", self.name);
-                return Err(Error::new(ErrorKind::Unreachable, message).caused_by(error));
+                return Err(Error::new(ErrorKind::Unreachable, message).with_source(error));
             }
         }
     }
@@ -317,7 +317,7 @@ pub(super) fn check_name(name: &str) -> Result<String, Error> {
     if name.is_empty() || name.len() > 24 || !name.bytes().all(is_plain) {
         let message = format!("invalid database name `{name}`");
         let hint = "use 1 to 24 characters of a-z, 0-9, _ and -";
-        return Err(Error::new(ErrorKind::Input, message).hint(hint));
+        return Err(Error::new(ErrorKind::Input, message).with_hint(hint));
     }
     Ok(name.to_owned())
 }

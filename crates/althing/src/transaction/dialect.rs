@@ -395,8 +395,8 @@ impl Dialect {
             }
             _ => "",
         };
-        let error = Error::new(ErrorKind::Aborted, message).caused_by(error.clone());
-        if hint.is_empty() { error } else { error.hint(hint) }
+        let error = Error::new(ErrorKind::Aborted, message).with_source(error.clone());
+        if hint.is_empty() { error } else { error.with_hint(hint) }
     }
 }
 

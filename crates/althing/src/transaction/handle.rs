@@ -239,7 +239,7 @@ impl Transaction {
             Ok(Err(_)) | Err(_) => {
                 let message = format!("the outcome of transaction {id} is not known yet");
                 let hint = "query it later with `Transactions::outcome`";
-                Err(Error::new(ErrorKind::Unknown, message).hint(hint))
+                Err(Error::new(ErrorKind::Unknown, message).with_hint(hint))
             }
         }
     }
@@ -292,7 +292,7 @@ impl Committed {
         let message =
             format!("transaction {} is committed, but not yet applied in every database", self.id);
         Err(Error::new(ErrorKind::Unreachable, message)
-            .hint("a recovery sweep completes it when the database is reachable again"))
+            .with_hint("a recovery sweep completes it when the database is reachable again"))
     }
 
     /// Former name of [`Self::wait_for_all`].

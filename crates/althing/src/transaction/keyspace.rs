@@ -117,7 +117,7 @@ impl KeyspaceBranch {
 
     fn conflict(&self) -> BranchResult {
         let error = self.refused("a key was modified after the transaction read it");
-        BranchResult::Refused(error.hint("retry the transaction"))
+        BranchResult::Refused(error.with_hint("retry the transaction"))
     }
 }
 
@@ -147,12 +147,12 @@ impl Participant for KeyspaceBranch {
         if !self.is_read_only() {
             let error =
                 self.refused("it cannot prepare, and another participant decides the outcome");
-            return BranchResult::Refused(error.hint(ONE_UNPREPARED_WRITER_HINT));
+            return BranchResult::Refused(error.with_hint(ONE_UNPREPARED_WRITER_HINT));
         }
         match self.keys.cluster.keys.are_unchanged(&self.keys.changes).await {
             Ok(true) => BranchResult::Done,
             Ok(false) => self.conflict(),
-            Err(error) => BranchResult::Refused(self.refused(&error).caused_by(error)),
+            Err(error) => BranchResult::Refused(self.refused(&error).with_source(error)),
         }
     }
 
@@ -162,13 +162,13 @@ impl Participant for KeyspaceBranch {
         let failed = match keys.commit(&name, &self.keys.changes).await {
             Ok(true) => return BranchResult::Done,
             Ok(false) => self.conflict(),
-            Err(error) => BranchResult::Refused(self.refused(&error).caused_by(error)),
+            Err(error) => BranchResult::Refused(self.refused(&error).with_source(error)),
         };
         // The request may still arrive. This query fences it and returns the final outcome.
         match keys.has_committed(&name).await {
             Ok(true) => BranchResult::Done,
             Ok(false) => failed,
-            Err(error) => BranchResult::Unknown(self.refused(&error).caused_by(error)),
+            Err(error) => BranchResult::Unknown(self.refused(&error).with_source(error)),
         }
     }
 

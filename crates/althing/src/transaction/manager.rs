@@ -111,7 +111,7 @@ impl Transactions {
         for (name, database) in &self.shared.databases {
             let found = database.has_committed_branch(id).await.map_err(|error| {
                 let message = format!("cannot query {name} for the outcome of {id}: {error}");
-                Error::new(ErrorKind::Unreachable, message).caused_by(error)
+                Error::new(ErrorKind::Unreachable, message).with_source(error)
             })?;
             if found {
                 return Ok(Outcome::Committed);
@@ -289,7 +289,7 @@ impl Shared {
         let message =
             format!("the database `{name}` is not registered with the transaction manager");
         Err(Error::new(ErrorKind::Input, message)
-            .hint("add it to the builder before calling `open`"))
+            .with_hint("add it to the builder before calling `open`"))
     }
 }
 

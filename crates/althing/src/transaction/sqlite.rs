@@ -35,7 +35,7 @@ impl Sqlite {
                 let opened = tokio::task::spawn_blocking(move || {
                     File::open(&path).map(SqliteConnection::from).map_err(|error| {
                         let message = format!("cannot open the SQLite file {path}: {error}");
-                        Error::new(ErrorKind::Unreachable, message).caused_by(error)
+                        Error::new(ErrorKind::Unreachable, message).with_source(error)
                     })
                 });
                 opened.await.unwrap_or_else(|_| {

@@ -35,7 +35,7 @@ impl<C: Connection> Database<C> {
             Box::pin(async move {
                 options.connect().await.map_err(|error| {
                     let message = format!("the database cannot be reached: {error}");
-                    Error::new(ErrorKind::Unreachable, message).caused_by(error)
+                    Error::new(ErrorKind::Unreachable, message).with_source(error)
                 })
             }) as _
         };

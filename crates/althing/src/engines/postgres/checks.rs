@@ -53,18 +53,18 @@ pub(super) async fn check_server(
     if number < version_min {
         let message = format!("{name} is too old");
         let hint = format!("upgrade to PostgreSQL {} or newer", version_min / 10_000);
-        return Err(Error::new(ErrorKind::Unsupported, message).hint(hint));
+        return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
     }
     if is_read_only {
         let message = format!(
             "{name} is read-only: it is a standby, or `default_transaction_read_only` is on"
         );
-        return Err(Error::new(ErrorKind::Server, message).hint("connect to the primary"));
+        return Err(Error::new(ErrorKind::Server, message).with_hint("connect to the primary"));
     }
     if !["UTF8", "SQL_ASCII"].contains(&&*encoding) {
         let message = format!("the database at {address} has the encoding {encoding}, not UTF8");
         let hint = "create a database with `createdb --encoding=UTF8 --template=template0`";
-        return Err(Error::new(ErrorKind::Unsupported, message).hint(hint));
+        return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
     }
     if isolation != "read committed" {
         let message = format!(
@@ -72,13 +72,13 @@ pub(super) async fn check_server(
              {isolation}"
         );
         let hint = "ALTER ROLE ... SET default_transaction_isolation TO 'read committed'";
-        return Err(Error::new(ErrorKind::Unsupported, message).hint(hint));
+        return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
     }
     let (allows_torn_pages, allows_one_connection) = (row.flag(8)?, row.flag(9)?);
     if is_advisory && allows_one_connection {
         let message = format!("{name} allows one connection, and `mode=advisory` needs two");
         let hint = "raise the CONNECTION LIMIT of the role or the database, or omit the option";
-        return Err(Error::new(ErrorKind::Unsupported, message).hint(hint));
+        return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
     }
     let can_listen = is_direct && !pool.driver().is_pooled();
     Ok(Guarantees {

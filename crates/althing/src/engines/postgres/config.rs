@@ -60,7 +60,7 @@ pub(super) fn read(url: &mut EngineUrl) -> Result<Config, Error> {
     let pairs = settings.iter().map(|(name, value)| format!("{name}='{}' ", quote(value)));
     // The driver's error names the parameter and not its value.
     let mut config: Config = pairs.collect::<String>().parse().map_err(|error| {
-        Error::new(ErrorKind::Input, "an option of the URL has an invalid value").caused_by(error)
+        Error::new(ErrorKind::Input, "an option of the URL has an invalid value").with_source(error)
     })?;
     // Splits the timeout among the hosts, so that an unresponsive one leaves time for the next.
     let timeout_per_host = REQUEST_TIMEOUT / u32::try_from(hosts).unwrap_or(u32::MAX);

@@ -82,7 +82,7 @@ fn is_advisory(url: &mut EngineUrl) -> Result<bool, Error> {
         Some(other) => {
             let message = format!("invalid value `{other}` for the URL option `mode`");
             Err(Error::new(ErrorKind::Input, message)
-                .hint("use `mode=advisory`, or omit the option"))
+                .with_hint("use `mode=advisory`, or omit the option"))
         }
     }
 }

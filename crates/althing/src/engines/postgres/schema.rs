@@ -110,7 +110,7 @@ async fn locate(pool: &Arc<Pool<Postgres>>, prefix: &str) -> Result<Option<Locat
                 "permission denied: the role may not use the schema {names}, which holds the locks"
             );
             let hint = "grant it USAGE on the schema, or separate the applications with `prefix`";
-            Err(Error::new(ErrorKind::Denied, message).hint(hint))
+            Err(Error::new(ErrorKind::Denied, message).with_hint(hint))
         }
         _ => {
             let message = format!(
@@ -119,7 +119,7 @@ async fn locate(pool: &Arc<Pool<Postgres>>, prefix: &str) -> Result<Option<Locat
             );
             let hint = "stop the clients and drop all sets but one; separate applications with \
                         the option `prefix`";
-            Err(Error::new(ErrorKind::Unsafe, message).hint(hint))
+            Err(Error::new(ErrorKind::Unsafe, message).with_hint(hint))
         }
     }
 }
@@ -144,6 +144,6 @@ async fn install(pool: &Arc<Pool<Postgres>>, prefix: &str) -> Result<(), Error> 
             "run this as the schema's owner, and grant the role all privileges on what it \
              creates:\n{definitions}"
         );
-        Error::new(ErrorKind::Denied, message).hint(hint).caused_by(error)
+        Error::new(ErrorKind::Denied, message).with_hint(hint).with_source(error)
     })
 }

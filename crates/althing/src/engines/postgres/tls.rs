@@ -64,7 +64,7 @@ impl Tls {
         if is_system && mode != Mode::VerifyFull {
             let message = "`sslrootcert=system` needs `sslmode=verify-full`";
             let hint = "public authorities sign for any host, so the host name must be verified";
-            return Err(Error::new(ErrorKind::Input, message).hint(hint));
+            return Err(Error::new(ErrorKind::Input, message).with_hint(hint));
         }
         let is_socket = |host: &Host| matches!(host, Host::Unix(_));
         if config.get_hostaddrs().is_empty() && config.get_hosts().iter().all(is_socket) {
@@ -135,7 +135,7 @@ impl Mode {
             _ => {
                 let message = format!("invalid value `{text}` for the URL option `sslmode`");
                 let hint = "use disable, allow, prefer, require, verify-ca or verify-full";
-                return Err(Error::new(ErrorKind::Input, message).hint(hint));
+                return Err(Error::new(ErrorKind::Input, message).with_hint(hint));
             }
         })
     }
@@ -157,7 +157,8 @@ fn root_file(mode: Mode, named: Option<String>) -> Result<Option<String>, Error>
     };
     required.map(Some).ok_or_else(|| {
         let message = "there is no root certificate to verify the server against";
-        Error::new(ErrorKind::Input, message).hint("set `sslrootcert` to the CA certificate file")
+        Error::new(ErrorKind::Input, message)
+            .with_hint("set `sslrootcert` to the CA certificate file")
     })
 }
 

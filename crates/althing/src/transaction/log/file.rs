@@ -84,7 +84,7 @@ impl FileLog {
             })
             .map_err(|error| {
                 Error::new(ErrorKind::Server, "cannot start the writer thread of the decision log")
-                    .caused_by(error)
+                    .with_source(error)
             })?;
         let (log_id, requests, thread) = (cluster.0, Some(sender), Some(thread));
         Ok(Self { log_id, unfinished, requests, thread })
@@ -115,7 +115,7 @@ fn open_error(error: OpenError, folder: &Path) -> Error {
         OpenError::InUse { .. } => {
             let message = format!("the decision log in {path} is in use by another process");
             let hint = "give each process a separate folder, or use an `etcd://` decision log";
-            Error::new(ErrorKind::Busy, message).hint(hint)
+            Error::new(ErrorKind::Busy, message).with_hint(hint)
         }
         OpenError::Damaged { file, offset, why } => {
             let message = format!(
@@ -124,7 +124,7 @@ fn open_error(error: OpenError, folder: &Path) -> Error {
             );
             let hint = "open a new log and resolve the prepared transactions manually; do not \
                         restore an older copy, which would roll back later commits";
-            Error::new(ErrorKind::Server, message).hint(hint)
+            Error::new(ErrorKind::Server, message).with_hint(hint)
         }
         OpenError::OtherProtocol { .. } | OpenError::NoIdentity { .. } => {
             let message = format!("the folder {path} is not a decision log");
@@ -294,7 +294,7 @@ const fn entry_id(index: Index) -> LogId {
 fn write_error(error: impl std::error::Error + Send + Sync + 'static) -> Error {
     let message = "cannot write the decision log; the outcome of the transaction is unknown";
     let hint = "repair the disk and restart the program; recovery then resolves the transaction";
-    Error::new(ErrorKind::Unknown, message).hint(hint).caused_by(error)
+    Error::new(ErrorKind::Unknown, message).with_hint(hint).with_source(error)
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -303,7 +303,7 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 fn log_failed_error() -> Error {
     let message = "the decision log has failed and accepts no more commits";
-    Error::new(ErrorKind::Server, message).hint("repair the disk and restart the program")
+    Error::new(ErrorKind::Server, message).with_hint("repair the disk and restart the program")
 }
 
 #[async_trait]

@@ -41,7 +41,7 @@ impl KeyspaceLog {
         let ledger = Ledger::seize(url, &format!("{:016x}", rand::random::<u64>())).await?;
         let log_id = u64::from_str_radix(ledger.title(), 16).map_err(|error| {
             let message = "the decision log in the cluster has an invalid ID";
-            Error::new(ErrorKind::Server, message).caused_by(error)
+            Error::new(ErrorKind::Server, message).with_source(error)
         })?;
         let ledger = Arc::new(ledger);
         let (requests, receiver) = mpsc::channel(QUEUED_REQUESTS_MAX);
@@ -56,7 +56,8 @@ fn shutting_down() -> Error {
 
 fn taken_over() -> Error {
     let message = "another coordinator has taken over the decision log";
-    Error::new(ErrorKind::Aborted, message).hint("retry the transaction on the new coordinator")
+    Error::new(ErrorKind::Aborted, message)
+        .with_hint("retry the transaction on the new coordinator")
 }
 
 /// Writes queued requests in batches, one batch at a time.
@@ -155,7 +156,7 @@ impl DecisionLog for KeyspaceLog {
         // The new coordinator deletes finished records, so a missing record proves nothing.
         let fenced = || {
             let error = Error::new(ErrorKind::Unreachable, taken_over().message());
-            error.hint("query the outcome on the new coordinator")
+            error.with_hint("query the outcome on the new coordinator")
         };
         let (response, written) = oneshot::channel();
         let flushed = async {

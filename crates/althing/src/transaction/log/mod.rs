@@ -60,7 +60,7 @@ pub(super) async fn open(url: &str) -> Result<Box<dyn DecisionLog>, Error> {
         other => {
             let message = format!("unsupported decision log scheme `{other}:`");
             let hint = "use a URL such as `file:/var/lib/app/decisions` or `etcd://host/name`";
-            Err(Error::new(ErrorKind::Input, message).hint(hint))
+            Err(Error::new(ErrorKind::Input, message).with_hint(hint))
         }
     }
 }

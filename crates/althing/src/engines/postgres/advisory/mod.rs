@@ -116,7 +116,7 @@ impl Advisory {
         if guarantees.wakes != Wakes::Told {
             let message = "`mode=advisory` does not work behind a connection pooler";
             let hint = "connect directly to PostgreSQL, or remove `mode=advisory` from the URL";
-            return Err(Error::new(ErrorKind::Unsupported, message).hint(hint));
+            return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
         }
         let lease = (guarantees.lease.0, LEASE_MAX);
         let durability = Durability::Process;
@@ -370,7 +370,7 @@ impl WaitQueues for Advisory {
     async fn lines(&self) -> Result<Vec<Resource>, Error> {
         let message = "cannot list advisory locks: PostgreSQL stores only a hash of each name";
         let hint = "query a lock by its name, or remove `mode=advisory` from the URL";
-        Err(Error::new(ErrorKind::Unsupported, message).hint(hint))
+        Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint))
     }
 }
 
