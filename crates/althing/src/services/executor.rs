@@ -138,7 +138,7 @@ async fn execute(
     changed: Arc<Notify>,
     limits: Arc<CallLimits>,
 ) {
-    let _counted = GaugeGuard::new(GaugeGuard::TRANSACTIONS);
+    let _gauge = GaugeGuard::new(GaugeGuard::TRANSACTIONS);
     let id = &target.id;
     let mut calls = JoinSet::new();
     // Calls whose responses are not saved yet, and the responses received for them.
@@ -164,8 +164,10 @@ async fn execute(
             let Some(url) = transaction.work.url_of(call) else { continue };
             let spawn_call = || {
                 let request = call_with_retries(
-                    (shared.clone(), limits.clone()),
-                    (target.clone(), transaction.service_id(id)),
+                    shared.clone(),
+                    limits.clone(),
+                    target.clone(),
+                    transaction.service_id(id),
                     call,
                     url.to_owned(),
                     transaction.bodies[call.1].clone(),
@@ -178,9 +180,9 @@ async fn execute(
         let is_expired = remaining == Some(0);
         let until_deadline = Duration::from_secs(remaining.unwrap_or(3_600));
         let decided = tokio::select! {
-            Some(record_response) = calls.join_next() => {
+            Some(joined) = calls.join_next() => {
                 // Aborted tasks yield no response.
-                responses.extend(record_response);
+                responses.extend(joined);
                 responses.extend(std::iter::from_fn(|| calls.try_join_next()).flatten());
                 Ok(())
             }
@@ -199,11 +201,7 @@ async fn execute(
             other => other,
         };
         if let Err(error) = written {
-            tracing::warn!(
-                %error,
-                transaction = id,
-                "cannot save the progress of the transaction; retrying"
-            );
+            tracing::warn!(%error, transaction = id, "cannot save the transaction; retrying");
             tokio::time::sleep(WRITE_RETRY_DELAY).await;
             continue;
         }
@@ -230,8 +228,10 @@ async fn save_responses(
 
 /// Calls a service until it succeeds or refuses. Returns `true` if it refused.
 async fn call_with_retries(
-    (shared, limits): (Arc<Shared>, Arc<CallLimits>),
-    (target, name): (TransactionRef, String),
+    shared: Arc<Shared>,
+    limits: Arc<CallLimits>,
+    target: TransactionRef,
+    service_id: String,
     call: Call,
     url: String,
     body: String,
@@ -245,7 +245,7 @@ async fn call_with_retries(
             let limits = if failures == 1 { &limits.first_attempts } else { &limits.retries };
             let _permit = limits.acquire().await;
             let began = Instant::now();
-            let response = call_once(&shared.client, &name, call, &url, &body).await;
+            let response = call_once(&shared.client, &service_id, call, &url, &body).await;
             observe::record_service_call(response.label(), began.elapsed());
             response
         };
