@@ -43,6 +43,24 @@ struct TransactionRef {
 }
 
 impl TransactionRef {
+    /// Reads this transaction, retrying after errors. Returns `None` if it is finished or deleted.
+    async fn read_unfinished(&self, shared: &Shared) -> Option<Transaction> {
+        loop {
+            match shared.read(&self.id).await {
+                Ok(found) => {
+                    let (transaction, _) = found?;
+                    let is_same = transaction.generation() == self.generation;
+                    return Some(transaction).filter(|it| is_same && it.work.outcome().is_none());
+                }
+                Err(error) => {
+                    let transaction = &self.id;
+                    tracing::warn!(%error, transaction, "cannot read the transaction; retrying");
+                    tokio::time::sleep(BACKOFF.0).await;
+                }
+            }
+        }
+    }
+
     /// Updates this transaction. Does nothing if its ID has been reused.
     async fn update(
         &self,
@@ -144,17 +162,7 @@ async fn execute(
     // Calls whose responses are not saved yet, and the responses received for them.
     let mut in_flight: BTreeMap<Call, AbortHandle> = BTreeMap::new();
     let mut responses = Vec::new();
-    loop {
-        let transaction = match shared.read(id).await {
-            Ok(Some((other, _))) if other.generation() != target.generation => return,
-            Ok(Some((transaction, _))) if transaction.work.outcome().is_none() => transaction,
-            Ok(_) => return,
-            Err(error) => {
-                tracing::warn!(%error, transaction = id, "cannot read the transaction; retrying");
-                tokio::time::sleep(BACKOFF.0).await;
-                continue;
-            }
-        };
+    while let Some(transaction) = target.read_unfinished(&shared).await {
         let due_calls = transaction.work.due_calls();
         // Aborts calls that are no longer due, such as a `do` after cancellation.
         for (_, task) in in_flight.extract_if(.., |call, _| !due_calls.contains(call)) {
