@@ -79,12 +79,12 @@ pub fn plant(bug: Option<Bug>) {
 
 /// Returns whether `bug` is planted on the current thread.
 #[cfg(feature = "planted-bugs")]
-pub(crate) fn has(bug: Bug) -> bool {
+pub(crate) fn planted(bug: Bug) -> bool {
     PLANTED.get() == Some(bug)
 }
 
 /// Returns false: this build has no planted bugs.
 #[cfg(not(feature = "planted-bugs"))]
-pub(crate) const fn has(_bug: Bug) -> bool {
+pub(crate) const fn planted(_bug: Bug) -> bool {
     false
 }

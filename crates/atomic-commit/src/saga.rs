@@ -16,7 +16,7 @@
 use std::collections::BTreeSet;
 use std::fmt;
 
-use crate::planted::{Bug, has};
+use crate::planted::{Bug, planted};
 
 /// The steps of a saga, each with the steps that it depends on.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -166,8 +166,9 @@ impl Saga {
             let is_done = self.steps.iter().all(|progress| *progress == Progress::Done);
             return is_done.then_some(Outcome::Completed);
         }
-        let is_left = (0..self.steps.len()).any(|step| self.has_effect(step));
-        (!is_left || has(Bug::LeavesHalf)).then_some(Outcome::Undone)
+        let is_undone = !(0..self.steps.len()).any(|step| self.has_effect(step));
+        let is_undone = is_undone || planted(Bug::LeavesHalf);
+        is_undone.then_some(Outcome::Undone)
     }
 
     /// Returns whether all dependencies of the step are done.
@@ -177,9 +178,12 @@ impl Saga {
 
     /// Returns whether the step was or may have been done, and is not compensated yet.
     fn has_effect(&self, step: usize) -> bool {
+        if planted(Bug::SkipsUnknown) && self.steps[step] == Progress::Pending {
+            return false;
+        }
         match self.steps[step] {
             Progress::Done => true,
-            Progress::Pending => self.are_dependencies_done(step) && !has(Bug::SkipsUnknown),
+            Progress::Pending => self.are_dependencies_done(step),
             Progress::Undone => false,
         }
     }
@@ -188,8 +192,8 @@ impl Saga {
     fn is_ready_to_undo(&self, step: usize) -> bool {
         let is_pending_dependent =
             |later: usize| self.plan.0[later].contains(&step) && self.has_effect(later);
-        let is_free =
-            !(0..self.steps.len()).any(is_pending_dependent) || has(Bug::CompensatesForwards);
-        !self.is_forward && self.has_effect(step) && is_free
+        let has_dependents = (0..self.steps.len()).any(is_pending_dependent);
+        let has_dependents = has_dependents && !planted(Bug::CompensatesForwards);
+        !self.is_forward && self.has_effect(step) && !has_dependents
     }
 }

@@ -6,7 +6,7 @@
 
 use althing_core::codec::{Reader, Writer};
 
-use crate::planted::{Bug, has};
+use crate::planted::{Bug, planted};
 
 /// Frame alignment, in bytes. It ensures that a later write never touches an acknowledged block.
 pub(crate) const BLOCK: usize = 4096;
@@ -115,7 +115,9 @@ pub(crate) fn open(bytes: &[u8]) -> Option<Frame<'_>> {
     }
     let size = frame_size(body_size);
     let frame = bytes.get(..size)?;
-    if crc32c::crc32c(&frame[4..]) != checksum && !has(Bug::TakesTorn) {
+    let is_intact = crc32c::crc32c(&frame[4..]) == checksum;
+    let is_intact = is_intact || planted(Bug::TakesTorn);
+    if !is_intact {
         return None;
     }
     let kind = Kind::from_bytes(kind)?;

@@ -6,7 +6,7 @@ use althing_core::{Acceptances, Ballot, Disk, DiskFile, Entry, Index, LogId};
 
 use crate::OpenError;
 use crate::frame::{BLOCK, Kind};
-use crate::planted::{Bug, has};
+use crate::planted::{Bug, planted};
 use crate::replay::{Replay, Replayed};
 use crate::scan::SegmentScan;
 use crate::segment_header::SegmentNumber;
@@ -72,9 +72,7 @@ pub(crate) fn recover<D: Disk>(disk: &D) -> Result<Recovery<D::File>, OpenError>
     numbers.sort_unstable();
     let newest = *numbers.last().ok_or_else(|| missing(SegmentNumber::FIRST))?;
     let last = SegmentScan::read(disk, newest)?;
-    if !has(Bug::CutsDamage) {
-        last.check_nothing_follows()?;
-    }
+    last.check_nothing_follows()?;
     let oldest = oldest_needed(&last)?;
     let needed = numbers.split_off(numbers.partition_point(|number| *number < oldest));
     let mut expected = oldest;
@@ -142,7 +140,7 @@ fn oldest_needed(last: &SegmentScan) -> Result<SegmentNumber, OpenError> {
 /// rest of that frame can never be read as valid: no frame with its sequence number is expected
 /// there, and later frames overwrite it in order.
 fn sync_tail<F: DiskFile>(file: &mut F, last: &SegmentScan) -> Result<(), OpenError> {
-    if has(Bug::SkipsSettling) {
+    if planted(Bug::SkipsSettling) {
         return Ok(());
     }
     if let Some((offset, bytes)) = last.last_frame() {

@@ -4,7 +4,7 @@ use althing_core::codec::Reader;
 use althing_core::{Acceptance, Acceptances, Ballot, Entry, Index, LogId, Record};
 
 use crate::frame::Kind;
-use crate::planted::{Bug, has};
+use crate::planted::{Bug, planted};
 use crate::segment_header::SegmentHeader;
 use crate::wal::COMMIT_SIZE_MAX;
 
@@ -132,7 +132,8 @@ impl Replay {
         } else {
             let kept =
                 usize::try_from(first.since(self.first)).map_err(|_| "an index is too large")?;
-            self.entries.truncate(if has(Bug::KeepsOverwritten) { usize::MAX } else { kept });
+            let kept = if planted(Bug::KeepsOverwritten) { usize::MAX } else { kept };
+            self.entries.truncate(kept);
         }
         self.entries.extend(entries);
         self.acceptances.truncate_from(first);

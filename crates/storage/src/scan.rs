@@ -6,6 +6,7 @@ use althing_core::{Disk, DiskFile};
 
 use crate::OpenError;
 use crate::frame::{self, BLOCK, Kind};
+use crate::planted::{Bug, planted};
 use crate::segment_header::{FORMAT_VERSION, SegmentHeader, SegmentHeaderError, SegmentNumber};
 
 /// Maximum segment size, in bytes.
@@ -95,6 +96,9 @@ impl SegmentScan {
     /// frame. A frame is written only after the previous one was synced, so the invalid frame was
     /// once durable.
     pub(crate) fn check_nothing_follows(&self) -> Result<(), OpenError> {
+        if planted(Bug::CutsDamage) {
+            return Ok(());
+        }
         for offset in (self.end..self.bytes.len()).step_by(BLOCK) {
             let rest = &self.bytes[offset..];
             let is_frame = offset > self.end || frame::open(rest).is_some();

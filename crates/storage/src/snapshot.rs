@@ -8,7 +8,7 @@ use althing_core::{
 };
 
 use crate::SnapshotError;
-use crate::planted::{Bug, has};
+use crate::planted::{Bug, planted};
 use crate::segment_header::parse_hex_suffix;
 use crate::transfer::Receiving;
 
@@ -201,14 +201,22 @@ impl<D: Disk> SnapshotWriter<D> {
             }
             let trailer = trailer(writer.seed, writer.total, writer.count);
             writer.file.write_at(writer.offset, &trailer)?;
-            if !has(Bug::SkipsSnapshotSync) {
-                writer.file.sync()?;
-            }
+            writer.sync_content()?;
             writer.disk.rename(&writer.name, &snapshot_file_name(writer.id))?;
             // The file is complete and renamed, so keep it even if the directory sync fails.
             writer.state = WriterState::Finished;
-            if has(Bug::SkipsNameSync) { Ok(()) } else { writer.disk.sync_names() }
+            if planted(Bug::SkipsNameSync) {
+                return Ok(());
+            }
+            writer.disk.sync_names()
         })
+    }
+
+    fn sync_content(&mut self) -> Result<(), DiskError> {
+        if planted(Bug::SkipsSnapshotSync) {
+            return Ok(());
+        }
+        self.file.sync()
     }
 
     fn poison_on_error(

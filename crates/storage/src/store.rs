@@ -10,7 +10,7 @@ use althing_core::{Disk, LogId, Record};
 use crate::RealDisk;
 use crate::frame::BLOCK;
 use crate::identity::{self, IdentityFile, InitStage};
-use crate::planted::{Bug, has};
+use crate::planted::{Bug, planted};
 use crate::preallocated::Spare;
 use crate::recovery::recover;
 #[cfg(feature = "real-disk")]
@@ -205,7 +205,9 @@ fn reconcile<D: Disk>(
         let why = "the snapshot that the log starts from is missing";
         return Err(OpenError::Damaged { file: snapshot_file_name(begin), offset: 0, why });
     };
-    if wal.contains(id) || has(Bug::SkipsReconciling) {
+    let is_consistent = wal.contains(id);
+    let is_consistent = is_consistent || planted(Bug::SkipsReconciling);
+    if is_consistent {
         return Ok(());
     }
     wal.commit(&[Record::Begin(id)]).map_err(|error| match error {

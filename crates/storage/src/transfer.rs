@@ -2,7 +2,7 @@
 
 use althing_core::{Disk, DiskError, DiskFile, LogId};
 
-use crate::planted::{Bug, has};
+use crate::planted::{Bug, planted};
 use crate::snapshot::{SYNC_EVERY, read_header, receiving_file_name, snapshot_file_name, trailer};
 use crate::{SnapshotError, SnapshotReader, SnapshotStore};
 
@@ -125,9 +125,10 @@ impl<D: Disk + Clone> SnapshotStore<D> {
         })?;
         self.disk.rename(&name, &snapshot_file_name(id))?;
         self.receiving = None;
-        if !has(Bug::SkipsReceivedNameSync) {
-            self.disk.sync_names()?;
+        if planted(Bug::SkipsReceivedNameSync) {
+            return Ok(());
         }
+        self.disk.sync_names()?;
         Ok(())
     }
 }
@@ -146,7 +147,7 @@ impl<F: DiskFile> Receiving<F> {
 
 /// Verifies a snapshot by reading it to the end.
 fn check<F: DiskFile>(file: F, id: LogId) -> Result<(), SnapshotError> {
-    if has(Bug::AcceptsAnySnapshot) {
+    if planted(Bug::AcceptsAnySnapshot) {
         return Ok(());
     }
     let mut reader = SnapshotReader::open(file, receiving_file_name(id), id)?;

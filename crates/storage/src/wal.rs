@@ -8,7 +8,7 @@ use althing_core::{Ballot, Disk, DiskError, DiskFile, Index, LogId, Record};
 
 use crate::frame::{self, BLOCK, FRAME_SIZE_MAX, HEADER_SIZE, Kind};
 use crate::log_index::LogIndex;
-use crate::planted::{Bug, has};
+use crate::planted::{Bug, planted};
 use crate::preallocated::{Spare, SpareMaker, write_zeros};
 use crate::recovery::{Recovered, Recovery, SegmentInfo};
 use crate::segment_header::{SegmentHeader, SegmentNumber};
@@ -329,11 +329,21 @@ impl<D: Disk> Wal<D> {
     fn write_frame(&mut self, frame: &[u8]) -> Result<(), DiskError> {
         assert!(frame.len() as u64 <= self.free_bytes(), "a frame stays within its segment");
         self.file.write_at(self.offset, frame)?;
-        let synced = if has(Bug::SkipsSync) { Ok(()) } else { self.file.sync() };
-        synced.or_else(|error| if has(Bug::IgnoresFailedSync) { Ok(()) } else { Err(error) })?;
+        self.sync_segment()?;
         self.offset += frame.len() as u64;
         self.sequence += 1;
         Ok(())
+    }
+
+    fn sync_segment(&mut self) -> Result<(), DiskError> {
+        if planted(Bug::SkipsSync) {
+            return Ok(());
+        }
+        let result = self.file.sync();
+        if planted(Bug::IgnoresFailedSync) {
+            return Ok(());
+        }
+        result
     }
 
     /// Returns the free bytes in the current segment.
@@ -359,7 +369,7 @@ impl<D: Disk> Wal<D> {
         let oldest =
             self.sealed_segments.front().map_or(self.current.number, |segment| segment.number);
         let mut header = self.header_state.header(number, size, oldest);
-        if has(Bug::ForgetsPromise) {
+        if planted(Bug::ForgetsPromise) {
             header.promise = Ballot::ZERO;
         }
         let salt = number.salt(self.seed);
@@ -376,13 +386,14 @@ impl<D: Disk> Wal<D> {
 
     /// Returns how many of the oldest segments have no entry after `id`.
     fn purgeable_count(&self, id: LogId) -> usize {
-        let is_done =
-            |segment: &&SegmentInfo| segment.max_index <= id.index || has(Bug::PurgesTooMuch);
-        let done = self.sealed_segments.iter().take_while(is_done).count();
+        let is_covered = |segment: &&SegmentInfo| segment.max_index <= id.index;
+        let covered = self.sealed_segments.iter().take_while(is_covered).count();
+        let covered =
+            if planted(Bug::PurgesTooMuch) { self.sealed_segments.len() } else { covered };
         // The segments of a multi-segment commit are dropped together.
         let is_cut =
             |count: &usize| *count == 0 || !self.sealed_segments[count - 1].has_unfinished_commit;
-        (0..=done).rev().find(is_cut).unwrap_or(0)
+        (0..=covered).rev().find(is_cut).unwrap_or(0)
     }
 
     /// Turns a purged segment into a spare, or removes it.

@@ -6,7 +6,7 @@ use althing_core::{Ballot, NodeId};
 
 use super::{Message, Record, Votes};
 use crate::party::{send, write};
-use crate::planted::{Bug, has};
+use crate::planted::{Bug, planted};
 use crate::{Decision, Party, Step};
 
 /// A Paxos acceptor that stores the participants' votes.
@@ -28,7 +28,7 @@ impl Acceptor {
     /// Returns a step that persists the current state and then responds.
     fn persist_and_reply(&self, to: Option<NodeId>, response: Message) -> Step<Self> {
         let response = to.map(|to| (to, response)).into_iter().collect();
-        if has(Bug::AcceptorForgets) {
+        if planted(Bug::AcceptorForgets) {
             return send(response);
         }
         write(Record::Acceptor(self.promised, self.accepted.clone()), response)
@@ -40,7 +40,9 @@ impl Acceptor {
 
     fn accept(&mut self, ballot: Ballot, votes: Votes) -> Step<Self> {
         let leader = ballot.node.or(self.first_leader);
-        if ballot < self.promised && !has(Bug::AcceptsBelowPromise) {
+        let is_stale = ballot < self.promised;
+        let is_stale = is_stale && !planted(Bug::AcceptsBelowPromise);
+        if is_stale {
             return self.refuse(leader);
         }
         self.promised = self.promised.max(ballot);

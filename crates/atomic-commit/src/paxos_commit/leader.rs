@@ -6,7 +6,7 @@ use althing_core::{Ballot, Majority, NodeId, Quorum as _};
 
 use super::{Message, Record, Votes};
 use crate::party::{send, to_all, write};
-use crate::planted::{Bug, has};
+use crate::planted::{Bug, planted};
 use crate::{Decision, Party, Step};
 
 /// Learns the chosen votes from the acceptors and sends the decision to the participants. Any other
@@ -56,7 +56,7 @@ impl Leader {
         self.promises = Some(BTreeMap::new());
         let inquire = Message::Inquire(Ballot::new(self.round, self.me));
         let messages = to_all(&self.acceptors.nodes(), &inquire);
-        if has(Bug::ReusesBallot) {
+        if planted(Bug::ReusesBallot) {
             return send(messages);
         }
         write(Record::Round(self.round), messages)
@@ -67,9 +67,13 @@ impl Leader {
     fn propose(&mut self) -> Step<Self> {
         let reported = self.promises.take().unwrap_or_default();
         let vote = |participant: &NodeId| {
-            let found = reported.values().filter_map(|votes| votes.get(participant));
-            let found = if has(Bug::TakesOldest) { found.min() } else { found.max() };
-            found.map_or_else(|| has(Bug::ProposesYes), |(_, is_yes)| *is_yes)
+            let accepted = || reported.values().filter_map(|votes| votes.get(participant));
+            let found = accepted().max();
+            let found = if planted(Bug::TakesOldest) { accepted().min() } else { found };
+            if planted(Bug::ProposesYes) && found.is_none() {
+                return true;
+            }
+            found.is_some_and(|(_, is_yes)| *is_yes)
         };
         let votes: Votes = self.participants.iter().map(|node| (*node, vote(node))).collect();
         let accept = Message::Accept(Ballot::new(self.round, self.me), votes);
@@ -82,7 +86,9 @@ impl Leader {
         accepted.values().find_map(|(ballot, is_yes)| {
             let holds = |node| {
                 accepted.get(&node).is_some_and(|(under, vote)| {
-                    (under == ballot || has(Bug::MixesBallots)) && vote == is_yes
+                    let is_same_ballot = under == ballot;
+                    let is_same_ballot = is_same_ballot || planted(Bug::MixesBallots);
+                    is_same_ballot && vote == is_yes
                 })
             };
             self.acceptors.is_phase_two(&holds).then_some(*is_yes)
@@ -96,11 +102,10 @@ impl Leader {
             *latest = (*latest).max((ballot, *is_yes));
         }
         let chosen = || self.participants.iter().map(|node| self.chosen(*node));
-        let is_commit = if has(Bug::CommitsOnOne) {
-            chosen().any(|vote| vote == Some(true))
-        } else {
-            chosen().all(|vote| vote == Some(true))
-        };
+        let mut is_commit = chosen().all(|vote| vote == Some(true));
+        if planted(Bug::CommitsOnOne) {
+            is_commit = chosen().any(|vote| vote == Some(true));
+        }
         self.decision = if is_commit {
             Some(Decision::Commit)
         } else if chosen().any(|vote| vote == Some(false)) {

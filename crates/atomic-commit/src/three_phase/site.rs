@@ -7,7 +7,7 @@ use althing_core::{Ballot, Majority, NodeId, Quorum as _};
 use super::termination::NextAction;
 use super::{Message, SiteRecord, State, Termination};
 use crate::party::{send, write};
-use crate::planted::{Bug, has};
+use crate::planted::{Bug, planted};
 use crate::{Decision, Party, Step};
 
 /// A participant that can also act as the coordinator.
@@ -115,7 +115,8 @@ impl Site {
         }
         prepared.insert(from);
         let is_all = self.sites.nodes().iter().all(|node| prepared.contains(node));
-        if is_all || has(Bug::PreCommitsEarly) {
+        let is_all = is_all || planted(Bug::PreCommitsEarly);
+        if is_all {
             return self.attempt(Decision::Commit);
         }
         send(Vec::new())
@@ -130,21 +131,22 @@ impl Site {
         }
         ready.insert(from);
         let is_enough = self.termination.is_enough(&self.sites, &|node| ready.contains(&node));
+        let is_enough = is_enough || planted(Bug::DecidesOnOne);
         let decision = *decision;
-        if is_enough || has(Bug::DecidesOnOne) { self.decide(decision) } else { send(Vec::new()) }
+        if is_enough { self.decide(decision) } else { send(Vec::new()) }
     }
 
     /// Returns whether to follow the coordinator with this ballot, and stops coordinating if so.
     /// Without quorums a site follows every coordinator, because a missing response counts as a
     /// crash.
     fn accept_coordinator(&mut self, ballot: Ballot) -> bool {
-        let accept_coordinator = self.termination == Termination::Reachable
-            || ballot >= self.durable.last_elected
-            || has(Bug::ObeysFormerLeader);
-        if accept_coordinator {
+        let is_current = ballot >= self.durable.last_elected;
+        let is_current = is_current || planted(Bug::ObeysFormerLeader);
+        let is_accepted = is_current || self.termination == Termination::Reachable;
+        if is_accepted {
             self.coordinating = None;
         }
-        accept_coordinator
+        is_accepted
     }
 }
 
@@ -238,7 +240,7 @@ impl Party for Site {
         // A site that crashes before it votes loses its work and aborts.
         let lost = SiteRecord { state: State::Decided(Decision::Abort), ..self.durable };
         let mut durable = record.unwrap_or(lost);
-        if has(Bug::ForgetsLeader) {
+        if planted(Bug::ForgetsLeader) {
             durable.last_elected = Ballot::ZERO;
         }
         Self { durable, coordinating: None, ..self.clone() }

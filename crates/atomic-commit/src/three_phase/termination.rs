@@ -6,7 +6,7 @@ use althing_core::{Majority, NodeId, Quorum as _};
 
 use super::{SiteRecord, State};
 use crate::Decision;
-use crate::planted::{Bug, has};
+use crate::planted::{Bug, planted};
 
 /// The termination protocol: how a coordinator decides after a takeover.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -31,9 +31,12 @@ pub(super) enum NextAction {
 impl Termination {
     /// Returns whether the sites in `holds` are enough to proceed without waiting for a timeout.
     pub(super) fn is_enough(self, sites: &Majority, holds: &dyn Fn(NodeId) -> bool) -> bool {
+        if planted(Bug::NeedsNoQuorum) && self == Self::Quorum {
+            return true;
+        }
         match self {
             Self::Reachable => sites.nodes().into_iter().all(holds),
-            Self::Quorum => sites.is_phase_two(holds) || has(Bug::NeedsNoQuorum),
+            Self::Quorum => sites.is_phase_two(holds),
         }
     }
 
@@ -68,7 +71,8 @@ impl Termination {
 /// All sites that saw one attempt agree on its decision.
 fn last_attempt(reports: &BTreeMap<NodeId, SiteRecord>) -> Decision {
     let last = reports.values().map(|durable| durable.last_attempt).max().unwrap_or_default();
-    let counts = |it: &&SiteRecord| it.last_attempt == last || has(Bug::IgnoresAttempts);
-    let is_commit = reports.values().filter(counts).any(|it| it.state == State::PreCommitted);
+    let is_last = |it: &&SiteRecord| it.last_attempt == last;
+    let is_last = |it: &&SiteRecord| is_last(it) || planted(Bug::IgnoresAttempts);
+    let is_commit = reports.values().filter(is_last).any(|it| it.state == State::PreCommitted);
     if is_commit { Decision::Commit } else { Decision::Abort }
 }

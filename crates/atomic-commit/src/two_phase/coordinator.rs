@@ -7,7 +7,7 @@ use althing_core::NodeId;
 
 use super::{Message, Record};
 use crate::party::{send, to_all, write};
-use crate::planted::{Bug, has};
+use crate::planted::{Bug, planted};
 use crate::{Decision, Party, Step, Vote};
 
 /// Collects the votes, decides, and resends a commit until all participants acknowledge it.
@@ -62,11 +62,10 @@ impl Coordinator {
             return send(Vec::new());
         }
         let step = self.commit(prepared.clone());
-        if has(Bug::TellsUnwritten) {
-            step
-        } else {
-            write(Record::Commit(prepared), step.written())
+        if planted(Bug::TellsUnwritten) {
+            return step;
         }
+        write(Record::Commit(prepared), step.written())
     }
 
     fn commit(&mut self, prepared: BTreeSet<NodeId>) -> Step<Self> {
@@ -88,8 +87,10 @@ impl Coordinator {
 
     /// Returns the decision to report to a query, or `None` while undecided.
     fn decision_to_report(&self) -> Option<Decision> {
+        if planted(Bug::PresumesCommit) && self.phase == Phase::Forgotten {
+            return Some(Decision::Commit);
+        }
         match self.phase {
-            Phase::Forgotten if has(Bug::PresumesCommit) => Some(Decision::Commit),
             Phase::Forgotten => Some(Decision::Abort),
             _ => self.decision(),
         }
@@ -114,9 +115,10 @@ impl Coordinator {
                 return self.abort(&to_notify);
             }
         }
-        let is_enough = awaiting.is_empty()
-            || has(Bug::CommitsOnMajority) && awaiting.len() <= prepared.len()
-            || has(Bug::DelegatesEarly) && self.last.is_some();
+        let is_enough = awaiting.is_empty();
+        let is_enough =
+            is_enough || planted(Bug::CommitsOnMajority) && awaiting.len() <= prepared.len();
+        let is_enough = is_enough || planted(Bug::DelegatesEarly) && self.last.is_some();
         if !is_enough {
             return send(Vec::new());
         }
@@ -151,7 +153,9 @@ impl Party for Coordinator {
             }
             (Message::Done, Phase::Committing { unacknowledged }) => {
                 unacknowledged.remove(&from);
-                if unacknowledged.is_empty() || has(Bug::ForgetsEarly) {
+                let is_complete = unacknowledged.is_empty();
+                let is_complete = is_complete || planted(Bug::ForgetsEarly);
+                if is_complete {
                     self.phase = Phase::Decided(Decision::Commit);
                     return write(Record::End, Vec::new());
                 }
@@ -168,18 +172,20 @@ impl Party for Coordinator {
 
     /// Treats missing votes as no, and resends unacknowledged commits.
     fn time_out(&mut self) -> Step<Self> {
+        if planted(Bug::CommitsOnTimeOut)
+            && let Phase::Voting { awaiting, prepared } = &self.phase
+        {
+            return self.conclude(prepared.union(awaiting).copied().collect());
+        }
+        if planted(Bug::PresumesLastAgent)
+            && let Phase::Delegated { prepared } = &self.phase
+        {
+            return self.abort(&prepared.clone());
+        }
         match &mut self.phase {
-            Phase::Voting { awaiting, prepared } if has(Bug::CommitsOnTimeOut) => {
-                let all = prepared.union(awaiting).copied().collect();
-                self.conclude(all)
-            }
             Phase::Voting { awaiting, prepared } => {
                 let to_notify: BTreeSet<NodeId> = prepared.union(awaiting).copied().collect();
                 self.abort(&to_notify)
-            }
-            Phase::Delegated { prepared } if has(Bug::PresumesLastAgent) => {
-                let prepared = mem::take(prepared);
-                self.abort(&prepared)
             }
             Phase::Delegated { .. } => send(to_all(&self.last, &Message::Ask)),
             Phase::Committing { unacknowledged } => {

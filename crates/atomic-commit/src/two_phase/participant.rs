@@ -4,7 +4,7 @@ use althing_core::NodeId;
 
 use super::{Message, Record};
 use crate::party::{send, write};
-use crate::planted::{Bug, has};
+use crate::planted::{Bug, planted};
 use crate::{Decision, Party, Step, Vote};
 
 /// A resource manager that does part of the work and votes.
@@ -43,7 +43,9 @@ impl Participant {
                 Vote::ReadOnly => State::ReadOnly,
                 Vote::No => State::Decided(Decision::Abort),
             };
-            if self.state == State::Prepared && !has(Bug::VotesUnwritten) {
+            let must_persist = self.state == State::Prepared;
+            let must_persist = must_persist && !planted(Bug::VotesUnwritten);
+            if must_persist {
                 return write(Record::Prepared, self.response(Message::Vote(Vote::Yes)));
             }
         }
@@ -74,7 +76,7 @@ impl Participant {
     /// later.
     fn send_decision(&mut self) -> Step<Self> {
         if self.state == State::Working {
-            if has(Bug::AnswersUnfenced) {
+            if planted(Bug::AnswersUnfenced) {
                 return send(self.response(Message::Decide(Decision::Abort)));
             }
             self.state = State::Decided(Decision::Abort);
@@ -100,8 +102,10 @@ impl Participant {
             }
             _ => return send(Vec::new()),
         }
+        if planted(Bug::ConfirmsUnwritten) && decision == Decision::Commit {
+            return send(self.response(Message::Done));
+        }
         match decision {
-            Decision::Commit if has(Bug::ConfirmsUnwritten) => send(self.response(Message::Done)),
             Decision::Commit => write(Record::Decided(decision), self.response(Message::Done)),
             Decision::Abort => write(Record::Decided(decision), Vec::new()),
         }
@@ -131,14 +135,14 @@ impl Party for Participant {
 
     /// Aborts if the participant has not voted. Queries the coordinator if it is in doubt.
     fn time_out(&mut self) -> Step<Self> {
+        if planted(Bug::AbortsInDoubt) && self.state == State::Prepared {
+            self.state = State::Decided(Decision::Abort);
+        }
+        if planted(Bug::CommitsInDoubt) && self.state == State::Prepared {
+            self.state = State::Decided(Decision::Commit);
+        }
         match self.state {
             State::Working => self.state = State::Decided(Decision::Abort),
-            State::Prepared if has(Bug::AbortsInDoubt) => {
-                self.state = State::Decided(Decision::Abort);
-            }
-            State::Prepared if has(Bug::CommitsInDoubt) => {
-                self.state = State::Decided(Decision::Commit);
-            }
             State::Prepared => return send(self.response(Message::Ask)),
             State::ReadOnly | State::Decided(_) => {}
         }

@@ -75,8 +75,9 @@ impl Machine<PaxosRules> {
     pub(super) fn prepare(&mut self, now: Time, is_transfer: bool) {
         let before = self.promise;
         self.promise = Ballot::new(before.round + 1, self.id);
-        let written = if self.has(Bug::ReusesBallot) { before } else { self.promise };
-        self.journal.promise(written);
+        let record = self.promise;
+        let record = if self.planted(Bug::ReusesBallot) { before } else { record };
+        self.journal.promise(record);
         let prepared: BTreeSet<NodeId> = self.other_voters().into_iter().collect();
         let phase =
             CandidatePhase::Collecting { prepared: prepared.clone(), promises: BTreeMap::new() };
@@ -177,11 +178,12 @@ impl Machine<PaxosRules> {
             let reported = previous.plus(entries.len() as u64);
             (entries, reported < self.log.last().index)
         };
-        let silent = self.has(Bug::TellsNothing);
+        let (entries, more) =
+            if self.planted(Bug::TellsNothing) { (Vec::new(), false) } else { (entries, more) };
         let promise = Promise {
             previous,
-            entries: if silent { Vec::new() } else { entries },
-            more: more && !silent,
+            entries,
+            more,
             commit: self.commit,
             acceptances: self.acceptances.iter().collect(),
         };
@@ -243,8 +245,9 @@ impl Machine<PaxosRules> {
         let recovered = self.recover_entries(promises);
         let members = self.configuration_after(&recovered);
         let is_enough = self.is_election_quorum(&candidate.granted, &members);
-        let hurries = self.has(Bug::IgnoresLearnedMembers) || self.has(Bug::NeedsOnePromise);
-        if !is_enough && !hurries {
+        let is_enough = is_enough || self.planted(Bug::IgnoresLearnedMembers);
+        let is_enough = is_enough || self.planted(Bug::NeedsOnePromise);
+        if !is_enough {
             let voters = members.nodes().into_iter();
             let own = self.id;
             let unprepared: Vec<NodeId> =
@@ -252,8 +255,9 @@ impl Machine<PaxosRules> {
             self.prepare_additional(unprepared);
             return;
         }
-        let has_command = recovered.iter().all(|entry| entry.payload != Payload::Withheld);
-        if !has_command && !self.has(Bug::LeadsWithholding) {
+        let has_commands = recovered.iter().all(|entry| entry.payload != Payload::Withheld);
+        let has_commands = has_commands || self.planted(Bug::LeadsWithholding);
+        if !has_commands {
             return;
         }
         if !members.is_voter(self.id) && recovered.last().is_some_and(|last| !self.is_last(last.id))
@@ -331,16 +335,16 @@ impl Machine<PaxosRules> {
         let mut own_log_matches = true;
         let mut matching: Vec<&ReceivedPromise> =
             promises.values().filter(|promised| self.agrees_on_committed(promised)).collect();
-        let lowest = self.has(Bug::LowestBallotWins);
         loop {
             let index = self.commit.plus(recovered.len() as u64).next();
             let own = own_log_matches.then(|| self.own_entry(index)).flatten();
             let others =
                 matching.iter().filter_map(|promised| self.acceptor_entry(promised, index));
-            let best = own
-                .into_iter()
-                .chain(others)
-                .reduce(|best, held| if held.outranks(best) != lowest { held } else { best });
+            let best = own.into_iter().chain(others).reduce(|best, other| {
+                let wins = other.outranks(best);
+                let wins = if self.planted(Bug::LowestBallotWins) { !wins } else { wins };
+                if wins { other } else { best }
+            });
             let Some(AcceptedEntry { entry, .. }) = best else { return recovered };
             let id = entry.id;
             recovered.push(self.with_command(entry, promises));
@@ -362,7 +366,7 @@ impl Machine<PaxosRules> {
         let mut held = self.log.entry(index).into_iter().chain(reported);
         let whole = held.find(|held| held.id == entry.id && held.payload != Payload::Withheld);
         let mut entry = whole.unwrap_or(entry).clone();
-        if self.has(Bug::FillsWithheld) && entry.payload == Payload::Withheld {
+        if self.planted(Bug::FillsWithheld) && entry.payload == Payload::Withheld {
             entry.payload = Payload::Noop;
         }
         entry

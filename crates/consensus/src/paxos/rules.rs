@@ -5,12 +5,14 @@ use althing_core::{Acceptance, Ballot, Index, NodeId, Op, Time};
 
 use super::message::ElectionMessage;
 use super::phase_one::CandidatePhase;
-use crate::replication::{Body, Bug, Machine, Protocol};
+use crate::replication::{Body, Bug, Machine, Protocol, Sealed};
 
 /// The rules of Multi-Paxos. Epochs are ballots. Any voter can become the leader by recovering the
 /// accepted entries from a quorum and proposing them again under its own ballot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PaxosRules {}
+
+impl Sealed for PaxosRules {}
 
 impl Protocol for PaxosRules {
     const NAME: &'static str = "paxos/2";
@@ -88,7 +90,8 @@ impl Machine<PaxosRules> {
         let ballot = self.promise;
         let through = self.log.last_below(ballot, matched);
         let is_accepted = self.acceptances.ballot_at(through, Ballot::ZERO) >= ballot;
-        if through <= self.commit || is_accepted || self.has(Bug::KeepsOldBallots) {
+        let is_accepted = is_accepted || self.planted(Bug::KeepsOldBallots);
+        if through <= self.commit || is_accepted {
             return;
         }
         let acceptance = Acceptance { ballot, through };

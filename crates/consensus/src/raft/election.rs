@@ -5,7 +5,7 @@ use std::fmt;
 use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_core::{Ballot, Index, LogId, NodeId, Op, Time};
 
-use crate::replication::{self, Body, Bug, Machine, Protocol, Role};
+use crate::replication::{self, Body, Bug, Machine, Protocol, Role, Sealed};
 
 /// The rules of Raft. Epochs are terms. A server votes once per term, for a candidate whose log is
 /// at least as up to date as its own.
@@ -35,6 +35,8 @@ pub enum ElectionMessage {
         granted: bool,
     },
 }
+
+impl Sealed for RaftRules {}
 
 impl Protocol for RaftRules {
     const NAME: &'static str = "raft/3";
@@ -109,16 +111,31 @@ impl Protocol for RaftRules {
     /// Only entries of the current term are committed by counting replicas (section 5.4.2 and
     /// figure 8 of the paper).
     fn may_commit(machine: &Machine<Self>, reached: Index) -> bool {
-        let own_term = machine.log.ballot_at(reached) == Some(machine.promise);
-        own_term || machine.has(Bug::CommitsOldTerms)
+        if machine.planted(Bug::CommitsOldTerms) {
+            return true;
+        }
+        machine.log.ballot_at(reached) == Some(machine.promise)
     }
 }
 
 /// Returns whether a log that ends with `last` is at least as up to date as the local log (5.4.1).
 fn is_up_to_date(machine: &Machine<RaftRules>, last: LogId) -> bool {
-    let blindly = machine.has(Bug::VotesBlindly)
-        || machine.has(Bug::WitnessVotesBlindly) && machine.is_witness();
-    last >= machine.log.last() || blindly
+    if machine.planted(Bug::VotesBlindly) {
+        return true;
+    }
+    if machine.planted(Bug::WitnessVotesBlindly) && machine.is_witness() {
+        return true;
+    }
+    last >= machine.log.last()
+}
+
+/// Records this term's vote for `candidate`, and queues the write that makes it durable.
+fn cast_vote(machine: &mut Machine<RaftRules>, candidate: NodeId) {
+    machine.promise = Ballot::new(machine.promise.round, candidate);
+    if machine.planted(Bug::ForgetsVote) {
+        return;
+    }
+    machine.journal.promise(machine.promise);
 }
 
 /// Handles RequestVote for the current term (5.2, 5.4.1).
@@ -129,20 +146,18 @@ fn on_vote_request(
     last: LogId,
     is_transfer: bool,
 ) {
-    let free = machine.promise.node.is_none() || machine.promise.node == Some(from);
-    let blindly = is_transfer && machine.has(Bug::HandsOverBlindly);
-    let free = free || machine.has(Bug::VotesTwice);
-    let granted = free && (is_up_to_date(machine, last) || blindly);
+    let can_vote = machine.promise.node.is_none() || machine.promise.node == Some(from);
+    let can_vote = can_vote || machine.planted(Bug::VotesTwice);
+    let is_log_ok = is_up_to_date(machine, last);
+    let is_log_ok = is_log_ok || machine.planted(Bug::HandsOverBlindly) && is_transfer;
+    let granted = can_vote && is_log_ok;
     if granted {
         if let Role::Candidate(_) = machine.role {
             // A pre-candidate that grants its vote abandons its own pre-vote.
             machine.become_follower(now, machine.epoch(), None);
         }
         if machine.promise.node.is_none() {
-            machine.promise = Ballot::new(machine.promise.round, from);
-            if !machine.has(Bug::ForgetsVote) {
-                machine.journal.promise(machine.promise);
-            }
+            cast_vote(machine, from);
         }
         machine.reset_election_timer(now);
     }

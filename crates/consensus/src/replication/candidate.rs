@@ -100,12 +100,13 @@ impl<P: Protocol> Machine<P> {
     }
 
     pub(crate) fn record_vote(&mut self, now: Time, from: NodeId) {
-        let hurries = self.has(Bug::NeedsOnePromise);
         let Role::Candidate(candidate) = &mut self.role else { return };
         candidate.granted.insert(from);
-        let hurries = hurries && candidate.granted.len() >= 2;
         let Role::Candidate(candidate) = &self.role else { return };
-        if !hurries && !self.is_election_quorum(&candidate.granted, &self.quorum_config) {
+        let has_quorum = self.is_election_quorum(&candidate.granted, &self.quorum_config);
+        let has_quorum =
+            has_quorum || self.planted(Bug::NeedsOnePromise) && candidate.granted.len() >= 2;
+        if !has_quorum {
             return;
         }
         match candidate.stage {
@@ -121,7 +122,7 @@ impl<P: Protocol> Machine<P> {
         members: &Configuration,
     ) -> bool {
         let is_granted = |node| granted.contains(&node);
-        if self.has(Bug::ElectsByMajority) && !members.is_joint() {
+        if self.planted(Bug::ElectsByMajority) && !members.is_joint() {
             return Majority::new(members.nodes()).is_phase_one(&is_granted);
         }
         members.is_phase_one(&is_granted)

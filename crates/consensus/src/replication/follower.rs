@@ -96,19 +96,21 @@ impl<P: Protocol> Machine<P> {
             self.append_entry(entry);
         }
         P::on_log_matched(self, matched);
-        let matched_only = !self.has(Bug::CommitsUnmatched);
-        let bound = if matched_only { matched } else { self.log.last().index };
-        self.commit = self.commit.max(commit.min(bound));
+        let limit = matched;
+        let limit = if self.planted(Bug::CommitsUnmatched) { self.log.last().index } else { limit };
+        self.commit = self.commit.max(commit.min(limit));
         self.queue_ack(matched, round, heartbeat);
     }
 
     pub(crate) fn append_entry(&mut self, entry: Entry) {
         let index = entry.id.index;
-        if self.log.contains(entry.id) && !self.has(Bug::TruncatesAlways) {
+        let is_present = self.log.contains(entry.id);
+        let is_present = is_present && !self.planted(Bug::TruncatesAlways);
+        if is_present {
             return;
         }
         if index <= self.log.last().index {
-            if self.has(Bug::KeepsConflicts) {
+            if self.planted(Bug::KeepsConflicts) {
                 return;
             }
             assert!(index > self.commit, "the leader overwrites {index}, which is committed");
@@ -160,8 +162,8 @@ impl<P: Protocol> Machine<P> {
             outcome: AppendOutcome::Accepted { matched },
         };
         let durable = self.journal.durable();
-        let promise_write =
-            self.journal.promise_write().filter(|_| !self.has(Bug::AnswersUnpromised));
+        let promise_write = self.journal.promise_write();
+        let promise_write = promise_write.filter(|_| !self.planted(Bug::AnswersUnpromised));
         if matched <= durable {
             self.send_after(leader, promise_write, reply(matched));
             return;

@@ -67,8 +67,7 @@ impl<P: Protocol> Machine<P> {
             quorum_check_at: now + self.options.election_timeout,
             is_lease_revoked: false,
             has_tried_transfer: false,
-            is_leaving: !self.configurations.current().contains(self.id)
-                && !self.has(Bug::StaysWhenRemoved),
+            is_leaving: self.must_step_down(),
             removed_peers: Vec::new(),
             without_witness: WithoutWitness::default(),
         });
@@ -157,12 +156,12 @@ impl<P: Protocol> Machine<P> {
 
     /// Records a forwarded proposal's id. Returns whether it is new and comes from a member.
     fn is_new_proposal(&mut self, from: NodeId, id: ProposalId) -> bool {
-        let repeats = self.has(Bug::TakesRepeats);
         let Role::Leader(leader) = &mut self.role else { return false };
-        leader
-            .progress
-            .get_mut(&from)
-            .is_some_and(|progress| progress.recent_proposals.insert(id) || repeats)
+        let Some(progress) = leader.progress.get_mut(&from) else { return false };
+        if self.options.planted(Bug::TakesRepeats) {
+            return true;
+        }
+        progress.recent_proposals.insert(id)
     }
 
     /// Handles a ReadIndex request from a follower.
@@ -173,13 +172,12 @@ impl<P: Protocol> Machine<P> {
     /// Starts a read on the leader. `from` is the requesting follower, or `None` for a local read.
     pub(super) fn start_read(&mut self, now: Time, from: Option<NodeId>, id: ReadId) {
         let has_lease = now < self.lease_until();
-        let (early, loses) = (self.has(Bug::ReadsTooEarly), self.has(Bug::LosesReads));
         let Role::Leader(leader) = &mut self.role else { return };
-        if loses && leader.noop_index > Index(1) {
+        if self.options.planted(Bug::LosesReads) && leader.noop_index > Index(1) {
             return;
         }
-        let noop_index = if early { Index::ZERO } else { leader.noop_index };
-        let index = self.commit.max(noop_index);
+        let index = self.commit.max(leader.noop_index);
+        let index = if self.options.planted(Bug::ReadsTooEarly) { self.commit } else { index };
         if has_lease {
             self.serve_read(Read { from, id, index });
         } else {
@@ -205,7 +203,8 @@ impl<P: Protocol> Machine<P> {
         &mut self,
         now: Time,
         from: NodeId,
-        (round, no_vote_for): (u64, Duration),
+        round: u64,
+        no_vote_for: Duration,
         outcome: AppendOutcome,
     ) {
         let Role::Leader(leader) = &mut self.role else { return };
@@ -249,21 +248,22 @@ impl<P: Protocol> Machine<P> {
         if self.commit == self.log.last().index {
             return;
         }
-        let unwritten = self.has(Bug::CountsUnwritten);
-        let durable = if unwritten { self.log.last().index } else { self.journal.durable() };
-        let own = (self.id, durable);
-        let alone = self.has(Bug::MiscountsQuorum);
-        let blindly = self.has(Bug::CountsWitnessBlindly);
+        let durable = self.journal.durable();
+        let durable =
+            if self.planted(Bug::CountsUnwritten) { self.log.last().index } else { durable };
         let Role::Leader(leader) = &self.role else { return };
+        let current = self.configurations.current();
         let matched = |node: NodeId| {
-            if node == own.0 || blindly && self.configurations.current().is_witness(node) {
-                own.1
-            } else {
-                leader.progress.get(&node).map_or(Index::ZERO, |progress| progress.matched)
+            if node == self.id {
+                return durable;
             }
+            if self.planted(Bug::CountsWitnessBlindly) && current.is_witness(node) {
+                return durable;
+            }
+            leader.progress.get(&node).map_or(Index::ZERO, |progress| progress.matched)
         };
         let Some(reached) = self.quorum_config.reached(matched) else { return };
-        let reached = if alone { own.1 } else { reached };
+        let reached = if self.planted(Bug::MiscountsQuorum) { durable } else { reached };
         if reached <= self.commit || !P::may_commit(self, reached) {
             return;
         }
@@ -396,8 +396,6 @@ impl<P: Protocol> Machine<P> {
 
     fn serve_reads(&mut self) {
         let own = self.id;
-        let unconfirmed = self.has(Bug::ReadsUnconfirmed);
-        let reuses = self.has(Bug::ReusesRounds);
         let Role::Leader(leader) = &mut self.role else { return };
         if leader.reads.is_empty() {
             return;
@@ -406,9 +404,10 @@ impl<P: Protocol> Machine<P> {
         let acked_round = |node: NodeId| {
             if node == own { u64::MAX } else { progress.get(&node).map_or(0, |p| p.round) }
         };
-        let Some(reached) = self.quorum_config.reached(acked_round) else { return };
-        let reached = reached.saturating_add(u64::from(reuses));
-        let round = if unconfirmed { u64::MAX } else { reached };
+        let Some(round) = self.quorum_config.reached(acked_round) else { return };
+        let round =
+            if self.options.planted(Bug::ReusesRounds) { round.saturating_add(1) } else { round };
+        let round = if self.options.planted(Bug::ReadsUnconfirmed) { u64::MAX } else { round };
         let served: Vec<Read> = leader.reads.confirm(round).collect();
         served.into_iter().for_each(|read| self.serve_read(read));
         // Start the next round immediately for reads that arrived meanwhile.

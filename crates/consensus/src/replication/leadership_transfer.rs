@@ -87,15 +87,17 @@ impl<P: Protocol> Machine<P> {
     /// it may be lost.
     pub(super) fn advance_leadership_transfer(&mut self, heartbeat: bool) {
         let last = self.log.last().index;
-        let blindly = self.has(Bug::HandsOverBlindly);
-        let during = self.has(Bug::LeaseDuringHandover);
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(leadership_transfer) = &mut self.leadership_transfer else { return };
         let to = leadership_transfer.to;
-        let is_up_to_date = leader.progress.get(&to).is_some_and(|p| p.matched == last) || blindly;
+        let is_up_to_date = leader.progress.get(&to).is_some_and(|p| p.matched == last);
+        let is_up_to_date = is_up_to_date || self.options.planted(Bug::HandsOverBlindly);
         if is_up_to_date && (heartbeat || !leadership_transfer.timeout_now_sent) {
             leadership_transfer.timeout_now_sent = true;
-            leader.is_lease_revoked = !during;
+            leader.is_lease_revoked = true;
+            if self.options.planted(Bug::LeaseDuringHandover) {
+                leader.is_lease_revoked = false;
+            }
             self.send(to, Body::TimeoutNow);
         }
     }

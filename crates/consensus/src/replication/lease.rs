@@ -41,24 +41,18 @@ impl<P: Protocol> Machine<P> {
         if leader.is_lease_revoked {
             return Time::ZERO;
         }
-        let drift = if self.has(Bug::LeaseIgnoresDrift) { 0 } else { drift };
-        let from_answer = self.has(Bug::LeaseFromAnswer);
-        let ends = |node| {
+        let drift = if self.planted(Bug::LeaseIgnoresDrift) { 0 } else { drift };
+        let promise_ends = |node| {
             if node == self.id {
                 return Time::NEVER;
             }
             let Some(progress) = leader.progress.get(&node) else { return Time::ZERO };
-            let heartbeat_rounds = leader.reads.started_at(progress.round);
-            let heartbeat_rounds = if from_answer {
-                heartbeat_rounds.map(|_| progress.last_contact)
-            } else {
-                heartbeat_rounds
-            };
-            heartbeat_rounds.map_or(Time::ZERO, |heartbeat_rounds| {
-                heartbeat_rounds + discount_drift(progress.no_vote_for, drift)
-            })
+            let Some(start) = leader.reads.started_at(progress.round) else { return Time::ZERO };
+            let start =
+                if self.planted(Bug::LeaseFromAnswer) { progress.last_contact } else { start };
+            start + discount_drift(progress.no_vote_for, drift)
         };
-        self.quorum_config.reached(ends).unwrap_or(Time::ZERO)
+        self.quorum_config.reached(promise_ends).unwrap_or(Time::ZERO)
     }
 }
 
@@ -85,9 +79,9 @@ mod tests {
         let node = |number| NodeId::new(number).expect("not zero");
         let no_vote_for = Duration::from_secs(5);
         let configuration = Configuration::of([node(1), node(2), node(3)]);
-        let restart = RecoveredState { configuration, no_vote_for, ..RecoveredState::default() };
+        let state = RecoveredState { configuration, no_vote_for, ..RecoveredState::default() };
         // Lease reads are disabled in this run.
-        let mut member = Raft::new(node(1), Options::default(), restart, 1, Time::ZERO);
+        let mut member = Raft::new(node(1), Options::default(), state, 1, Time::ZERO);
         assert!(member.wake_at() > Time::ZERO + no_vote_for, "it does not campaign either");
         let mut answers = |at| {
             let epoch = Ballot::unvoted(1);
@@ -109,9 +103,9 @@ mod tests {
         let node = |number| NodeId::new(number).expect("not zero");
         let no_vote_for = Duration::from_secs(5);
         let configuration = Configuration::of([node(1), node(2), node(3)]);
-        let restart = RecoveredState { configuration, no_vote_for, ..RecoveredState::default() };
+        let state = RecoveredState { configuration, no_vote_for, ..RecoveredState::default() };
         let options = Options { lease_drift: Some(10_000), ..Options::default() };
-        let mut member = Raft::new(node(1), options, restart, 1, Time::ZERO);
+        let mut member = Raft::new(node(1), options, state, 1, Time::ZERO);
         member.extend_lease_promise(Time::ZERO + Duration::from_millis(1));
         assert_eq!(member.no_vote_until, Time::ZERO + no_vote_for);
         member.on_election_timeout(Time::ZERO + no_vote_for / 2);

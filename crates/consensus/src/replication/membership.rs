@@ -51,20 +51,19 @@ impl<P: Protocol> Machine<P> {
         if self.is_transferring_leadership() {
             return Err(ReconfigureError::Transferring);
         }
-        let hurries = self.has(Bug::ChangesEarly);
-        if self.commit < leader.noop_index && !hurries {
+        let is_committed = |index| index <= self.commit;
+        let is_committed = |index| is_committed(index) || self.planted(Bug::ChangesEarly);
+        if !is_committed(leader.noop_index) {
             return Err(ReconfigureError::NotYet);
         }
         let current = self.configurations.current();
         let index = self.configurations.index();
-        if current.is_joint() || (index > self.commit && !hurries) {
+        if current.is_joint() || !is_committed(index) {
             return Err(ReconfigureError::UnderWay(index));
         }
-        let mut next = current.changed(changes).map_err(ReconfigureError::InvalidChange)?;
+        let next = current.changed(changes).map_err(ReconfigureError::InvalidChange)?;
+        let next = if self.planted(Bug::SkipsJoint) { next.leave_joint() } else { next };
         self.require_caught_up(changes)?;
-        if self.has(Bug::SkipsJoint) {
-            next = next.leave_joint();
-        }
         Ok(self.append_configuration(now, next))
     }
 
@@ -92,10 +91,9 @@ impl<P: Protocol> Machine<P> {
         self.on_configuration_changed();
         let last = self.log.last().index;
         let current = self.configurations.current();
-        let stays = current.contains(self.id);
-        let stays_anyway = self.has(Bug::StaysWhenRemoved);
+        let is_leaving = self.must_step_down();
         if let Role::Leader(leader) = &mut self.role {
-            leader.is_leaving = !stays && !stays_anyway;
+            leader.is_leaving = is_leaving;
             for peer in self.peers.iter() {
                 leader.progress.entry(*peer).or_insert_with(|| Progress::new(last, now));
             }
@@ -111,22 +109,27 @@ impl<P: Protocol> Machine<P> {
         let current = self.configurations.current();
         let members = current.members().map(|(node, _)| node);
         self.peers = members.filter(|node| *node != self.id).collect();
-        self.quorum_config = self.planted_quorum_config();
+        self.quorum_config = Arc::clone(current);
+
+        if self.planted(Bug::CountsLearners) && !current.is_joint() {
+            self.quorum_config = Configuration::of(current.members().map(|(node, _)| node)).into();
+        }
+        if self.planted(Bug::CountsItself) && !current.is_joint() && !current.is_empty() {
+            let voters = current.voters().nodes().into_iter().chain([self.id]);
+            self.quorum_config = Configuration::of(voters).into();
+        }
+        if self.planted(Bug::AsksNewVotersOnly) && current.is_joint() {
+            self.quorum_config = current.leave_joint().into();
+        }
     }
 
-    fn planted_quorum_config(&self) -> Arc<Configuration> {
-        let current = self.configurations.current();
-        let members = || current.members().map(|(node, _)| node);
-        if self.has(Bug::CountsLearners) && !current.is_joint() {
-            return Configuration::of(members()).into();
+    /// Returns whether the current configuration removes this server. A leader then steps down once
+    /// that configuration is committed.
+    pub(super) fn must_step_down(&self) -> bool {
+        if self.planted(Bug::StaysWhenRemoved) {
+            return false;
         }
-        if self.has(Bug::CountsItself) && !current.is_joint() && !current.is_empty() {
-            return Configuration::of(current.voters().nodes().into_iter().chain([self.id])).into();
-        }
-        if self.has(Bug::AsksNewVotersOnly) && current.is_joint() {
-            return current.leave_joint().into();
-        }
-        Arc::clone(current)
+        !self.configurations.current().contains(self.id)
     }
 
     /// Continues a membership change once the latest configuration is committed: leaves the joint
@@ -134,9 +137,10 @@ impl<P: Protocol> Machine<P> {
     pub(super) fn advance_membership_change(&mut self, now: Time) {
         let current = self.configurations.current();
         if current.is_joint() {
-            if self.configurations.index() <= self.commit || self.has(Bug::LeavesJointEarly) {
-                let leave_joint = current.leave_joint();
-                self.append_configuration(now, leave_joint);
+            let is_committed = self.configurations.index() <= self.commit;
+            let is_committed = is_committed || self.planted(Bug::LeavesJointEarly);
+            if is_committed {
+                self.append_configuration(now, current.leave_joint());
             }
             return;
         }
@@ -206,10 +210,13 @@ impl<P: Protocol> Machine<P> {
 
     /// Returns whether this server may start an election.
     pub(super) fn may_campaign(&self) -> bool {
-        let wrongly =
-            self.has(Bug::LearnersStand) && self.configurations.current().contains(self.id);
-        let is_eligible = !self.is_witness() || self.has(Bug::WitnessStands);
-        (self.is_voter() || wrongly) && is_eligible && !self.is_removed
+        let mut is_voter = self.is_voter();
+        if self.planted(Bug::LearnersStand) {
+            is_voter |= self.configurations.current().contains(self.id);
+        }
+        let is_witness = self.is_witness();
+        let is_witness = is_witness && !self.planted(Bug::WitnessStands);
+        is_voter && !is_witness && !self.is_removed
     }
 
     /// Returns whether this server is a voter in the current configuration, or was removed from the
@@ -218,9 +225,10 @@ impl<P: Protocol> Machine<P> {
     /// counting its own vote (thesis, section 4.2.2).
     fn is_voter(&self) -> bool {
         let (id, current) = (self.id, self.configurations.current());
-        let is_needed = || self.configurations.since(self.commit).any(|c| c.is_voter(id));
-        let leaves = self.has(Bug::LeavesSilently);
-        current.is_voter(id) || (!current.contains(id) && !leaves && is_needed())
+        let was_voter = || self.configurations.since(self.commit).any(|c| c.is_voter(id));
+        let is_leaving = !current.contains(id) && was_voter();
+        let is_leaving = is_leaving && !self.planted(Bug::LeavesSilently);
+        current.is_voter(id) || is_leaving
     }
 
     /// Returns all voters except this server.
@@ -254,7 +262,10 @@ impl<P: Protocol> Machine<P> {
 
     /// Rolls back the configurations in truncated entries, starting at `from`.
     pub(super) fn roll_back_configuration(&mut self, from: Index) {
-        if !self.has(Bug::KeepsConfiguration) && self.configurations.truncate_from(from) {
+        if self.planted(Bug::KeepsConfiguration) {
+            return;
+        }
+        if self.configurations.truncate_from(from) {
             self.on_configuration_changed();
         }
     }

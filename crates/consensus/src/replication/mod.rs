@@ -50,6 +50,7 @@ pub(crate) use leader::batch;
 use leadership_transfer::LeadershipTransfer;
 pub use message::{AppendOutcome, Body, Message};
 pub use options::{Bug, Options};
+pub(crate) use protocol::Sealed;
 pub use protocol::{ElectionMessage, Protocol};
 use snapshot::IncomingSnapshot;
 
@@ -120,8 +121,8 @@ impl<P: Protocol> Machine<P> {
         &self.log
     }
 
-    pub(crate) fn has(&self, bug: Bug) -> bool {
-        cfg!(feature = "planted-bugs") && self.options.bug == Some(bug)
+    pub(crate) fn planted(&self, bug: Bug) -> bool {
+        self.options.planted(bug)
     }
 
     const fn leader(&self) -> Option<NodeId> {
@@ -139,7 +140,8 @@ impl<P: Protocol> Machine<P> {
 
     /// Sends a message once all records so far are durable.
     pub(crate) fn send_durably(&mut self, to: NodeId, body: Body<P>) {
-        let after = if self.has(Bug::AcknowledgesEarly) { None } else { self.journal.latest() };
+        let after = self.journal.latest();
+        let after = if self.planted(Bug::AcknowledgesEarly) { None } else { after };
         self.send_after(to, after, body);
     }
 
@@ -154,14 +156,20 @@ impl<P: Protocol> Machine<P> {
         now + self.random.duration(timeout, timeout * 2)
     }
 
+    /// Promises a higher epoch, and queues the write that makes the promise durable.
+    fn adopt_epoch(&mut self, epoch: Ballot) {
+        self.promise = epoch;
+        if self.planted(Bug::ForgetsPromise) && epoch.node.is_some() {
+            return;
+        }
+        self.journal.promise(epoch);
+    }
+
     /// Becomes a follower of `leader` in `epoch`, which must not be below the current epoch.
     pub(crate) fn become_follower(&mut self, now: Time, epoch: Ballot, leader: Option<NodeId>) {
         assert!(epoch >= self.epoch(), "{epoch} is below {}", self.epoch());
         if epoch > self.epoch() {
-            self.promise = epoch;
-            if !(epoch.node.is_some() && self.has(Bug::ForgetsPromise)) {
-                self.journal.promise(self.promise);
-            }
+            self.adopt_epoch(epoch);
         }
         // A higher epoch alone does not restart a follower's election timer. Only a leader's
         // message or a granted vote does.
@@ -233,7 +241,7 @@ impl<P: Protocol> Machine<P> {
             }
             Body::AppendReply { round, no_vote_for, outcome } => {
                 let no_vote_for = Duration::from_millis(no_vote_for.into());
-                self.on_append_reply(now, from, (round, no_vote_for), outcome);
+                self.on_append_reply(now, from, round, no_vote_for, outcome);
             }
             Body::Commit { commit } => self.on_commit(commit),
             Body::Snapshot(chunk) => {
@@ -313,7 +321,9 @@ impl<P: Protocol> Replica for Machine<P> {
         if epoch > self.epoch() {
             self.become_follower(now, epoch, None);
         }
-        if epoch < self.epoch() && !self.has(Bug::ObeysOldEpochs) {
+        let is_old = epoch < self.epoch();
+        let is_old = is_old && !self.planted(Bug::ObeysOldEpochs);
+        if is_old {
             self.reject_old_epoch(from, &body);
         } else {
             self.dispatch(now, from, body);

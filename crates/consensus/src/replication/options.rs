@@ -143,6 +143,13 @@ pub enum Bug {
     LeadsWithholding,
 }
 
+impl Options {
+    /// Returns whether `bug` is planted. Always false without the `planted-bugs` feature.
+    pub(crate) fn planted(&self, bug: Bug) -> bool {
+        cfg!(feature = "planted-bugs") && self.bug == Some(bug)
+    }
+}
+
 impl Default for Options {
     fn default() -> Self {
         Self {

@@ -7,12 +7,21 @@ use althing_core::{Ballot, Index, NodeId, Op, Time};
 
 use super::{Body, Machine};
 
+pub(crate) use sealed::Sealed;
+
+mod sealed {
+    /// Prevents other crates from implementing `Protocol`, which needs the machine's private parts.
+    pub trait Sealed {}
+}
+
 /// The protocol-specific rules: how a leader is elected and when an entry is committed. The trait
 /// is sealed.
 ///
 /// An **epoch** identifies a leadership and is part of every message: the term in Raft, the ballot
 /// in Multi-Paxos. A member that sees a higher epoch adopts it and never acts in a lower one again.
-pub trait Protocol: Clone + fmt::Debug + PartialEq + Eq + Send + Sync + Sized + 'static {
+pub trait Protocol:
+    Sealed + Clone + fmt::Debug + PartialEq + Eq + Send + Sync + Sized + 'static
+{
     /// The protocol's name and encoding version.
     const NAME: &'static str;
     /// The letter that precedes the epoch when a message is displayed.

@@ -77,12 +77,8 @@ impl PendingReads {
     /// Returns a lower bound for when `round` was first sent, or `None` if the round is too old for
     /// a lease.
     pub(super) fn started_at(&self, round: u64) -> Option<Time> {
-        let heartbeat_rounds = self
-            .heartbeat_rounds
-            .iter()
-            .rev()
-            .find(|(heartbeat_rounds, _)| *heartbeat_rounds <= round);
-        heartbeat_rounds.map(|(_, at)| *at)
+        let latest = self.heartbeat_rounds.iter().rev().find(|(number, _)| *number <= round);
+        latest.map(|(_, at)| *at)
     }
 
     /// Returns the reads to serve after a quorum has acknowledged `round`.

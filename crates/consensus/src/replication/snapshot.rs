@@ -251,7 +251,7 @@ impl<P: Protocol> Machine<P> {
             self.become_follower(now, self.epoch(), None);
         }
         let keeps_the_rest = self.log.contains(snapshot);
-        if self.has(Bug::DropsBehindSnapshot) && snapshot.index < self.log.last().index {
+        if self.planted(Bug::DropsBehindSnapshot) && snapshot.index < self.log.last().index {
             self.log.truncate_from(snapshot.index.next());
             self.acceptances.truncate_from(snapshot.index.next());
         }
@@ -263,15 +263,21 @@ impl<P: Protocol> Machine<P> {
             self.configurations.truncate_from(Index::ZERO);
             self.acceptances.clear();
         }
-        if !self.has(Bug::InstallsOldConfiguration) {
-            self.configurations.begin_at(snapshot.index, configuration);
-        }
+        self.install_configuration(snapshot.index, configuration);
         self.on_configuration_changed();
         self.snapshot = snapshot;
         self.commit = snapshot.index;
         self.reported.commit = self.commit;
         self.outgoing.push(Output::Install { snapshot });
         self.queue_ack(snapshot.index, 0, false);
+    }
+
+    /// Adopts the configuration of a received snapshot that ends at `index`.
+    fn install_configuration(&mut self, index: Index, configuration: Arc<Configuration>) {
+        if self.planted(Bug::InstallsOldConfiguration) {
+            return;
+        }
+        self.configurations.begin_at(index, configuration);
     }
 }
 
@@ -290,9 +296,9 @@ mod tests {
     fn installing_a_snapshot_ends_a_candidacy() {
         let node = |number| NodeId::new(number).expect("not zero");
         let configuration = Configuration::of([node(1), node(2), node(3)]);
-        let restart =
+        let state =
             RecoveredState { configuration: configuration.clone(), ..RecoveredState::default() };
-        let mut member = MultiPaxos::new(node(1), Default::default(), restart, 1, Time::ZERO);
+        let mut member = MultiPaxos::new(node(1), Default::default(), state, 1, Time::ZERO);
         let epoch = Ballot::new(1, node(2));
         let snapshot = LogId::new(epoch, Index(5));
         let chunk = Chunk { snapshot, offset: 0, data: Arc::new([1]), last: true };

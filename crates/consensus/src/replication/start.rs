@@ -17,27 +17,22 @@ impl<P: Protocol> Machine<P> {
     /// members.
     ///
     /// # Panics
-    /// `restart` is inconsistent.
-    pub fn new(
-        id: NodeId,
-        options: Options,
-        restart: RecoveredState,
-        seed: u64,
-        now: Time,
-    ) -> Self {
+    /// `state` is inconsistent.
+    pub fn new(id: NodeId, options: Options, state: RecoveredState, seed: u64, now: Time) -> Self {
         let RecoveredState { promise, configuration, begin, entries, acceptances, no_vote_for } =
-            restart;
-        let forgets =
-            cfg!(feature = "planted-bugs") && options.bug == Some(Bug::ForgetsConfiguration);
-        let reported = if forgets { &[][..] } else { &entries[..] };
-        let configurations = Configurations::new(begin.index, configuration, reported.iter());
+            state;
+        let scanned = &entries[..];
+        let scanned = if options.planted(Bug::ForgetsConfiguration) { &[] } else { scanned };
+        let configurations = Configurations::new(begin.index, configuration, scanned.iter());
         let current = Arc::clone(configurations.current());
         // Entries are written after the promise of their term. But a received snapshot is stored
         // separately, and may be durable although its promise was lost.
         let promise = promise.max(Ballot::unvoted(begin.ballot.round));
-        let forgets =
-            cfg!(feature = "planted-bugs") && options.bug == Some(Bug::ForgetsAcceptances);
-        let acceptances = if forgets { Acceptances::default() } else { acceptances };
+        let acceptances = if options.planted(Bug::ForgetsAcceptances) {
+            Acceptances::default()
+        } else {
+            acceptances
+        };
         let log = Log::new(begin, entries);
         assert!(
             promise.round >= log.last().ballot.round,
@@ -45,16 +40,10 @@ impl<P: Protocol> Machine<P> {
             log.last().ballot.round
         );
         let mut random = Random::new(seed);
-        // The first election timeout is short. This is harmless, because leader stickiness protects
-        // a live leader.
+        let had_leader = promise > Ballot::ZERO || log.last() > LogId::ZERO;
+        let no_vote_until = now + initial_lease_promise(&options, had_leader, no_vote_for);
+        // The first timeout is short. Leader stickiness protects a live leader from it.
         let timeout = options.election_timeout;
-        // Individual lease promises are not persisted, so assume one unless this server has never
-        // had a leader.
-        let forgets = cfg!(feature = "planted-bugs") && options.bug == Some(Bug::ForgetsLoyalty);
-        let had_leader = (promise > Ballot::ZERO || log.last() > LogId::ZERO) && !forgets;
-        let uses_leases = had_leader && options.lease_drift.is_some();
-        let no_vote_for = if forgets { Duration::ZERO } else { no_vote_for };
-        let no_vote_until = now + if uses_leases { timeout.max(no_vote_for) } else { no_vote_for };
         let deadline = no_vote_until + random.duration(timeout / 10, timeout / 3);
         let mut machine = Self {
             id,
@@ -85,4 +74,15 @@ impl<P: Protocol> Machine<P> {
         machine.on_configuration_changed();
         machine
     }
+}
+
+/// Returns how long a starting server must not vote. `earlier` is the longest lease promise of an
+/// earlier run.
+fn initial_lease_promise(options: &Options, had_leader: bool, earlier: Duration) -> Duration {
+    if options.planted(Bug::ForgetsLoyalty) {
+        return Duration::ZERO;
+    }
+    // Individual promises are not persisted, so assume one if this server may have had a leader.
+    let may_have_promised = had_leader && options.lease_drift.is_some();
+    if may_have_promised { options.election_timeout.max(earlier) } else { earlier }
 }

@@ -55,7 +55,9 @@ impl<P: Protocol> Machine<P> {
     /// yet.
     pub(super) fn replication_limit(&mut self, now: Time, peer: NodeId) -> Option<Index> {
         let current = self.configurations.current();
-        if !current.is_witness(peer) || self.has(Bug::TellsWitnessAll) {
+        let is_witness = current.is_witness(peer);
+        let is_witness = is_witness && !self.planted(Bug::TellsWitnessAll);
+        if !is_witness {
             return Some(self.log.last().index);
         }
         // A witness becomes a voter only after its role is committed.

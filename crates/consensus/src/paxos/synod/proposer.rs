@@ -60,9 +60,10 @@ impl<V: Clone, Q: Quorum, C: Change<V>> Proposer<V, Q, C> {
     pub fn prepare(&mut self, change: C) -> Unwritten<u64, Prepare> {
         self.round += 1;
         let ballot = Ballot::new(self.round, self.node);
+        let promises = BTreeMap::new();
         let promises = match self.attempt.take() {
-            Some(former) if self.has(Bug::MixesBallots) => former.promises,
-            _ => BTreeMap::new(),
+            Some(former) if self.planted(Bug::MixesBallots) => former.promises,
+            _ => promises,
         };
         self.attempt = Some(Attempt { ballot, change, promises });
         Unwritten::new(self.round, Prepare(ballot))
@@ -82,14 +83,14 @@ impl<V: Clone, Q: Quorum, C: Change<V>> Proposer<V, Q, C> {
         from: NodeId,
         promise: Promise<V>,
     ) -> Result<Option<Accept<V>>, C::Error> {
-        let (mixes, hasty) = (self.has(Bug::MixesBallots), self.has(Bug::CountsNoQuorum));
-        let Some(attempt) = &mut self.attempt else { return Ok(None) };
-        if promise.ballot != attempt.ballot && !mixes {
-            return Ok(None);
-        }
+        let Some(attempt) = &self.attempt else { return Ok(None) };
+        let is_current = promise.ballot == attempt.ballot;
+        let is_current = is_current || self.planted(Bug::MixesBallots);
+        let Some(attempt) = self.attempt.as_mut().filter(|_| is_current) else { return Ok(None) };
         attempt.promises.insert(from, promise.accepted);
-        let holds = |node| attempt.promises.contains_key(&node);
-        if !self.quorum.is_phase_one(&holds) && !hasty {
+        let has_quorum = self.quorum.is_phase_one(&|node| attempt.promises.contains_key(&node));
+        let has_quorum = has_quorum || self.planted(Bug::CountsNoQuorum);
+        if !has_quorum {
             return Ok(None);
         }
         let Some(Attempt { ballot, change, promises }) = self.attempt.take() else {
@@ -97,16 +98,16 @@ impl<V: Clone, Q: Quorum, C: Change<V>> Proposer<V, Q, C> {
         };
         // Ignore promises from non-members.
         let group = self.quorum.nodes();
-        let reported = promises.into_iter().filter(|(node, _)| group.contains(node));
-        let reported = reported.filter_map(|(_, accepted)| accepted);
-        let current = if self.has(Bug::IgnoresAccepted) {
-            None
-        } else if self.has(Bug::TakesLeast) {
-            reported.min_by_key(|accept| accept.ballot)
-        } else {
-            reported.max_by_key(|accept| accept.ballot)
-        };
-        let value = change.apply(current.as_ref().map(|accept| &accept.value))?;
+        let reported = promises.iter().filter(|(node, _)| group.contains(node));
+        let reported: Vec<_> = reported.filter_map(|(_, accepted)| accepted.as_ref()).collect();
+        let mut current = reported.iter().max_by_key(|accept| accept.ballot);
+        if self.planted(Bug::TakesLeast) {
+            current = reported.iter().min_by_key(|accept| accept.ballot);
+        }
+        if self.planted(Bug::IgnoresAccepted) {
+            current = None;
+        }
+        let value = change.apply(current.map(|accept| &accept.value))?;
         Ok(Some(Accept { ballot, value }))
     }
 
@@ -118,7 +119,7 @@ impl<V: Clone, Q: Quorum, C: Change<V>> Proposer<V, Q, C> {
         }
     }
 
-    fn has(&self, bug: Bug) -> bool {
+    fn planted(&self, bug: Bug) -> bool {
         cfg!(feature = "planted-bugs") && self.bug == Some(bug)
     }
 }
