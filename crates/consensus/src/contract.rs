@@ -6,9 +6,11 @@ use std::time::Duration;
 
 use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_core::{
-    Acceptances, Ballot, Change, Configuration, Entry, Gated, Index, InvalidChange, LogId, NodeId,
-    Op, Record, Time,
+    Acceptances, Ballot, Change, Configuration, Entry, Gated, Index, LogId, NodeId, Op, Record,
+    Time,
 };
+
+use crate::{ProposeError, ReadIndexError, ReconfigureError, TransferError};
 
 /// One member of a group that replicates a log.
 ///
@@ -251,58 +253,6 @@ pub struct Proposal {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReadId(pub u64);
 
-/// Why a proposal was rejected. It was not submitted, so a retry is safe.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ProposeError {
-    /// No leader is known.
-    NoLeader,
-    /// The limit on uncommitted bytes is reached.
-    Overloaded,
-    /// A leadership transfer is in progress. Retry with the next leader.
-    Transferring,
-}
-
-/// Why a membership change was not started.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReconfigureError {
-    /// This node is not the leader. Holds the leader, if known.
-    NotLeader(Option<NodeId>),
-    /// The new leader has not committed an entry of its own term yet. Retry later.
-    NotYet,
-    /// The membership change at this index is still in progress. Retry later.
-    UnderWay(Index),
-    /// A leadership transfer is in progress. Retry with the next leader.
-    Transferring,
-    /// The learner is too far behind to be promoted. Retry after it has caught up.
-    Behind {
-        /// The learner to promote.
-        node: NodeId,
-        /// The learner's match index.
-        matched: Index,
-        /// The leader's last index.
-        last: Index,
-    },
-    /// The change is invalid for the current configuration.
-    InvalidChange(InvalidChange),
-}
-
-/// Why a leadership transfer was not started.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum TransferError {
-    /// This node is not the leader. Holds the leader, if known.
-    NotLeader(Option<NodeId>),
-    /// The target is already the leader.
-    AlreadyLeads,
-    /// The target is not a voter.
-    NotAVoter,
-    /// The target is the witness, which never leads.
-    Witness,
-    /// A transfer to this node is in progress.
-    UnderWay(NodeId),
-    /// The active members form a write quorum but not an election quorum.
-    TooFewToElect,
-}
-
 /// The result of a leadership transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransferOutcome {
@@ -311,15 +261,6 @@ pub enum TransferOutcome {
     /// The target did not catch up, respond or win the election in time. This node remains the
     /// leader unless another one was elected.
     Abandoned,
-}
-
-/// Why a linearizable read failed.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReadIndexError {
-    /// No leader is known.
-    NoLeader,
-    /// The leader stepped down before it could confirm its leadership.
-    Deposed,
 }
 
 /// The durable state that a replica starts from: the result of replaying its records.

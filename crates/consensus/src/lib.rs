@@ -51,14 +51,15 @@
 //! Practice* (2014).
 
 mod contract;
+mod error;
 mod log;
 pub mod paxos;
 pub mod raft;
 pub mod replication;
 
 pub use contract::{
-    Chunk, ChunkOutcome, MembershipStatus, Message, Output, Proposal, ProposalId, ProposeError,
-    ReadId, ReadIndexError, ReconfigureError, RecoveredState, Replica, Role, Status, TransferError,
-    TransferOutcome,
+    Chunk, ChunkOutcome, MembershipStatus, Message, Output, Proposal, ProposalId, ReadId,
+    RecoveredState, Replica, Role, Status, TransferOutcome,
 };
+pub use error::{ProposeError, ReadIndexError, ReconfigureError, TransferError};
 pub use log::Log;

@@ -2,6 +2,7 @@
 
 use alloc::collections::BTreeSet;
 use alloc::sync::Arc;
+use core::fmt;
 
 use super::Configuration;
 use crate::{NodeId, Quorum as _, Voters};
@@ -74,6 +75,32 @@ pub enum InvalidChange {
     /// This node's metadata exceeds [`Configuration::METADATA_SIZE_MAX`].
     MetadataTooLong(NodeId),
 }
+
+impl fmt::Display for InvalidChange {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Nothing => f.write_str("the membership change is empty"),
+            Self::AlreadyMember(node) => write!(f, "{node} is already a member"),
+            Self::WasRemoved(node) => write!(f, "{node} was removed, and its id cannot be reused"),
+            Self::NotAMember(node) => write!(f, "{node} is not a member"),
+            Self::NotALearner(node) => write!(f, "{node} is not a learner that can be promoted"),
+            Self::NoVoters => f.write_str("no voter that can lead would remain"),
+            Self::SecondWitness(node) => write!(f, "the group already has a witness, {node}"),
+            Self::TooManyMembers => {
+                write!(f, "a group can have at most {} members", Configuration::MEMBERS_MAX)
+            }
+            Self::TooManyRemoved => {
+                write!(f, "a group can remove at most {} members", Configuration::REMOVED_MAX)
+            }
+            Self::MetadataTooLong(node) => {
+                let max = Configuration::METADATA_SIZE_MAX;
+                write!(f, "the metadata of {node} exceeds {max} bytes")
+            }
+        }
+    }
+}
+
+impl core::error::Error for InvalidChange {}
 
 impl Configuration {
     /// Returns the configuration after applying `changes` in order. The result is joint if the
