@@ -55,7 +55,7 @@ impl Configuration {
     ///
     /// # Panics
     /// There are too many members, or a member's metadata is too long.
-    pub fn founding(members: impl IntoIterator<Item = (NodeId, Arc<[u8]>)>) -> Self {
+    pub fn initial(members: impl IntoIterator<Item = (NodeId, Arc<[u8]>)>) -> Self {
         let members: BTreeMap<NodeId, Arc<[u8]>> = members.into_iter().collect();
         assert!(members.len() <= Self::MEMBERS_MAX, "{} members are too many", members.len());
         let longest = members.values().map(|metadata| metadata.len()).max();
@@ -95,7 +95,7 @@ impl Configuration {
 
     /// Creates an initial configuration of these voters, with empty metadata.
     pub fn of(voters: impl IntoIterator<Item = NodeId>) -> Self {
-        Self::founding(voters.into_iter().map(|node| (node, Arc::default())))
+        Self::initial(voters.into_iter().map(|node| (node, Arc::default())))
     }
 
     /// Returns whether there are no members.
