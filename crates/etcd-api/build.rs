@@ -38,7 +38,7 @@ fn main() -> Result<(), Box<dyn Error>> {
             ".etcdserverpb.AuthUserAddRequest",
             ".etcdserverpb.AuthUserChangePasswordRequest",
         ])
-        .codec_path("crate::FittedCodec")
+        .codec_path("crate::SmallBufferCodec")
         .compile_fds(descriptors)?;
     Ok(())
 }

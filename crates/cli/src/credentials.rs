@@ -56,12 +56,15 @@ impl Credentials {
         };
         let name = input::trim(&name).to_owned();
         let password = match &arguments.password_file {
-            Some(path) => Some(first_line(path)?),
+            Some(path) => Some(read_password_file(path)?),
             None => inline_password.or_else(|| env_variable("PASSWORD")).map(Zeroizing::new),
         };
         let password = match password {
             Some(password) => password,
-            None => ask(&format!("Password of {name}: "), "ALTHING_PASSWORD or --password-file")?,
+            None => prompt_password(
+                &format!("Password of {name}: "),
+                "ALTHING_PASSWORD or --password-file",
+            )?,
         };
         Ok(Self(Some(User { name, password })))
     }
@@ -73,7 +76,7 @@ fn env_variable(name: &str) -> Option<String> {
 }
 
 /// Returns the first line of a file, or of standard input if the path is `-`.
-pub(crate) fn first_line(path: &Path) -> Result<Zeroizing<String>, Failure> {
+pub(crate) fn read_password_file(path: &Path) -> Result<Zeroizing<String>, Failure> {
     let text = input::read_file_or_stdin(path).map(Zeroizing::new).map_err(|error| {
         Failure::usage(format!("cannot read the password in {}", path.display())).cause(error)
     })?;
@@ -81,7 +84,10 @@ pub(crate) fn first_line(path: &Path) -> Result<Zeroizing<String>, Failure> {
 }
 
 /// Prompts for a password. Without a terminal, fails with a hint that names `alternative`.
-pub(crate) fn ask(prompt: &str, alternative: &str) -> Result<Zeroizing<String>, Failure> {
+pub(crate) fn prompt_password(
+    prompt: &str,
+    alternative: &str,
+) -> Result<Zeroizing<String>, Failure> {
     if !std::io::stdin().is_terminal() {
         let cause = "cannot prompt for it without a terminal";
         return Err(Failure::usage("a password is missing")

@@ -121,7 +121,7 @@ impl Target {
 const DIAGNOSIS_TIME_MIN: Duration = Duration::from_secs(1);
 
 async fn open(url: EngineUrl, limit: Duration) -> Result<Althing, Failure> {
-    let opened = timeout(limit, Althing::open(url)).await;
+    let opened = timeout(limit, Althing::connect_with(url)).await;
     let althing = opened.map_err(|_| {
         let message = format!("timed out after {limit:?} waiting for a server");
         let hint = "check that the server is running, or raise --timeout (and --wait, if set)";

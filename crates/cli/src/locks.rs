@@ -45,7 +45,7 @@ pub(crate) async fn run(
     arguments: LocksArguments,
 ) -> Result<Outcome, Failure> {
     let althing = arguments.engine.connect(global).await?;
-    let listing = match althing.lines().await {
+    let listing = match althing.list_resources().await {
         Ok(resources) => {
             let is_wanted = |resource: &Resource| {
                 resource.name().starts_with(&arguments.prefix)
@@ -118,7 +118,7 @@ async fn members_with_state(
     althing: &Althing,
     resource: &Resource,
 ) -> Result<Vec<(Member, State)>, Failure> {
-    let members = althing.places(resource.kind(), resource.name()).await?;
+    let members = althing.list_members(resource.kind(), resource.name()).await?;
     let readers = members.iter().take_while(|member| member.is_shared).count();
     let state = |position: usize| match resource.kind() {
         Kind::Lock | Kind::Election if position == 0 => "holds",

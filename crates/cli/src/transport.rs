@@ -74,7 +74,9 @@ impl Transport {
                 let (certificate, key) =
                     (read_pem_file(&certificate, "--cert")?, read_pem_file(&key, "--key")?);
                 require_pem(PrivateKeyDer::from_pem_slice(&key).is_ok(), "--key", "private key")
-                    .map_err(|failure| failure.cause(key_fault(&String::from_utf8_lossy(&key))))?;
+                    .map_err(|failure| {
+                        failure.cause(private_key_problem(&String::from_utf8_lossy(&key)))
+                    })?;
                 require_pem(is_certificate(&certificate), "--cert", "certificate")?;
                 Some((certificate, key))
             }
@@ -108,7 +110,7 @@ impl Transport {
 
 /// Explains why a private key cannot be parsed. The parser's error is not shown, because it may
 /// quote the key.
-pub(crate) fn key_fault(pem: &str) -> &'static str {
+pub(crate) fn private_key_problem(pem: &str) -> &'static str {
     if pem.contains("ENCRYPTED") {
         "the key is encrypted; decrypt it with `openssl pkey`"
     } else if pem.contains("PRIVATE KEY") && pem.trim().lines().count() == 1 {

@@ -6,7 +6,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::time::Duration;
 
-use althing_etcd_api::{FittedCodec, etcdserverpb as pb};
+use althing_etcd_api::{SmallBufferCodec, etcdserverpb as pb};
 use pb::watch_client::WatchClient;
 use pb::watch_request::RequestUnion;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
@@ -154,7 +154,7 @@ async fn unread_responses_share_a_memory_budget() {
         let (key, range_end) = (b"big-".to_vec().into(), b"big.".to_vec().into());
         let request = pb::RangeRequest { key, range_end, ..Default::default() };
         let path = PathAndQuery::from_static("/etcdserverpb.KV/Range");
-        let codec = FittedCodec::<_, pb::RangeResponse>::default();
+        let codec = SmallBufferCodec::<_, pb::RangeResponse>::default();
         let response = client.server_streaming(tonic::Request::new(request), path, codec).await;
         response.map(tonic::Response::into_inner)
     };

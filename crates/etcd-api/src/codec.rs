@@ -17,15 +17,15 @@ const YIELD_BYTES: usize = 32 << 10;
 /// A protobuf codec like [`tonic_prost::ProstCodec`], with buffers tuned for mostly small and
 /// occasionally very large messages.
 #[derive(Debug)]
-pub struct FittedCodec<T, U>(PhantomData<(T, U)>);
+pub struct SmallBufferCodec<T, U>(PhantomData<(T, U)>);
 
-impl<T, U> Default for FittedCodec<T, U> {
+impl<T, U> Default for SmallBufferCodec<T, U> {
     fn default() -> Self {
         Self(PhantomData)
     }
 }
 
-impl<T, U> Codec for FittedCodec<T, U>
+impl<T, U> Codec for SmallBufferCodec<T, U>
 where
     T: Message + Send + 'static,
     U: Message + Default + Send + 'static,
@@ -44,7 +44,7 @@ where
     }
 }
 
-/// The encoder of [`FittedCodec`].
+/// The encoder of [`SmallBufferCodec`].
 #[derive(Debug)]
 pub struct PresizingEncoder<T>(PhantomData<T>);
 

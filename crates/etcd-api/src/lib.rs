@@ -11,7 +11,7 @@
 mod codec;
 mod secrets;
 
-pub use codec::{FittedCodec, PresizingEncoder};
+pub use codec::{PresizingEncoder, SmallBufferCodec};
 
 /// The encoded file descriptor set, for gRPC reflection.
 pub const DESCRIPTORS: &[u8] = include_bytes!(concat!(env!("OUT_DIR"), "/descriptors.bin"));

@@ -46,7 +46,7 @@ pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> 
     if !matches!(url.hosts(), [host] if host.name == "embedded" && host.port.is_none()) {
         let message = "the only engine of `althing:` is `althing://embedded`";
         let hint = "for a remote cluster use `etcd://HOST:PORT`";
-        return Err(Error::new(ErrorKind::Input, message).hint(hint));
+        return Err(Error::new(ErrorKind::Input, message).with_hint(hint));
     }
     let mut member = start(url).await?;
     member.wait_for_quorum().await?;
@@ -88,13 +88,13 @@ impl EmbeddedNode {
                 let failed = Error::new(ErrorKind::Server, "the embedded member has stopped");
                 Err(match ended {
                     Ok(()) => failed,
-                    Err(error) => failed.caused_by(error),
+                    Err(error) => failed.with_source(error),
                 })
             }
             found = timeout(QUORUM_TIMEOUT, found) => found.map_err(|_| {
                 let message = "timed out waiting for a majority of the members";
                 let hint = "start the other members, and check that they can reach each other";
-                Error::new(ErrorKind::Unreachable, message).hint(hint)
+                Error::new(ErrorKind::Unreachable, message).with_hint(hint)
             }),
         }
     }
@@ -150,7 +150,7 @@ async fn start(url: &mut EngineUrl) -> Result<EmbeddedNode, Error> {
             }
             Err(error) => {
                 let message = "the embedded member cannot start";
-                return Err(Error::new(ErrorKind::Server, message).caused_by(error));
+                return Err(Error::new(ErrorKind::Server, message).with_source(error));
             }
         }
     }
@@ -163,7 +163,7 @@ fn configure(url: &mut EngineUrl) -> Result<(Settings, Listeners), Error> {
         return Err(invalid(
             "the option `data` is missing: an embedded member needs a data folder".to_owned(),
         )
-        .hint(hint));
+        .with_hint(hint));
     };
     let client = listen(url.take("clients").as_deref().unwrap_or("127.0.0.1:0"))?;
     let (members, name, peer) = match url.take("members") {
@@ -194,7 +194,7 @@ fn configure(url: &mut EngineUrl) -> Result<(Settings, Listeners), Error> {
     {
         let message = format!("the connection to the member at {} would not use TLS", remote.peer);
         let hint = "set `cert`, `key` and `ca`, or trust the network with `insecure=true`";
-        return Err(Error::new(ErrorKind::Unsafe, message).hint(hint));
+        return Err(Error::new(ErrorKind::Unsafe, message).with_hint(hint));
     }
     let mut settings = Settings::new(name, data, members);
     settings.peer_tls = tls;
@@ -231,7 +231,7 @@ fn parse_member(text: &str) -> Result<MemberAddress, Error> {
 fn listen(address: &str) -> Result<TcpListener, Error> {
     TcpListener::bind(address).map_err(|error| {
         let message = format!("the embedded member cannot listen on {address}");
-        Error::new(ErrorKind::Server, message).caused_by(error)
+        Error::new(ErrorKind::Server, message).with_source(error)
     })
 }
 
@@ -242,7 +242,7 @@ fn is_in_use(error: &Error) -> bool {
 }
 
 fn cannot_listen(error: io::Error) -> Error {
-    Error::new(ErrorKind::Server, "the embedded member cannot listen").caused_by(error)
+    Error::new(ErrorKind::Server, "the embedded member cannot listen").with_source(error)
 }
 
 /// Returns whether an address is `localhost` or a loopback IP address. Does not resolve names.

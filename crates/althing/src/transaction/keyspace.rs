@@ -13,7 +13,7 @@ use super::connection::StatementError;
 use super::database::{Decider, Prepared, Resolver, check_name};
 use super::dialect::ONE_UNPREPARED_WRITER_HINT;
 use super::id::{BranchId, TransactionId};
-use crate::engines::etcd::changes::{self, Changes};
+use crate::engines::etcd::optimistic::{self, Changes};
 use crate::{Error, ErrorKind};
 
 /// The keyspace of an Althing or etcd cluster. Clones share its connections.
@@ -23,7 +23,7 @@ pub struct Keyspace(pub(super) Arc<Cluster>);
 /// The shared state of a [`Keyspace`].
 pub(super) struct Cluster {
     name: String,
-    keys: changes::Keys,
+    keys: optimistic::OptimisticStore,
 }
 
 /// A transaction's view of a [`Keyspace`]. It tracks reads and buffers writes.
@@ -47,7 +47,7 @@ impl Keyspace {
     /// `althing/transactions/`.
     pub async fn connect(name: &str, url: &str) -> Result<Self, Error> {
         let name = check_name(name)?;
-        let keys = changes::Keys::open(&mut url.parse()?).await?;
+        let keys = optimistic::OptimisticStore::open(&mut url.parse()?).await?;
         Ok(Self(Arc::new(Cluster { name, keys })))
     }
 }
@@ -225,7 +225,7 @@ impl Resolver for Cluster {
     }
 
     async fn delete_old_markers(&self, days: u32) -> Result<bool, StatementError> {
-        self.keys.forget(24 * days).await.map_err(connection_error)
+        self.keys.prune_markers(24 * days).await.map_err(connection_error)
     }
 }
 

@@ -14,7 +14,7 @@ use time::{Duration, OffsetDateTime};
 
 use crate::failure::{Failure, Kind};
 use crate::input;
-use crate::transport::key_fault;
+use crate::transport::private_key_problem;
 
 /// Certificates are backdated by this much to tolerate clock skew.
 const BACKDATE: Duration = Duration::hours(1);
@@ -74,8 +74,8 @@ impl Authority {
             input::read_pem(path).map_err(|error| file_error("read", path, &error).hint(hint))
         };
         let key = read(&files.key)?;
-        let key =
-            KeyPair::from_pem(&key).map_err(|_| file_error("use", &files.key, &key_fault(&key)))?;
+        let key = KeyPair::from_pem(&key)
+            .map_err(|_| file_error("use", &files.key, &private_key_problem(&key)))?;
         let issuer = Issuer::from_ca_cert_pem(&read(&files.certificate)?, key)
             .map_err(|error| file_error("use", &files.certificate, &error))?;
         Ok(Self { folder: folder.to_owned(), issuer })

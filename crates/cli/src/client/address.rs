@@ -79,7 +79,7 @@ impl Address {
     }
 
     /// Returns whether the host is `0.0.0.0` or `[::]`, to which other machines cannot connect.
-    pub(crate) fn is_everywhere(&self) -> bool {
+    pub(crate) fn is_unspecified(&self) -> bool {
         self.0.parse::<SocketAddr>().is_ok_and(|address| address.ip().is_unspecified())
     }
 }

@@ -11,7 +11,7 @@ use althing_etcd_client::{Error, Reason, Retry, Rotation};
 use tokio::time::Instant;
 use tonic::{Response, Status};
 
-pub(crate) use althing_etcd_client::RESPONSE_BYTES_MAX as ANSWER_BYTES_MAX;
+pub(crate) use althing_etcd_client::RESPONSE_BYTES_MAX;
 
 pub(crate) use self::address::{Address, HTTPS};
 pub(crate) use self::errors::{PERMISSION_DENIED, status_failure};
@@ -71,7 +71,7 @@ impl Client {
     }
 
     /// Adds the user, the kind of access and the key to a "permission denied" failure.
-    pub(crate) fn name_access(&self, mut failure: Failure, access: &str, key: &str) -> Failure {
+    pub(crate) fn describe_denial(&self, mut failure: Failure, access: &str, key: &str) -> Failure {
         if failure.message == PERMISSION_DENIED {
             let user = self.etcd.connector().user().map_or("the user", |user| &user.name);
             failure.message = format!("{PERMISSION_DENIED}: {user} may not {access} `{key}`");

@@ -22,7 +22,7 @@ pub(crate) async fn run(
     let mut observer = election.observe()?;
     let mut is_first = true;
     loop {
-        let leader = match observer.next().await {
+        let leader = match observer.changed().await.map(|()| observer.leader()) {
             Ok(leader) => leader,
             // Keep observing during a temporary outage of the engine.
             Err(error) if error.is_transient() && !is_first => {

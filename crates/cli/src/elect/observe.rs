@@ -13,7 +13,7 @@ use crate::kv::show::revision;
 use crate::kv::stub;
 use crate::output::{Format, json_bytes, json_text, print, print_part, printable, shell_word};
 use crate::watch;
-use crate::watch::follow::{End, Following, Told};
+use crate::watch::follow::{ResumingWatch, WatchError, WatchUpdate};
 
 /// Prints the current leader.
 pub(crate) async fn leader(
@@ -49,9 +49,9 @@ pub(crate) async fn observe(
             start_revision: revision + 1,
             ..WatchCreateRequest::default()
         };
-        let mut following = Following::new(client, create).announced();
+        let mut watch = ResumingWatch::new(client, create).log_reconnects();
         if last.is_none() {
-            following.open().await.map_err(watch::failure)?;
+            watch.open().await.map_err(watch::failure)?;
         }
         if last.as_ref().map(Option::as_ref) != Some(candidates.leader()) {
             // Print nothing if there is no leader at the start.
@@ -61,9 +61,9 @@ pub(crate) async fn observe(
             }
         }
         loop {
-            match following.next().await {
-                Ok(Told::Progress(_)) => {}
-                Ok(Told::Events(events)) => {
+            match watch.next().await {
+                Ok(WatchUpdate::Progress(_)) => {}
+                Ok(WatchUpdate::Events(events)) => {
                     for leader in candidates.changes(&events) {
                         if !print_part(&format_leader(leader.as_ref(), format))? {
                             return Ok(Outcome::Done);
@@ -71,8 +71,8 @@ pub(crate) async fn observe(
                     }
                 }
                 // The watch fell behind a compaction. Read the current candidates and start again.
-                Err(End::Compacted { .. }) => break,
-                Err(End::Refused(failure)) => return Err(failure),
+                Err(WatchError::Compacted { .. }) => break,
+                Err(WatchError::Refused(failure)) => return Err(failure),
             }
         }
         last = Some(candidates.leader().cloned());

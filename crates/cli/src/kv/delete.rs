@@ -45,8 +45,9 @@ pub(crate) async fn run(
     };
     let client = global.client()?;
     let access = if arguments.prev { "read and delete" } else { "delete" };
-    let denied =
-        |failure| client.name_access(failure, &arguments.keys.access(access), &arguments.keys.key);
+    let denied = |failure| {
+        client.describe_denial(failure, &arguments.keys.access(access), &arguments.keys.key)
+    };
     let response = client.call(Effect::Write, send).await.map_err(denied)?;
     match global.format() {
         Format::Json => print_json(show::delete_json(&response))?,

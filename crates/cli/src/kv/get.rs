@@ -126,8 +126,9 @@ pub(crate) async fn run(
         async move { stub(channel).range(request).await }
     };
     let client = global.client()?;
-    let denied =
-        |failure| client.name_access(failure, &arguments.keys.access("read"), &arguments.keys.key);
+    let denied = |failure| {
+        client.describe_denial(failure, &arguments.keys.access("read"), &arguments.keys.key)
+    };
     let response = client.call(Effect::Read, send).await.map_err(denied)?;
     let is_single = arguments.keys.is_single();
     if is_single && response.count == 0 && !arguments.options.count_only {

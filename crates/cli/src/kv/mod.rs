@@ -12,7 +12,7 @@ use clap::Subcommand;
 
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
-use crate::client::ANSWER_BYTES_MAX;
+use crate::client::RESPONSE_BYTES_MAX;
 use crate::failure::Failure;
 use crate::transport::Channel;
 
@@ -50,6 +50,6 @@ pub(crate) async fn run(global: &GlobalArguments, command: KvCommand) -> Result<
 /// Returns a gRPC client for the KV service, with raised message size limits.
 pub(crate) fn stub(channel: Channel) -> KvClient<Channel> {
     KvClient::new(channel)
-        .max_decoding_message_size(ANSWER_BYTES_MAX)
-        .max_encoding_message_size(ANSWER_BYTES_MAX)
+        .max_decoding_message_size(RESPONSE_BYTES_MAX)
+        .max_encoding_message_size(RESPONSE_BYTES_MAX)
 }

@@ -60,7 +60,7 @@ pub(crate) async fn run(
     };
     let client = global.client()?;
     let access = if arguments.prev { "read and write" } else { "write" };
-    let denied = |failure| client.name_access(failure, access, &arguments.key);
+    let denied = |failure| client.describe_denial(failure, access, &arguments.key);
     let response = client.call(Effect::Write, send).await.map_err(denied)?;
     let previous = response.prev_kv.as_slice();
     match global.format() {

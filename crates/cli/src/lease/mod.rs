@@ -16,7 +16,7 @@ use clap::{Args, Subcommand};
 
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
-use crate::client::{ANSWER_BYTES_MAX, Client, Effect};
+use crate::client::{Client, Effect, RESPONSE_BYTES_MAX};
 use crate::duration;
 use crate::failure::{Failure, Kind};
 use crate::output::print;
@@ -168,5 +168,5 @@ pub(crate) fn not_found(id: i64) -> Failure {
 }
 
 fn stub(channel: Channel) -> LeaseClient<Channel> {
-    LeaseClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX)
+    LeaseClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
 }

@@ -180,7 +180,7 @@ impl Settings {
     /// Validates the constraints between settings.
     fn check(&self) -> Result<(), Failure> {
         self.check_cluster()?;
-        if self.advertise_client.is_everywhere() {
+        if self.advertise_client.is_unspecified() {
             let address = &self.advertise_client;
             return Err(Failure::usage(format!("cannot advertise {address} to clients"))
                 .cause("other machines cannot connect to a wildcard address")
@@ -258,7 +258,7 @@ impl Settings {
 
 /// Rejects a wildcard peer address, because the cluster stores it for other members to connect to.
 fn require_reachable(address: &Address, hint: &str) -> Result<(), Failure> {
-    if !address.is_everywhere() {
+    if !address.is_unspecified() {
         return Ok(());
     }
     Err(Failure::usage(format!("cannot advertise {address} to peers"))

@@ -7,7 +7,7 @@ use zeroize::Zeroizing;
 
 use super::layers::Layers;
 use crate::client::Address;
-use crate::credentials::first_line;
+use crate::credentials::read_password_file;
 use crate::failure::Failure;
 use crate::input;
 
@@ -45,7 +45,7 @@ impl Security {
     /// Reads the root password if `--root-password-file` is set. Fails if the password is empty.
     pub(crate) fn root_password(&self) -> Result<Option<Zeroizing<String>>, Failure> {
         let Some(path) = &self.root_password else { return Ok(None) };
-        let password = first_line(path)?;
+        let password = read_password_file(path)?;
         if password.is_empty() {
             let message = format!("the first line of {} is empty", path.display());
             return Err(Failure::usage(message)

@@ -142,7 +142,7 @@ fn errors_name_the_source_of_an_invalid_value() {
     for (arguments, environment, expected) in [
         (&["--quota", "much"][..], &[][..], "quota cannot be `much` (flag --quota)"),
         (&[], &[("ALTHING_QUOTA", "much")], "(environment ALTHING_QUOTA)"),
-        (&["--listen-client", "a"], &[], "`a` is no address"),
+        (&["--listen-client", "a"], &[], "invalid address `a`"),
         (&["--snapshot-entries", "0"], &[], "above zero"),
         (&["--initial-cluster", "a"], &[], "not of the form NAME=HOST:PORT"),
         (&["--initial-cluster", "a=h:1,a=h:2"], &[], "a is listed twice"),

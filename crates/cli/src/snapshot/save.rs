@@ -20,7 +20,7 @@ use tonic::Streaming;
 use super::{backup_failure, show};
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
-use crate::client::{ANSWER_BYTES_MAX, Address, Client, Effect, judge};
+use crate::client::{Address, Client, Effect, RESPONSE_BYTES_MAX, status_failure};
 use crate::failure::{Failure, Kind};
 use crate::signals::{Signals, exit_code};
 
@@ -136,7 +136,7 @@ async fn fetch(client: &Client, path: &Path) -> Result<BackupSummary, Failure> {
     let stream = client
         .call(Effect::Read, |channel| async move {
             MaintenanceClient::new(channel)
-                .max_decoding_message_size(ANSWER_BYTES_MAX)
+                .max_decoding_message_size(RESPONSE_BYTES_MAX)
                 .snapshot(SnapshotRequest {})
                 .await
         })
@@ -166,7 +166,7 @@ async fn receive(
                     .cause("the server stopped sending data")
                     .hint("try again, or use another endpoint")
             })?
-            .map_err(|status| judge(&status, address, Effect::Read).0)?;
+            .map_err(|status| status_failure(&status, address))?;
         let Some(response) = response else { break };
         let length = response.blob.len() as u64;
         progress.set_length(progress.position() + length + response.remaining_bytes);

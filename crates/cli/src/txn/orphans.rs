@@ -2,7 +2,9 @@
 
 use std::time::Duration;
 
-use althing::transaction::{Doubt, DoubtKind, MySql, Postgres, Prepared, Refusal, Transactions};
+use althing::transaction::{
+    InDoubt, InDoubtReason, MySql, Postgres, Prepared, StatementError, Transactions,
+};
 use clap::{ArgGroup, Args};
 use serde_json::json;
 
@@ -149,7 +151,7 @@ impl Database {
         found.map_err(|refusal| refused(self.name(), &refusal))
     }
 
-    async fn resolve(&self, name: &str, is_commit: bool) -> Result<(), Refusal> {
+    async fn resolve(&self, name: &str, is_commit: bool) -> Result<(), StatementError> {
         match self {
             Self::Postgres(database) => database.resolve(name, is_commit).await,
             Self::MySql(database) => database.resolve(name, is_commit).await,
@@ -157,7 +159,7 @@ impl Database {
     }
 }
 
-fn refused(database: &str, refusal: &Refusal) -> Failure {
+fn refused(database: &str, refusal: &StatementError) -> Failure {
     let kind = if refusal.code.is_none() { Kind::Unreachable } else { Kind::Other };
     Failure::new(kind, format!("{database} refused: {refusal}"))
 }
@@ -255,16 +257,16 @@ pub(super) async fn sweep(
     }
     let transactions = opening.open().await?;
     let findings = transactions.sweep().await?;
-    let why = |kind: &DoubtKind| match kind {
-        DoubtKind::Unreachable(why) => format!("not resolved: {why}"),
-        DoubtKind::Foreign => "belongs to another decision log or application".to_owned(),
-        DoubtKind::Lost => "committed, but the database has lost it".to_owned(),
-        DoubtKind::NoDatabase => "its database was not given with --database".to_owned(),
+    let why = |kind: &InDoubtReason| match kind {
+        InDoubtReason::Unreachable(why) => format!("not resolved: {why}"),
+        InDoubtReason::Foreign => "belongs to another decision log or application".to_owned(),
+        InDoubtReason::Lost => "committed, but the database has lost it".to_owned(),
+        InDoubtReason::NoDatabase => "its database was not given with --database".to_owned(),
         _ => "in doubt".to_owned(),
     };
     if global.format() == Format::Json {
-        let doubt = |doubt: &Doubt| {
-            let Doubt { database, branch, kind, .. } = doubt;
+        let doubt = |doubt: &InDoubt| {
+            let InDoubt { database, branch, kind, .. } = doubt;
             json!({ "database": database, "name": branch, "why": why(kind) })
         };
         print_json(json!({
@@ -279,6 +281,6 @@ pub(super) async fn sweep(
             print_escaped(&format!("{}: {}: {}", doubt.database, doubt.branch, why(&doubt.kind)))?;
         }
     }
-    let is_lost = findings.doubts.iter().any(|doubt| doubt.kind != DoubtKind::Foreign);
+    let is_lost = findings.doubts.iter().any(|doubt| doubt.kind != InDoubtReason::Foreign);
     Ok(if is_lost { Outcome::Exit(1) } else { Outcome::Done })
 }

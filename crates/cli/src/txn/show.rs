@@ -1,6 +1,6 @@
 //! The output of `althing txn list` and `althing txn show`.
 
-use althing::services::{Operation, Status, Trouble, Work};
+use althing::services::{FailingCall, Operation, Status, Workflow};
 
 use super::list_json;
 use crate::Outcome;
@@ -41,7 +41,7 @@ pub(super) fn one(format: Format, status: &Status) -> Result<Outcome, Failure> {
     }
     print_escaped(&format!("{}: {}", status.id, status.state))?;
     match &status.transaction.work {
-        Work::Saga { saga, answers, .. } => {
+        Workflow::Saga { saga, answers, .. } => {
             for (number, step) in saga.steps.iter().enumerate() {
                 let answered = |about: &&(Operation, usize, bool)| about.1 == number;
                 let word = match answers.iter().rfind(answered) {
@@ -55,14 +55,14 @@ pub(super) fn one(format: Format, status: &Status) -> Result<Outcome, Failure> {
                 print_escaped(&format!("{number}  {word:<8}{}", redact(&step.action)))?;
             }
         }
-        Work::Tcc { reservations, settled, .. } => {
+        Workflow::Tcc { reservations, settled, .. } => {
             for (number, reservation) in reservations.iter().enumerate() {
                 let word = if settled.contains(&number) { "settled" } else { "open" };
                 print_escaped(&format!("{number}  {word:<8}{}", redact(&reservation.confirm)))?;
             }
         }
     }
-    for Trouble { operation, branch, error } in &status.transaction.trouble {
+    for FailingCall { operation, branch, error } in &status.transaction.trouble {
         print_escaped(&format!("{branch}  cannot be {}: {error}", past_participle(*operation)))?;
     }
     Ok(Outcome::Done)
@@ -79,12 +79,12 @@ const fn past_participle(operation: Operation) -> &'static str {
 
 /// Returns the transaction's kind, its number of settled branches, and its total number of
 /// branches.
-fn progress(work: &Work) -> (&'static str, usize, usize) {
+fn progress(work: &Workflow) -> (&'static str, usize, usize) {
     match work {
-        Work::Saga { saga, answers, .. } => {
+        Workflow::Saga { saga, answers, .. } => {
             let is_answered = |number: &usize| answers.iter().any(|(_, step, _)| step == number);
             ("saga", (0..saga.steps.len()).filter(is_answered).count(), saga.steps.len())
         }
-        Work::Tcc { reservations, settled, .. } => ("tcc", settled.len(), reservations.len()),
+        Workflow::Tcc { reservations, settled, .. } => ("tcc", settled.len(), reservations.len()),
     }
 }

@@ -12,7 +12,7 @@ use super::{AuthClient, change, check_name, explain_not_found, query, show};
 use crate::Outcome;
 use crate::arguments::GlobalArguments;
 use crate::client::Client;
-use crate::credentials::{ask, first_line};
+use crate::credentials::{prompt_password, read_password_file};
 use crate::failure::{Failure, Kind};
 use crate::output::print;
 
@@ -98,11 +98,12 @@ struct NewPassword {
 impl NewPassword {
     fn find(&self, name: &str) -> Result<Zeroizing<String>, Failure> {
         let password = match &self.new_password_file {
-            Some(path) => first_line(path)?,
+            Some(path) => read_password_file(path)?,
             None => {
                 let question = format!("New password for {name}: ");
-                let typed = ask(&question, "--new-password-file FILE")?;
-                if *typed != *ask("Repeat the password: ", "--new-password-file FILE")? {
+                let typed = prompt_password(&question, "--new-password-file FILE")?;
+                if *typed != *prompt_password("Repeat the password: ", "--new-password-file FILE")?
+                {
                     return Err(Failure::new(Kind::Other, "the passwords do not match"));
                 }
                 typed

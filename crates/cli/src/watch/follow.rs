@@ -13,7 +13,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tokio_stream::StreamExt as _;
 use tonic::{Status, Streaming};
 
-use crate::client::{ANSWER_BYTES_MAX, Client, rotation_failure, status_failure};
+use crate::client::{Client, RESPONSE_BYTES_MAX, rotation_failure, status_failure};
 use crate::failure::{Failure, Kind};
 use crate::kv::show::revision;
 use crate::output::printable;
@@ -24,7 +24,7 @@ const BACKOFF_MAX: Duration = Duration::from_secs(2);
 
 /// A watch with endpoint failover.
 #[derive(Debug)]
-pub(crate) struct Following {
+pub(crate) struct ResumingWatch {
     rotation: Rotation,
     /// The request for the next connection. Its start revision is the first undelivered one, or
     /// zero until a server has reported the current revision.
@@ -37,7 +37,7 @@ pub(crate) struct Following {
 
 /// One delivery of a watch.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Told {
+pub(crate) enum WatchUpdate {
     /// Events in order. The events of one revision are never split.
     Events(Vec<Event>),
     /// There are no further events up to and including this revision.
@@ -46,7 +46,7 @@ pub(crate) enum Told {
 
 /// Why a watch cannot continue.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum WatchError {
     /// The next revision to deliver has been compacted.
     Compacted {
         /// The first undelivered revision.
@@ -58,7 +58,7 @@ pub(crate) enum End {
     Refused(Failure),
 }
 
-impl Following {
+impl ResumingWatch {
     /// Creates a watch. It connects in [`Self::open`] or [`Self::next`].
     pub(crate) fn new(client: &Client, create: WatchCreateRequest) -> Self {
         // Progress notifications advance the resume revision of an idle watch, so that compaction
@@ -75,12 +75,12 @@ impl Following {
     }
 
     /// Reports lost and restored connections on standard error.
-    pub(crate) fn announced(self) -> Self {
+    pub(crate) fn log_reconnects(self) -> Self {
         Self { logs_reconnects: true, ..self }
     }
 
     /// Starts the watch on the first endpoint that accepts it. Tries each endpoint once.
-    pub(crate) async fn open(&mut self) -> Result<(), End> {
+    pub(crate) async fn open(&mut self) -> Result<(), WatchError> {
         let mut causes = Vec::new();
         let mut kind = Kind::Unreachable;
         for _ in 0..self.rotation.client().endpoints().len() {
@@ -96,12 +96,12 @@ impl Following {
         }
         let failure =
             Failure::new(kind, "cannot start the watch on any endpoint").cause(causes.join("; "));
-        Err(End::Refused(failure.hint("`althing status` shows which nodes are up")))
+        Err(WatchError::Refused(failure.hint("`althing status` shows which nodes are up")))
     }
 
     /// Returns the next delivery. Reconnects without a time limit. Cancel safe: no event is
     /// skipped.
-    pub(crate) async fn next(&mut self) -> Result<Told, End> {
+    pub(crate) async fn next(&mut self) -> Result<WatchUpdate, WatchError> {
         loop {
             let Some(responses) = &mut self.responses else {
                 self.resume().await?;
@@ -130,7 +130,7 @@ impl Following {
     }
 
     /// Tries the endpoints in turn, with backoff, until one accepts the watch.
-    async fn resume(&mut self) -> Result<(), End> {
+    async fn resume(&mut self) -> Result<(), WatchError> {
         loop {
             match self.start().await {
                 Ok(()) => {
@@ -154,7 +154,7 @@ impl Following {
         let channel = self.rotation.channel().await;
         let channel = channel.map_err(|error| rotation_failure(&error, &self.rotation));
         let channel = channel.map_err(|failure| match failure.kind {
-            Kind::Denied => StartError::Permanent(End::Refused(failure)),
+            Kind::Denied => StartError::Permanent(WatchError::Refused(failure)),
             kind => StartError::Transient(kind, failure.cause.unwrap_or(failure.message)),
         })?;
         let create = RequestUnion::CreateRequest(self.create.clone());
@@ -162,7 +162,7 @@ impl Following {
         // The request stream stays open, because closing it would end the watch.
         let requests = tokio_stream::once(create).chain(tokio_stream::pending());
         let request = require_leader(requests);
-        let mut stub = WatchClient::new(channel).max_decoding_message_size(ANSWER_BYTES_MAX);
+        let mut stub = WatchClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX);
         let responses = timeout_at(deadline, async {
             let mut responses = stub.watch(request).await?.into_inner();
             let first = responses.message().await?;
@@ -200,10 +200,13 @@ impl Following {
 
     /// Converts a response and advances the resume revision. Returns `None` for the creation
     /// response.
-    fn handle_response(&mut self, response: WatchResponse) -> Result<Option<Told>, End> {
+    fn handle_response(
+        &mut self,
+        response: WatchResponse,
+    ) -> Result<Option<WatchUpdate>, WatchError> {
         if response.compact_revision > 0 {
             let wanted = self.create.start_revision;
-            return Err(End::Compacted { wanted, compacted: response.compact_revision });
+            return Err(WatchError::Compacted { wanted, compacted: response.compact_revision });
         }
         if response.canceled {
             let address = self.rotation.endpoint();
@@ -214,7 +217,7 @@ impl Following {
             }
             let failure = Failure::new(Kind::Other, format!("{address} cancelled the watch"));
             let failure = if cause.is_empty() { failure } else { failure.cause(cause) };
-            return Err(End::Refused(failure));
+            return Err(WatchError::Refused(failure));
         }
         if response.created {
             return Ok(None);
@@ -226,9 +229,9 @@ impl Following {
         self.create.start_revision = self.create.start_revision.max(delivered + 1);
         let is_progress = response.events.is_empty();
         Ok(Some(if is_progress {
-            Told::Progress(delivered)
+            WatchUpdate::Progress(delivered)
         } else {
-            Told::Events(response.events)
+            WatchUpdate::Events(response.events)
         }))
     }
 
@@ -245,8 +248,8 @@ impl Following {
         self.rotation.fail_over();
     }
 
-    fn refused(&self, status: &Status) -> End {
-        End::Refused(status_failure(status, self.rotation.endpoint()))
+    fn refused(&self, status: &Status) -> WatchError {
+        WatchError::Refused(status_failure(status, self.rotation.endpoint()))
     }
 
     fn log(&self, text: &str) {
@@ -262,5 +265,5 @@ enum StartError {
     /// Another endpoint, or a later attempt, may succeed.
     Transient(Kind, String),
     /// Retrying cannot help.
-    Permanent(End),
+    Permanent(WatchError),
 }

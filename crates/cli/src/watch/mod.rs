@@ -19,7 +19,7 @@ use crate::input::Tolerant;
 use crate::kv::keys::KeyArguments;
 use crate::output::{Format, print_part};
 use crate::signals::ending_code;
-use follow::{End, Following, Told};
+use follow::{ResumingWatch, WatchError, WatchUpdate};
 
 /// Arguments of `althing watch`.
 #[derive(Args, Debug)]
@@ -91,21 +91,21 @@ pub(crate) async fn run(
 ) -> Result<Outcome, Failure> {
     let client = global.client()?;
     let format = global.format();
-    let mut following = Following::new(&client, arguments.request()?).announced();
+    let mut watch = ResumingWatch::new(&client, arguments.request()?).log_reconnects();
     let keys = &arguments.keys;
-    let denied = |end| client.name_access(failure(end), &keys.access("read"), &keys.key);
-    following.open().await.map_err(denied)?;
+    let denied = |end| client.describe_denial(failure(end), &keys.access("read"), &keys.key);
+    watch.open().await.map_err(denied)?;
     if format == Format::Table && arguments.command.is_empty() {
         print_part(show::heading().as_bytes())?;
     }
     let mut left = arguments.events.unwrap_or(u64::MAX);
     loop {
-        let is_output_open = match following.next().await.map_err(failure)? {
-            Told::Progress(revision) if arguments.progress => {
+        let is_output_open = match watch.next().await.map_err(failure)? {
+            WatchUpdate::Progress(revision) if arguments.progress => {
                 print_part(show::progress(revision, format).as_bytes())?
             }
-            Told::Progress(_) => true,
-            Told::Events(events) => {
+            WatchUpdate::Progress(_) => true,
+            WatchUpdate::Events(events) => {
                 let wanted = usize::try_from(left).unwrap_or(usize::MAX).min(events.len());
                 left -= wanted as u64;
                 handle_events(&events[..wanted], &arguments.command, format).await?
@@ -179,10 +179,10 @@ async fn run_command(
 }
 
 /// Converts the error of a watch to a message and an exit code.
-pub(crate) fn failure(end: End) -> Failure {
+pub(crate) fn failure(end: WatchError) -> Failure {
     match end {
-        End::Refused(failure) => failure,
-        End::Compacted { wanted, compacted } => {
+        WatchError::Refused(failure) => failure,
+        WatchError::Compacted { wanted, compacted } => {
             let message = format!(
                 "revision {wanted} is no longer available: the history was compacted up to \
                  {compacted}"

@@ -42,8 +42,8 @@ impl WaitArguments {
     /// Applies `--wait` or `--no-wait` to a request.
     pub(crate) fn limit(self, acquire: Acquire) -> Acquire {
         match self.wait {
-            Some(limit) => acquire.within(limit),
-            None if self.no_wait => acquire.at_once(),
+            Some(limit) => acquire.wait(limit),
+            None if self.no_wait => acquire.no_wait(),
             None => acquire,
         }
     }

@@ -1,6 +1,6 @@
 //! Sends any API call, given as JSON, over gRPC or the gateway.
 
-use althing_etcd_api::{FittedCodec, etcdserverpb as pb, v3electionpb, v3lockpb};
+use althing_etcd_api::{SmallBufferCodec, etcdserverpb as pb, v3electionpb, v3lockpb};
 use http::uri::PathAndQuery;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -37,7 +37,7 @@ where
     let mut client = Grpc::new(channel);
     client.ready().await.expect("the node listens");
     let path: PathAndQuery = path.parse().expect("a path");
-    let response = client.streaming(request, path, FittedCodec::<Q, A>::default()).await?;
+    let response = client.streaming(request, path, SmallBufferCodec::<Q, A>::default()).await?;
     let message = response.into_inner().message().await?;
     Ok(serde_json::to_string(&message).expect("every message has a JSON form"))
 }

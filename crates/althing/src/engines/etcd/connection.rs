@@ -75,7 +75,7 @@ fn tls_from_url(url: &mut EngineUrl) -> Result<Tls, Error> {
             let missing = if certificate.is_some() { "key" } else { "cert" };
             let message = format!("the option `{missing}` of the URL is missing");
             let hint = "a client certificate needs both `cert` and `key`";
-            return Err(Error::new(ErrorKind::Input, message).hint(hint));
+            return Err(Error::new(ErrorKind::Input, message).with_hint(hint));
         }
     };
     Ok(Tls { ca, identity })

@@ -18,17 +18,17 @@ pub(super) fn convert(error: ClientError) -> Error {
     match error {
         ClientError::Status { endpoint, status }
         | ClientError::Authenticate { endpoint, status } => {
-            from_status(&status, &endpoint).caused_by(status)
+            from_status(&status, &endpoint).with_source(status)
         }
         ClientError::TlsConfig { source, .. } => {
             Error::new(ErrorKind::Input, "the TLS options of the URL are invalid")
-                .hint("check that the files of `cacert`, `cert` and `key` are PEM")
-                .caused_by(source)
+                .with_hint("check that the files of `cacert`, `cert` and `key` are PEM")
+                .with_source(source)
         }
         ClientError::Connect { endpoint, source } => {
             unreachable(format!("cannot reach {endpoint}"))
-                .hint(TlsFault::of(&source).map_or(NOT_RUNNING, tls_hint))
-                .caused_by(source)
+                .with_hint(TlsFault::of(&source).map_or(NOT_RUNNING, tls_hint))
+                .with_source(source)
         }
         ClientError::ConnectTimeout { endpoint, limit } => {
             unreachable(format!("timed out connecting to {endpoint} after {limit:?}"))
@@ -40,8 +40,8 @@ pub(super) fn convert(error: ClientError) -> Error {
             let all = unreachable(format!("cannot reach a member at {}", endpoints.join(", ")));
             match causes.pop().map(convert) {
                 Some(only) if endpoints.len() == 1 => only,
-                Some(last) => all.hint(NOT_RUNNING).caused_by(last),
-                None => all.hint(NOT_RUNNING),
+                Some(last) => all.with_hint(NOT_RUNNING).with_source(last),
+                None => all.with_hint(NOT_RUNNING),
             }
         }
         ClientError::MalformedToken { endpoint } => {
@@ -59,29 +59,33 @@ fn from_status(status: &Status, endpoint: &str) -> Error {
     let refused =
         |kind| Error::new(kind, format!("{endpoint} refused: {}", server_message(status)));
     match Reason::of(status) {
-        Reason::NoLeader => error(Unreachable, "the cluster has no leader").hint(NO_MAJORITY),
+        Reason::NoLeader => error(Unreachable, "the cluster has no leader").with_hint(NO_MAJORITY),
         Reason::Witness => refused(Unreachable),
         Reason::Learner => error(Unreachable, "the member is a learner and serves no clients")
-            .hint("list voting members in the URL"),
+            .with_hint("list voting members in the URL"),
         Reason::TooManyRequests => error(Unreachable, "too many requests"),
         Reason::NotSent => error(Unreachable, "the connection closed before the request was sent")
-            .hint(TLS_MISMATCH),
-        Reason::Tls(fault) => error(Unreachable, "the TLS handshake failed").hint(tls_hint(fault)),
+            .with_hint(TLS_MISMATCH),
+        Reason::Tls(fault) => {
+            error(Unreachable, "the TLS handshake failed").with_hint(tls_hint(fault))
+        }
         Reason::Interrupted => {
             Error::new(Unknown, format!("{endpoint} did not complete the request"))
         }
         Reason::LeaseNotFound => error(Lost, "the lease has expired or was revoked"),
         Reason::AuthRequired => error(Denied, "authentication required")
-            .hint("name a user in the URL: etcd://USER:PASSWORD@HOST"),
+            .with_hint("name a user in the URL: etcd://USER:PASSWORD@HOST"),
         Reason::AuthFailed => error(Denied, "invalid user name or password"),
         Reason::InvalidToken => refused(Denied),
-        Reason::PermissionDenied => error(Denied, "permission denied for these keys").hint(
+        Reason::PermissionDenied => error(Denied, "permission denied for these keys").with_hint(
             "grant access with `role grant-permission ROLE readwrite NAME/ --prefix` of `althing` \
              or `etcdctl`",
         ),
-        Reason::NoSpace => error(Server, "the storage quota is exceeded").hint(FREE_SPACE),
+        Reason::NoSpace => error(Server, "the storage quota is exceeded").with_hint(FREE_SPACE),
         Reason::RequestTooLarge => error(Server, "the request exceeds the cluster's size limit"),
-        Reason::Unimplemented => refused(Server).hint("check that this is an etcd v3 client port"),
+        Reason::Unimplemented => {
+            refused(Server).with_hint("check that this is an etcd v3 client port")
+        }
         Reason::Compacted | Reason::FutureRevision | Reason::Other => refused(Server),
     }
 }
@@ -113,7 +117,7 @@ pub(super) fn while_connecting(error: Error) -> Error {
         None => format!("{NO_MAJORITY}; {TLS_MISMATCH}"),
         Some(_) => TLS_MISMATCH.to_owned(),
     };
-    error.hint(hint).with_kind(ErrorKind::Unreachable)
+    error.with_hint(hint).with_kind(ErrorKind::Unreachable)
 }
 
 /// Returns `None` if an authenticated user lacks the permission for a request.

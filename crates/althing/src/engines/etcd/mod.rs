@@ -14,15 +14,15 @@
 //! - `timeout_ms`: the timeout of a request over all endpoints, 5000 by default.
 //! - `cacert`, `cert`, `key`: the PEM files for `etcds:`.
 
-#[cfg(feature = "transactions")]
-pub(crate) mod changes;
 mod connection;
 mod entries;
 mod errors;
+#[cfg(feature = "transactions")]
+pub(crate) mod fenced_range;
 mod keys;
 mod leases;
 #[cfg(feature = "transactions")]
-pub(crate) mod ledger;
+pub(crate) mod optimistic;
 mod queues;
 mod store;
 mod watches;
@@ -98,7 +98,7 @@ async fn connect(url: &mut EngineUrl) -> Result<Etcd, Error> {
     if !url.path().is_empty() {
         let message = format!("`{}:` URLs have no path", url.scheme());
         let hint = "set a key prefix with `?prefix=`";
-        return Err(Error::new(ErrorKind::Input, message).hint(hint));
+        return Err(Error::new(ErrorKind::Input, message).with_hint(hint));
     }
     let store = Store::new(&client);
     let guarantees = query_guarantees(&store, &client).await.map_err(errors::while_connecting)?;
@@ -130,7 +130,7 @@ async fn query_guarantees(store: &Store, client: &Client) -> Result<Guarantees, 
         let (major, minor) = VERSION_MIN;
         let message = format!("{engine} is too old");
         let hint = format!("upgrade to etcd {major}.{minor} or later");
-        return Err(Error::new(ErrorKind::Unsupported, message).hint(hint));
+        return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
     }
     let list = MemberListRequest { linearizable: true };
     let list = async |channel| ClusterClient::new(channel).member_list(list).await;

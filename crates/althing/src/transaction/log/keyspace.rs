@@ -8,7 +8,7 @@ use async_trait::async_trait;
 use tokio::sync::{mpsc, oneshot};
 
 use super::{BranchDatabases, DecisionLog, await_flush};
-use crate::engines::etcd::ledger::{Ledger, WRITES_MAX};
+use crate::engines::etcd::fenced_range::{FencedRange, WRITES_MAX};
 use crate::transaction::id::TransactionId;
 use crate::url::EngineUrl;
 use crate::{Error, ErrorKind};
@@ -24,7 +24,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 #[derive(Debug)]
 pub(super) struct KeyspaceLog {
     log_id: u64,
-    ledger: Arc<Ledger>,
+    fenced_range: Arc<FencedRange>,
     requests: mpsc::Sender<Request>,
 }
 
@@ -38,15 +38,16 @@ enum Request {
 
 impl KeyspaceLog {
     pub(super) async fn open(url: EngineUrl) -> Result<Self, Error> {
-        let ledger = Ledger::seize(url, &format!("{:016x}", rand::random::<u64>())).await?;
-        let log_id = u64::from_str_radix(ledger.title(), 16).map_err(|error| {
+        let fenced_range =
+            FencedRange::take_over(url, &format!("{:016x}", rand::random::<u64>())).await?;
+        let log_id = u64::from_str_radix(fenced_range.identity(), 16).map_err(|error| {
             let message = "the decision log in the cluster has an invalid ID";
             Error::new(ErrorKind::Server, message).with_source(error)
         })?;
-        let ledger = Arc::new(ledger);
+        let fenced_range = Arc::new(fenced_range);
         let (requests, receiver) = mpsc::channel(QUEUED_REQUESTS_MAX);
-        tokio::spawn(serve(ledger.clone(), receiver));
-        Ok(Self { log_id, ledger, requests })
+        tokio::spawn(serve(fenced_range.clone(), receiver));
+        Ok(Self { log_id, fenced_range, requests })
     }
 }
 
@@ -61,7 +62,7 @@ fn taken_over() -> Error {
 }
 
 /// Writes queued requests in batches, one batch at a time.
-async fn serve(ledger: Arc<Ledger>, mut requests: mpsc::Receiver<Request>) {
+async fn serve(fenced_range: Arc<FencedRange>, mut requests: mpsc::Receiver<Request>) {
     let mut batch = Vec::new();
     while requests.recv_many(&mut batch, WRITES_MAX).await > 0 {
         let (mut entries, mut responses, mut ended) = (Vec::new(), Vec::new(), Vec::new());
@@ -77,7 +78,7 @@ async fn serve(ledger: Arc<Ledger>, mut requests: mpsc::Receiver<Request>) {
             }
         }
         if !entries.is_empty() {
-            let written = write(&ledger, &entries).await;
+            let written = write(&fenced_range, &entries).await;
             for response in responses {
                 // The caller may have stopped waiting. The decision stands regardless.
                 let _ = response.send(written.clone());
@@ -85,7 +86,7 @@ async fn serve(ledger: Arc<Ledger>, mut requests: mpsc::Receiver<Request>) {
         }
         if !ended.is_empty() {
             // If this fails, a sweep finds the transactions finished and deletes them.
-            let _ = ledger.delete(&ended).await;
+            let _ = fenced_range.delete(&ended).await;
         }
         for response in flushes {
             // The caller may have stopped waiting.
@@ -96,10 +97,10 @@ async fn serve(ledger: Arc<Ledger>, mut requests: mpsc::Receiver<Request>) {
 
 /// Retries until the write succeeds or the log is taken over. A write that may still arrive must
 /// not be reported as failed.
-async fn write(ledger: &Ledger, entries: &[(String, String)]) -> Result<(), Error> {
+async fn write(fenced_range: &FencedRange, entries: &[(String, String)]) -> Result<(), Error> {
     let mut is_in_doubt = false;
     loop {
-        match ledger.write(entries).await {
+        match fenced_range.write(entries).await {
             Ok(true) => return Ok(()),
             // An earlier attempt may have succeeded before the takeover, and the new coordinator
             // may have finished the transaction since.
@@ -164,7 +165,7 @@ impl DecisionLog for KeyspaceLog {
             written.await.map_err(|_| shutting_down())
         };
         await_flush(flushed).await?;
-        let entries = self.ledger.read().await?.ok_or_else(fenced)?;
+        let entries = self.fenced_range.read().await?.ok_or_else(fenced)?;
         let entry = |(key, value): (String, String)| {
             let databases = parse_databases(&value);
             databases.and_then(|databases| Some((key.parse().ok()?, databases))).ok_or_else(|| {

@@ -23,7 +23,7 @@ use crate::url::EngineUrl;
 
 /// Optimistic access to the keys under one prefix.
 #[derive(Debug)]
-pub(crate) struct Keys {
+pub(crate) struct OptimisticStore {
     store: Store,
     prefix: String,
 }
@@ -42,7 +42,7 @@ const COMMITTED: &[u8] = b"committed";
 /// The value of a commit marker that prevents its transaction from committing.
 const FORBIDDEN: &[u8] = b"forbidden";
 
-impl Keys {
+impl OptimisticStore {
     /// Connects to the cluster of a URL. Fails immediately if the user may not write commit
     /// markers.
     pub(crate) async fn open(url: &mut EngineUrl) -> Result<Self, Error> {
@@ -100,7 +100,7 @@ impl Keys {
     /// how often that lease has expired. After enough hours, every key created up to the milestone
     /// is old enough, including the milestone. One long lease would not work, because etcd restarts
     /// every TTL when the leader changes.
-    pub(crate) async fn forget(&self, hours: u32) -> Result<bool, Error> {
+    pub(crate) async fn prune_markers(&self, hours: u32) -> Result<bool, Error> {
         /// Maximum number of deletions per transaction, within etcd's limit of operations.
         const BATCH_MAX: i64 = 100;
         const HOUR: Duration = Duration::from_secs(60 * 60);

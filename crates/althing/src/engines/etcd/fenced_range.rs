@@ -11,58 +11,59 @@ use crate::{Error, ErrorKind};
 
 /// Exclusive access to the keys under one prefix, until another writer takes over.
 #[derive(Debug)]
-pub(crate) struct Ledger {
+pub(crate) struct FencedRange {
     store: Store,
     prefix: String,
     /// The revision at which this writer took over. Every request is conditional on it.
     takeover_revision: i64,
     /// The value of the writer key. The first writer sets it, and it never changes.
-    title: String,
+    identity: String,
 }
 
 /// Maximum number of writes per transaction, within etcd's limit of operations.
 pub(crate) const WRITES_MAX: usize = 100;
 
-impl Ledger {
-    /// Takes over the range and fences the previous writer. Stores `title` only if the range is
+impl FencedRange {
+    /// Takes over the range and fences the previous writer. Stores `identity` only if the range is
     /// new.
-    pub(crate) async fn seize(mut url: EngineUrl, title: &str) -> Result<Self, Error> {
+    pub(crate) async fn take_over(mut url: EngineUrl, identity: &str) -> Result<Self, Error> {
         let prefix = keys::prefix(&mut url);
         let store = Store::new(&client_from_url(&mut url)?);
         let name = url.path().trim_matches('/');
         if name.is_empty() {
             let message = "the URL of a decision log must end with the log's name";
             return Err(
-                Error::new(ErrorKind::Input, message).hint("for example `etcd://host/bank`")
+                Error::new(ErrorKind::Input, message).with_hint("for example `etcd://host/bank`")
             );
         }
         let prefix = format!("{prefix}althing/decisions/{name}/");
-        let mut ledger = Self { store, prefix, takeover_revision: 0, title: title.to_owned() };
-        let key = ledger.writer_key();
+        let mut fenced_range =
+            Self { store, prefix, takeover_revision: 0, identity: identity.to_owned() };
+        let key = fenced_range.writer_key();
         loop {
             let found =
-                ledger.store.range(get_key(&key)).await.map_err(errors::while_connecting)?;
+                fenced_range.store.range(get_key(&key)).await.map_err(errors::while_connecting)?;
             let condition = match found.kvs.first() {
                 Some(found) => {
-                    ledger.title = String::from_utf8_lossy(&found.value).into_owned();
+                    fenced_range.identity = String::from_utf8_lossy(&found.value).into_owned();
                     modified_at(&key, found.mod_revision)
                 }
                 None => created_at(&key, 0),
             };
-            let write = vec![put(&key, ledger.title.as_bytes(), 0)];
+            let write = vec![put(&key, fenced_range.identity.as_bytes(), 0)];
             // A retried request may fail against its own first attempt. The loop then repeats.
-            let done = ledger.store.transact(Retry::Safe, Some(condition), write, vec![]);
+            let done = fenced_range.store.transact(Retry::Safe, Some(condition), write, vec![]);
             let done = done.await?;
             if done.succeeded {
-                ledger.takeover_revision = done.revision;
-                return Ok(ledger);
+                fenced_range.takeover_revision = done.revision;
+                return Ok(fenced_range);
             }
         }
     }
 
     /// Returns the value that the first writer stored.
-    pub(crate) fn title(&self) -> &str {
-        &self.title
+    pub(crate) fn identity(&self) -> &str {
+        &self.identity
     }
 
     /// Writes at most [`WRITES_MAX`] entries atomically. Returns `false` if this writer is fenced.
