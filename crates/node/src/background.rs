@@ -43,7 +43,7 @@ pub(crate) fn spawn_tasks(
 /// Publishes this member's name and client URLs in the keyspace, unless they are up to date. Peer
 /// URLs belong to the configuration and are not published here.
 async fn publish_member(settings: Settings, handle: Handle) {
-    let id = handle.node();
+    let id = handle.node;
     let member = Member {
         id,
         name: settings.name.clone(),
@@ -53,7 +53,7 @@ async fn publish_member(settings: Settings, handle: Handle) {
     loop {
         // A linearizable read brings the local member record up to date.
         if handle.linearizable().await.is_ok() {
-            if handle.keyspace().members().get(&id) == Some(&member) {
+            if handle.shared.keyspace().members().get(&id) == Some(&member) {
                 return;
             }
             if handle.is_witness() {
@@ -89,13 +89,13 @@ async fn auto_compact(retention: Retention, clock: Clock, handle: Handle) {
     loop {
         tokio::time::sleep(interval).await;
         let (current, compacted) = {
-            let keyspace = handle.keyspace();
+            let keyspace = handle.shared.keyspace();
             (keyspace.revision(), keyspace.compacted_revision())
         };
         let too_old =
             timeline.observe(clock.now(), current).filter(|revision| *revision > compacted);
         let Some(revision) = too_old else { continue };
-        if handle.status().leader == Some(handle.node()) {
+        if handle.status().leader == Some(handle.node) {
             match handle.propose(&Principal::Server, Command::Compact { revision }).await {
                 Ok(_) => tracing::info!("compacted the history up to revision {revision}"),
                 // The next round retries, unless a client has already compacted further.

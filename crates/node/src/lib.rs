@@ -53,8 +53,8 @@ pub mod client;
 
 pub use althing_storage::OpenError;
 pub use consensus::Consensus;
-pub use handle::{Applied, Handle, MemberStatus, RequestError, Status};
-pub use members::{ChangeError, MemberError};
+pub use handle::{Applied, Handle, MemberStatus, NodeState, RequestError, Status};
+pub use members::{ChangeError, MemberError, NewMember};
 pub use metrics::Metrics;
 pub use node::{Listeners, Node, NodeError};
 pub use offline_backup::{OfflineBackupError, salvage};

@@ -380,7 +380,7 @@ async fn graceful_shutdown(
     let leader_lost = async {
         let mut leader_seen_at = Instant::now();
         loop {
-            if shared.published.has_leader() {
+            if shared.has_leader() {
                 leader_seen_at = Instant::now();
             } else if leader_seen_at.elapsed() >= no_leader_timeout {
                 return;

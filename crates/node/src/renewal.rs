@@ -40,7 +40,7 @@ impl Handle {
         &self,
         request: LeaseRequest,
     ) -> Result<Option<LeaseTtl>, RequestError> {
-        let deadline = Instant::now() + self.request_timeout();
+        let deadline = Instant::now() + self.limits.timeout;
         loop {
             let sent_at = Instant::now();
             let last_error = match self.request_from_leader(request).await {
@@ -80,7 +80,7 @@ impl Handle {
         if self.applied_ballot() > response.ballot {
             return Ok(None);
         }
-        let exists = self.keyspace().lease(lease).is_some();
+        let exists = self.shared.keyspace().lease(lease).is_some();
         if response.time.is_none() && exists {
             // The leader has not applied the grant yet, or the expiry is not committed yet.
             return Ok(None);

@@ -70,7 +70,7 @@ impl Api {
     pub(super) fn alarms(&self) -> BTreeSet<Alarm> {
         let mut alarms = self.handle.alarms();
         if self.is_out_of_space() {
-            alarms.insert(Alarm { kind: AlarmKind::NoSpace, member: self.handle.node().number() });
+            alarms.insert(Alarm { kind: AlarmKind::NoSpace, member: self.handle.node.number() });
         }
         alarms
     }

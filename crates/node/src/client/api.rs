@@ -263,14 +263,14 @@ impl Api {
     /// Whether writes are rejected because of the quota.
     pub(super) fn is_out_of_space(&self) -> bool {
         let status = self.handle.status();
-        self.handle.has_space_alarm()
+        self.handle.space_alarm.is_raised()
             || status.database_bytes.saturating_add(TYPICAL_WRITE_BYTES) > status.quota_bytes
     }
 
     pub(super) fn header(&self, revision: i64, raft_term: u64) -> pb::ResponseHeader {
         pb::ResponseHeader {
-            cluster_id: self.handle.cluster().0,
-            member_id: self.handle.node().number(),
+            cluster_id: self.handle.cluster.0,
+            member_id: self.handle.node.number(),
             revision,
             // Never report an older term than the current one: clients treat a decreasing term as a
             // sign of a stale member.
@@ -325,7 +325,7 @@ impl Api {
         call: impl Future<Output = Result<T, Status>>,
     ) -> Result<T, Status> {
         let response = call.await;
-        self.handle.metrics().requests.record(method, code(&response));
+        self.handle.metrics.requests.record(method, code(&response));
         response
     }
 }

@@ -3,15 +3,15 @@
 //! The API handlers cannot reach the underlying [`Handle`]. Every method that reads or writes keys
 //! takes a [`Principal`], so a handler that skips authentication does not compile.
 
-use std::collections::BTreeSet;
+use std::ops::Deref;
 use std::sync::Arc;
 use std::time::Instant;
 
-use althing_core::{ClusterId, NodeId};
+use althing_core::NodeId;
 use althing_keyspace::{
-    AccessRequest, Alarm, AlarmKind, AuthState, Command, EventRef, Key, KeyRange, LeaseTtl,
-    Operation, PasswordHash, Principal, Range, RangeReply, Rejection, SignIn, Snapshot, Txn,
-    TxnReply, View, validate, validate_range, validate_txn,
+    AccessRequest, AuthState, Command, EventRef, Key, KeyRange, LeaseTtl, Operation, PasswordHash,
+    Principal, Range, RangeReply, Rejection, SignIn, Snapshot, Txn, TxnReply, View, validate,
+    validate_range, validate_txn,
 };
 use tonic::Status;
 
@@ -20,20 +20,28 @@ use super::blocking::run_blocking;
 use super::credentials::{CertificateName, Credentials};
 use super::status;
 use super::traces::in_span;
-use crate::handle::{Applied, Handle, RequestError};
-use crate::metrics::Metrics;
+use crate::handle::{Applied, Handle, NodeState, RequestError};
+use crate::members::NewMember;
 use crate::tokens::{token_digest_of, unix_seconds};
-use crate::watches::Watches;
 
 /// A read of at least this many keys runs on a blocking thread. A smaller read takes less time than
 /// the thread switch.
 const INLINE_KEYS_MAX: usize = 1000;
 
-/// A node handle that checks the caller's permissions. Clones refer to the same node.
+/// A node handle that checks the caller's permissions. It dereferences to the [`NodeState`],
+/// which needs none.
 #[derive(Clone)]
 pub(super) struct AuthorizedHandle {
     inner: Handle,
     jwt: Option<Arc<Jwt>>,
+}
+
+impl Deref for AuthorizedHandle {
+    type Target = NodeState;
+
+    fn deref(&self) -> &NodeState {
+        &self.inner
+    }
 }
 
 /// Authentication and permission checks.
@@ -80,13 +88,13 @@ impl AuthorizedHandle {
 
     fn principal_of_token(&self, token: &str) -> Option<Principal> {
         let digest = token_digest_of(token);
-        let known = self.inner.tokens().find(&digest);
+        let known = self.inner.shared.tokens.find(&digest);
         let (None, Some(jwt)) = (&known, &self.jwt) else { return known };
         let claim = jwt.verify(token, unix_seconds())?;
         // Cache the result, because verifying a signature is slower than a lookup.
         let name = Arc::from(claim.username);
         let end = Instant::now() + claim.remaining;
-        self.inner.tokens().cache_jwt(digest, Arc::clone(&name), claim.revision, end);
+        self.inner.shared.tokens.cache_jwt(digest, Arc::clone(&name), claim.revision, end);
         Some(Principal::User { name, since: claim.revision })
     }
 
@@ -99,18 +107,18 @@ impl AuthorizedHandle {
         principal: &Principal,
         access: AccessRequest<'_>,
     ) -> Result<(), Status> {
-        if self.inner.keyspace().view(principal).may(access).is_ok() {
+        if self.inner.shared.keyspace().view(principal).may(access).is_ok() {
             return Ok(());
         }
         // The permission may have just been granted through another node.
         self.linearizable().await?;
-        self.inner.keyspace().view(principal).may(access).map_err(status::rejected)
+        self.inner.shared.keyspace().view(principal).may(access).map_err(status::rejected)
     }
 
     /// Returns a user's password hash and the auth revision at which it was set. The hash must
     /// never reach a client.
     pub(super) fn password_hash(&self, name: &str) -> Option<(PasswordHash, u64)> {
-        let keyspace = self.inner.keyspace();
+        let keyspace = self.inner.shared.keyspace();
         let user = keyspace.auth().user(name)?;
         Some((user.password()?.clone(), user.since()))
     }
@@ -124,12 +132,6 @@ impl AuthorizedHandle {
         signed_in.map_err(status::failed)
     }
 
-    /// Whether authentication is enabled in the local state.
-    pub(super) fn users_now(&self) -> (bool, u64) {
-        let keyspace = self.inner.keyspace();
-        (keyspace.auth().is_enabled(), keyspace.auth().revision())
-    }
-
     /// Gives an administrator read access to all users and roles.
     ///
     /// # Errors
@@ -139,7 +141,7 @@ impl AuthorizedHandle {
         principal: &Principal,
         read: impl FnOnce(&AuthState) -> T,
     ) -> Result<T, Status> {
-        let keyspace = self.inner.keyspace();
+        let keyspace = self.inner.shared.keyspace();
         keyspace.view(principal).may(AccessRequest::Administer).map_err(status::rejected)?;
         Ok(read(keyspace.auth()))
     }
@@ -211,7 +213,7 @@ impl AuthorizedHandle {
         principal: &Principal,
         read: impl FnOnce(View<'_>) -> Result<T, Rejection>,
     ) -> Result<T, Status> {
-        read(self.inner.keyspace().view(principal)).map_err(status::rejected)
+        read(self.inner.shared.keyspace().view(principal)).map_err(status::rejected)
     }
 
     /// Runs `read` on the principal's view of a snapshot, on a blocking thread. Writes continue
@@ -251,7 +253,7 @@ impl AuthorizedHandle {
         principal: &Principal,
     ) -> Result<Snapshot, Status> {
         self.require_permission(principal, AccessRequest::Administer).await?;
-        Ok(self.inner.keyspace().snapshot())
+        Ok(self.inner.shared.keyspace().snapshot())
     }
 
     async fn with_snapshot_blocking<T: Send + 'static>(
@@ -259,7 +261,7 @@ impl AuthorizedHandle {
         make: impl FnOnce(&Snapshot) -> Result<T, Rejection> + Send + 'static,
     ) -> Result<T, Status> {
         let made = run_blocking(|| {
-            let snapshot = self.inner.keyspace().snapshot();
+            let snapshot = self.inner.shared.keyspace().snapshot();
             move || make(&snapshot)
         });
         made.await?.map_err(status::rejected)
@@ -268,7 +270,7 @@ impl AuthorizedHandle {
     /// Whether the ranges contain few enough keys to be read inline, without queueing behind large
     /// reads.
     fn is_small_read<'a>(&self, ranges: impl IntoIterator<Item = (&'a Key, &'a Key)>) -> bool {
-        let (keyspace, mut left) = (self.inner.keyspace(), INLINE_KEYS_MAX);
+        let (keyspace, mut left) = (self.inner.shared.keyspace(), INLINE_KEYS_MAX);
         ranges.into_iter().all(|(key, range_end)| {
             left = left.saturating_sub(keyspace.count_keys(key, range_end, left));
             left > 0
@@ -287,7 +289,7 @@ impl AuthorizedHandle {
         revision: i64,
         read: impl FnOnce(i64, &mut dyn Iterator<Item = EventRef<'_>>) -> T,
     ) -> Result<T, Rejection> {
-        let keyspace = self.inner.keyspace();
+        let keyspace = self.inner.shared.keyspace();
         let mut events = keyspace.watch_events_since(principal, range, revision)?;
         Ok(read(keyspace.revision(), &mut events))
     }
@@ -305,7 +307,7 @@ impl AuthorizedHandle {
     ) -> Result<Result<T, Rejection>, Status> {
         let (principal, range) = (principal.clone(), range.clone());
         run_blocking(|| {
-            let keyspace = self.inner.keyspace().clone();
+            let keyspace = self.inner.shared.keyspace().clone();
             move || {
                 let mut events = keyspace.watch_events_since(&principal, &range, revision)?;
                 Ok(read(keyspace.revision(), &mut events))
@@ -350,12 +352,10 @@ impl AuthorizedHandle {
     pub(super) async fn add_member(
         &self,
         principal: &Principal,
-        peer_urls: Vec<String>,
-        (is_learner, is_witness): (bool, bool),
+        member: NewMember,
     ) -> Result<NodeId, Status> {
         self.require_admin(principal).await?;
-        let added = self.inner.add_member(peer_urls, is_learner, is_witness).await;
-        added.map_err(status::change_failed)
+        self.inner.add_member(member).await.map_err(status::change_failed)
     }
 
     pub(super) async fn remove_member(
@@ -396,8 +396,9 @@ impl AuthorizedHandle {
     }
 }
 
-/// Node state that needs no permission, because it contains no keys or user names.
+/// Read barriers, which need no permission.
 impl AuthorizedHandle {
+    /// Waits until the local keyspace contains every write acknowledged before this call.
     pub(super) async fn linearizable(&self) -> Result<(), Status> {
         in_span("confirm the read", self.inner.linearizable()).await.map_err(status::failed)?;
         // A joining node may only now have learned that it is the witness.
@@ -407,65 +408,5 @@ impl AuthorizedHandle {
     /// Waits until the local keyspace contains every write acknowledged before this node started.
     pub(super) async fn wait_until_caught_up(&self) -> Result<(), Status> {
         self.inner.wait_until_caught_up().await.map_err(status::failed)
-    }
-
-    pub(super) fn revision(&self) -> i64 {
-        self.inner.keyspace().revision()
-    }
-
-    pub(super) fn has_alarm(&self, kind: AlarmKind) -> bool {
-        self.inner.keyspace().has_alarm(kind)
-    }
-
-    pub(super) fn has_space_alarm(&self) -> bool {
-        self.inner.has_space_alarm()
-    }
-
-    pub(super) fn alarms(&self) -> BTreeSet<Alarm> {
-        self.inner.keyspace().alarms().clone()
-    }
-
-    pub(super) fn compacted_revision(&self) -> i64 {
-        self.inner.keyspace().compacted_revision()
-    }
-
-    pub(super) fn has_leader(&self) -> bool {
-        self.inner.has_leader()
-    }
-
-    pub(super) fn term(&self) -> u64 {
-        self.inner.term()
-    }
-
-    pub(super) fn cluster(&self) -> ClusterId {
-        self.inner.cluster()
-    }
-
-    pub(super) fn node(&self) -> NodeId {
-        self.inner.node()
-    }
-
-    pub(super) fn status(&self) -> crate::handle::Status {
-        self.inner.status()
-    }
-
-    pub(super) fn metrics(&self) -> &Metrics {
-        self.inner.metrics()
-    }
-
-    pub(super) fn watches(&self) -> &Arc<Watches> {
-        self.inner.watches()
-    }
-
-    pub(super) fn lease_seconds_min(&self) -> i64 {
-        self.inner.lease_seconds_min()
-    }
-
-    pub(super) fn random_id(&self) -> u64 {
-        self.inner.random_id()
-    }
-
-    pub(super) async fn stopping(&self) {
-        self.inner.stopping().await;
     }
 }

@@ -123,7 +123,7 @@ impl Api {
         let (key, end) = (Key::from(prefix.as_slice()), prefix_end(&prefix));
         let range = KeyRange::new(key, end).expect("a prefix that ends in a slash has room");
         let mailbox = Arc::new(Mailbox::default());
-        let _subscription = self.handle.watches().subscribe(&range, 0, &mailbox);
+        let _subscription = self.handle.watches.subscribe(&range, 0, &mailbox);
         self.handle.linearizable().await?;
         let mut last_sent = 0;
         loop {

@@ -8,7 +8,7 @@ use tonic::service::Routes;
 use tonic_health::ServingStatus;
 use tonic_health::server::{HealthReporter, health_reporter};
 
-use crate::handle::Handle;
+use super::authorized::AuthorizedHandle;
 
 /// The service name that denotes the whole server.
 const WHOLE_SERVER: &str = "";
@@ -17,7 +17,7 @@ const WHOLE_SERVER: &str = "";
 const UPDATE_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Adds the health and reflection services to `routes`.
-pub(super) fn add_to(routes: Router, handle: &Handle) -> Router {
+pub(super) fn add_to(routes: Router, handle: &AuthorizedHandle) -> Router {
     let (reporter, health) = health_reporter();
     tokio::spawn(report_health(reporter, handle.clone()));
     let describe = || {
@@ -36,7 +36,7 @@ pub(super) fn add_to(routes: Router, handle: &Handle) -> Router {
 
 /// Reports `SERVING` while the node knows a leader and its storage works, until it stops. The
 /// witness always reports `NOT_SERVING`.
-async fn report_health(reporter: HealthReporter, handle: Handle) {
+async fn report_health(reporter: HealthReporter, handle: AuthorizedHandle) {
     let watching = async {
         loop {
             let status = handle.status();

@@ -30,7 +30,7 @@ impl Api {
         message: pb::LeaseGrantRequest,
     ) -> Result<pb::LeaseGrantResponse, Status> {
         self.authenticated(Method::LeaseGrant, &credentials, |caller| async move {
-            let ttl = message.ttl.max(self.handle.lease_seconds_min());
+            let ttl = message.ttl.max(self.handle.limits.lease_seconds_min);
             for _ in 0..ID_ATTEMPTS_MAX {
                 let id = if message.id == 0 { self.new_lease_id() } else { message.id };
                 match self.grant(&caller, id, ttl).await {
@@ -63,7 +63,7 @@ impl Api {
         caller: &Principal,
         ttl: i64,
     ) -> Result<i64, Status> {
-        let ttl = ttl.max(self.handle.lease_seconds_min());
+        let ttl = ttl.max(self.handle.limits.lease_seconds_min);
         for _ in 0..ID_ATTEMPTS_MAX {
             match self.grant(caller, self.new_lease_id(), ttl).await {
                 Err(RequestError::Rejected(Rejection::LeaseExists)) => {}

@@ -2,6 +2,22 @@
 
 use std::time::Duration;
 
+/// Maximum size of a write request in bytes. This is the default of etcd's `--max-request-bytes`.
+pub const REQUEST_BYTES_MAX: usize = 3 << 19;
+
+/// Maximum size of any gRPC message in bytes: the request limit plus etcd's allowance for overhead.
+pub const MESSAGE_BYTES_MAX: usize = REQUEST_BYTES_MAX + (512 << 10);
+
+/// Maximum size of a watch request in bytes.
+pub(super) const WATCH_BYTES_MAX: usize = 128 << 10;
+
+/// Maximum bytes charged for one watch stream. The stream stays open for long, but its requests are
+/// mostly freed after processing.
+pub(super) const WATCH_CHARGE_BYTES_MAX: usize = 8 << 10;
+
+/// Maximum size of a lease request in bytes.
+pub(super) const LEASE_BYTES_MAX: usize = 4 << 10;
+
 /// Resource limits and timeouts for the clients of one server.
 #[derive(Clone, Debug)]
 pub struct Limits {

@@ -105,7 +105,7 @@ impl Server {
     /// Spawns the task for a connection, or closes it if no connection slot is available.
     fn spawn_connection(self: &Arc<Self>, stream: TcpStream, closing: &watch::Sender<Shutdown>) {
         let Some(slot) = self.limiter.acquire() else {
-            self.services.metrics().client_connections_refused.increment();
+            self.services.handle.metrics.client_connections_refused.increment();
             return;
         };
         let server = Arc::clone(self);
@@ -164,7 +164,7 @@ impl Server {
     }
 
     fn count_eviction(&self) {
-        self.services.metrics().client_connections_refused.increment();
+        self.services.handle.metrics.client_connections_refused.increment();
     }
 }
 
@@ -200,7 +200,7 @@ impl Server {
             Ok(Err(error)) => tracing::debug!("TLS handshake with a client failed: {error}"),
             Err(_) => tracing::debug!("TLS handshake with a client timed out"),
         }
-        self.services.metrics().client_handshakes_failed.increment();
+        self.services.handle.metrics.client_handshakes_failed.increment();
         Err(io::ErrorKind::ConnectionAborted.into())
     }
 }
@@ -292,14 +292,14 @@ struct ConnectionCounter<'a>(&'a Services);
 
 impl<'a> ConnectionCounter<'a> {
     fn new(services: &'a Services) -> Self {
-        services.metrics().client_connections.increment();
+        services.handle.metrics.client_connections.increment();
         Self(services)
     }
 }
 
 impl Drop for ConnectionCounter<'_> {
     fn drop(&mut self) {
-        self.0.metrics().client_connections.decrement();
+        self.0.handle.metrics.client_connections.decrement();
     }
 }
 

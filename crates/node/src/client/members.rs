@@ -7,7 +7,7 @@ use tonic::Status;
 
 use super::credentials::Credentials;
 use super::{Api, status};
-use crate::members::{ChangeError, MemberError, MemberInfo, is_peer_url};
+use crate::members::{ChangeError, MemberError, MemberInfo, NewMember, is_peer_url};
 use crate::metrics::Method;
 
 impl Api {
@@ -19,8 +19,9 @@ impl Api {
         self.authenticated(Method::MemberAdd, &credentials, |caller| async move {
             self.handle.require_permission(&caller, AccessRequest::Administer).await?;
             let peer_urls = validate_peer_urls(message.peer_ur_ls)?;
-            let kind = (message.is_learner, message.is_witness);
-            let node = self.handle.add_member(&caller, peer_urls, kind).await?;
+            let pb::MemberAddRequest { is_learner, is_witness, .. } = message;
+            let member = NewMember { peer_urls, is_learner, is_witness };
+            let node = self.handle.add_member(&caller, member).await?;
             let members = self.members();
             let member = members.iter().find(|member| member.id == node.number()).cloned();
             let header = Some(self.membership_header());
@@ -95,7 +96,7 @@ impl Api {
         self.authenticated(Method::MoveLeader, &credentials, |caller: Principal| async move {
             self.handle.require_permission(&caller, AccessRequest::Administer).await?;
             // As in etcd, "not leader" takes precedence over an invalid target.
-            if self.handle.status().leader != Some(self.handle.node()) {
+            if self.handle.status().leader != Some(self.handle.node) {
                 return Err(status::change_failed(ChangeError::NotLeader));
             }
             let Some(to) = NodeId::new(message.target_id) else {

@@ -15,11 +15,11 @@ use prometheus_client::metrics::gauge::ConstGauge;
 use prometheus_client::registry::{Registry, Unit};
 use tonic::Code;
 
-use crate::handle::Handle;
+use super::authorized::AuthorizedHandle;
 use crate::metrics::{Histogram, Method, Metrics, RoundTrips};
 
 /// Renders all metrics in the OpenMetrics text format.
-pub(super) fn render(handle: &Handle) -> String {
+pub(super) fn render(handle: &AuthorizedHandle) -> String {
     let mut registry = Registry::with_prefix("althing");
     registry.register_collector(Box::new(NodeCollector(handle.clone())));
     let mut text = String::with_capacity(8 << 10);
@@ -27,11 +27,11 @@ pub(super) fn render(handle: &Handle) -> String {
     text
 }
 
-struct NodeCollector(Handle);
+struct NodeCollector(AuthorizedHandle);
 
 impl fmt::Debug for NodeCollector {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Scrape")
+        f.write_str("NodeCollector")
     }
 }
 
@@ -39,14 +39,14 @@ impl Collector for NodeCollector {
     fn encode(&self, mut encoder: DescriptorEncoder<'_>) -> fmt::Result {
         let mut page = MetricWriter(&mut encoder);
         write_status_metrics(&self.0, &mut page)?;
-        write_recorded_metrics(self.0.metrics(), &mut page)
+        write_recorded_metrics(&self.0.metrics, &mut page)
     }
 }
 
-fn write_status_metrics(handle: &Handle, page: &mut MetricWriter<'_, '_>) -> fmt::Result {
+fn write_status_metrics(handle: &AuthorizedHandle, page: &mut MetricWriter<'_, '_>) -> fmt::Result {
     let status = handle.status();
     let is_leader = status.leader == Some(status.node);
-    let is_corrupt = handle.keyspace().has_alarm(AlarmKind::Corrupt);
+    let is_corrupt = handle.has_alarm(AlarmKind::Corrupt);
     let flags = [
         (
             "server_has_leader",
@@ -89,11 +89,7 @@ fn write_status_metrics(handle: &Handle, page: &mut MetricWriter<'_, '_>) -> fmt
         "Size of keys, values and their history in bytes. The quota limits this size.",
         status.database_bytes,
     )?;
-    let (leases, attached) = {
-        let keyspace = handle.keyspace();
-        let attached: usize = keyspace.leases().map(|(_, lease)| lease.keys().len()).sum();
-        (keyspace.leases().len(), attached)
-    };
+    let (leases, attached) = handle.lease_counts();
     page.gauge("lease_count", "Number of active leases.", leases as u64)?;
     page.gauge("lease_keys", "Number of keys attached to a lease.", attached as u64)?;
     page.gauge(

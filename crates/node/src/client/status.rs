@@ -2,6 +2,8 @@
 //! whether to retry.
 
 use althing_keyspace::{Rejection, RejectionKind};
+use http::Response;
+use tonic::body::Body;
 use tonic::{Code, Status};
 
 use super::convert::ConvertError;
@@ -80,6 +82,20 @@ pub(super) fn malformed(error: ConvertError) -> Status {
             Status::invalid_argument("etcdserver: unknown compare result or target")
         }
     }
+}
+
+/// Replaces tonic's `OutOfRange` for an oversized message with `ResourceExhausted`, which etcd and
+/// other gRPC servers return.
+pub(super) fn with_etcd_status(response: Response<Body>) -> Response<Body> {
+    let headers = response.headers();
+    let is_out_of_range = headers.get(Status::GRPC_STATUS).is_some_and(|code| code == "11");
+    let message = headers.get(Status::GRPC_MESSAGE).and_then(|message| message.to_str().ok());
+    let limit = message
+        .filter(|message| is_out_of_range && message.starts_with("Error,"))
+        .and_then(|message| message.rsplit("limit%20is:%20").next()?.split("%20").next());
+    let Some(limit) = limit else { return response };
+    let message = format!("grpc: received message larger than max ({limit})");
+    Status::new(Code::ResourceExhausted, message).into_http()
 }
 
 #[cfg(test)]

@@ -8,14 +8,20 @@ use std::time::Duration;
 
 use althing_core::{ClusterId, Index, NodeId};
 use althing_keyspace::Keyspace;
+use http::Response;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{mpsc, oneshot, watch};
 use tokio::task::JoinHandle;
+use tonic::body::Body;
+use tonic::{Code, Status};
 
+use super::status::with_etcd_status;
 use super::*;
 use crate::envelope::Envelope;
-use crate::handle::{Applied, NodeInfo, Request as Asked, RequestError, RequestLimits, Shared};
+use crate::handle::{
+    Applied, Handle, NodeInfo, Request as Asked, RequestError, RequestLimits, Shared,
+};
 
 /// A server under test.
 struct Server {

@@ -173,7 +173,7 @@ impl Api {
 
     fn watch_key(&self, key: &Key, mailbox: &Arc<Mailbox>) -> Subscription {
         let range = KeyRange::new(key.clone(), Key::default()).expect("a key is in its own range");
-        self.handle.watches().subscribe(&range, 0, mailbox)
+        self.handle.watches.subscribe(&range, 0, mailbox)
     }
 
     /// Runs `operations` if the key still has create revision `create_revision`. Otherwise returns

@@ -55,18 +55,24 @@ pub enum ChangeError {
     TransferTookTooLong,
 }
 
+/// The description of a member to add.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct NewMember {
+    /// The URLs at which peers reach the member.
+    pub peer_urls: Vec<String>,
+    /// Whether the member stays a learner. Otherwise, the leader promotes it once it has caught up.
+    pub is_learner: bool,
+    /// Whether the member is a witness, which receives entry IDs without commands.
+    pub is_witness: bool,
+}
+
 impl Handle {
-    /// Adds a member with these peer URLs and returns its ID. The member joins as a learner. Unless
-    /// it should remain one, the leader promotes it once it has caught up.
+    /// Adds a member as a learner and returns its ID.
     ///
     /// # Errors
     /// See [`ChangeError`].
-    pub async fn add_member(
-        &self,
-        peer_urls: Vec<String>,
-        is_learner: bool,
-        is_witness: bool,
-    ) -> Result<NodeId, ChangeError> {
+    pub async fn add_member(&self, member: NewMember) -> Result<NodeId, ChangeError> {
+        let NewMember { peer_urls, is_learner, is_witness } = member;
         let node = loop {
             let known = self.membership();
             // Member IDs are never reused.
@@ -127,13 +133,13 @@ impl Handle {
     async fn transfer(&self, to: Option<NodeId>) -> Result<(), ChangeError> {
         let (respond, outcome) = oneshot::channel();
         self.send(Request::Transfer { to, respond })?;
-        let outcome = timeout(self.request_timeout(), outcome).await;
+        let outcome = timeout(self.limits.timeout, outcome).await;
         let outcome = outcome.map_err(|_| ChangeError::TransferTookTooLong)?;
         outcome.unwrap_or_else(|_| Err(RequestError::Stopped.into()))
     }
 
     async fn change_members(&self, change: MemberChange) -> Result<(), ChangeError> {
-        let deadline = Instant::now() + self.request_timeout();
+        let deadline = Instant::now() + self.limits.timeout;
         self.linearizable().await?;
         let known = self.membership();
         if !known.committed.is_joint() {

@@ -245,7 +245,7 @@ impl<M: Message> Acceptor<M> {
     /// Whether the member has connected to this node or has published its client URLs.
     fn has_started(&self, node: NodeId) -> bool {
         self.connected_once.lock().unwrap_or_else(PoisonError::into_inner).contains(&node)
-            || self.handle.keyspace().members().contains_key(&node)
+            || self.handle.shared.keyspace().members().contains_key(&node)
     }
 
     /// Responds to a join request by looking up its address after a linearizable read.

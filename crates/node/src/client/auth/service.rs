@@ -30,7 +30,7 @@ impl Api {
             .record_outcome(Method::Authenticate, async {
                 let password = Zeroizing::new(std::mem::take(&mut message.password));
                 self.handle.linearizable().await?;
-                if !self.handle.users_now().0 {
+                if !self.handle.is_auth_enabled() {
                     return Err(status::rejected(Rejection::AuthNotEnabled));
                 }
                 let known = self.handle.password_hash(&message.name);

@@ -114,7 +114,7 @@ struct WatchStreamState {
 
 impl WatchStreamState {
     fn new(api: Api, caller: Result<Principal, Status>) -> Self {
-        api.handle.metrics().watch_streams.increment();
+        api.handle.metrics.watch_streams.increment();
         Self {
             api,
             caller,
@@ -187,7 +187,7 @@ impl WatchStreamState {
                 Err("mvcc: duplicate watch ID provided on the WatchStream")
             }
             _ if self.watchers.len() >= limit => Err("etcdserver: too many watches on one stream"),
-            _ if self.api.handle.metrics().watchers.get() >= self.api.limits.watches => {
+            _ if self.api.handle.metrics.watchers.get() >= self.api.limits.watches => {
                 Err("etcdserver: too many watches on this server")
             }
             Some(options) => Ok(options),
@@ -226,11 +226,11 @@ impl WatchStreamState {
 
     fn start_watch(&mut self, id: i64, start: i64, options: WatchOptions) {
         // Subscribe before reading the revision, so that a write in between is not missed.
-        let subscription = self.api.handle.watches().subscribe(&options.range, id, &self.mailbox);
+        let subscription = self.api.handle.watches.subscribe(&options.range, id, &self.mailbox);
         let revision = self.revision();
         let next = if start == 0 { revision + 1 } else { start.max(0) };
         self.watchers.insert(id, Watcher::new(options, next, subscription));
-        self.api.handle.metrics().watchers.increment();
+        self.api.handle.metrics.watchers.increment();
         let created = pb::WatchResponse { created: true, ..self.response(id, revision) };
         self.queued.push_back(created);
         if next <= revision {
@@ -249,7 +249,7 @@ impl WatchStreamState {
     fn remove_watch(&mut self, id: i64) -> bool {
         let was_there = self.watchers.remove(&id).is_some();
         if was_there {
-            self.api.handle.metrics().watchers.decrement();
+            self.api.handle.metrics.watchers.decrement();
             self.behind.remove(&id);
         }
         was_there
@@ -278,7 +278,7 @@ impl WatchStreamState {
     /// that is behind.
     async fn read_next_batch(&mut self) -> Result<(), Status> {
         if self.is_progress_requested && self.behind.is_empty() {
-            let notified_revision = self.api.handle.watches().notified_revision();
+            let notified_revision = self.api.handle.watches.notified_revision();
             self.drain_mailbox();
             let has_started = |watcher: &Watcher| watcher.has_started(notified_revision);
             if self.behind.is_empty() && self.watchers.values().all(has_started) {
@@ -297,7 +297,7 @@ impl WatchStreamState {
                     self.behind.insert(id);
                 }
                 if !events.is_empty() {
-                    self.api.handle.metrics().watch_events.add(events.len() as u64);
+                    self.api.handle.metrics.watch_events.add(events.len() as u64);
                     let response = pb::WatchResponse { events, ..self.response(id, through) };
                     self.queued.extend(match fragments {
                         true if has_many_events(&response) => {
@@ -346,7 +346,7 @@ impl WatchStreamState {
 
     /// Queues progress notifications for the caught-up watches that requested them.
     fn notify_progress(&mut self) {
-        let notified_revision = self.api.handle.watches().notified_revision();
+        let notified_revision = self.api.handle.watches.notified_revision();
         self.drain_mailbox();
         let options = |(id, watcher): (&i64, &Watcher)| {
             let is_due = watcher.options().progress && watcher.has_started(notified_revision);
@@ -371,7 +371,7 @@ impl WatchStreamState {
 
 impl Drop for WatchStreamState {
     fn drop(&mut self) {
-        let metrics = self.api.handle.metrics();
+        let metrics = &self.api.handle.metrics;
         metrics.watch_streams.decrement();
         self.watchers.keys().for_each(|_| metrics.watchers.decrement());
     }

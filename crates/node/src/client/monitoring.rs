@@ -1,0 +1,49 @@
+//! The version, metrics and health endpoints, and the optional listener that serves only those.
+
+use axum::response::IntoResponse;
+use axum::routing::get;
+use axum::{Json, Router};
+use http::header::CONTENT_TYPE;
+use serde_json::json;
+
+use super::{Api, ETCD_VERSION, Limits, Services, health, metrics_format, scrape, serve};
+use crate::handle::Handle;
+
+/// Builds the routes for health, version and metrics, which expose no user data.
+pub(super) fn routes(api: &Api) -> Router {
+    let scraped = api.handle.clone();
+    let metrics = async move |headers: http::HeaderMap| {
+        let (media_type, page) = metrics_format::negotiate(&headers, scrape::render(&scraped));
+        ([(CONTENT_TYPE, media_type)], page)
+    };
+    Router::new()
+        .route("/version", get(version))
+        .route("/metrics", get(metrics))
+        .merge(health::router(api.clone()))
+}
+
+/// Serves metrics, version, HTTP health and gRPC health without TLS until `shutdown` resolves. The
+/// client API is not available on this listener.
+///
+/// # Errors
+/// Fails if the listener cannot be registered with the runtime.
+pub async fn serve_monitoring(
+    listener: std::net::TcpListener,
+    handle: Handle,
+    shutdown: impl Future<Output = ()>,
+) -> std::io::Result<()> {
+    const CONNECTIONS_MAX: usize = 256;
+    listener.set_nonblocking(true)?;
+    let limits = Limits { connections: CONNECTIONS_MAX, ..Limits::default() };
+    let services = Services::for_monitoring(handle, &limits);
+    serve(listener.try_into()?, None, services, limits, shutdown).await;
+    Ok(())
+}
+
+async fn version() -> impl IntoResponse {
+    Json(json!({
+        "etcdserver": ETCD_VERSION,
+        "etcdcluster": ETCD_VERSION,
+        "althing": env!("CARGO_PKG_VERSION"),
+    }))
+}
