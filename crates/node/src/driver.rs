@@ -18,6 +18,7 @@ use althing_consensus::{MembershipStatus, Output, Replica};
 use althing_core::{Index, LogId, NodeId, Outbox, Time};
 use tokio::time::sleep_until;
 
+use self::corruption_check::PendingHash;
 pub(crate) use self::event::{Event, Inboxes, PanicGuard, StopReason};
 use self::long_command::LongCommand;
 use self::snapshots::SinceSnapshot;
@@ -30,7 +31,7 @@ use crate::leases::Leases;
 use crate::log_thread::Write;
 use crate::members::{FORWARDED_CHANGES_MAX, MemberResponse};
 use crate::peers::{Inbound, PeerEvent, PeerMessage, Peers};
-use crate::probes::{Probe, Probes};
+use crate::probes::{LogPosition, Probe, Probes};
 use crate::proposals::Proposals;
 use crate::reads::Reads;
 use crate::snapshots::Job;
@@ -61,8 +62,7 @@ pub(crate) struct Driver<R: Replica> {
     corruption_check_interval: Duration,
     /// Number of consecutive times that the corruption check was postponed.
     check_postponements: u32,
-    /// The log index after which to hash the state, and the node that requested the hash.
-    pending_hash: Option<(Index, NodeId)>,
+    pending_hash: Option<PendingHash>,
     /// Whether the snapshot thread is computing a state hash.
     is_hashing: bool,
     /// Clients that wait for a leadership transfer.
@@ -463,8 +463,9 @@ impl<R: Replica> Driver<R> {
         }
         let status = self.replica.status();
         let held = status.durable.min(status.commit);
-        let end = (held, status.last.index);
-        for (peer, probe) in self.probes.start_round(now, end, self.peers.connected_members()) {
+        let position = LogPosition { held, last: status.last.index };
+        for (peer, probe) in self.probes.start_round(now, position, self.peers.connected_members())
+        {
             self.peers.push_probe(peer, probe);
         }
         self.peers.flush();

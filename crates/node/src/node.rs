@@ -303,7 +303,7 @@ impl NodeThread {
         let (deliver, received) = mpsc::channel::<Inbound<Message<P>>>(PEER_QUEUE_CAPACITY);
         let (log, log_thread) = log_thread::start(opened.wal, Arc::clone(&shared), report.clone())?;
         let stopping = Arc::new(AtomicBool::new(false));
-        let newest = (opened.snapshot, initial_configuration(&settings));
+        let (newest, initial) = (opened.snapshot, initial_configuration(&settings));
         let applied = replica_state.begin;
         let replica = replica::<P>(shared.node, &settings, replica_state, clock);
         publish_recovered_state(&shared, &replica, applied.index);
@@ -319,7 +319,7 @@ impl NodeThread {
         };
         let peers = Peers::start(context, listeners.peer.try_into()?, deliver);
         let (jobs, snapshot_thread) =
-            snapshots::start(opened.snapshots, newest, Arc::clone(&stopping), report)?;
+            snapshots::start(opened.snapshots, newest, initial, Arc::clone(&stopping), report)?;
 
         let driver = Driver::new(DriverConfig {
             replica,

@@ -17,6 +17,15 @@ pub(crate) enum Probe {
     Response { number: u64 },
 }
 
+/// The position of the local log that probes report.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LogPosition {
+    /// The last index that is both committed and durable.
+    pub(crate) held: Index,
+    /// The last index of the log.
+    pub(crate) last: Index,
+}
+
 /// Schedules probes and matches their responses.
 #[derive(Debug, Default)]
 pub(crate) struct Probes {
@@ -45,7 +54,7 @@ impl Probes {
     pub(crate) fn start_round(
         &mut self,
         now: Time,
-        (held, last): (Index, Index),
+        LogPosition { held, last }: LogPosition,
         peers: impl IntoIterator<Item = NodeId>,
     ) -> Vec<(NodeId, Probe)> {
         self.next_round_at = now + Self::INTERVAL;
@@ -103,7 +112,7 @@ mod tests {
         let mut probes = Probes::new(7);
         assert!(probes.is_due(Time::ZERO));
         let (held, last) = (Index(5), Index(6));
-        let asked = probes.start_round(Time::ZERO, (held, last), [node(2), node(3)]);
+        let asked = probes.start_round(Time::ZERO, LogPosition { held, last }, [node(2), node(3)]);
         let probe = Probe::Request { number: 8, held, last };
         assert_eq!(asked, [2, 3].map(|peer| (node(peer), probe)));
         assert!(!probes.is_due(Time::ZERO));
@@ -112,7 +121,7 @@ mod tests {
         assert_eq!(probes.on_response(later, node(2), 8), None, "it was answered");
         let next = Time::ZERO + Probes::INTERVAL;
         assert!(probes.is_due(next));
-        probes.start_round(next, (held, last), [node(2), node(3)]);
+        probes.start_round(next, LogPosition { held, last }, [node(2), node(3)]);
         assert_eq!(probes.on_response(next, node(3), 8), None, "an old answer says nothing");
     }
 

@@ -43,7 +43,8 @@ pub(crate) enum Job {
 /// Starts the snapshot thread. It exits when the sender is dropped.
 pub(crate) fn start(
     store: SnapshotStore<RealDisk>,
-    (newest, initial_configuration): (Option<LogId>, Configuration),
+    newest: Option<LogId>,
+    initial_configuration: Configuration,
     stopping: Arc<AtomicBool>,
     events: mpsc::UnboundedSender<Event>,
 ) -> std::io::Result<(Sender<Job>, thread::JoinHandle<()>)> {

@@ -21,13 +21,18 @@ use crate::connection_limit::Slot;
 /// are cheap to send, but occupy memory until the whole request has arrived.
 const HEADERS_MAX: usize = 64;
 
+/// The properties of a connection that are attached to each of its requests.
+pub(super) struct ClientInfo {
+    pub(super) certificate: Option<CertificateName>,
+    pub(super) address: Option<ClientAddress>,
+}
+
 /// Serves the requests of one connection.
 pub(super) struct ConnectionService {
     services: Services,
     slot: Arc<Slot>,
     response_memory: Arc<ResponseMemory>,
-    certificate: Option<CertificateName>,
-    address: Option<ClientAddress>,
+    client: ClientInfo,
     /// Limits Lock and Campaign calls. If they occupied every stream, the Unlock that they wait for
     /// could never arrive.
     waiters: Arc<Semaphore>,
@@ -40,15 +45,14 @@ impl ConnectionService {
         services: &Services,
         slot: &Arc<Slot>,
         response_memory: &Arc<ResponseMemory>,
-        (certificate, address): (Option<CertificateName>, Option<ClientAddress>),
+        client: ClientInfo,
         streams: u32,
     ) -> Self {
         Self {
             services: services.clone(),
             slot: Arc::clone(slot),
             response_memory: Arc::clone(response_memory),
-            certificate,
-            address,
+            client,
             waiters: Arc::new(Semaphore::new(streams as usize * 9 / 10)),
             upgrade: OnceLock::new(),
         }
@@ -125,10 +129,10 @@ impl ConnectionService {
                 return ResponseFuture::new(async { Ok(rejection) });
             }
         };
-        if let Some(certificate) = &self.certificate {
+        if let Some(certificate) = &self.client.certificate {
             request.extensions_mut().insert(certificate.clone());
         }
-        if let Some(address) = self.address {
+        if let Some(address) = self.client.address {
             request.extensions_mut().insert(address);
         }
         let span = traces::span(&request);

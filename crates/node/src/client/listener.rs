@@ -19,7 +19,7 @@ use tokio::time::{sleep, timeout};
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 
-use super::connection_service::ConnectionService;
+use super::connection_service::{ClientInfo, ConnectionService};
 use super::credentials::ClientAddress;
 use super::rewind::Rewind;
 use super::{CertificateName, Limits, Services};
@@ -131,7 +131,7 @@ impl Server {
         };
         let response_memory = self.services.response_memory();
         let streams = self.limits.streams_per_connection;
-        let client = (certificate, address);
+        let client = ClientInfo { certificate, address };
         let mut services =
             ConnectionService::new(&self.services, &slot, &response_memory, client, streams);
         let serving = async {

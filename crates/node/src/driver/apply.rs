@@ -54,9 +54,9 @@ impl<R: Replica> Driver<R> {
                     self.proposals.mark_in_doubt();
                 }
                 Payload::Command(bytes) => {
-                    let waiting = (&mut self.proposals, &mut self.leases);
+                    let (proposals, leases) = (&mut self.proposals, &mut self.leases);
                     self.long_command =
-                        apply_command(&mut keyspace, entry, bytes, &shared, waiting, now);
+                        apply_command(&mut keyspace, entry, bytes, &shared, proposals, leases, now);
                     if self.long_command.is_some() {
                         break;
                     }
@@ -64,8 +64,8 @@ impl<R: Replica> Driver<R> {
             }
             self.applied = entry.id;
             self.since_snapshot.count(entry);
-            if let Some(request) = self.pending_hash.take_if(|(index, _)| *index <= entry.id.index)
-                && request.0 == entry.id.index
+            if let Some(request) = self.pending_hash.take_if(|hash| hash.index <= entry.id.index)
+                && request.index == entry.id.index
             {
                 to_hash = Some((request, keyspace.snapshot()));
             }
@@ -132,7 +132,8 @@ fn apply_command(
     entry: &Entry,
     bytes: &[u8],
     shared: &Shared,
-    (proposals, leases): (&mut Proposals, &mut Leases),
+    proposals: &mut Proposals,
+    leases: &mut Leases,
     now: Time,
 ) -> Option<LongCommand> {
     let index = entry.id.index;

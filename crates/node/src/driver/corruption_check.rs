@@ -17,6 +17,15 @@ use crate::snapshots::Job;
 /// Maximum number of times that a check is postponed for unreachable or unresponsive members.
 const POSTPONEMENTS_MAX: u32 = 3;
 
+/// A request for the state hash that waits for its entry to be applied.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct PendingHash {
+    /// The entry after which the state is hashed.
+    pub(super) index: Index,
+    /// The node that requested the hash.
+    to: NodeId,
+}
+
 impl<R: Replica> Driver<R> {
     /// Starts a corruption check at the next log index, if this node is the leader and a check is
     /// due.
@@ -49,7 +58,7 @@ impl<R: Replica> Driver<R> {
         }
         let participants = peers.iter().copied().chain([self.shared.node]);
         self.corruption_check = Some(CorruptionCheck::new(index, members, participants));
-        self.pending_hash = Some((index, self.shared.node));
+        self.pending_hash = Some(PendingHash { index, to: self.shared.node });
         for peer in peers {
             self.peers.push_hash_message(peer, HashMessage::Request { index });
         }
@@ -58,13 +67,16 @@ impl<R: Replica> Driver<R> {
 
     pub(super) fn on_hash_message(&mut self, from: NodeId, message: HashMessage) {
         match message {
-            HashMessage::Request { index } => self.pending_hash = Some((index, from)),
+            HashMessage::Request { index } => {
+                self.pending_hash = Some(PendingHash { index, to: from })
+            }
             HashMessage::Response { index, hash } => self.record_hash(from, index, hash),
         }
     }
 
     /// Hashes the state on the snapshot thread. Drops the request if another hash is still running.
-    pub(super) fn start_hash(&mut self, (index, to): (Index, NodeId), snapshot: Snapshot) {
+    pub(super) fn start_hash(&mut self, request: PendingHash, snapshot: Snapshot) {
+        let PendingHash { index, to } = request;
         if std::mem::replace(&mut self.is_hashing, true) {
             return;
         }

@@ -89,7 +89,7 @@ impl<R: Replica> Driver<R> {
         }
         // Freeing millions of keys also takes longer than a heartbeat may wait.
         spawn_blocking(move || drop((replaced, changed, outcome)));
-        if let Some(request) = self.pending_hash.take_if(|(index, _)| *index == entry.id.index) {
+        if let Some(request) = self.pending_hash.take_if(|hash| hash.index == entry.id.index) {
             self.start_hash(request, shared.keyspace().snapshot());
         }
         self.publish_applied();

@@ -63,7 +63,7 @@ pub(crate) fn cases() -> Vec<Case> {
 /// Adds cases for an operation alone and in both branches of nested transactions.
 fn in_every_position(
     cases: &mut Vec<Case>,
-    (call, path, name): (&'static str, &'static str, &str),
+    Operation { call, path, name }: Operation,
     description: &str,
     body: &Value,
     ann: bool,
@@ -109,12 +109,23 @@ fn nested(txn: &Value, depth: usize, branch: &str) -> Value {
     txn
 }
 
-type Operation = (&'static str, &'static str, &'static str);
+/// A KV operation that can be sent alone or inside a transaction.
+struct Operation {
+    call: &'static str,
+    path: &'static str,
+    /// The field name of the operation in a transaction.
+    name: &'static str,
+}
 
 fn operations() -> Vec<(Operation, &'static str, Value, bool)> {
-    const RANGE: Operation = ("KV.Range", "/v3/kv/range", "request_range");
-    const PUT: Operation = ("KV.Put", "/v3/kv/put", "request_put");
-    const DELETE: Operation = ("KV.DeleteRange", "/v3/kv/deleterange", "request_delete_range");
+    const RANGE: Operation =
+        Operation { call: "KV.Range", path: "/v3/kv/range", name: "request_range" };
+    const PUT: Operation = Operation { call: "KV.Put", path: "/v3/kv/put", name: "request_put" };
+    const DELETE: Operation = Operation {
+        call: "KV.DeleteRange",
+        path: "/v3/kv/deleterange",
+        name: "request_delete_range",
+    };
     let range = |key: &str, end: &str| json!({ "key": bytes(key), "range_end": bytes(end) });
     let put = |key: &str| json!({ "key": bytes(key), "value": bytes("1") });
     let with = |mut body: Value, name: &str, value: Value| {
