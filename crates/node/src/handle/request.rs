@@ -11,21 +11,20 @@ use super::RequestError;
 use crate::leases::{LeaseRequest, LeaseResponse};
 use crate::members::{ChangeError, MemberChange, MemberResponse};
 
+/// The channel that returns the result of a request.
+type Responder<T> = oneshot::Sender<Result<T, RequestError>>;
+
 /// A request from a [`Handle`](crate::Handle) to the driver.
 #[derive(Debug)]
 pub(crate) enum Request {
     /// Replicates a command and responds with its result.
-    Propose {
-        id: ProposalId,
-        envelope: Arc<[u8]>,
-        respond: oneshot::Sender<Result<Applied, RequestError>>,
-    },
+    Propose { id: ProposalId, envelope: Arc<[u8]>, respond: Responder<Applied> },
     /// Queries or renews a lease on the leader.
-    Lease { request: LeaseRequest, respond: oneshot::Sender<Result<LeaseResponse, RequestError>> },
+    Lease { request: LeaseRequest, respond: Responder<LeaseResponse> },
     /// Responds once the local keyspace contains every write acknowledged before this request.
-    Read { respond: oneshot::Sender<Result<(), RequestError>> },
+    Read { respond: Responder<()> },
     /// Submits a membership change to the leader.
-    Members { change: MemberChange, respond: oneshot::Sender<Result<MemberResponse, RequestError>> },
+    Members { change: MemberChange, respond: Responder<MemberResponse> },
     /// Transfers the leadership to `to`, or to the most up-to-date voter if `to` is `None`.
     Transfer { to: Option<NodeId>, respond: oneshot::Sender<Result<(), ChangeError>> },
 }
