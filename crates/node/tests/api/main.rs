@@ -6,6 +6,7 @@ mod grpc_health;
 mod gzip;
 mod history;
 mod lease;
+mod metrics;
 mod space;
 mod wait_queue;
 mod watch;

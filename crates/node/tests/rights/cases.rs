@@ -31,9 +31,9 @@ pub(crate) fn cases() -> Vec<Case> {
         in_every_position(&mut cases, operation, description, &body, ann);
     }
     for (description, key, end, ann) in [
-        ("to compare what may be read", "read", "", true),
-        ("to compare what may only be written", "write", "", false),
-        ("to compare from a key on that alone may be read", "read", "\0", false),
+        ("compare a readable key", "read", "", true),
+        ("compare a write-only key", "write", "", false),
+        ("compare an open range that starts at a readable key", "read", "\0", false),
     ] {
         let compare = json!({ "key": bytes(key), "range_end": bytes(end), "target": "VERSION" });
         let txn = json!({ "compare": [compare] });
@@ -42,7 +42,7 @@ pub(crate) fn cases() -> Vec<Case> {
             let description = description.to_owned();
             cases.push(Case { call: "KV.Txn", path, description, position, body, ann });
         };
-        position("of a transaction".to_owned(), txn.clone());
+        position("top level".to_owned(), txn.clone());
         for depth in [1, 3] {
             for branch in ["success", "failure"] {
                 position(format!("{branch}, {depth} deep"), nested(&txn, depth, branch));
@@ -135,24 +135,29 @@ fn operations() -> Vec<(Operation, &'static str, Value, bool)> {
     let previous = |body: Value| with(body, "prev_kv", json!(true));
     let tied = |lease: &str| with(put("write"), "lease", json!(lease));
     vec![
-        (RANGE, "to read what may be read", range("read", ""), true),
-        (RANGE, "to read a range that may be read", range("both/", "both0"), true),
-        (RANGE, "to read what may only be written", range("write", ""), false),
-        (RANGE, "to read what is nobody's", range("other", ""), false),
-        (RANGE, "to read a longer range", range("both/", "both1"), false),
-        (RANGE, "to read from a key on that alone may be read", range("read", "\0"), false),
-        (PUT, "to write what may be written", put("write"), true),
-        (PUT, "to write what may only be read", put("read"), false),
-        (PUT, "to write and learn what was there", previous(put("both/1")), true),
-        (PUT, "to write and learn what may not be read", previous(put("write")), false),
-        (PUT, "to tie a key to a lease whose keys may be written", tied("1"), true),
-        (PUT, "to tie a key to a lease whose keys may not be written", tied("2"), false),
-        (DELETE, "to delete what may be written", range("write", ""), true),
-        (DELETE, "to delete what may only be read", range("read", ""), false),
-        (DELETE, "to delete a longer range", range("both/", "both1"), false),
-        (DELETE, "to delete from a key on that alone may be written", range("write", "\0"), false),
-        (DELETE, "to delete and learn what was there", previous(range("both/9", "")), true),
-        (DELETE, "to delete and learn what may not be read", previous(range("write", "")), false),
+        (RANGE, "a readable key", range("read", ""), true),
+        (RANGE, "a readable range", range("both/", "both0"), true),
+        (RANGE, "a write-only key", range("write", ""), false),
+        (RANGE, "a key without any permission", range("other", ""), false),
+        (RANGE, "a range that exceeds the permission", range("both/", "both1"), false),
+        (RANGE, "an open range that starts at a readable key", range("read", "\0"), false),
+        (PUT, "a writable key", put("write"), true),
+        (PUT, "a read-only key", put("read"), false),
+        (PUT, "a readable and writable key, with `prev_kv`", previous(put("both/1")), true),
+        (PUT, "a write-only key, with `prev_kv`", previous(put("write")), false),
+        (PUT, "attach to a lease whose keys are writable", tied("1"), true),
+        (PUT, "attach to a lease with a non-writable key", tied("2"), false),
+        (DELETE, "a writable key", range("write", ""), true),
+        (DELETE, "a read-only key", range("read", ""), false),
+        (DELETE, "a range that exceeds the permission", range("both/", "both1"), false),
+        (DELETE, "an open range that starts at a writable key", range("write", "\0"), false),
+        (
+            DELETE,
+            "a readable and writable key, with `prev_kv`",
+            previous(range("both/9", "")),
+            true,
+        ),
+        (DELETE, "a write-only key, with `prev_kv`", previous(range("write", "")), false),
     ]
 }
 
@@ -165,18 +170,24 @@ fn standalone() -> Vec<Standalone> {
     };
     let mut all = vec![
         ("KV.Compact", "/v3/kv/compaction", "", json!({ "revision": "1" }), false),
-        ("Watch.Watch", "/v3/watch", "what may be read", watch("read", ""), true),
-        ("Watch.Watch", "/v3/watch", "a range that may be read", watch("both/", "both0"), true),
-        ("Watch.Watch", "/v3/watch", "what may only be written", watch("write", ""), false),
-        ("Watch.Watch", "/v3/watch", "a longer range", watch("both/", "both1"), false),
+        ("Watch.Watch", "/v3/watch", "a readable key", watch("read", ""), true),
+        ("Watch.Watch", "/v3/watch", "a readable range", watch("both/", "both0"), true),
+        ("Watch.Watch", "/v3/watch", "a write-only key", watch("write", ""), false),
         (
             "Watch.Watch",
             "/v3/watch",
-            "from a key on that alone may be read",
+            "a range that exceeds the permission",
+            watch("both/", "both1"),
+            false,
+        ),
+        (
+            "Watch.Watch",
+            "/v3/watch",
+            "an open range that starts at a readable key",
             { watch("read", "\0") },
             false,
         ),
-        ("Watch.Watch", "/v3/watch", "everything", watch("", "\0"), false),
+        ("Watch.Watch", "/v3/watch", "all keys", watch("", "\0"), false),
     ];
     all.extend(leases());
     all.extend(locks_and_elections());
@@ -190,24 +201,24 @@ fn leases() -> Vec<Standalone> {
     let id = |id: &str| json!({ "ID": id });
     let keys = |id: &str| json!({ "ID": id, "keys": true });
     let grant = json!({ "TTL": "60" });
-    const PERMITTED: &str = "one whose keys may be written";
-    const FORBIDDEN: &str = "one whose keys may not be written";
+    const PERMITTED: &str = "a lease whose keys are writable";
+    const FORBIDDEN: &str = "a lease with a non-writable key";
     vec![
         ("Lease.LeaseGrant", "/v3/lease/grant", "", grant, true),
         ("Lease.LeaseRevoke", "/v3/lease/revoke", PERMITTED, id("1"), true),
         ("Lease.LeaseRevoke", "/v3/lease/revoke", FORBIDDEN, id("2"), false),
         ("Lease.LeaseKeepAlive", "/v3/lease/keepalive", PERMITTED, id("1"), true),
         ("Lease.LeaseKeepAlive", "/v3/lease/keepalive", FORBIDDEN, id("2"), false),
-        ("Lease.LeaseTimeToLive", TIME, "any", id("2"), true),
-        ("Lease.LeaseTimeToLive", TIME, "with keys that may be read", keys("1"), true),
-        ("Lease.LeaseTimeToLive", TIME, "with keys that may not be read", keys("2"), false),
+        ("Lease.LeaseTimeToLive", TIME, "any lease, without its keys", id("2"), true),
+        ("Lease.LeaseTimeToLive", TIME, "with its keys, all readable", keys("1"), true),
+        ("Lease.LeaseTimeToLive", TIME, "with its keys, one not readable", keys("2"), false),
         ("Lease.LeaseLeases", "/v3/lease/leases", "", json!({}), true),
     ]
 }
 
 fn locks_and_elections() -> Vec<Standalone> {
-    const PERMITTED: &str = "one below what may be read and written";
-    const FORBIDDEN: &str = "one below what may not";
+    const PERMITTED: &str = "a name under a readable and writable prefix";
+    const FORBIDDEN: &str = "a name without any permission";
     const CAMPAIGN: &str = "/v3/election/campaign";
     const PROCLAIM: &str = "/v3/election/proclaim";
     const OBSERVE: &str = "/v3/election/observe";
@@ -273,16 +284,16 @@ fn users() -> Vec<Standalone> {
         ("Auth.AuthDisable", "/v3/auth/disable", "", none.clone(), false),
         ("Auth.AuthStatus", "/v3/auth/status", "", none.clone(), false),
         ("Auth.UserAdd", "/v3/auth/user/add", "", secret("new", "n"), false),
-        ("Auth.UserGet", "/v3/auth/user/get", "oneself", name("ann"), true),
-        ("Auth.UserGet", "/v3/auth/user/get", "somebody else", name("root"), false),
+        ("Auth.UserGet", "/v3/auth/user/get", "the user's own account", name("ann"), true),
+        ("Auth.UserGet", "/v3/auth/user/get", "another user", name("root"), false),
         ("Auth.UserList", "/v3/auth/user/list", "", none.clone(), false),
         ("Auth.UserDelete", "/v3/auth/user/delete", "", name("absent"), false),
-        ("Auth.UserChangePassword", CHANGE, "of somebody", secret("absent", "n"), false),
+        ("Auth.UserChangePassword", CHANGE, "another user", secret("absent", "n"), false),
         ("Auth.UserGrantRole", "/v3/auth/user/grant", "", granted, false),
         ("Auth.UserRevokeRole", "/v3/auth/user/revoke", "", revoked, false),
         ("Auth.RoleAdd", "/v3/auth/role/add", "", name("r"), false),
-        ("Auth.RoleGet", "/v3/auth/role/get", "one's own", role("r"), true),
-        ("Auth.RoleGet", "/v3/auth/role/get", "somebody else's", role("root"), false),
+        ("Auth.RoleGet", "/v3/auth/role/get", "a role that the user has", role("r"), true),
+        ("Auth.RoleGet", "/v3/auth/role/get", "a role that the user lacks", role("root"), false),
         ("Auth.RoleList", "/v3/auth/role/list", "", none, false),
         ("Auth.RoleDelete", "/v3/auth/role/delete", "", role("absent"), false),
         ("Auth.RoleGrantPermission", "/v3/auth/role/grant", "", right, false),

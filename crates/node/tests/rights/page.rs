@@ -4,26 +4,36 @@ use std::path::Path;
 
 use crate::{Caller, Case};
 
-const PAGE: &str = "../../docs/authorization.md";
+const PAGE: &str = "../../docs/server/authorization.md";
 
 const INTRODUCTION: &str = "\
-# Who may do what
+# Authorization
 
-Written by `cargo test -p althing-node --test rights`, which asks a node for each of these, over
-gRPC and as JSON, by nobody, by a user, and by root, and fails where the answer is another one. The
-user may read `read`, write `write`, and do both in `both/`; the leases are two, one that a key in
-`both/` is tied to and one that a key of nobody's is. An operation that can stand in a transaction
-is asked for alone, in either branch, and in either branch of transactions within transactions.
+This page lists which clients may make each API call while authentication is enabled. While it is
+disabled, every client has full access. [Security](security.md) explains how to enable it.
 
-While users are not enabled everybody may do everything. What servers say to each other, when a
-lease ends for instance, no client may say. `/health`, `/livez`, `/readyz`, `/version`, `/metrics`
-and the services of gRPC for health and reflection are for everybody: they tell nothing of keys and
-users.
+- Permissions are checked when a write is applied or a read is served.
+- A user must log in again after a password change, or after being deleted and added again.
+- A watch is cancelled when its user loses the read permission.
+- Clients can never send internal commands, such as a lease expiry.
+- `/health`, `/livez`, `/readyz`, `/version`, `/metrics`, gRPC health and gRPC reflection need no
+  authentication. They expose no keys or users.
 
-A right counts at the moment at which a write is applied, or a read is done. A user whose password
-was changed, or who was added anew, signs in again. A watch whose user loses the right ends.
+## Permissions by call
 
-| call | asked for | places | nobody | user | root |
+A test sends each request below to a node, over gRPC and over the JSON gateway if the call has a
+tested route there. It uses three identities:
+
+- *Anonymous* has no token.
+- *User* may read the key `read`, write the key `write`, and read and write the prefix `both/`.
+- *Root* has the role `root`.
+
+*Positions* is the number of ways in which the request is tested: alone, in either branch of a
+transaction, and in nested transactions.
+
+`UPDATE_GOLDENFILES=1 cargo test -p althing-node --test rights` generates this page.
+
+| Call | Request | Positions | Anonymous | User | Root |
 |---|---|---:|---|---|---|
 ";
 
@@ -36,7 +46,7 @@ pub(crate) fn check(cases: &[Case]) {
             |other: &&Case| (other.call, &other.description) == (case.call, &case.description);
         let positions = rest.iter().take_while(is_same).count();
         rest = &rest[positions..];
-        let is_permitted = |caller| if case.is_permitted(caller) { "may" } else { "" };
+        let is_permitted = |caller| if case.is_permitted(caller) { "yes" } else { "no" };
         let (anonymous, user, root) = (
             is_permitted(Caller::Anonymous),
             is_permitted(Caller::Ann),
@@ -47,9 +57,9 @@ pub(crate) fn check(cases: &[Case]) {
             &format!("| {call} | {description} | {positions} | {anonymous} | {user} | {root} |\n");
     }
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(PAGE);
-    if std::env::var_os("UPDATE_DOCUMENTS").is_some() {
+    if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         std::fs::write(&path, &page).expect("the page can be written");
     }
     let written = std::fs::read_to_string(&path).unwrap_or_default();
-    assert_eq!(written, page, "docs/authorization.md is out of date; see the head of this test");
+    assert_eq!(written, page, "{PAGE} is out of date; UPDATE_GOLDENFILES=1 rewrites it");
 }
