@@ -371,10 +371,10 @@ mod tests {
         let mut keyspace = Keyspace::new();
         for index in 1..5 {
             let put = Put { key: "key".into(), value: "value".into(), ..Put::default() };
-            keyspace.apply_command(Index(index), Command::Put(put)).expect("it is put");
+            keyspace.apply_command(Index(index), Command::Put(put)).expect("the put succeeds");
         }
         let mut file = Vec::new();
-        let size = write_to(keyspace.snapshot(), &mut file).expect("memory takes it");
+        let size = write_to(keyspace.snapshot(), &mut file).expect("writing to memory succeeds");
         assert_eq!(file.len() as u64, size);
         file
     }
@@ -382,14 +382,18 @@ mod tests {
     #[test]
     fn a_backup_is_read_in_pieces_of_any_size() {
         let file = backup();
-        let summary = inspect(&file[..]).expect("it is whole");
+        let summary = inspect(&file[..]).expect("the backup is valid");
         assert_eq!((summary.revision, summary.keys), (5, 1));
         for size in [1, 7, 511, 512, 513] {
             let mut reader = BackupReader::default();
             for chunk in file.chunks(size) {
-                reader.feed(chunk).expect("it is whole");
+                reader.feed(chunk).expect("the backup is valid");
             }
-            assert_eq!(reader.finish().expect("it is whole"), summary, "in pieces of {size}");
+            assert_eq!(
+                reader.finish().expect("the backup is valid"),
+                summary,
+                "in pieces of {size}"
+            );
         }
     }
 

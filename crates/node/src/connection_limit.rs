@@ -138,41 +138,41 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_never_asked_leaves_first_and_then_who_was_silent_longest() {
+    async fn unused_connections_are_evicted_before_the_longest_idle() {
         let limiter = limiter(3, Duration::from_secs(10));
         let [active, early, late] =
-            std::array::from_fn(|_| limiter.acquire().expect("a free place"));
+            std::array::from_fn(|_| limiter.acquire().expect("a free slot"));
         active.mark_request();
         set_last_active(&active, 1);
         set_last_active(&early, 2);
         set_last_active(&late, 3);
-        let fourth = limiter.acquire().expect("somebody leaves");
+        let fourth = limiter.acquire().expect("an idle connection is evicted");
         assert!(is_evicted(&early).await);
-        let fifth = limiter.acquire().expect("somebody leaves");
+        let fifth = limiter.acquire().expect("an idle connection is evicted");
         assert!(is_evicted(&late).await);
         assert!(!is_evicted(&active).await);
         fourth.mark_request();
         fifth.mark_request();
-        let _sixth = limiter.acquire().expect("somebody leaves");
-        assert!(is_evicted(&active).await, "all have asked, and it is silent longest");
+        let _sixth = limiter.acquire().expect("an idle connection is evicted");
+        assert!(is_evicted(&active).await, "it has been idle longest");
     }
 
     #[tokio::test]
-    async fn who_has_just_come_keeps_nobody_else_out() {
+    async fn a_new_connection_does_not_block_other_evictions() {
         let limiter = limiter(2, Duration::from_secs(10));
-        let [silent, other] = std::array::from_fn(|_| limiter.acquire().expect("a free place"));
+        let [silent, other] = std::array::from_fn(|_| limiter.acquire().expect("a free slot"));
         [&silent, &other].iter().for_each(|slot| slot.mark_request());
         set_last_active(&silent, 1);
         set_last_active(&other, 2);
-        let _young = limiter.acquire().expect("somebody leaves");
-        let _next = limiter.acquire().expect("there is one more that is silent");
+        let _young = limiter.acquire().expect("an idle connection is evicted");
+        let _next = limiter.acquire().expect("another connection is idle");
         assert!(is_evicted(&other).await);
     }
 
     #[tokio::test]
-    async fn who_was_heard_lately_keeps_its_place() {
+    async fn a_recently_active_connection_keeps_its_slot() {
         let limiter = limiter(1, Duration::from_secs(10));
-        let first = limiter.acquire().expect("a free place");
+        let first = limiter.acquire().expect("a free slot");
         assert!(limiter.acquire().is_none());
         set_last_active(&first, 1);
         first.mark_active();
@@ -183,11 +183,11 @@ mod tests {
     }
 
     #[test]
-    fn a_place_that_was_given_away_is_given_back_once() {
+    fn an_evicted_slot_is_freed_only_once() {
         let limiter = limiter(1, Duration::from_secs(10));
-        let first = limiter.acquire().expect("a free place");
+        let first = limiter.acquire().expect("a free slot");
         set_last_active(&first, 1);
-        let second = limiter.acquire().expect("the first leaves");
+        let second = limiter.acquire().expect("the first is evicted");
         drop(first);
         assert!(limiter.acquire().is_none(), "the second is still there");
         drop(second);

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_protocol_is_known_by_its_name() {
+    fn protocol_names_round_trip() {
         for consensus in Consensus::ALL {
             assert_eq!(consensus.name().parse(), Ok(consensus));
             // Data folders of earlier builds are matched by the part before the version.

@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn who_differs_from_a_majority_is_named() {
+    fn members_that_differ_from_the_majority_are_reported() {
         assert_mismatched(3, &[7, 7, 7], &[]);
         assert_mismatched(3, &[7, 8, 7], &[2]);
         // The corrupt member can be the leader.
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn where_nobody_can_be_believed_everybody_is_named() {
+    fn without_a_majority_all_members_are_reported() {
         assert_mismatched(2, &[7, 8], &[1, 2]);
         // The third member did not respond.
         assert_mismatched(3, &[7, 8], &[1, 2]);
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn more_is_waited_for_where_it_would_tell_who_is_right() {
+    fn a_tie_waits_for_the_remaining_hashes() {
         let is_undecided = |hashes: &[u64]| {
             let mut check = CorruptionCheck::new(Index(9), 3, (1..=3).map(node));
             for (number, hash) in (1..).zip(hashes) {
@@ -153,12 +153,15 @@ mod tests {
             check.is_undecided()
         };
         assert!(is_undecided(&[7, 8]));
-        assert!(!is_undecided(&[7]) && !is_undecided(&[7, 7]), "nothing speaks against them");
-        assert!(!is_undecided(&[7, 8, 9]) && !is_undecided(&[7, 8, 7]), "nobody is left");
+        assert!(!is_undecided(&[7]) && !is_undecided(&[7, 7]), "the hashes agree");
+        assert!(
+            !is_undecided(&[7, 8, 9]) && !is_undecided(&[7, 8, 7]),
+            "all members have responded"
+        );
     }
 
     #[test]
-    fn an_answer_about_another_place_says_nothing() {
+    fn a_hash_for_another_index_or_member_is_ignored() {
         let mut check = CorruptionCheck::new(Index(9), 2, [node(1), node(2)]);
         check.record_hash(node(1), Index(9), 7);
         check.record_hash(node(2), Index(8), 8);
@@ -167,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn messages_come_back_as_they_went() {
+    fn messages_round_trip() {
         let answer = HashMessage::Response { index: Index(3), hash: u64::MAX };
         for message in [HashMessage::Request { index: Index(3) }, answer] {
             let mut bytes = Vec::new();

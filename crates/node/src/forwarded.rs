@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_question_ends() {
+    fn every_forwarded_request_completes_or_fails() {
         let mut requests = ForwardedRequests::new(2, Duration::from_secs(1), 7);
         let ask = |requests: &mut ForwardedRequests<&'static str>| {
             let (respond, outcome) = oneshot::channel();

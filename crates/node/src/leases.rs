@@ -251,13 +251,13 @@ mod tests {
     }
 
     #[test]
-    fn a_question_goes_to_the_leader_and_its_answer_back() {
+    fn a_follower_forwards_a_request_to_the_leader() {
         let (mut leader, mut follower) = (leading(), Leases::new(TIMEOUT, 40));
         let (respond, mut outcome) = oneshot::channel();
         let sent = follower.begin_request(Time::ZERO, renewal(7), Some(node(1)), respond);
-        let (to, request) = sent.expect("somebody leads");
+        let (to, request) = sent.expect("there is a leader");
         assert_eq!(to, node(1));
-        let response = leader.receive(Time::ZERO, request).expect("it leads");
+        let response = leader.receive(Time::ZERO, request).expect("it is the leader");
         for message in [request, response] {
             let mut bytes = Vec::new();
             message.encode(&mut Writer(&mut bytes));
@@ -272,7 +272,7 @@ mod tests {
     }
 
     #[test]
-    fn who_does_not_lead_does_not_answer() {
+    fn only_the_leader_responds() {
         let mut follower = Leases::new(TIMEOUT, 0);
         let request = LeaseMessage::Request { number: 1, request: renewal(7) };
         assert_eq!(follower.receive(Time::ZERO, request), None);
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn every_question_ends() {
+    fn every_forwarded_request_completes_or_fails() {
         let mut follower = Leases::new(TIMEOUT, 0);
         let (respond, mut outcome) = oneshot::channel();
         assert_eq!(follower.begin_request(Time::ZERO, renewal(7), None, respond), None);
@@ -295,11 +295,11 @@ mod tests {
         let (respond, mut outcome) = oneshot::channel();
         assert!(follower.begin_request(Time::ZERO, renewal(7), Some(node(1)), respond).is_some());
         follower.stop();
-        assert_eq!(outcome.try_recv(), Ok(Err(RequestError::TimedOut)), "another one leads");
+        assert_eq!(outcome.try_recv(), Ok(Err(RequestError::TimedOut)), "the leader has changed");
     }
 
     #[test]
-    fn what_is_due_is_proposed_once_and_again_if_it_was_refused() {
+    fn due_commands_are_proposed_again_only_after_a_rejection() {
         let mut leases = leading();
         let mut proposed = Vec::new();
         let mut propose = |leases: &mut Leases, seconds: u64, taken: bool| {

@@ -443,7 +443,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_are_counted_where_they_belong() {
+    fn requests_are_counted_by_method_and_code() {
         let requests = RequestCounters::default();
         requests.record(Method::Alarm, Code::Unauthenticated);
         assert_eq!(requests.get(Method::Alarm, Code::Unauthenticated), 1);

@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_answer_to_the_last_question_counts_and_once() {
+    fn only_the_first_response_to_the_latest_probe_is_measured() {
         let mut probes = Probes::new(7);
         assert!(probes.is_due(Time::ZERO));
         let (held, last) = (Index(5), Index(6));
@@ -118,15 +118,15 @@ mod tests {
         assert!(!probes.is_due(Time::ZERO));
         let later = Time::ZERO + Duration::from_millis(3);
         assert_eq!(probes.on_response(later, node(2), 8), Some(Duration::from_millis(3)));
-        assert_eq!(probes.on_response(later, node(2), 8), None, "it was answered");
+        assert_eq!(probes.on_response(later, node(2), 8), None, "a duplicate response is ignored");
         let next = Time::ZERO + Probes::INTERVAL;
         assert!(probes.is_due(next));
         probes.start_round(next, LogPosition { held, last }, [node(2), node(3)]);
-        assert_eq!(probes.on_response(next, node(3), 8), None, "an old answer says nothing");
+        assert_eq!(probes.on_response(next, node(3), 8), None, "an old response is ignored");
     }
 
     #[test]
-    fn probes_come_back_as_they_went() {
+    fn probes_round_trip() {
         let ask = Probe::Request { number: 1, held: Index(3), last: Index(4) };
         for probe in [ask, Probe::Response { number: 2 }] {
             let mut bytes = Vec::new();

@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_snapshot_the_outcome_stays_open() {
+    fn after_a_snapshot_the_outcome_is_unknown() {
         let mut proposals = Proposals::new(TIMEOUT);
         let mut outcome = park(&mut proposals, 1);
         submit(&mut proposals, 3);
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_never_submitted_ends_with_a_known_outcome() {
+    fn an_unsubmitted_proposal_fails_with_a_known_outcome() {
         let mut proposals = Proposals::new(TIMEOUT);
         let mut outcome = park(&mut proposals, 1);
         assert_eq!(proposals.expire(Time::ZERO + TIMEOUT), 0);
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_holds_no_more_than_its_share_of_memory() {
+    fn pending_proposals_have_a_memory_limit() {
         let mut proposals = Proposals::new(TIMEOUT);
         let half: Arc<[u8]> = vec![0; Proposals::BYTES_MAX / 2].into();
         let mut park = |id| {
@@ -249,6 +249,6 @@ mod tests {
         proposals.complete(ProposalId(1), Err(RequestError::NoLeader));
         let (respond, mut fourth) = oneshot::channel();
         proposals.park(Time::ZERO, ProposalId(4), half, respond);
-        assert!(fourth.try_recv().is_err(), "it waits");
+        assert!(fourth.try_recv().is_err(), "the proposal is pending");
     }
 }

@@ -157,7 +157,7 @@ mod tests {
     fn reads_share_an_attempt_and_wait_for_the_keyspace() {
         let mut reads = Reads::new(TIMEOUT, RETRY, 7);
         let mut outcomes = [push(&mut reads), push(&mut reads)];
-        assert_eq!(reads.start_attempt(Time::ZERO, false), None, "nobody to ask");
+        assert_eq!(reads.start_attempt(Time::ZERO, false), None, "there is no leader");
         let id = reads.start_attempt(Time::ZERO, true).expect("two reads wait");
         assert_eq!(reads.start_attempt(Time::ZERO, true), None);
         reads.on_response(id, Index(7));
@@ -168,23 +168,23 @@ mod tests {
     }
 
     #[test]
-    fn an_old_attempts_answer_is_worth_nothing_once_it_was_asked_again() {
+    fn a_response_to_a_superseded_attempt_is_ignored() {
         let mut reads = Reads::new(TIMEOUT, RETRY, 7);
         let mut outcome = push(&mut reads);
         let old = reads.start_attempt(Time::ZERO, true).expect("a read waits");
         reads.expire(Time::ZERO + RETRY, Duration::ZERO);
-        let new = reads.start_attempt(Time::ZERO + RETRY, true).expect("it is asked again");
+        let new = reads.start_attempt(Time::ZERO + RETRY, true).expect("the read is retried");
         assert_ne!(old, new);
         reads.on_response(old, Index(1));
         reads.on_applied(Index(1));
-        assert!(outcome.try_recv().is_err(), "the old answer does not count");
+        assert!(outcome.try_recv().is_err(), "the old response is ignored");
         reads.on_response(new, Index(1));
         reads.on_applied(Index(1));
         assert_eq!(outcome.try_recv(), Ok(Ok(())));
     }
 
     #[test]
-    fn a_read_without_a_leader_ends() {
+    fn a_read_without_a_leader_times_out() {
         let mut reads = Reads::new(TIMEOUT, RETRY, 7);
         let mut outcome = push(&mut reads);
         reads.expire(Time::ZERO + TIMEOUT, Duration::ZERO);

@@ -174,7 +174,7 @@ mod tests {
                         let _ = respond.send(Ok(Applied { reply, term: 3, index: Index(1) }));
                     }
                     Request::Members { .. } | Request::Transfer { .. } => {
-                        unreachable!("it has to do with leases only");
+                        unreachable!("the test sends only lease requests");
                     }
                 }
             }
@@ -196,19 +196,19 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_word_of_a_leader_that_led_no_more_does_not_count() {
+    async fn a_response_from_a_deposed_leader_is_retried() {
         let response_of: LeaderResponse = |ballot| {
             let ttl = if ballot == self::ballot(1) { 101 } else { 102 };
             let time = Some(LeaseTtl { ttl, remaining: ttl, needs_checkpoint: false });
             LeaseResponse { ballot, time }
         };
         let (outcome, received) = keep_alive(with_lease(), response_of).await;
-        assert_eq!(outcome, Ok(Some(102)), "the word of the next one does");
+        assert_eq!(outcome, Ok(Some(102)), "the next leader's response is used");
         assert_eq!(received, ["lease", "read", "lease", "read"]);
     }
 
     #[tokio::test]
-    async fn what_the_log_must_know_is_noted_before_anybody_relies_on_it() {
+    async fn a_renewal_waits_for_its_checkpoint() {
         let response_of: LeaderResponse = |_| {
             let time = Some(LeaseTtl { ttl: 9, remaining: 9, needs_checkpoint: true });
             LeaseResponse { ballot: ballot(2), time }
@@ -221,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_late_tells_of_less_time() {
+    fn latency_is_subtracted_from_the_reported_ttl() {
         let time = |remaining| LeaseTtl { ttl: 9, remaining, needs_checkpoint: false };
         let after = |seconds| subtract_latency(time(9), Duration::from_secs(seconds)).remaining;
         assert_eq!([0, 1, 2, 5, 60].map(after), [9, 9, 8, 5, 1]);
@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_lease_is_gone_once_the_cluster_says_so() {
+    async fn a_missing_lease_is_confirmed_by_a_linearizable_read() {
         let response_of: LeaderResponse = |_| LeaseResponse { ballot: ballot(2), time: None };
         let (outcome, received) = keep_alive(Keyspace::new(), response_of).await;
         assert_eq!((outcome, received), (Ok(None), vec!["lease", "read"]));

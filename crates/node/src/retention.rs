@@ -72,7 +72,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_older_than_the_time_goes() {
+    fn time_retention_compacts_old_revisions() {
         let mut timeline = RevisionTimeline::new(Retention::Time(Duration::from_secs(100)));
         assert_eq!(timeline.interval(), Some(Duration::from_secs(10)));
         let mut too_old = |seconds: u64| timeline.observe(at(seconds), 2 + seconds as i64);
@@ -81,20 +81,20 @@ mod tests {
         }
         assert_eq!(too_old(100), Some(2));
         assert_eq!(too_old(110), Some(12));
-        assert_eq!(too_old(500), Some(112), "nobody looked in between");
+        assert_eq!(too_old(500), Some(112), "no sample was taken in between");
         assert_eq!(too_old(510), Some(112));
         assert!(timeline.samples.len() <= 3, "{:?}", timeline.samples);
     }
 
     #[test]
-    fn so_many_revisions_are_kept() {
+    fn revision_retention_keeps_the_newest_revisions() {
         let mut timeline = RevisionTimeline::new(Retention::Revisions(10));
         assert_eq!(timeline.observe(at(0), 10), None);
         assert_eq!(timeline.observe(at(1), 25), Some(15));
     }
 
     #[test]
-    fn all_is_all() {
+    fn unlimited_retention_never_compacts() {
         let mut timeline = RevisionTimeline::new(Retention::All);
         assert_eq!((timeline.interval(), timeline.observe(at(0), 1_000)), (None, None));
     }

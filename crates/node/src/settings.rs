@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cluster_that_begins_with_a_backup_is_another_one() {
+    fn a_restored_cluster_has_a_different_id() {
         let settings = settings(&["a", "b", "c"]);
         let identity = |backup| settings.identity(backup);
         assert_eq!(identity(None).cluster, settings.cluster_id());
@@ -384,7 +384,7 @@ mod tests {
             assert_eq!(with(count).check().is_ok(), is_possible, "{count} of 5");
         }
         let alone = Settings { write_quorum: NonZero::new(1), ..settings(&["a"]) };
-        assert!(alone.check().is_err(), "it may grow, and one would still write");
+        assert!(alone.check().is_err(), "a quorum of one is unsafe once the cluster grows");
     }
 
     #[test]

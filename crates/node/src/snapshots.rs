@@ -248,11 +248,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_peer_reads_is_kept_and_none_between_that_and_the_newest() {
+    fn cleanup_keeps_the_downloaded_and_the_newest_snapshots() {
         let folder = tempfile::tempdir().expect("a temporary folder");
         let node = NodeId::new(1).expect("not zero");
         let identity = Identity { cluster: ClusterId(1), node, protocol: "raft".to_owned() };
-        let disk = RealDisk::open(folder.path()).expect("nobody has it");
+        let disk = RealDisk::open(folder.path()).expect("the folder is unlocked");
         let store =
             Store::open(disk, identity, Options::default(), 1).expect("it is new").snapshots;
         let initial_configuration = Configuration::of([node]);

@@ -125,7 +125,7 @@ impl Tokens {
         let entry = table.entries.get(token)?;
         let principal = Principal::user(Arc::clone(&entry.name), entry.since);
         if entry.is_sliding && entry.expires_at + RENEWAL_INTERVAL_MIN < now + self.ttl {
-            let entry = table.remove(token).expect("it was just found");
+            let entry = table.remove(token).expect("the token was just found");
             table.insert(*token, TokenEntry { expires_at: now + self.ttl, ..entry });
         }
         Some(principal)
@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_known_by_what_it_is_and_differs_each_time() {
+    fn tokens_are_unique_and_found_by_digest() {
         let tokens = Tokens::new(HOUR);
         let ((token, digest), (other, _)) = (new_token(), new_token());
         tokens.add_from_log(&sign_in("ann", digest, 0), false);
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_that_the_log_tells_of_too_late_is_not_known() {
+    fn an_expired_token_from_the_log_is_ignored() {
         let tokens = Tokens::new(HOUR);
         tokens.add_from_log(&sign_in("ann", [1; 32], 3601), false);
         tokens.add_from_log(&sign_in("ann", [2; 32], 3000), false);
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_had_its_time_is_gone_and_what_is_used_gets_more() {
+    fn idle_tokens_expire_and_used_ones_are_extended() {
         let tokens = Tokens::new(HOUR);
         let now = Instant::now();
         let find = |expires_at: Instant, is_sliding| {

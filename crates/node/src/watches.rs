@@ -205,7 +205,7 @@ mod tests {
     use super::*;
 
     fn range(key: &str, range_end: &str) -> KeyRange {
-        KeyRange::new(key.into(), range_end.into()).expect("it has room")
+        KeyRange::new(key.into(), range_end.into()).expect("a non-empty range")
     }
 
     fn write(keyspace: &mut Keyspace, key: &str) {
@@ -229,7 +229,7 @@ mod tests {
         assert_eq!(mailbox.take(), BTreeMap::from([(0, 3), (1, 2), (2, 3), (4, 3)]));
         assert_eq!(watches.notified_revision(), keyspace.revision());
         watches.notify(&keyspace);
-        assert_eq!(mailbox.take(), BTreeMap::new(), "once is enough");
+        assert_eq!(mailbox.take(), BTreeMap::new(), "each write is notified once");
 
         let mut subscriptions = subscriptions.into_iter();
         drop(subscriptions.next());
@@ -244,19 +244,19 @@ mod tests {
     }
 
     #[test]
-    fn who_cannot_be_told_what_happened_is_told_that_something_did() {
+    fn all_watches_are_notified_if_the_history_was_compacted() {
         let (watches, mailbox) = (Arc::new(Watches::default()), Arc::new(Mailbox::default()));
         let _subscription = watches.subscribe(&range("x", ""), 7, &mailbox);
         let mut keyspace = Keyspace::new();
         (0..5).for_each(|_| write(&mut keyspace, "a"));
         let compact = Command::Compact { revision: 4 };
-        keyspace.apply_command(Index(6), compact).expect("it is in the past");
+        keyspace.apply_command(Index(6), compact).expect("the revision exists");
         watches.notify(&keyspace);
         assert_eq!(mailbox.take(), BTreeMap::from([(7, 1)]));
     }
 
     #[test]
-    fn a_compaction_concerns_nobody_who_was_told_on_before() {
+    fn a_compaction_after_a_notification_wakes_no_watch() {
         let (watches, mailbox) = (Arc::new(Watches::default()), Arc::new(Mailbox::default()));
         let mut keyspace = Keyspace::new();
         write(&mut keyspace, "a");
@@ -268,7 +268,7 @@ mod tests {
         let revision = keyspace.revision();
         let compact = Command::Compact { revision };
         watches.notify(&keyspace);
-        keyspace.apply_command(keyspace.applied().next(), compact).expect("it is in the past");
+        keyspace.apply_command(keyspace.applied().next(), compact).expect("the revision exists");
         watches.notify(&keyspace);
         assert_eq!(mailbox.take(), BTreeMap::new(), "nothing happened to x");
     }

@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_few_may_is_administrative_and_what_everybody_does_is_not() {
+    fn only_administrative_methods_are_always_logged() {
         for method in [Method::UserAdd, Method::AuthEnable, Method::Alarm, Method::Compact] {
             assert!(is_administrative(method), "{method:?}");
         }

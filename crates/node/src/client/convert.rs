@@ -344,7 +344,7 @@ mod tests {
     }
 
     #[test]
-    fn what_means_nothing_is_refused_at_any_depth() {
+    fn undefined_input_is_rejected_at_any_depth() {
         let unsorted = |sort_order, sort_target| pb::RangeRequest {
             sort_order,
             sort_target,

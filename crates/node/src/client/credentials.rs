@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_is_not_shown() {
+    fn debug_output_omits_the_token() {
         let mut request = Request::new(());
         request.metadata_mut().insert("token", "secret".parse().expect("ASCII"));
         let credentials = Credentials::from_grpc(&request);

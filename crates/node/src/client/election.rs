@@ -121,7 +121,7 @@ impl Api {
     ) -> Result<(), Status> {
         let prefix = wait_queue::prefix(name);
         let (key, end) = (Key::from(prefix.as_slice()), prefix_end(&prefix));
-        let range = KeyRange::new(key, end).expect("a prefix that ends in a slash has room");
+        let range = KeyRange::new(key, end).expect("a prefix with a slash is a non-empty range");
         let mailbox = Arc::new(Mailbox::default());
         let _subscription = self.handle.watches.subscribe(&range, 0, &mailbox);
         self.handle.linearizable().await?;

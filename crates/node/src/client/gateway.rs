@@ -564,7 +564,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_error_names_itself_twice_and_gives_its_code() {
+    async fn an_error_body_has_the_message_and_the_grpc_code() {
         let response = json_error(&Status::out_of_range("too far"));
         assert_eq!(response.status(), StatusCode::BAD_REQUEST);
         assert_eq!(response.headers()[CONTENT_TYPE], "application/json");

@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_a_message_is_an_invalid_argument() {
+    fn a_malformed_message_is_an_invalid_argument() {
         for text in [&b"nonsense"[..], b"{", b"[]", br#"{"key":7}"#, br#"{"key":"!!"}"#, &[0xff]] {
             let status = parse::<PutRequest>(text).expect_err("not a message");
             assert_eq!(status.code(), Code::InvalidArgument, "{text:?}");

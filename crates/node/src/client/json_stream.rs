@@ -115,7 +115,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_is_no_message_ends_the_stream_with_a_reason() {
+    async fn invalid_json_ends_the_stream_with_an_error() {
         for chunks in [&[r#"{"ID":1}]"#][..], &[r#"{"ID":1}{"ID"#], &[r#"{"ID":1}{"ID":[]}"#]] {
             let (found, error) = ids(chunks).await;
             assert_eq!(found, [1], "{chunks:?}");

@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     async fn read(body: &mut MeteredBody<Full<Bytes>>) -> Result<usize, String> {
-        let frame = body.frame().await.expect("there is one");
+        let frame = body.frame().await.expect("a frame");
         frame.map(|frame| frame.data_ref().map_or(0, Bytes::len)).map_err(|it| it.to_string())
     }
 
@@ -138,7 +138,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn bodies_are_charged_while_they_live_and_refused_beyond_the_budget() {
+    async fn bodies_are_charged_until_dropped_and_rejected_above_the_budget() {
         let budget = MemoryBudget::new(100);
         let mut first = body(60, &budget, usize::MAX);
         assert_eq!(read(&mut first).await, Ok(60));
@@ -147,7 +147,7 @@ mod tests {
         assert_eq!(read(&mut body(40, &budget, usize::MAX)).await, Ok(40));
         drop(first);
         assert_eq!(read(&mut body(100, &budget, usize::MAX)).await, Ok(100));
-        assert!(budget.is_unused(), "all was given back");
+        assert!(budget.is_unused(), "the whole budget was released");
     }
 
     #[tokio::test]

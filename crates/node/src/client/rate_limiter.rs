@@ -62,7 +62,7 @@ mod tests {
     }
 
     #[test]
-    fn who_runs_wild_is_told_so_and_the_others_go_on() {
+    fn one_user_over_the_limit_does_not_affect_others() {
         let rate_limiter = RateLimiter::new(1);
         let (busy, calm) = (Principal::user("wild", 1), Principal::user("calm", 1));
         // The bucket refills during the test, so a few more requests may pass.
@@ -73,12 +73,14 @@ mod tests {
     }
 
     #[test]
-    fn names_that_are_quiet_again_are_forgotten() {
+    fn the_buckets_of_idle_users_are_pruned() {
         let rate_limiter = RateLimiter::new(u32::MAX);
         for number in 0..3 * PRUNE_THRESHOLD {
-            rate_limiter.admit(&Principal::user(number.to_string(), 0)).expect("its first");
+            rate_limiter
+                .admit(&Principal::user(number.to_string(), 0))
+                .expect("the user's first request");
         }
-        let kept = rate_limiter.buckets.lock().expect("nobody panicked").len();
+        let kept = rate_limiter.buckets.lock().expect("the lock is not poisoned").len();
         assert!(kept <= PRUNE_THRESHOLD + 1, "{kept}");
     }
 }

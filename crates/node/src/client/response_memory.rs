@@ -372,13 +372,13 @@ mod tests {
     }
 
     #[test]
-    fn only_so_many_calls_are_under_way() {
+    fn requests_in_flight_are_limited() {
         let (bytes, call_budget) = (MemoryBudget::new(1), MemoryBudget::new(2));
         let client = ResponseMemory::new(&bytes, &bytes, &call_budget);
         let [one, trailers_frame] =
             [(); 2].map(|()| client.begin_request(false).expect("there is room"));
         assert!(client.begin_request(false).is_err());
-        drop(client.begin_request(true).expect("a page is always answered"));
+        drop(client.begin_request(true).expect("monitoring requests are exempt"));
         drop(one);
         let again = client.begin_request(false).expect("one has ended");
         drop((trailers_frame, again));
@@ -386,7 +386,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn an_answer_arrives_whole_and_is_charged_until_it_has() {
+    async fn a_response_is_charged_until_it_is_sent() {
         let response_budget = MemoryBudget::new(2 * BYTES);
         let client = connection(&response_budget);
         let mut first = send(&client, BYTES);
@@ -394,14 +394,14 @@ mod tests {
         // Small responses are never rejected.
         assert_eq!(send(&client, CHARGED_BYTES_MIN - 1).status(), StatusCode::OK);
         assert_eq!(send(&client, BYTES).status(), REFUSED);
-        let chunk = first.frame().await.expect("a frame").expect("a piece");
+        let chunk = first.frame().await.expect("a frame").expect("a chunk");
         assert_eq!(chunk.data_ref().map(Bytes::len), Some(CHUNK_BYTES));
         assert_eq!(send(&client, BYTES).status(), REFUSED);
         drop(chunk);
         let whole = send(&client, BYTES).collect().await.expect("all of it").to_bytes();
         assert_eq!(whole, vec![7; BYTES]);
         drop(first);
-        assert!(response_budget.is_unused(), "all was given back");
+        assert!(response_budget.is_unused(), "the whole budget was released");
     }
 
     #[tokio::test]
@@ -414,18 +414,18 @@ mod tests {
             [REFUSED; 3]
         );
         while let Some(chunk) = read.frame().await {
-            chunk.expect("a piece");
+            chunk.expect("a chunk");
         }
         assert_eq!(
             [&slow, &trailers_frame].map(|it| send(it, BYTES).status()),
             [REFUSED, StatusCode::OK]
         );
         drop(kept);
-        assert!(response_budget.is_unused(), "all was given back");
+        assert!(response_budget.is_unused(), "the whole budget was released");
     }
 
     #[tokio::test]
-    async fn what_is_written_elsewhere_is_the_same() {
+    async fn off_thread_encoding_preserves_the_response() {
         let response = Response::builder().header("who", "me");
         let response = response.body(Body::new(Full::new(Bytes::from_static(b"all of it"))));
         let written = LargeResponse::encode_off_thread(response.expect("good headers")).await;
@@ -437,7 +437,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn who_reads_nothing_is_noticed_and_who_reads_slowly_is_not() {
+    async fn a_stalled_reader_is_detected_but_a_slow_one_is_not() {
         const TIMEOUT: Duration = Duration::from_millis(50);
         let response_budget = MemoryBudget::new(BYTES);
         let client = connection(&response_budget);
@@ -445,7 +445,7 @@ mod tests {
         let reading = async {
             let mut chunk = None;
             while let Some(frame) = response.frame().await {
-                chunk = Some(frame.expect("a piece"));
+                chunk = Some(frame.expect("a chunk"));
                 tokio::task::yield_now().await;
             }
             chunk
@@ -453,7 +453,7 @@ mod tests {
         let last = tokio::select! {
             biased;
             last = reading => last,
-            () = client.stalled(TIMEOUT) => unreachable!("it reads"),
+            () = client.stalled(TIMEOUT) => unreachable!("the client is reading"),
         };
         client.stalled(TIMEOUT).await;
         drop(last);

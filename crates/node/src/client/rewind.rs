@@ -101,7 +101,7 @@ mod tests {
     #[tokio::test]
     async fn the_first_bytes_come_before_the_rest_in_pieces_of_any_size() {
         for piece in 1..8 {
-            let slot = ConnectionLimiter::new(1).acquire().expect("a free place");
+            let slot = ConnectionLimiter::new(1).acquire().expect("a free slot");
             let mut stream = Rewind::new(b"abcd".to_vec(), &b"efg"[..], Arc::new(slot));
             let mut whole = Vec::new();
             let mut buffer = vec![0; piece];

@@ -103,7 +103,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn clients_see_the_code_and_the_words_that_etcd_gives() {
+    fn errors_have_etcds_codes_and_texts() {
         let cases = [
             (
                 RequestError::Rejected(Rejection::KeyNotProvided),

@@ -128,7 +128,7 @@ async fn stand_in(
             }
             Asked::Propose { envelope, respond, .. } => {
                 index = index.next();
-                let command = Envelope::decode(&envelope).expect("just sealed").command;
+                let command = Envelope::decode(&envelope).expect("a valid envelope").command;
                 let applied = shared.keyspace_mut().apply(index, command);
                 let applied = applied.map(|reply| Applied { reply, term: 3, index });
                 drop(respond.send(applied.map_err(Into::into)));
@@ -147,7 +147,7 @@ async fn read_to_end(mut stream: TcpStream) -> String {
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 #[tokio::test]
-async fn a_write_and_a_read_go_round() {
+async fn a_written_key_can_be_read() {
     let mut server = Server::start(Limits::default()).await;
     let response = server.post("/v3/kv/put", r#"{"key":"YQ==","value":"Yg=="}"#).await;
     let header = r#"{"header":{"cluster_id":"1","member_id":"2","revision":"2","raft_term":"3"}}"#;
@@ -161,14 +161,14 @@ async fn a_write_and_a_read_go_round() {
 }
 
 #[tokio::test]
-async fn only_what_may_be_stale_skips_the_question_to_the_cluster() {
+async fn only_serializable_reads_skip_the_read_index() {
     let mut server = Server::start(Limits::default()).await;
     let range = r#"{"key":"YQ==","serializable":true}"#;
     server.post("/v3/kv/range", range).await;
-    assert_eq!(server.asked.try_recv(), Ok("read"), "what it has is as old as its start");
+    assert_eq!(server.asked.try_recv(), Ok("read"), "the first read catches up");
     server.post("/v3/kv/range", range).await;
     server.post("/v3/kv/txn", &format!(r#"{{"success":[{{"request_range":{range}}}]}}"#)).await;
-    assert!(server.asked.try_recv().is_err(), "a serializable read asks nobody");
+    assert!(server.asked.try_recv().is_err(), "a serializable read is local");
     for txn in [
         r#"{"success":[{"request_range":{"key":"YQ=="}}]}"#,
         // A transaction with only comparisons is linearizable.
@@ -182,7 +182,7 @@ async fn only_what_may_be_stale_skips_the_question_to_the_cluster() {
 }
 
 #[tokio::test]
-async fn a_request_over_the_limit_is_refused_before_anybody_is_asked() {
+async fn an_oversized_request_never_reaches_the_driver() {
     let mut server = Server::start(Limits::default()).await;
     let value = "AAAA".repeat(REQUEST_BYTES_MAX / 3);
     let response =
@@ -196,9 +196,9 @@ async fn a_request_over_the_limit_is_refused_before_anybody_is_asked() {
 }
 
 #[tokio::test]
-async fn a_full_store_is_not_ready_and_says_why() {
+async fn a_full_store_fails_the_readiness_check() {
     let server = Server::start(Limits::default()).await;
-    assert!(server.get("/health").await.contains("RAFT NO LEADER"), "the stand-in names none");
+    assert!(server.get("/health").await.contains("RAFT NO LEADER"), "the fake has no leader");
     assert!(server.get("/readyz").await.starts_with("HTTP/1.1 200"));
     // The quota is a mebibyte.
     let value = "AAAA".repeat((1 << 20) / 3 - 500);
@@ -219,7 +219,7 @@ async fn a_full_store_is_not_ready_and_says_why() {
 
 /// Clients check the HTTP status of a stream, not the error in its body.
 #[tokio::test]
-async fn a_stream_that_begins_with_an_error_is_one() {
+async fn an_initial_stream_error_sets_the_http_status() {
     let server = Server::start(Limits::default()).await;
     for path in ["/v3/lease/keepalive", "/v3/watch"] {
         let response = server.post(path, "[]").await;
@@ -231,7 +231,7 @@ async fn a_stream_that_begins_with_an_error_is_one() {
 }
 
 #[tokio::test]
-async fn one_port_speaks_both_protocols() {
+async fn one_port_serves_http1_and_http2() {
     let server = Server::start(Limits::default()).await;
     assert!(server.get("/version").await.contains(r#""etcdserver":"3.5.24""#));
     let mut stream = server.connect().await;
@@ -242,7 +242,7 @@ async fn one_port_speaks_both_protocols() {
 }
 
 #[tokio::test]
-async fn what_is_not_served_says_so_in_the_askers_protocol() {
+async fn unknown_routes_fail_in_the_protocol_of_the_request() {
     let server = Server::start(Limits::default()).await;
     let response = server.post("/v3/maintenance/later", "{}").await;
     assert!(response.starts_with("HTTP/1.1 501") && response.contains("\"code\":12"), "{response}");
@@ -260,11 +260,11 @@ async fn what_is_not_served_says_so_in_the_askers_protocol() {
 }
 
 #[tokio::test]
-async fn a_connection_too_many_is_closed_and_the_others_live() {
+async fn a_connection_above_the_limit_is_closed() {
     let server = Server::start(Limits { connections: 2, ..Limits::default() }).await;
     let mut first = server.connect().await;
     let second = server.connect().await;
-    assert_eq!(read_to_end(server.connect().await).await, "", "there is no third place");
+    assert_eq!(read_to_end(server.connect().await).await, "", "there is no third slot");
     first.write_all(b"GET /version HTTP/1.0\r\n\r\n").await.expect("the server reads");
     assert!(read_to_end(first).await.contains("200 OK"));
     drop(second);
@@ -274,7 +274,7 @@ async fn a_connection_too_many_is_closed_and_the_others_live() {
 }
 
 #[tokio::test]
-async fn silence_and_half_a_preface_and_garbage_are_hung_up_on() {
+async fn idle_and_malformed_connections_are_closed() {
     let limits = Limits { first_bytes_timeout: Duration::from_millis(50), ..Limits::default() };
     let server = Server::start(limits).await;
     for said in [&b""[..], b"PRI * HT", &[0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3]] {
@@ -289,7 +289,7 @@ async fn silence_and_half_a_preface_and_garbage_are_hung_up_on() {
 }
 
 #[tokio::test]
-async fn who_reads_nothing_of_a_large_answer_is_hung_up_on() {
+async fn a_client_that_stops_reading_is_disconnected() {
     // Enough responses to overflow the socket buffers.
     const ANSWERS: usize = 100;
     let limits = Limits { response_timeout: Duration::from_millis(200), ..Limits::default() };
@@ -308,7 +308,7 @@ async fn who_reads_nothing_of_a_large_answer_is_hung_up_on() {
     stream.write_all(request.repeat(ANSWERS).as_bytes()).await.expect("the server reads");
     connections(1).await;
     let hung_up = tokio::time::timeout(Duration::from_secs(60), connections(0)).await;
-    hung_up.expect("it does not wait for ever");
+    hung_up.expect("the client is disconnected");
     let responses = read_to_end(stream).await;
     assert!(responses.matches("HTTP/1.1 200").count() < ANSWERS);
 }
@@ -331,7 +331,7 @@ async fn a_shutdown_lets_requests_in_flight_end() {
 }
 
 #[tokio::test]
-async fn a_shutdown_does_not_wait_for_ever() {
+async fn a_shutdown_ends_after_the_grace_period() {
     let limits = Limits { shutdown_grace: Duration::from_millis(50), ..Limits::default() };
     let mut server = Server::start(limits).await;
     let mut deaf = server.connect().await;

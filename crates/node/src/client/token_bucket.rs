@@ -50,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_burst_goes_through_and_then_as_many_as_come_in() {
+    fn a_burst_passes_and_then_the_refill_rate_applies() {
         let rate = Rate { per_second: 10.0, burst: 3.0 };
         let start = Instant::now();
         let mut bucket = TokenBucket::full(rate, start);
@@ -63,7 +63,7 @@ mod tests {
     }
 
     #[test]
-    fn an_untouched_one_is_full() {
+    fn an_unused_bucket_is_full() {
         let rate = Rate { per_second: 10.0, burst: 3.0 };
         let start = Instant::now();
         let mut bucket = TokenBucket::full(rate, start);

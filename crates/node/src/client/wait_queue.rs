@@ -269,7 +269,7 @@ impl Waiter {
     /// # Errors
     /// Fails if the lease expires, the key is deleted, there is no leader, or the node stops.
     pub(super) async fn wait_until_first(mut self) -> Result<(QueueEntry, i64), Status> {
-        let entry = self.entry.clone().expect("it is there until here");
+        let entry = self.entry.clone().expect("only this method and drop take the entry");
         let prefix = prefix(&self.name);
         let result = self.api.wait_until_first(&self.caller, &prefix, &entry).await;
         if result.is_err() {

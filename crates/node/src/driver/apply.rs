@@ -113,7 +113,7 @@ impl<R: Replica> Driver<R> {
             }
             let id = shared.next_proposal();
             let authorized = shared.keyspace().authorize(&Principal::Server, command);
-            let authorized = authorized.expect("only servers ask for the ends of leases");
+            let authorized = authorized.expect("the server may expire leases");
             let envelope = Envelope::encode(shared.node, id, authorized);
             replica.propose(now, id, envelope).is_ok()
         });

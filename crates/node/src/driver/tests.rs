@@ -157,7 +157,7 @@ async fn driver(
 async fn a_snapshot_overtakes_entries_that_are_not_applied_yet() {
     let (mut driver, jobs) = driver(LaggingReplica::new(), Keyspace::new()).await;
     driver.step().expect("nothing fails");
-    assert!(driver.can_apply(), "it is late");
+    assert!(driver.can_apply(), "entries remain to be applied");
     let stored = ChunkOutcome::Complete { configuration: Arc::default() };
     driver.on_event(Event::ChunkStored { id: id(3), stored }).expect("nothing fails");
     driver.step().expect("nothing fails");

@@ -260,25 +260,29 @@ mod tests {
     }
 
     #[test]
-    fn the_first_change_writes_down_where_the_founders_are() {
+    fn the_first_change_stores_the_initial_members_addresses() {
         let (membership, initial_members) = initial_cluster();
-        let (_, next) = add(4).plan(&membership, &initial_members).expect("it fits");
+        let (_, next) = add(4).plan(&membership, &initial_members).expect("the change is valid");
         let elsewhere = MembershipView::default();
         let member_infos = elsewhere.member_infos(&next);
         for number in 1..=4 {
-            assert_eq!(member_infos[&node(number)].peer_urls, url(number), "a new node can tell");
+            assert_eq!(
+                member_infos[&node(number)].peer_urls,
+                url(number),
+                "a new node learns all addresses"
+            );
         }
         assert!(
             add(4).is_reflected_in(&elsewhere, &next)
                 && !add(4).is_reflected_in(&elsewhere, &initial_members)
         );
-        assert!(next.is_learner(node(4)), "nothing waits for it");
-        let (steps, _) = add(5).plan(&elsewhere, &next).expect("it fits");
-        assert_eq!(steps.len(), 1, "nobody's card is written twice");
+        assert!(next.is_learner(node(4)), "a new member starts as a learner");
+        let (steps, _) = add(5).plan(&elsewhere, &next).expect("the change is valid");
+        assert_eq!(steps.len(), 1, "metadata is written only once");
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused_in_etcds_words() {
+    fn invalid_changes_are_rejected_with_etcd_errors() {
         let (membership, initial_members) = initial_cluster();
         let refused = |change: MemberChange| change.plan(&membership, &initial_members).map(|_| ());
         let (node4, node1) = (node(4), node(1));
@@ -299,7 +303,7 @@ mod tests {
     }
 
     #[test]
-    fn a_witness_joins_as_others_do_and_is_the_only_one() {
+    fn a_witness_joins_as_a_learner_and_must_be_unique() {
         let (membership, initial_members) = initial_cluster();
         let witness = |number| MemberChange::Add {
             node: node(number),
@@ -307,7 +311,8 @@ mod tests {
             auto_promote: true,
             is_witness: true,
         };
-        let (_, next) = witness(4).plan(&membership, &initial_members).expect("it fits");
+        let (_, next) =
+            witness(4).plan(&membership, &initial_members).expect("the change is valid");
         assert!(next.is_learner(node(4)) && next.is_witness(node(4)));
         let second = witness(5).plan(&membership, &next).map(|_| ());
         assert_eq!(second, Err(MemberError::SecondWitness));
@@ -319,7 +324,7 @@ mod tests {
     fn a_member_that_moves_keeps_its_name() {
         let (membership, initial_members) = initial_cluster();
         let change = MemberChange::UpdateUrls { node: node(2), peer_urls: url(9) };
-        let (_, next) = change.plan(&membership, &initial_members).expect("it fits");
+        let (_, next) = change.plan(&membership, &initial_members).expect("the change is valid");
         let info = &membership.member_infos(&next)[&node(2)];
         assert_eq!((info.name.as_str(), &info.peer_urls), ("n2", &url(9)));
         assert!(change.is_reflected_in(&membership, &next));
@@ -333,7 +338,7 @@ mod tests {
     }
 
     #[test]
-    fn changes_and_reasons_come_back_as_they_went() {
+    fn changes_and_errors_round_trip() {
         let peer_urls = url(6);
         let changes = [
             add(4),

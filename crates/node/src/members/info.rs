@@ -93,7 +93,7 @@ pub(crate) fn is_peer_url(url: &str) -> bool {
 
 /// Encodes a short list of strings.
 pub(crate) fn encode_strings(texts: &[String], writer: &mut Writer<'_>) {
-    writer.u8(u8::try_from(texts.len()).expect("bounded"));
+    writer.u8(u8::try_from(texts.len()).expect("the list is short"));
     for text in texts {
         writer.bytes(text.as_bytes());
     }
@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_card_comes_back_as_it_went_and_the_largest_fits() {
+    fn member_info_round_trips_up_to_the_size_limit() {
         let long = "x".repeat(MemberInfo::STRING_SIZE_MAX);
         let member_infos = [
             MemberInfo::default(),
@@ -138,12 +138,12 @@ mod tests {
                 assert!(MemberInfo::decode(&bytes[..cut]).is_err(), "cut at {cut}");
             }
         }
-        assert_eq!(MemberInfo::decode(&[]), Ok(None), "of the founding");
-        assert!(MemberInfo::decode(&[2]).is_err(), "of a later program");
+        assert_eq!(MemberInfo::decode(&[]), Ok(None), "an initial member");
+        assert!(MemberInfo::decode(&[2]).is_err(), "a newer version");
     }
 
     #[test]
-    fn peers_are_found_at_urls_with_a_port() {
+    fn peer_urls_need_a_scheme_a_host_and_a_port() {
         for url in ["http://a:1", "https://10.0.0.1:2380/", "http://[::1]:1"] {
             assert!(is_peer_url(url), "{url}");
         }
@@ -163,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn a_url_names_an_address() {
+    fn the_address_is_extracted_from_a_url() {
         for url in ["http://a:1", "https://a:1/", "a:1"] {
             assert_eq!(address(url), "a:1");
         }

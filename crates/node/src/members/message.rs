@@ -84,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn messages_come_back_as_they_went() {
+    fn messages_round_trip() {
         let node = NodeId::new(7).expect("not zero");
         let response = |decision| MemberMessage::Response {
             number: 3,

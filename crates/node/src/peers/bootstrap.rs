@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_that_holds_nothing_founds_the_cluster() {
+    fn an_empty_majority_bootstraps_the_cluster() {
         let decide = |others, responses: &[BootstrapResponse]| bootstrap(others).decide(responses);
         let nothing = || BootstrapResponse::Empty;
         assert_eq!(decide(2, &[]), None, "one of three");
@@ -236,11 +236,15 @@ mod tests {
         assert_eq!(decide(3, &[nothing()]), None, "two of four");
         assert_eq!(decide(3, &[nothing(), nothing()]), Some(Ok(())));
         let elsewhere = BootstrapResponse::OtherCluster(ClusterId(8));
-        assert_eq!(decide(2, &[elsewhere.clone(), elsewhere]), None, "they are not of us");
+        assert_eq!(
+            decide(2, &[elsewhere.clone(), elsewhere]),
+            None,
+            "they belong to another cluster"
+        );
     }
 
     #[test]
-    fn where_somebody_holds_something_only_a_confirmed_word_counts() {
+    fn a_peer_with_data_must_confirm_that_the_member_is_new() {
         let decide = |responses: &[BootstrapResponse]| bootstrap(4).decide(responses);
         let (nothing, unknown) = (|| BootstrapResponse::Empty, || BootstrapResponse::Unknown);
         assert_eq!(decide(&[nothing(), nothing(), unknown()]), None);
@@ -248,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn who_has_been_there_before_does_not_found_whatever_others_say() {
+    fn a_started_or_removed_member_never_bootstraps() {
         let decide = |responses: &[BootstrapResponse]| bootstrap(4).decide(responses);
         let with = |reported: BootstrapResponse| {
             decide(&[
@@ -266,7 +270,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_alone_with_its_protocol_is_told_so() {
+    fn a_member_with_a_minority_protocol_is_rejected() {
         let paxos = || BootstrapResponse::OtherProtocol("paxos/1".to_owned());
         assert_eq!(bootstrap(2).decide(&[paxos()]), None, "the other may be the mistaken one");
         let refused = bootstrap(2).decide(&[paxos(), paxos()]);

@@ -163,14 +163,14 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn frames_come_out_as_they_went_in() {
+    async fn frames_round_trip() {
         let (payloads, end) = read_all(&two_frames()).await;
         assert_eq!(payloads, [b"first".to_vec(), vec![7; 100_000]]);
         assert!(matches!(end, FrameError::Connection(_)));
     }
 
     #[tokio::test]
-    async fn damage_and_monstrous_lengths_end_the_connection() {
+    async fn damaged_and_oversized_frames_are_errors() {
         let mut flipped = two_frames();
         flipped[10] ^= 1;
         let (payloads, end) = read_all(&flipped).await;

@@ -364,7 +364,7 @@ mod tests {
     }
 
     #[test]
-    fn greetings_come_back_as_they_went() {
+    fn handshakes_round_trip() {
         let hello = Hello {
             cluster: ClusterId(7),
             from: node(1),
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_of_another_version_is_told_so_whatever_it_asked() {
+    fn a_version_mismatch_decodes_as_every_response_type() {
         let mut handshake = Vec::new();
         let request = JoinRequest { protocol: "raft/1".to_owned(), address: "a:1".to_owned() };
         Handshake::Join(request).encode(&mut handshake);
@@ -409,7 +409,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_come_back_as_they_went() {
+    fn responses_round_trip() {
         for response in [
             HelloResponse::Accepted,
             HelloResponse::OtherCluster(ClusterId(3)),

@@ -351,10 +351,11 @@ mod tests {
     }
 
     #[test]
-    fn members_come_in_also_unknown_ones_and_who_was_removed_is_told() {
+    fn unknown_peers_are_accepted_and_removed_ones_rejected() {
         let identity = NodeIdentity { cluster: ClusterId(7), node: node(1) };
         let removal = [Change::Remove { node: node(3) }];
-        let joint = Configuration::of((1..=3).map(node)).changed(&removal).expect("it fits");
+        let joint =
+            Configuration::of((1..=3).map(node)).changed(&removal).expect("the change is valid");
         let membership = membership(joint.leave_joint(), 10);
         let check_hello = |hello: &Hello| check_hello(identity, &membership, hello);
         assert_eq!(check_hello(&hello(2, 10)), (HelloResponse::Accepted, false));
@@ -363,12 +364,16 @@ mod tests {
             (HelloResponse::Accepted, true),
             "it may have moved"
         );
-        assert_eq!(check_hello(&hello(3, 11)), (HelloResponse::Removed, true), "for good");
+        assert_eq!(
+            check_hello(&hello(3, 11)),
+            (HelloResponse::Removed, true),
+            "removal is permanent"
+        );
         assert_eq!(check_hello(&hello(4, 11)), (HelloResponse::Accepted, true), "added meanwhile");
         assert_eq!(
             check_hello(&hello(4, 0)),
             (HelloResponse::Accepted, true),
-            "and started anew since"
+            "added and then restarted"
         );
         let elsewhere = Hello { cluster: ClusterId(8), ..hello(2, 10) };
         assert_eq!(check_hello(&elsewhere).0, HelloResponse::OtherCluster(ClusterId(7)));
@@ -377,14 +382,14 @@ mod tests {
     }
 
     #[test]
-    fn who_votes_alone_lets_no_stranger_in() {
+    fn a_sole_voter_rejects_unknown_peers() {
         let identity = NodeIdentity { cluster: ClusterId(7), node: node(1) };
         let alone = membership(Configuration::of([node(1)]), 10);
         assert_eq!(check_hello(identity, &alone, &hello(4, 11)).0, HelloResponse::NotAMember);
     }
 
     #[test]
-    fn a_node_that_knows_nobody_yet_lets_the_cluster_in() {
+    fn a_node_without_a_configuration_accepts_peers() {
         let identity = NodeIdentity { cluster: ClusterId(7), node: node(1) };
         let nobody = membership(Configuration::default(), 0);
         assert_eq!(check_hello(identity, &nobody, &hello(2, 0)), (HelloResponse::Accepted, true));

@@ -94,7 +94,9 @@ impl PemFiles {
     /// Builds the server configuration. It requires client certificates if a CA file is set.
     pub(super) fn server(&self, protocols: &[&[u8]]) -> Result<ServerConfig, TlsError> {
         let builder = ServerConfig::builder_with_provider(provider());
-        let builder = builder.with_safe_default_protocol_versions().expect("ring has them all");
+        let builder = builder
+            .with_safe_default_protocol_versions()
+            .expect("ring supports the default versions");
         let builder = match (&self.authorities, &self.files.authorities) {
             (Some(pem), Some(path)) => {
                 let roots = Arc::new(roots(pem, path)?);
@@ -123,7 +125,9 @@ impl PemFiles {
             .build()
             .expect("there is at least one root");
         let builder = ClientConfig::builder_with_provider(provider());
-        let builder = builder.with_safe_default_protocol_versions().expect("ring has them all");
+        let builder = builder
+            .with_safe_default_protocol_versions()
+            .expect("ring supports the default versions");
         builder
             .dangerous()
             .with_custom_certificate_verifier(self.with_revocation(verifier)?)

@@ -22,7 +22,8 @@ fn authority() -> Authority {
     let mut params = CertificateParams::new(Vec::new()).expect("no names");
     params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
     params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
-    Authority::self_signed(params, KeyPair::generate().expect("randomness")).expect("it signs")
+    Authority::self_signed(params, KeyPair::generate().expect("randomness"))
+        .expect("signing succeeds")
 }
 
 /// Writes the TLS files of a member with a certificate signed by `authority`.
@@ -41,7 +42,7 @@ fn files_for(folder: &Path, authority: &Authority, uses: &[ExtendedKeyUsagePurpo
     let key = KeyPair::generate().expect("randomness");
     let mut params = CertificateParams::new(vec!["localhost".to_owned()]).expect("a name");
     params.extended_key_usages = uses.to_vec();
-    let certificate = params.signed_by(&key, authority).expect("it signs");
+    let certificate = params.signed_by(&key, authority).expect("signing succeeds");
     fs::write(&files.certificate, certificate.pem()).expect("writable");
     fs::write(&files.key, key.serialize_pem()).expect("writable");
     fs::write(folder.join("ca.crt"), authority.pem()).expect("writable");
@@ -64,7 +65,7 @@ fn revocation_list(authority: &Authority, numbers: &[SerialNumber]) -> String {
         revoked_certs: numbers.iter().map(revoked).collect(),
         key_identifier_method: rcgen::KeyIdMethod::Sha256,
     };
-    list.signed_by(authority).expect("it signs").pem().expect("it is text")
+    list.signed_by(authority).expect("signing succeeds").pem().expect("it is text")
 }
 
 fn folder() -> TempDir {
@@ -95,13 +96,13 @@ async fn can_connect(dialer: &ReloadingTls<PeerTls>, acceptor: &ReloadingTls<Pee
 }
 
 #[tokio::test]
-async fn members_of_one_authority_agree_and_a_stranger_finds_nobody() {
+async fn only_members_of_the_same_ca_can_connect() {
     let (ours, theirs) = (authority(), authority());
     let (one, other, strange) = (folder(), folder(), folder());
-    let one = ReloadingTls::<PeerTls>::open(files(one.path(), &ours)).expect("right files");
-    let other = ReloadingTls::<PeerTls>::open(files(other.path(), &ours)).expect("right files");
+    let one = ReloadingTls::<PeerTls>::open(files(one.path(), &ours)).expect("valid files");
+    let other = ReloadingTls::<PeerTls>::open(files(other.path(), &ours)).expect("valid files");
     let stranger =
-        ReloadingTls::<PeerTls>::open(files(strange.path(), &theirs)).expect("right files");
+        ReloadingTls::<PeerTls>::open(files(strange.path(), &theirs)).expect("valid files");
     assert!(can_connect(&one, &other).await);
     assert!(can_connect(&other, &one).await);
     assert!(!can_connect(&stranger, &one).await);
@@ -110,7 +111,7 @@ async fn members_of_one_authority_agree_and_a_stranger_finds_nobody() {
     // A node with a foreign certificate is rejected even if it trusts both CAs.
     let both = strange.path().join("ca.crt");
     fs::write(&both, theirs.pem() + &ours.pem()).expect("writable");
-    assert!(stranger.reload().expect("right files"));
+    assert!(stranger.reload().expect("valid files"));
     assert!(!can_connect(&stranger, &one).await);
 }
 
@@ -121,13 +122,13 @@ async fn the_certificate_of_a_client_is_not_that_of_a_member() {
     let authority = authority();
     let acceptor = folder();
     let acceptor =
-        ReloadingTls::<PeerTls>::open(files(acceptor.path(), &authority)).expect("right");
+        ReloadingTls::<PeerTls>::open(files(acceptor.path(), &authority)).expect("valid files");
     for (uses, expected) in
         [(&[][..], true), (&[ClientAuth][..], false), (&[ServerAuth, ClientAuth][..], true)]
     {
         let dialer = folder();
         let files = files_for(dialer.path(), &authority, uses);
-        let dialer = ReloadingTls::<PeerTls>::open(files).expect("right files");
+        let dialer = ReloadingTls::<PeerTls>::open(files).expect("valid files");
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("it is bound");
         let dialed = async {
@@ -136,7 +137,7 @@ async fn the_certificate_of_a_client_is_not_that_of_a_member() {
             dialer.get().connector.connect(name, stream).await.expect("it is trusted")
         };
         let accepted = async {
-            let (stream, _) = listener.accept().await.expect("somebody dials");
+            let (stream, _) = listener.accept().await.expect("a connection");
             acceptor.get().acceptor.accept(stream).await.expect("it is trusted")
         };
         let (_dialled, accepted) = tokio::join!(dialed, accepted);
@@ -146,12 +147,12 @@ async fn the_certificate_of_a_client_is_not_that_of_a_member() {
 }
 
 #[tokio::test]
-async fn files_are_followed_and_wrong_ones_are_not() {
+async fn valid_files_are_reloaded_and_invalid_ones_ignored() {
     let (before, after) = (authority(), authority());
     let (moving, fixed) = (folder(), folder());
     let current =
-        ReloadingTls::<PeerTls>::open(files(moving.path(), &before)).expect("right files");
-    let other = ReloadingTls::<PeerTls>::open(files(fixed.path(), &after)).expect("right files");
+        ReloadingTls::<PeerTls>::open(files(moving.path(), &before)).expect("valid files");
+    let other = ReloadingTls::<PeerTls>::open(files(fixed.path(), &after)).expect("valid files");
     assert!(!current.reload().expect("the same files"));
     assert!(!can_connect(&current, &other).await);
 
@@ -159,7 +160,7 @@ async fn files_are_followed_and_wrong_ones_are_not() {
     let key = fs::read(&files.key).expect("readable");
     fs::write(&files.key, KeyPair::generate().expect("randomness").serialize_pem())
         .expect("writable");
-    let last_error = current.reload().expect_err("the key is another's").to_string();
+    let last_error = current.reload().expect_err("the key does not match").to_string();
     assert!(
         last_error.contains("node.crt") && last_error.contains("cannot be used together"),
         "{last_error}"
@@ -168,52 +169,52 @@ async fn files_are_followed_and_wrong_ones_are_not() {
     assert!(!can_connect(&current, &other).await);
 
     fs::write(&files.key, key).expect("writable");
-    assert!(current.reload().expect("right files"));
+    assert!(current.reload().expect("valid files"));
     assert!(can_connect(&current, &other).await);
 }
 
 #[tokio::test]
-async fn a_certificate_that_was_taken_back_is_refused() {
+async fn a_revoked_certificate_is_rejected() {
     let authority = authority();
     let (one, other) = (folder(), folder());
     let mut guarded = files(one.path(), &authority);
     let revoked_node =
-        ReloadingTls::<PeerTls>::open(files(other.path(), &authority)).expect("right files");
+        ReloadingTls::<PeerTls>::open(files(other.path(), &authority)).expect("valid files");
     let write = |numbers: &[SerialNumber]| {
         let list = revocation_list(&authority, numbers);
         fs::write(one.path().join("crl.pem"), list).expect("writable");
     };
     guarded.revoked = Some(one.path().join("crl.pem"));
     write(&[]);
-    let guarded = ReloadingTls::<PeerTls>::open(guarded).expect("right files");
+    let guarded = ReloadingTls::<PeerTls>::open(guarded).expect("valid files");
     assert!(can_connect(&revoked_node, &guarded).await);
 
     let pem = fs::read(other.path().join("node.crt")).expect("readable");
     let der = CertificateDer::from_pem_slice(&pem).expect("a certificate");
     let (_, certificate) = X509Certificate::from_der(&der).expect("a certificate");
     write(&[SerialNumber::from_slice(certificate.raw_serial())]);
-    assert!(guarded.reload().expect("right files"));
+    assert!(guarded.reload().expect("valid files"));
     assert!(!can_connect(&revoked_node, &guarded).await, "as a client");
     assert!(!can_connect(&guarded, &revoked_node).await, "as a server");
-    assert!(can_connect(&revoked_node, &revoked_node).await, "who has no list does not know");
+    assert!(can_connect(&revoked_node, &revoked_node).await, "without a list, nothing is revoked");
 }
 
 #[test]
-fn the_end_of_a_certificate_is_known() {
+fn the_certificate_expiry_is_parsed() {
     let folder = folder();
     let (authority, key) = (authority(), KeyPair::generate().expect("randomness"));
     let files = files(folder.path(), &authority);
     let mut params = CertificateParams::new(vec!["localhost".to_owned()]).expect("a name");
     params.not_after = rcgen::date_time_ymd(2101, 2, 3);
-    let certificate = params.signed_by(&key, &authority).expect("it signs");
+    let certificate = params.signed_by(&key, &authority).expect("signing succeeds");
     fs::write(&files.certificate, certificate.pem()).expect("writable");
     fs::write(&files.key, key.serialize_pem()).expect("writable");
-    let current = ReloadingTls::<ClientTls>::open(files).expect("right files");
+    let current = ReloadingTls::<ClientTls>::open(files).expect("valid files");
     assert_eq!(current.not_after(), 4_136_832_000, "midnight of 3 February 2101, UTC");
 }
 
 #[test]
-fn the_log_says_in_time_that_a_certificate_ends() {
+fn expiry_warnings_start_two_weeks_ahead() {
     const DAY_SECONDS: i64 = 86_400;
     let said =
         |left| expiry_warning(100 * DAY_SECONDS, 100 * DAY_SECONDS - left).unwrap_or_default();
@@ -222,11 +223,11 @@ fn the_log_says_in_time_that_a_certificate_ends() {
     assert_eq!(said(2 * DAY_SECONDS), said(3 * DAY_SECONDS - 1), "a day has one warning");
     assert!(said(DAY_SECONDS - 1).starts_with("expires within a day;"));
     assert!(said(-1).starts_with("has expired,") && said(-1) == said(-900 * DAY_SECONDS));
-    assert_eq!(expiry_warning(0, DAY_SECONDS), None, "nobody knows when it ends");
+    assert_eq!(expiry_warning(0, DAY_SECONDS), None, "the expiry is unknown");
 }
 
 #[test]
-fn wrong_files_are_named() {
+fn errors_describe_the_invalid_file() {
     let folder = folder();
     let right = files(folder.path(), &authority());
     let open = |files: &TlsFiles| match ReloadingTls::<PeerTls>::open(files.clone()) {
@@ -237,7 +238,7 @@ fn wrong_files_are_named() {
 
     let without = TlsFiles { authorities: None, ..right.clone() };
     assert!(open(&without).contains("requires a CA certificate"), "{}", open(&without));
-    assert!(ReloadingTls::<ClientTls>::open(without).is_ok(), "clients may be anybody");
+    assert!(ReloadingTls::<ClientTls>::open(without).is_ok(), "client TLS needs no CA");
 
     let nowhere = TlsFiles { key: folder.path().join("nowhere"), ..right.clone() };
     assert!(open(&nowhere).contains("cannot read"), "{}", open(&nowhere));
@@ -308,7 +309,7 @@ async fn revocation_lists_reject_only_the_certificates_they_name() {
     params.distinguished_name.push(rcgen::DnType::CommonName, "intermediate");
     params.serial_number = Some(serial[0].clone());
     let key = KeyPair::generate().expect("randomness");
-    let intermediate = Authority::signed_by(params, key, &root).expect("it signs");
+    let intermediate = Authority::signed_by(params, key, &root).expect("signing succeeds");
     let folder = folder();
     let files = files(folder.path(), &intermediate);
     let leaf = fs::read_to_string(&files.certificate).expect("readable");

@@ -67,14 +67,14 @@ impl Server {
 }
 
 #[tokio::test]
-async fn a_token_outlives_a_restart_and_ends_with_its_password() {
+async fn a_token_survives_a_restart_but_not_a_password_change() {
     let server = Server::start().await;
     server.put("a", "1").await;
     server.enable_auth().await;
     let (root, ann) = (server.sign_in("root", "root").await, server.sign_in("ann", "ann").await);
     let (root, ann) = (root.expect("it is the password"), ann.expect("it is the password"));
     let server = server.restart().await;
-    assert_eq!(server.read_with_token(&ann).await, Ok(1), "the log tells of it again");
+    assert_eq!(server.read_with_token(&ann).await, Ok(1), "the log replays the token");
     let mut auth = server.auth().await;
     auth.user_change_password(with_token(&root, password("ann", "new"))).await.expect("root may");
     assert_eq!(server.read_with_token(&ann).await, Err(Code::Unauthenticated));
@@ -82,12 +82,16 @@ async fn a_token_outlives_a_restart_and_ends_with_its_password() {
     let ann = server.sign_in("ann", "new").await.expect("it is the password");
     assert_eq!(server.read_with_token(&ann).await, Ok(1));
     auth.auth_disable(with_token(&root, pb::AuthDisableRequest {})).await.expect("root may");
-    auth.auth_enable(pb::AuthEnableRequest {}).await.expect("everybody may");
-    assert_eq!(server.read_with_token(&ann).await, Err(Code::Unauthenticated), "it was forgotten");
+    auth.auth_enable(pb::AuthEnableRequest {}).await.expect("authentication is disabled");
+    assert_eq!(
+        server.read_with_token(&ann).await,
+        Err(Code::Unauthenticated),
+        "disabling dropped all tokens"
+    );
 }
 
 #[tokio::test]
-async fn a_token_that_is_not_used_ends() {
+async fn an_idle_token_expires() {
     let time = Duration::from_millis(1500);
     let server = Server::start_with(|settings| {
         settings.tokens = TokenSettings::Simple { time };
@@ -95,7 +99,7 @@ async fn a_token_that_is_not_used_ends() {
     .await;
     server.enable_auth().await;
     let ann = server.sign_in("ann", "ann").await.expect("it is the password");
-    crate::wait_until("it has had its time", async || {
+    crate::wait_until("the token to expire", async || {
         // Each request extends the token, so stay idle between attempts.
         tokio::time::sleep(2 * time).await;
         server.read_with_token(&ann).await == Err(Code::Unauthenticated)
@@ -104,7 +108,7 @@ async fn a_token_that_is_not_used_ends() {
 }
 
 #[tokio::test]
-async fn a_signed_token_is_known_to_whoever_has_the_key() {
+async fn a_jwt_survives_a_restart_but_not_a_password_change() {
     let mut file = tempfile::NamedTempFile::new().expect("a temporary file");
     file.write_all(&[b'k'; 40]).expect("it can be written");
     let key = JwtKey::read("HS256", file.path()).expect("it is long enough");
@@ -128,7 +132,7 @@ async fn a_signed_token_is_known_to_whoever_has_the_key() {
 }
 
 #[tokio::test]
-async fn a_watch_ends_when_its_user_loses_the_right() {
+async fn a_watch_is_cancelled_when_its_permission_is_revoked() {
     let server = Server::start().await;
     server.enable_auth().await;
     let root = server.sign_in("root", "root").await.expect("it is the password");
@@ -139,43 +143,43 @@ async fn a_watch_ends_when_its_user_loses_the_right() {
     let union = Some(pb::watch_request::RequestUnion::CreateRequest(create));
     requests.send(pb::WatchRequest { request_union: union }).await.expect("there is room");
     let responses = client.watch(with_token(&ann, ReceiverStream::new(stream))).await;
-    let mut responses = responses.expect("it is served").into_inner();
-    let first = responses.message().await.expect("it goes on").expect("an answer");
+    let mut responses = responses.expect("the call succeeds").into_inner();
+    let first = responses.message().await.expect("the stream is open").expect("a response");
     assert!(first.created && !first.canceled, "{first:?}");
 
     let put = pb::PutRequest { key: "a".into(), ..Default::default() };
     server.kv().await.put(with_token(&root, put.clone())).await.expect("root may");
-    let received = responses.message().await.expect("it goes on").expect("an answer");
+    let received = responses.message().await.expect("the stream is open").expect("a response");
     assert_eq!(received.events.len(), 1);
 
     let (role, key) = ("r".to_owned(), "a".into());
     let revoke = pb::AuthRoleRevokePermissionRequest { role, key, range_end: "".into() };
     let mut auth = server.auth().await;
-    auth.role_revoke_permission(with_token(&root, revoke)).await.expect("it is there");
+    auth.role_revoke_permission(with_token(&root, revoke)).await.expect("it exists");
     // The watch is cancelled immediately, without another write.
     let ended = within_timeout("the end", responses.message())
         .await
-        .expect("it goes on")
-        .expect("an answer");
+        .expect("the stream is open")
+        .expect("a response");
     assert!(ended.canceled && ended.events.is_empty(), "{ended:?}");
     assert!(ended.cancel_reason.contains("permission denied"), "{ended:?}");
 }
 
 #[tokio::test]
-async fn a_lease_that_may_not_be_renewed_ends_no_other() {
+async fn a_denied_renewal_does_not_end_the_stream() {
     let server = Server::start().await;
     let (own, foreign) = (server.grant(300).await, server.grant(300).await);
     let tied = pb::PutRequest { key: "x".into(), lease: foreign, ..Default::default() };
-    server.kv().await.put(tied).await.expect("it is put");
+    server.kv().await.put(tied).await.expect("the put succeeds");
     server.enable_auth().await;
     let ann = server.sign_in("ann", "ann").await.expect("that is her password");
     let requests = [foreign, own, foreign, own].map(|id| pb::LeaseKeepAliveRequest { id });
     let mut client = LeaseClient::new(server.channel().await);
     let responses = client.lease_keep_alive(with_token(&ann, tokio_stream::iter(requests))).await;
-    let mut responses = responses.expect("it is served").into_inner();
+    let mut responses = responses.expect("the call succeeds").into_inner();
     let mut received = Vec::new();
     while let Some(response) =
-        within_timeout("an answer", responses.message()).await.expect("it goes on")
+        within_timeout("a response", responses.message()).await.expect("the stream is open")
     {
         received.push((response.id, response.ttl > 0));
     }

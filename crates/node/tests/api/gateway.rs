@@ -38,7 +38,7 @@ impl Lines {
     }
 
     pub(crate) async fn only(server: &Server, path: &str, body: &str) -> Value {
-        Self::post(server, path, body).await.next().await.expect("an answer")
+        Self::post(server, path, body).await.next().await.expect("a response")
     }
 }
 
@@ -53,12 +53,12 @@ async fn put_with(server: &Server, fields: &str) -> String {
     stream.write_all(request.as_bytes()).await.expect("the node reads");
     let mut first = String::new();
     let answered = async { BufReader::new(stream).read_line(&mut first).await };
-    within_timeout("an answer", answered).await.expect("it can be read");
+    within_timeout("a response", answered).await.expect("it can be read");
     first.trim().to_owned()
 }
 
 #[tokio::test]
-async fn pages_in_a_browser_and_heads_without_end_are_refused() {
+async fn foreign_origins_and_excess_headers_are_rejected() {
     let server = Server::start().await;
     assert_eq!(put_with(&server, "").await, "HTTP/1.1 200 OK");
     let page = put_with(&server, "Origin: http://elsewhere.example\r\n").await;
@@ -72,7 +72,7 @@ async fn a_watch_goes_on_after_the_request_has_ended() {
     let server = Server::start().await;
     let body = r#"{"create_request":{"key":"YQ==","start_revision":"3"}}"#;
     let mut watch = Lines::post(&server, "/v3/watch", body).await;
-    let created = watch.next().await.expect("an answer");
+    let created = watch.next().await.expect("a response");
     assert_eq!(created["result"]["created"], json!(true), "{created}");
     for number in ["1", "2"] {
         server.put("a", number).await;
@@ -95,14 +95,14 @@ async fn two_requests_in_one_body_are_two_watches() {
     let body = r#"{"create_request":{"key":"YQ=="}} {"createRequest":{"key":"Yg=="}}"#;
     let mut watch = Lines::post(&server, "/v3/watch", body).await;
     for _ in 0..2 {
-        assert_eq!(watch.next().await.expect("an answer")["result"]["created"], json!(true));
+        assert_eq!(watch.next().await.expect("a response")["result"]["created"], json!(true));
     }
     server.put("b", "").await;
     assert_eq!(watch.next().await.expect("an event")["result"]["watch_id"], json!("1"));
 }
 
 #[tokio::test]
-async fn leases_are_granted_kept_and_ended() {
+async fn leases_are_granted_renewed_and_revoked() {
     let server = Server::start().await;
     let granted = Lines::only(&server, "/v3/lease/grant", r#"{"TTL":"30","ID":"7"}"#).await;
     assert_eq!((&granted["ID"], &granted["TTL"]), (&json!("7"), &json!("30")), "{granted}");
@@ -142,10 +142,10 @@ async fn locks_and_elections_are_served() {
 }
 
 #[tokio::test]
-async fn what_is_no_message_is_said_in_the_stream() {
+async fn invalid_json_is_reported_in_the_stream() {
     let server = Server::start().await;
     let mut watch = Lines::post(&server, "/v3/watch", "nonsense").await;
-    let response = watch.next().await.expect("an answer");
+    let response = watch.next().await.expect("a response");
     assert_eq!(response["error"]["grpc_code"], json!(3), "{response}");
     assert_eq!(watch.next().await, None);
 }

@@ -17,22 +17,25 @@ use tonic_reflection::pb::v1::server_reflection_response::MessageResponse;
 use crate::{Server, within_timeout};
 
 #[tokio::test]
-async fn the_server_says_that_it_is_well_until_it_stops() {
+async fn grpc_health_reports_serving_until_shutdown() {
     let server = Server::start().await;
     let mut client = HealthClient::new(server.channel().await);
     let all = HealthCheckRequest { service: String::new() };
     let is = |response: HealthCheckResponse| response.status();
-    let mut seen = client.watch(all.clone()).await.expect("it is served").into_inner();
-    while is(within_timeout("its word", seen.next()).await.expect("a word").expect("a word"))
+    let mut seen = client.watch(all.clone()).await.expect("the call succeeds").into_inner();
+    while is(within_timeout("a health status", seen.next())
+        .await
+        .expect("a health status")
+        .expect("a health status"))
         != ServingStatus::Serving
     {}
-    let checked = client.check(all).await.expect("it is served").into_inner();
+    let checked = client.check(all).await.expect("the call succeeds").into_inner();
     assert_eq!(checked.status(), ServingStatus::Serving);
     let stranger = HealthCheckRequest { service: "stranger".to_owned() };
     assert_eq!(client.check(stranger).await.expect_err("not here").code(), Code::NotFound);
 
     let stopping = tokio::task::spawn_blocking(move || drop(server));
-    let update = within_timeout("its last word", seen.next()).await;
+    let update = within_timeout("the final health status", seen.next()).await;
     let is_serving = |response: HealthCheckResponse| response.status() == ServingStatus::Serving;
     assert!(!update.is_some_and(|update| update.is_ok_and(is_serving)), "it stops");
     stopping.await.expect("it stops");
@@ -40,7 +43,7 @@ async fn the_server_says_that_it_is_well_until_it_stops() {
 
 /// Kubernetes probes use gRPC and cannot present a client certificate.
 #[tokio::test]
-async fn monitoring_is_told_so_at_a_port_of_its_own() {
+async fn the_monitoring_port_serves_grpc_health() {
     let server = Server::start().await;
     let listener = TcpListener::bind("127.0.0.1:0").expect("loopback has a free port");
     let address = format!("http://{}", listener.local_addr().expect("it is bound"));
@@ -49,11 +52,11 @@ async fn monitoring_is_told_so_at_a_port_of_its_own() {
     let channel = Channel::from_shared(address).expect("an address").connect().await;
     let mut client = HealthClient::new(channel.expect("it listens"));
     let all = HealthCheckRequest { service: String::new() };
-    let mut updates = client.watch(all).await.expect("it is served").into_inner();
-    while within_timeout("its word", updates.next())
+    let mut updates = client.watch(all).await.expect("the call succeeds").into_inner();
+    while within_timeout("a health status", updates.next())
         .await
-        .expect("a word")
-        .expect("a word")
+        .expect("a health status")
+        .expect("a health status")
         .status()
         != ServingStatus::Serving
     {}
@@ -61,7 +64,7 @@ async fn monitoring_is_told_so_at_a_port_of_its_own() {
 }
 
 #[tokio::test]
-async fn the_server_says_what_it_serves() {
+async fn reflection_lists_the_services() {
     let server = Server::start().await;
     let mut client = ServerReflectionClient::new(server.channel().await);
     let request = ServerReflectionRequest {
@@ -70,8 +73,9 @@ async fn the_server_says_what_it_serves() {
     };
     let responses = client.server_reflection_info(tokio_stream::iter([request])).await;
     let response =
-        within_timeout("its services", responses.expect("it is served").into_inner().next()).await;
-    let response = response.expect("an answer").expect("an answer").message_response;
+        within_timeout("its services", responses.expect("the call succeeds").into_inner().next())
+            .await;
+    let response = response.expect("a response").expect("a response").message_response;
     let Some(MessageResponse::ListServicesResponse(list)) = response else {
         panic!("it was asked for its services: {response:?}");
     };
@@ -83,7 +87,7 @@ async fn the_server_says_what_it_serves() {
 }
 
 #[tokio::test]
-async fn who_stops_it_finds_its_folder_free() {
+async fn stopping_releases_the_data_folder() {
     let mut server = Server::start().await;
     for _ in 0..20 {
         // Stopping must wait for background work that the first writes start.

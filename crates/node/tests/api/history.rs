@@ -21,17 +21,17 @@ async fn has_old_revision(server: &Server) -> bool {
 }
 
 #[tokio::test]
-async fn what_is_older_than_the_retention_is_compacted() {
+async fn history_beyond_the_retention_is_compacted() {
     let retention = Retention::Time(Duration::from_secs(1));
     let server = Server::start_with(|settings| settings.retention = retention).await;
     server.put("a", "1").await;
     server.put("a", "2").await;
-    wait_until("the end of its history", async || !has_old_revision(&server).await).await;
-    assert!(server.exists("a").await, "what is, stays");
+    wait_until("the compaction", async || !has_old_revision(&server).await).await;
+    assert!(server.exists("a").await, "the current value remains");
 }
 
 #[tokio::test]
-async fn all_of_it_is_kept_for_who_wants_that() {
+async fn unlimited_retention_keeps_all_history() {
     let server = Server::start_with(|settings| settings.retention = Retention::All).await;
     let brief = Retention::Time(Duration::from_millis(300));
     let other = Server::start_with(|settings| settings.retention = brief).await;
@@ -40,6 +40,6 @@ async fn all_of_it_is_kept_for_who_wants_that() {
         server.put("a", "2").await;
     }
     // The compaction on the other server shows that enough time has passed.
-    wait_until("the other one's forgetting", async || !has_old_revision(&other).await).await;
+    wait_until("the other compaction", async || !has_old_revision(&other).await).await;
     assert!(has_old_revision(&server).await);
 }

@@ -11,7 +11,7 @@ use crate::{Server, wait_until, within_timeout};
 
 async fn time_to_live(server: &Server, id: i64) -> pb::LeaseTimeToLiveResponse {
     let request = pb::LeaseTimeToLiveRequest { id, keys: true };
-    server.lease().await.lease_time_to_live(request).await.expect("it is known").into_inner()
+    server.lease().await.lease_time_to_live(request).await.expect("the call succeeds").into_inner()
 }
 
 /// Renews the leases over one stream and returns each ID with its reported TTL.
@@ -23,10 +23,10 @@ async fn keep_alive(server: &Server, ids: &[i64]) -> Vec<(i64, i64)> {
     drop(requests);
     let mut client = server.lease().await;
     let responses = client.lease_keep_alive(ReceiverStream::new(stream)).await;
-    let mut responses = responses.expect("it is served").into_inner();
+    let mut responses = responses.expect("the call succeeds").into_inner();
     let mut times = Vec::new();
     while let Some(response) =
-        within_timeout("an answer", responses.message()).await.expect("no error")
+        within_timeout("a response", responses.message()).await.expect("no error")
     {
         times.push((response.id, response.ttl));
     }
@@ -35,7 +35,7 @@ async fn keep_alive(server: &Server, ids: &[i64]) -> Vec<(i64, i64)> {
 }
 
 #[tokio::test]
-async fn keys_die_with_their_lease() {
+async fn keys_expire_with_their_lease() {
     let server = Server::start().await;
     let id = server.grant(3).await;
     server.put_with_lease("a", "1", id).await;
@@ -43,12 +43,12 @@ async fn keys_die_with_their_lease() {
     assert!(server.exists("a").await);
     wait_until("the end of the lease", async || !server.exists("a").await).await;
     assert!(!server.exists("b").await, "both at one revision");
-    assert_eq!(keep_alive(&server, &[id]).await, [(id, 0)], "there is no such lease any more");
+    assert_eq!(keep_alive(&server, &[id]).await, [(id, 0)], "the lease has expired");
     assert_eq!(time_to_live(&server, id).await.ttl, -1);
 }
 
 #[tokio::test]
-async fn a_lease_that_is_kept_alive_lives() {
+async fn a_renewed_lease_does_not_expire() {
     let server = Server::start().await;
     let (kept, left) = (server.grant(3).await, server.grant(3).await);
     server.put_with_lease("kept", "", kept).await;
@@ -65,7 +65,7 @@ async fn a_lease_that_is_kept_alive_lives() {
 }
 
 #[tokio::test]
-async fn revoking_ends_a_lease_at_once() {
+async fn revoking_ends_a_lease_immediately() {
     let server = Server::start().await;
     let id = server.grant(1000).await;
     server.put_with_lease("a", "", id).await;
@@ -80,7 +80,7 @@ async fn revoking_ends_a_lease_at_once() {
 }
 
 #[tokio::test]
-async fn a_lease_has_the_number_and_the_time_that_were_asked_for_within_reason() {
+async fn a_lease_has_the_requested_id_and_ttl_within_limits() {
     let server = Server::start().await;
     let mut client = server.lease().await;
     let mut grant = async |ttl, id| client.lease_grant(pb::LeaseGrantRequest { ttl, id }).await;
@@ -95,7 +95,7 @@ async fn a_lease_has_the_number_and_the_time_that_were_asked_for_within_reason()
     let short = grant(-5, 0).await.expect("it is made longer").into_inner();
     assert_eq!(short.ttl, 1, "it outlives an election");
     assert!(short.id > 0);
-    let response = client.lease_leases(pb::LeaseLeasesRequest {}).await.expect("they are known");
+    let response = client.lease_leases(pb::LeaseLeasesRequest {}).await.expect("the call succeeds");
     let ids: Vec<i64> = response.into_inner().leases.into_iter().map(|lease| lease.id).collect();
     assert!(ids.contains(&77) && ids.len() <= 2, "{ids:?}");
 }
@@ -115,7 +115,7 @@ async fn many_leases_are_kept_alive_over_one_stream() {
 }
 
 #[tokio::test]
-async fn a_key_of_a_lease_that_is_not_there_is_refused() {
+async fn a_put_with_an_unknown_lease_is_rejected() {
     let server = Server::start().await;
     let request = pb::PutRequest { key: "a".into(), lease: 5, ..Default::default() };
     let refused = server.kv().await.put(request).await.expect_err("there is no such lease");

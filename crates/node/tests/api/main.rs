@@ -53,7 +53,7 @@ impl Server {
         // Dropping the node blocks the runtime that would close the test's connections.
         settings.limits.shutdown_grace = Duration::from_millis(50);
         change(&mut settings);
-        let node = Node::start(settings.clone(), listeners).expect("nothing is in its way");
+        let node = Node::start(settings.clone(), listeners).expect("the node starts");
         let server = Self { node, settings, peer, data };
         server.put("ready", "").await;
         server
@@ -64,9 +64,9 @@ impl Server {
         let Self { node, settings, peer, data } = self;
         let client = node.client_address();
         tokio::task::spawn_blocking(move || node.stop()).await.expect("it stops");
-        let bind = |address| TcpListener::bind(address).expect("it was ours a moment ago");
+        let bind = |address| TcpListener::bind(address).expect("the port was just released");
         let listeners = Listeners { client: bind(client), peer: bind(peer) };
-        let node = Node::start(settings.clone(), listeners).expect("nothing is in its way");
+        let node = Node::start(settings.clone(), listeners).expect("the node starts");
         Self { node, settings, peer, data }
     }
 
@@ -99,7 +99,7 @@ impl Server {
             lease,
             ..Default::default()
         };
-        let response = self.kv().await.put(request).await.expect("it is written").into_inner();
+        let response = self.kv().await.put(request).await.expect("the put succeeds").into_inner();
         response.header.expect("a header").revision
     }
 
@@ -107,13 +107,13 @@ impl Server {
         let (key, range_end) = (key.to_owned().into(), range_end.to_owned().into());
         let request = pb::DeleteRangeRequest { key, range_end, prev_kv: false };
         let response =
-            self.kv().await.delete_range(request).await.expect("it is done").into_inner();
+            self.kv().await.delete_range(request).await.expect("the call succeeds").into_inner();
         response.header.expect("a header").revision
     }
 
     async fn compact(&self, revision: i64) {
         let request = pb::CompactionRequest { revision, physical: true };
-        self.kv().await.compact(request).await.expect("it is in the past");
+        self.kv().await.compact(request).await.expect("the revision exists");
     }
 
     async fn grant(&self, ttl: i64) -> i64 {
@@ -123,12 +123,12 @@ impl Server {
 
     async fn revoke(&self, id: i64) {
         let request = pb::LeaseRevokeRequest { id };
-        self.lease().await.lease_revoke(request).await.expect("it is there");
+        self.lease().await.lease_revoke(request).await.expect("it exists");
     }
 
     async fn exists(&self, key: &str) -> bool {
         let request = pb::RangeRequest { key: key.to_owned().into(), ..Default::default() };
-        self.kv().await.range(request).await.expect("it is read").into_inner().count == 1
+        self.kv().await.range(request).await.expect("the read succeeds").into_inner().count == 1
     }
 
     /// Returns the value of a metric, or zero if it is absent.

@@ -19,13 +19,13 @@ async fn lock(server: &Server, name: &str, lease: i64) -> Result<String, tonic::
 async fn unlock(server: &Server, key: &str) {
     let mut client = LockClient::new(server.channel().await);
     let request = lock::UnlockRequest { key: key.to_owned().into() };
-    client.unlock(request).await.expect("it is done");
+    client.unlock(request).await.expect("the call succeeds");
 }
 
 /// Returns the create revision of a lock key, which is the holder's fencing token.
 async fn token(server: &Server, key: &str) -> i64 {
     let request = etcdserverpb::RangeRequest { key: key.to_owned().into(), ..Default::default() };
-    let found = server.kv().await.range(request).await.expect("it is read").into_inner();
+    let found = server.kv().await.range(request).await.expect("the read succeeds").into_inner();
     found.kvs.first().expect("the key is there").create_revision
 }
 
@@ -34,7 +34,7 @@ impl Server {
     async fn version(&self, key: &str) -> i64 {
         let request =
             etcdserverpb::RangeRequest { key: key.to_owned().into(), ..Default::default() };
-        let found = self.kv().await.range(request).await.expect("it is read").into_inner();
+        let found = self.kv().await.range(request).await.expect("the read succeeds").into_inner();
         found.kvs.first().map_or(0, |kv| kv.version)
     }
 }
@@ -45,8 +45,8 @@ async fn wait_for_queue_length(server: &Server, name: &str, count: i64) {
         range_end: format!("{name}0").into(),
         ..Default::default()
     };
-    wait_until("everybody to stand in line", async || {
-        let found = server.kv().await.range(key.clone()).await.expect("it is read");
+    wait_until("the queue length", async || {
+        let found = server.kv().await.range(key.clone()).await.expect("the read succeeds");
         found.into_inner().count == count
     })
     .await;
@@ -61,13 +61,13 @@ async fn first_come_first_served_with_growing_tokens() {
         let lease = server.grant(300).await;
         let (server_, tell) = (std::sync::Arc::clone(&server), tell.clone());
         taken.push(tokio::spawn(async move {
-            let key = lock(&server_, "l", lease).await.expect("it is its turn at some time");
+            let key = lock(&server_, "l", lease).await.expect("the lock is acquired");
             tell.send((number, token(&server_, &key).await)).expect("the test listens");
             unlock(&server_, &key).await;
         }));
         // Start the next client only after this one has entered the queue or finished.
         let stands = format!("l/{lease:x}");
-        wait_until("its place", async || {
+        wait_until("the queue entry", async || {
             server.exists(&stands).await || taken.last().is_some_and(|task| task.is_finished())
         })
         .await;
@@ -110,14 +110,14 @@ async fn a_waiter_whose_lease_ends_gets_an_error_and_not_the_lock() {
             wait_for_queue_length(&server, "l", 2).await;
             server.revoke(waiter).await;
         },
-        within_timeout("an answer", waits)
+        within_timeout("a response", waits)
     );
     assert_eq!(outcome.expect_err("its lease has ended").code(), Code::FailedPrecondition);
     assert!(server.exists(&key).await, "the holder has lost nothing");
 }
 
 #[tokio::test]
-async fn who_gives_up_waiting_leaves_the_line() {
+async fn a_cancelled_waiter_leaves_the_queue() {
     let server = Server::start().await;
     let (holder, waiter) = (server.grant(300).await, server.grant(300).await);
     let key = lock(&server, "l", holder).await.expect("it is free");
@@ -133,7 +133,7 @@ async fn who_gives_up_waiting_leaves_the_line() {
 }
 
 #[tokio::test]
-async fn who_is_sent_away_by_a_node_that_stops_has_left_the_line() {
+async fn a_shutdown_removes_waiters_from_the_queue() {
     let server =
         Server::start_with(|settings| settings.limits.shutdown_grace = Duration::from_secs(60))
             .await;
@@ -144,25 +144,25 @@ async fn who_is_sent_away_by_a_node_that_stops_has_left_the_line() {
     let waits = tokio::spawn(async move { client.lock(request).await });
     wait_for_queue_length(&server, "l", 2).await;
     let server = server.restart().await;
-    let refused = waits.await.expect("no panic").expect_err("somebody else holds it");
+    let refused = waits.await.expect("no panic").expect_err("the lock is held");
     assert_eq!(refused.code(), Code::Unavailable, "{refused}");
-    assert_eq!(server.version(&format!("l/{waiter:x}")).await, 0, "it still stands there");
+    assert_eq!(server.version(&format!("l/{waiter:x}")).await, 0, "the waiter is still queued");
 }
 
 #[tokio::test]
-async fn a_lock_is_taken_again_by_who_holds_it_and_keeps_its_token() {
+async fn locking_again_with_the_same_lease_keeps_the_token() {
     let server = Server::start().await;
     let lease = server.grant(300).await;
     let key = lock(&server, "l", lease).await.expect("it is free");
     let before = token(&server, &key).await;
-    assert_eq!(lock(&server, "l", lease).await.expect("it is its own"), key);
+    assert_eq!(lock(&server, "l", lease).await.expect("the same lease holds the lock"), key);
     assert_eq!(token(&server, &key).await, before);
     let absent = lock(&server, "l", 12345).await.expect_err("there is no such lease");
     assert_eq!(absent.code(), Code::NotFound);
 }
 
 #[tokio::test]
-async fn who_gives_up_at_any_moment_leaves_nobody_standing_in_line() {
+async fn cancellation_at_any_moment_leaves_no_queue_entry() {
     let server = Server::start().await;
     let holder = server.grant(300).await;
     let key = lock(&server, "l", holder).await.expect("it is free");
@@ -178,7 +178,7 @@ async fn who_gives_up_at_any_moment_leaves_nobody_standing_in_line() {
 }
 
 #[tokio::test]
-async fn who_gives_up_on_asking_again_keeps_what_is_held() {
+async fn cancelling_a_repeated_request_keeps_the_lock() {
     let server = Server::start().await;
     let lease = server.grant(300).await;
     let key = lock(&server, "l", lease).await.expect("it is free");
@@ -192,7 +192,7 @@ async fn who_gives_up_on_asking_again_keeps_what_is_held() {
 }
 
 #[tokio::test]
-async fn who_asks_again_in_line_and_gives_up_both_times_leaves_it() {
+async fn cancelling_both_requests_of_a_waiter_removes_its_entry() {
     let server = Server::start().await;
     let (holder, waiter) = (server.grant(300).await, server.grant(300).await);
     let key = lock(&server, "l", holder).await.expect("it is free");
@@ -219,20 +219,20 @@ async fn a_lock_without_a_lease_is_held_for_a_minute() {
     let key = lock(&server, "l", 0).await.expect("it is free");
     let lease = i64::from_str_radix(key.strip_prefix("l/").expect("its name"), 16);
     let request = etcdserverpb::LeaseTimeToLiveRequest { id: lease.expect("in hex"), keys: false };
-    let time = server.lease().await.lease_time_to_live(request).await.expect("it is known");
+    let time = server.lease().await.lease_time_to_live(request).await.expect("the call succeeds");
     assert_eq!(time.into_inner().granted_ttl, 60);
 }
 
 #[tokio::test]
-async fn a_leader_is_elected_speaks_and_resigns() {
+async fn a_leader_is_elected_proclaims_and_resigns() {
     let server = Server::start().await;
     let mut client = ElectionClient::new(server.channel().await);
     let asked = election::LeaderRequest { name: "e".into() };
-    let no_leader = client.leader(asked.clone()).await.expect_err("nobody has campaigned");
+    let no_leader = client.leader(asked.clone()).await.expect_err("there is no candidate");
     assert_eq!(no_leader.message(), "election: no leader");
 
     let mut observer = ElectionClient::new(server.channel().await);
-    let observed = observer.observe(asked.clone()).await.expect("it is served");
+    let observed = observer.observe(asked.clone()).await.expect("the call succeeds");
     let mut observed = observed.into_inner();
     let mut said = async || {
         let response = within_timeout("a leader", observed.message()).await.expect("no error");
@@ -242,22 +242,22 @@ async fn a_leader_is_elected_speaks_and_resigns() {
 
     let lease = server.grant(300).await;
     let request = election::CampaignRequest { name: "e".into(), lease, value: "one".into() };
-    let won = client.campaign(request).await.expect("nobody else").into_inner();
+    let won = client.campaign(request).await.expect("there is no other candidate").into_inner();
     let leader = won.leader.expect("a leadership");
     assert_eq!((leader.key.as_ref(), leader.lease), (format!("e/{lease:x}").as_bytes(), lease));
     assert_eq!(token(&server, &format!("e/{lease:x}")).await, leader.rev);
     assert_eq!(said().await, "one");
 
     let proclaim = election::ProclaimRequest { leader: Some(leader.clone()), value: "two".into() };
-    client.proclaim(proclaim.clone()).await.expect("it leads");
+    client.proclaim(proclaim.clone()).await.expect("it is the leader");
     assert_eq!(said().await, "two");
-    let found = client.leader(asked.clone()).await.expect("somebody leads").into_inner();
+    let found = client.leader(asked.clone()).await.expect("there is a leader").into_inner();
     assert_eq!(found.kv.expect("a leader").value.as_ref(), b"two");
 
     let resign = election::ResignRequest { leader: Some(leader) };
-    client.resign(resign.clone()).await.expect("it leads");
-    client.resign(resign).await.expect("nothing to give up");
-    assert_eq!(client.leader(asked).await.expect_err("nobody leads").code(), Code::Unknown);
-    let late = client.proclaim(proclaim).await.expect_err("it does not lead any more");
+    client.resign(resign.clone()).await.expect("it is the leader");
+    client.resign(resign).await.expect("resigning twice succeeds");
+    assert_eq!(client.leader(asked).await.expect_err("there is no leader").code(), Code::Unknown);
+    let late = client.proclaim(proclaim).await.expect_err("it has resigned");
     assert_eq!(late.message(), "election: not leader");
 }

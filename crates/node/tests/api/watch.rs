@@ -35,7 +35,7 @@ impl Stream {
         change(request.metadata_mut());
         let mut client =
             WatchClient::new(server.channel().await).max_decoding_message_size(1 << 30);
-        let responses = client.watch(request).await.expect("it is served").into_inner();
+        let responses = client.watch(request).await.expect("the call succeeds").into_inner();
         Self { requests, responses }
     }
 
@@ -60,7 +60,7 @@ impl Stream {
     }
 
     async fn try_next(&mut self) -> Result<pb::WatchResponse, Status> {
-        let response = within_timeout("an answer of the watch", self.responses.message()).await?;
+        let response = within_timeout("a watch response", self.responses.message()).await?;
         Ok(response.expect("the stream goes on"))
     }
 
@@ -95,7 +95,7 @@ fn watch(key: &str, range_end: &str, start_revision: i64) -> pb::WatchCreateRequ
 }
 
 #[tokio::test]
-async fn a_watch_is_told_what_happens_from_now_on() {
+async fn a_watch_receives_new_events() {
     let server = Server::start().await;
     server.put("a", "before").await;
     let mut stream = Stream::open(&server).await;
@@ -133,7 +133,7 @@ async fn a_watch_of_the_future_waits_for_it() {
 }
 
 #[tokio::test]
-async fn filters_leave_out_what_they_name() {
+async fn filters_omit_their_event_type() {
     let server = Server::start().await;
     let mut stream = Stream::open(&server).await;
     for filter in [FilterType::Noput, FilterType::Nodelete] {
@@ -152,7 +152,7 @@ async fn filters_leave_out_what_they_name() {
 }
 
 #[tokio::test]
-async fn all_events_of_a_revision_come_in_one_answer() {
+async fn all_events_of_a_revision_come_in_one_response() {
     let server = Server::start().await;
     for number in 0..300 {
         server.put(&format!("k{number:03}"), &"x".repeat(2_000)).await;
@@ -176,11 +176,11 @@ async fn all_events_of_a_revision_come_in_one_answer() {
         deletes -= response.events.iter().filter(|event| event.r#type() == EventType::Put).count();
     }
     assert_eq!((puts, deletes), (300, 300));
-    assert!(responses > 1, "600,000 bytes are more than a piece");
+    assert!(responses > 1, "600,000 bytes need several batches");
 }
 
 #[tokio::test]
-async fn what_is_too_large_is_split_for_who_asked_for_that() {
+async fn large_responses_are_fragmented_on_request() {
     let server = Server::start().await;
     for number in 0..4 {
         server.put(&format!("k{number}"), &"x".repeat(1 << 20)).await;
@@ -201,7 +201,7 @@ async fn what_is_too_large_is_split_for_who_asked_for_that() {
 }
 
 #[tokio::test]
-async fn a_watch_before_the_compacted_revision_ends_and_says_where_history_begins() {
+async fn a_watch_of_compacted_history_reports_the_compacted_revision() {
     let server = Server::start().await;
     for number in 3..=8 {
         assert_eq!(server.put("a", &number.to_string()).await, number);
@@ -218,7 +218,7 @@ async fn a_watch_before_the_compacted_revision_ends_and_says_where_history_begin
 }
 
 #[tokio::test]
-async fn watches_of_a_stream_have_numbers_and_end_one_by_one() {
+async fn watches_have_ids_and_are_cancelled_individually() {
     let server = Server::start().await;
     let mut stream = Stream::open(&server).await;
     let mut ids = Vec::new();
@@ -254,7 +254,7 @@ async fn watches_of_a_stream_have_numbers_and_end_one_by_one() {
 }
 
 #[tokio::test]
-async fn progress_is_told_after_everything_it_covers() {
+async fn progress_is_reported_after_the_events_it_covers() {
     let server = Server::start().await;
     let mut stream = Stream::open(&server).await;
     stream.create(watch("a", "", 0)).await;
@@ -286,9 +286,9 @@ async fn a_watch_of_the_future_makes_no_progress_before_it_has_begun() {
     let request = pb::WatchCreateRequest { progress_notify: true, ..watch("a", "", 5) };
     stream.create(request).await;
     stream.send(RequestUnion::ProgressRequest(pb::WatchProgressRequest {})).await;
-    assert!(timeout(Duration::from_millis(200), stream.next()).await.is_err(), "nothing to tell");
+    assert!(timeout(Duration::from_millis(200), stream.next()).await.is_err(), "no progress yet");
     for revision in 3..=4 {
-        assert_eq!(server.put("b", "somebody else's").await, revision);
+        assert_eq!(server.put("b", "unwatched").await, revision);
     }
     // Expect both the requested and the periodic progress notification.
     let (mut asked, mut by_itself) = (false, false);
@@ -301,7 +301,7 @@ async fn a_watch_of_the_future_makes_no_progress_before_it_has_begun() {
 }
 
 #[tokio::test]
-async fn who_asked_for_it_is_told_now_and_then_that_nothing_happened() {
+async fn periodic_progress_is_sent_only_on_request() {
     let server = Server::start_with(|settings| {
         settings.limits.watch_progress_interval = Duration::from_millis(20);
     })
@@ -310,7 +310,7 @@ async fn who_asked_for_it_is_told_now_and_then_that_nothing_happened() {
     stream.create(watch("a", "", 0)).await;
     let request = pb::WatchCreateRequest { progress_notify: true, ..watch("a", "", 0) };
     let (id, _) = stream.create(request).await;
-    let revision = server.put("b", "somebody else's").await;
+    let revision = server.put("b", "unwatched").await;
     loop {
         let response = stream.next().await;
         assert_eq!((response.watch_id, response.events.len()), (id, 0));
@@ -341,7 +341,7 @@ async fn a_watcher_that_does_not_read_is_not_waited_for_and_misses_nothing() {
 }
 
 #[tokio::test]
-async fn a_watcher_whose_history_is_compacted_away_is_told_so() {
+async fn a_slow_watcher_is_cancelled_by_a_compaction() {
     let server = Server::start().await;
     let mut slow = Stream::open(&server).await;
     slow.create(watch("k", "", 0)).await;
@@ -382,19 +382,19 @@ async fn a_stream_that_needs_a_leader_ends_without_one() {
         let address = peer.local_addr().expect("it is bound");
         let listeners = Listeners { client: bind(), peer };
         tokio::task::spawn_blocking(move || {
-            let node = Node::start(settings.clone(), listeners).expect("nothing is in its way");
+            let node = Node::start(settings.clone(), listeners).expect("the node starts");
             Server { node, settings, peer: address, data }
         })
     });
     let (server, other) = (a.await.expect("it starts"), b.await.expect("it starts"));
-    assert!(!server.exists("a").await, "it has caught up, and so shows what it has from now on");
+    assert!(!server.exists("a").await, "the read makes the node catch up");
     let mut stream = Stream::open_with(&server, |metadata| {
         metadata.insert("hasleader", "true".parse().expect("a value"));
     })
     .await;
     stream.create(watch("a", "", 0)).await;
     tokio::task::spawn_blocking(move || drop(other)).await.expect("it stops");
-    let error = stream.try_next().await.expect_err("nobody leads");
+    let error = stream.try_next().await.expect_err("there is no leader");
     assert_eq!((error.code(), error.message()), (Code::Unavailable, "etcdserver: no leader"));
 }
 
@@ -422,13 +422,16 @@ async fn a_server_has_a_bounded_number_of_watches() {
     assert!(response.canceled && response.cancel_reason.contains("on this server"), "{response:?}");
     let [rest, gone] = streams;
     drop(gone);
-    wait_until("a place", async || server.metric("althing_mvcc_watcher_total").await == 1.0).await;
+    wait_until("a free watch slot", async || {
+        server.metric("althing_mvcc_watcher_total").await == 1.0
+    })
+    .await;
     let mut rest = rest;
     rest.create(watch("a", "", 0)).await;
 }
 
 #[tokio::test]
-async fn a_node_that_stops_ends_its_streams_at_once() {
+async fn a_shutdown_ends_watch_streams_immediately() {
     let server = Server::start().await;
     let mut stream = Stream::open(&server).await;
     stream.create(watch("a", "", 0)).await;

@@ -58,7 +58,7 @@ fn was_permitted(call: &str, response: &Result<String, Status>) -> bool {
 }
 
 #[tokio::test]
-async fn everybody_may_do_what_the_page_says_and_nothing_else() {
+async fn every_call_is_authorized_as_documented() {
     let mut server = Server::start().await;
     let cases = cases();
     let mut wrong = String::new();
@@ -75,7 +75,7 @@ async fn everybody_may_do_what_the_page_says_and_nothing_else() {
                 let request = tokio::time::timeout(TIMEOUT, server.send(case, transport, caller));
                 let Ok(response) = request.await else {
                     panic!(
-                        "{transport:?} {caller:?} never had an answer to {}, {}",
+                        "{transport:?} {caller:?} timed out: {}, {}",
                         case.call, case.description
                     );
                 };

@@ -34,7 +34,7 @@ impl Server {
         settings.election_timeout = Duration::from_millis(100);
         settings.heartbeat_interval = Duration::from_millis(20);
         settings.limits.shutdown_grace = Duration::from_millis(50);
-        let node = Node::start(settings, listeners).expect("nothing is in its way");
+        let node = Node::start(settings, listeners).expect("the node starts");
         let address = node.client_address().to_string();
         let channel = Channel::from_shared(format!("http://{address}")).expect("an address");
         let channel = channel.connect().await.expect("the node listens");
@@ -121,7 +121,7 @@ impl Server {
         let body = case.body.to_string();
         match transport {
             Transport::Json => {
-                let path = case.path.expect("it is only asked where there is one");
+                let path = case.path.expect("the case has a gateway path");
                 post(&self.address, path, token, &body).await
             }
             Transport::Grpc if case.path == Some("/v3/kv/txn") => {

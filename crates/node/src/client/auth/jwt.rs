@@ -274,12 +274,12 @@ mod tests {
             ("HS256", "x".repeat(32)),
         ]
         .iter()
-        .map(|(method, text)| Jwt::new(read(method, text).expect("it is one"), HOUR))
+        .map(|(method, text)| Jwt::new(read(method, text).expect("valid input"), HOUR))
         .collect()
     }
 
     #[test]
-    fn a_token_holds_until_its_end_and_for_its_own_key_only() {
+    fn a_token_is_valid_until_it_expires_and_only_for_its_key() {
         let all = all();
         for (at, jwt) in all.iter().enumerate() {
             let token = jwt.issue("ann", 7, 1000);
@@ -297,7 +297,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_that_was_changed_anywhere_is_none() {
+    fn a_modified_token_is_rejected() {
         for jwt in all() {
             let token = jwt.issue("ann", 7, 1000);
             for at in 0..token.len() {
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_token_says_of_its_own_algorithm_decides_nothing() {
+    fn a_token_cannot_choose_its_algorithm() {
         for jwt in all() {
             for algorithm in ["none", "HS256", "ES256", "hs256"] {
                 let part = |value: Value| URL_SAFE_NO_PAD.encode(value.to_string());

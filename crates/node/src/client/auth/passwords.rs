@@ -160,7 +160,8 @@ impl PasswordService {
             return Err(too_many_requests());
         };
         let worker = Arc::clone(&self.workers).acquire_owned().await;
-        let held: (OwnedSemaphorePermit, _) = (queue_slot, worker.expect("it is never closed"));
+        let held: (OwnedSemaphorePermit, _) =
+            (queue_slot, worker.expect("the semaphore is never closed"));
         let done = spawn_blocking(move || {
             let outcome = work();
             drop(held);
@@ -183,14 +184,15 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_password_fits_what_was_made_of_it_and_nothing_else() {
+    async fn a_hash_matches_only_its_password() {
         let passwords = PasswordService::default();
-        let hash = passwords.hash(secret("open sesame")).await.expect("nobody waits");
-        let again = passwords.hash(secret("open sesame")).await.expect("nobody waits");
-        assert_ne!(hash, again, "each has a salt of its own");
+        let hash = passwords.hash(secret("open sesame")).await.expect("the queue is empty");
+        let again = passwords.hash(secret("open sesame")).await.expect("the queue is empty");
+        assert_ne!(hash, again, "each hash has a new salt");
         assert!(!hash.expose().contains("sesame"));
-        let verify =
-            async |text, hash| passwords.verify(secret(text), hash, None).await.expect("few wait");
+        let verify = async |text, hash| {
+            passwords.verify(secret(text), hash, None).await.expect("the queue has room")
+        };
         assert!(verify("open sesame", Some(hash.clone())).await);
         assert!(!verify("open barley", Some(hash)).await);
         assert!(!verify("", Some(PasswordHash::new("nonsense"))).await);
@@ -198,8 +200,8 @@ mod tests {
     }
 
     #[test]
-    fn who_is_not_there_is_checked_with_the_same_effort() {
-        let parsed = argon2::PasswordHash::new(DUMMY_HASH).expect("it is one");
+    fn the_dummy_hash_has_the_real_parameters() {
+        let parsed = argon2::PasswordHash::new(DUMMY_HASH).expect("valid input");
         let made = Argon2::default().hash_password(b"x").expect("randomness");
         assert_eq!(parsed.params.to_string(), made.params.to_string());
         assert_eq!(parsed.algorithm, made.algorithm);
@@ -207,25 +209,25 @@ mod tests {
     }
 
     #[test]
-    fn one_address_leaves_most_of_the_places_to_others() {
+    fn one_address_cannot_fill_the_queue() {
         let [one, same, other] = ["2001:db8::1", "2001:db8::ffff:2", "2001:db8:0:1::1"]
             .map(|address| address_group(address.parse().expect("an address")));
         assert!(one == same && one != other);
         let passwords = PasswordService::default();
         let [here, there] = [[10, 0, 0, 1], [10, 0, 0, 2]].map(IpAddr::from);
         let mut queue: Vec<_> = (0..PENDING_PER_ADDRESS_MAX)
-            .map(|_| passwords.reserve_for(here).expect("few wait"))
+            .map(|_| passwords.reserve_for(here).expect("the queue has room"))
             .collect();
         assert!(passwords.reserve_for(here).is_err());
         let other = passwords.reserve_for(there).expect("it is the first");
         queue.pop();
-        queue.push(passwords.reserve_for(here).expect("one has gone"));
+        queue.push(passwords.reserve_for(here).expect("one slot was freed"));
         drop((queue, other));
         assert!(passwords.by_address.lock().expect("no panic").is_empty());
     }
 
     #[tokio::test]
-    async fn only_so_many_wait() {
+    async fn the_queue_is_bounded() {
         let passwords = PasswordService::default();
         let all = passwords.queue_slots.available_permits();
         let (go, gone) = std::sync::mpsc::channel::<()>();
@@ -239,10 +241,10 @@ mod tests {
         while passwords.queue_slots.available_permits() > 0 {
             tokio::task::yield_now().await;
         }
-        let refused = passwords.run_limited(|| ()).await.expect_err("no place is left");
+        let refused = passwords.run_limited(|| ()).await.expect_err("the queue is full");
         assert_eq!(refused.code(), tonic::Code::ResourceExhausted);
         drop(go);
         assert!(waiting.join_all().await.into_iter().all(|done| done));
-        passwords.run_limited(|| ()).await.expect("all have gone");
+        passwords.run_limited(|| ()).await.expect("the queue is empty");
     }
 }

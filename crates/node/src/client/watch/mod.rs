@@ -154,7 +154,7 @@ impl WatchStreamState {
                 () = &mut stopping => return Err(Status::unavailable("etcdserver: server stopped")),
                 permit = responses.reserve(), if !self.queued.is_empty() => {
                     let Ok(permit) = permit else { return Ok(()) };
-                    permit.send(Ok(self.queued.pop_front().expect("one is ready")));
+                    permit.send(Ok(self.queued.pop_front().expect("the queue is not empty")));
                 }
                 request = requests.next(), if can_read => {
                     match request {
@@ -288,7 +288,7 @@ impl WatchStreamState {
         }
         let Some(id) = self.next_behind() else { return Ok(()) };
         let Some(watcher) = self.watchers.get_mut(&id) else { return Ok(()) };
-        let caller = self.caller.as_ref().expect("nobody's watches are never begun");
+        let caller = self.caller.as_ref().expect("only authenticated callers have watches");
         let read = watcher.read(&self.api.handle, caller).await?;
         let fragments = watcher.options().fragments;
         match read {
