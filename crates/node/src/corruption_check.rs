@@ -171,8 +171,8 @@ mod tests {
 
     #[test]
     fn messages_round_trip() {
-        let answer = HashMessage::Response { index: Index(3), hash: u64::MAX };
-        for message in [HashMessage::Request { index: Index(3) }, answer] {
+        let response = HashMessage::Response { index: Index(3), hash: u64::MAX };
+        for message in [HashMessage::Request { index: Index(3) }, response] {
             let mut bytes = Vec::new();
             message.encode(&mut Writer(&mut bytes));
             assert_eq!(HashMessage::decode(&mut Reader::new(&bytes)), Ok(message));

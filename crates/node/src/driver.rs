@@ -355,7 +355,7 @@ impl<R: Replica> Driver<R> {
             self.replica.tick(now);
         }
         loop {
-            // Apply first, because a new leader's opening entry can show that proposals must be
+            // Apply first, because a new leader's no-op entry can show that proposals must be
             // resubmitted.
             self.apply(now);
             let replica = &mut self.replica;

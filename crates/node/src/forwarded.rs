@@ -69,12 +69,12 @@ mod tests {
     #[test]
     fn every_forwarded_request_completes_or_fails() {
         let mut requests = ForwardedRequests::new(2, Duration::from_secs(1), 7);
-        let ask = |requests: &mut ForwardedRequests<&'static str>| {
+        let register = |requests: &mut ForwardedRequests<&'static str>| {
             let (respond, outcome) = oneshot::channel();
             (requests.register(Time::ZERO, respond).expect("there is room"), outcome)
         };
-        let (first, mut answered) = ask(&mut requests);
-        let (second, mut forgotten) = ask(&mut requests);
+        let (first, mut completed) = register(&mut requests);
+        let (second, mut forgotten) = register(&mut requests);
         assert_ne!(first, second);
         let (respond, mut refused) = oneshot::channel();
         assert_eq!(requests.register(Time::ZERO, respond), None, "there is no room for a third");
@@ -83,7 +83,7 @@ mod tests {
         requests.complete(first, "no");
         requests.expire(Time::ZERO + Duration::from_secs(1));
         requests.complete(second, "late");
-        assert_eq!(answered.try_recv(), Ok(Ok("yes")));
+        assert_eq!(completed.try_recv(), Ok(Ok("yes")));
         assert_eq!(forgotten.try_recv(), Ok(Err(RequestError::TimedOut)));
     }
 }

@@ -137,7 +137,7 @@ impl Leases {
         self.timers.applied(now, reply);
     }
 
-    /// Updates the timers after a new leader's opening entry was applied.
+    /// Updates the timers after a new leader's no-op entry was applied.
     pub(crate) fn on_leader_entry(&mut self, now: Time, keyspace: &Keyspace) {
         self.timers.opened(now, keyspace.leases());
     }

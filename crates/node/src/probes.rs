@@ -66,7 +66,7 @@ impl Probes {
 
     /// Returns the round-trip time if the response matches the outstanding probe.
     pub(crate) fn on_response(&mut self, now: Time, from: NodeId, number: u64) -> Option<Duration> {
-        let (_, since) = self.outstanding.remove(&from).filter(|(asked, _)| *asked == number)?;
+        let (_, since) = self.outstanding.remove(&from).filter(|(sent, _)| *sent == number)?;
         Some(now.since(since))
     }
 }
@@ -112,9 +112,9 @@ mod tests {
         let mut probes = Probes::new(7);
         assert!(probes.is_due(Time::ZERO));
         let (held, last) = (Index(5), Index(6));
-        let asked = probes.start_round(Time::ZERO, LogPosition { held, last }, [node(2), node(3)]);
+        let sent = probes.start_round(Time::ZERO, LogPosition { held, last }, [node(2), node(3)]);
         let probe = Probe::Request { number: 8, held, last };
-        assert_eq!(asked, [2, 3].map(|peer| (node(peer), probe)));
+        assert_eq!(sent, [2, 3].map(|peer| (node(peer), probe)));
         assert!(!probes.is_due(Time::ZERO));
         let later = Time::ZERO + Duration::from_millis(3);
         assert_eq!(probes.on_response(later, node(2), 8), Some(Duration::from_millis(3)));
@@ -127,8 +127,8 @@ mod tests {
 
     #[test]
     fn probes_round_trip() {
-        let ask = Probe::Request { number: 1, held: Index(3), last: Index(4) };
-        for probe in [ask, Probe::Response { number: 2 }] {
+        let request = Probe::Request { number: 1, held: Index(3), last: Index(4) };
+        for probe in [request, Probe::Response { number: 2 }] {
             let mut bytes = Vec::new();
             probe.encode(&mut Writer(&mut bytes));
             assert_eq!(Probe::decode(&mut Reader::new(&bytes)), Ok(probe));

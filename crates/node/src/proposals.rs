@@ -13,7 +13,7 @@ use crate::handle::{Applied, RequestError};
 /// The proposals of local clients that have no result yet.
 ///
 /// A proposal is either *submitted* under a ballot or *parked* until there is a leader. Once the
-/// opening entry of a later leader is applied, an unapplied proposal of an earlier ballot can never
+/// no-op entry of a later leader is applied, an unapplied proposal of an earlier ballot can never
 /// commit, so it is parked again. Clients therefore see a leader failure only as a delay. A
 /// proposal is never resubmitted while it could still commit.
 ///
@@ -120,7 +120,7 @@ impl Proposals {
         }
     }
 
-    /// Parks the proposals that were lost with earlier leaders, after the opening entry of `ballot`
+    /// Parks the proposals that were lost with earlier leaders, after the no-op entry of `ballot`
     /// is applied.
     pub(crate) fn on_leader_entry(&mut self, ballot: Ballot) {
         let mut lost: Vec<(Time, ProposalId)> = Vec::new();
@@ -209,7 +209,7 @@ mod tests {
         assert_eq!(submit(&mut proposals, 3), [1, 2]);
         assert_eq!(submit(&mut proposals, 3), [0; 0], "both are on their way");
         proposals.on_leader_entry(ballot(3));
-        assert_eq!(submit(&mut proposals, 3), [0; 0], "the opening of their own leadership");
+        assert_eq!(submit(&mut proposals, 3), [0; 0], "they belong to the same ballot");
         proposals.on_leader_entry(ballot(4));
         assert_eq!(submit(&mut proposals, 4), [1, 2]);
     }

@@ -245,13 +245,13 @@ impl Api {
     ) -> Result<pb::HashKvResponse, Status> {
         self.authenticated(Method::HashKv, &credentials, |caller| async move {
             self.handle.require_permission(&caller, AccessRequest::Administer).await?;
-            let (present, hash) = self
+            let (current, hash) = self
                 .handle
                 .hash(&caller, move |snapshot| {
                     Ok((snapshot.revision(), snapshot.hash_of_keys(message.revision)?))
                 })
                 .await?;
-            let header = Some(self.header(present, self.handle.term()));
+            let header = Some(self.header(current, self.handle.term()));
             let HashOfKeys { hash, compacted } = hash;
             // etcd reports -1 before the first compaction.
             let compact_revision = if compacted == 0 { -1 } else { compacted };

@@ -140,9 +140,9 @@ impl ConnectionService {
         if let Some(permit) = permit {
             let waiters = response;
             response = ResponseFuture::new(async move {
-                let answered = waiters.await;
+                let response = waiters.await;
                 drop(permit);
-                answered
+                response
             });
         }
         if span.is_disabled() {

@@ -1,6 +1,6 @@
 //! Renders the `/metrics` page.
 //!
-//! Metric names are stable, because alerts depend on them. They are etcd's names with the prefix
+//! Metric names are stable, because alerts depend on them. Many are etcd's names with the prefix
 //! `althing_`, so a rule for `etcd_server_has_leader` only needs a new prefix.
 
 use std::fmt;

@@ -20,7 +20,7 @@ use super::status::with_etcd_status;
 use super::*;
 use crate::envelope::Envelope;
 use crate::handle::{
-    Applied, Handle, NodeInfo, Request as Asked, RequestError, RequestLimits, Shared,
+    Applied, Handle, NodeInfo, Request as DriverRequest, RequestError, RequestLimits, Shared,
 };
 
 /// A server under test.
@@ -28,9 +28,9 @@ struct Server {
     address: SocketAddr,
     shared: Arc<Shared>,
     /// The kinds of request that the fake driver received: `propose` or `read`.
-    asked: mpsc::UnboundedReceiver<&'static str>,
+    received: mpsc::UnboundedReceiver<&'static str>,
     /// Pauses the fake driver while `false`.
-    answering: watch::Sender<bool>,
+    responding: watch::Sender<bool>,
     /// Keeps the node's stop signal open. These tests never send it.
     _stop: watch::Sender<bool>,
     shutdown: Option<oneshot::Sender<()>>,
@@ -58,9 +58,9 @@ impl Server {
         let (stop, stopping) = watch::channel(false);
         let shared = Arc::new(Shared::new(info, 0, stopping, keyspace));
         let (requests, inbox) = mpsc::channel(16);
-        let (note, asked) = mpsc::unbounded_channel();
-        let (answering, is_answering) = watch::channel(true);
-        tokio::spawn(stand_in(Arc::clone(&shared), inbox, note, is_answering));
+        let (note, received) = mpsc::unbounded_channel();
+        let (responding, is_responding) = watch::channel(true);
+        tokio::spawn(fake_driver(Arc::clone(&shared), inbox, note, is_responding));
 
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("loopback has a free port");
         let address = listener.local_addr().expect("it is bound");
@@ -74,7 +74,15 @@ impl Server {
             // Dropping the sender also stops the server.
             let _ = told.await;
         }));
-        Self { address, shared, asked, answering, _stop: stop, shutdown: Some(shutdown), serving }
+        Self {
+            address,
+            shared,
+            received,
+            responding,
+            _stop: stop,
+            shutdown: Some(shutdown),
+            serving,
+        }
     }
 
     async fn connect(&self) -> TcpStream {
@@ -106,27 +114,33 @@ impl Server {
     }
 }
 
-async fn stand_in(
+async fn fake_driver(
     shared: Arc<Shared>,
-    mut inbox: mpsc::Receiver<Asked>,
+    mut inbox: mpsc::Receiver<DriverRequest>,
     note: mpsc::UnboundedSender<&'static str>,
-    mut answering: watch::Receiver<bool>,
+    mut responding: watch::Receiver<bool>,
 ) {
     let mut index = Index::ZERO;
     while let Some(request) = inbox.recv().await {
         // The test may have dropped the receiver.
-        let _ = note.send(if matches!(request, Asked::Read { .. }) { "read" } else { "propose" });
-        let _ = answering.wait_for(|answering| *answering).await;
+        let _ = note.send(if matches!(request, DriverRequest::Read { .. }) {
+            "read"
+        } else {
+            "propose"
+        });
+        let _ = responding.wait_for(|responding| *responding).await;
         match request {
-            Asked::Read { respond } => drop(respond.send(Ok(()))),
+            DriverRequest::Read { respond } => drop(respond.send(Ok(()))),
             // Lease timing is tested with the real driver.
-            Asked::Lease { respond, .. } => drop(respond.send(Err(RequestError::Stopped))),
+            DriverRequest::Lease { respond, .. } => drop(respond.send(Err(RequestError::Stopped))),
             // Membership changes are tested with real nodes.
-            Asked::Members { respond, .. } => drop(respond.send(Err(RequestError::Stopped))),
-            Asked::Transfer { respond, .. } => {
+            DriverRequest::Members { respond, .. } => {
+                drop(respond.send(Err(RequestError::Stopped)))
+            }
+            DriverRequest::Transfer { respond, .. } => {
                 let _ = respond.send(Err(RequestError::Stopped.into()));
             }
-            Asked::Propose { envelope, respond, .. } => {
+            DriverRequest::Propose { envelope, respond, .. } => {
                 index = index.next();
                 let command = Envelope::decode(&envelope).expect("a valid envelope").command;
                 let applied = shared.keyspace_mut().apply(index, command);
@@ -154,8 +168,8 @@ async fn a_written_key_can_be_read() {
     assert!(response.starts_with("HTTP/1.1 200") && response.ends_with(header), "{response}");
     let response = server.post("/v3/kv/range", r#"{"key":"YQ=="}"#).await;
     assert!(response.contains(r#""value":"Yg==""#), "{response}");
-    assert_eq!(server.asked.try_recv(), Ok("propose"));
-    assert_eq!(server.asked.try_recv(), Ok("read"));
+    assert_eq!(server.received.try_recv(), Ok("propose"));
+    assert_eq!(server.received.try_recv(), Ok("read"));
     let puts = server.shared.metrics.requests.get(crate::metrics::Method::Put, Code::Ok);
     assert_eq!(puts, 1);
 }
@@ -165,20 +179,20 @@ async fn only_serializable_reads_skip_the_read_index() {
     let mut server = Server::start(Limits::default()).await;
     let range = r#"{"key":"YQ==","serializable":true}"#;
     server.post("/v3/kv/range", range).await;
-    assert_eq!(server.asked.try_recv(), Ok("read"), "the first read catches up");
+    assert_eq!(server.received.try_recv(), Ok("read"), "the first read catches up");
     server.post("/v3/kv/range", range).await;
     server.post("/v3/kv/txn", &format!(r#"{{"success":[{{"request_range":{range}}}]}}"#)).await;
-    assert!(server.asked.try_recv().is_err(), "a serializable read is local");
+    assert!(server.received.try_recv().is_err(), "a serializable read is local");
     for txn in [
         r#"{"success":[{"request_range":{"key":"YQ=="}}]}"#,
         // A transaction with only comparisons is linearizable.
         r#"{"compare":[{"key":"YQ==","create_revision":"0","target":"CREATE"}]}"#,
     ] {
         server.post("/v3/kv/txn", txn).await;
-        assert_eq!(server.asked.try_recv(), Ok("read"), "{txn}");
+        assert_eq!(server.received.try_recv(), Ok("read"), "{txn}");
     }
     server.post("/v3/kv/txn", r#"{"failure":[{"request_delete_range":{"key":"YQ=="}}]}"#).await;
-    assert_eq!(server.asked.try_recv(), Ok("propose"), "either branch may write");
+    assert_eq!(server.received.try_recv(), Ok("propose"), "either branch may write");
 }
 
 #[tokio::test]
@@ -192,7 +206,7 @@ async fn an_oversized_request_never_reaches_the_driver() {
     let many = vec![r#"{"request_put":{"key":"YQ=="}}"#; 129].join(",");
     let response = server.post("/v3/kv/txn", &format!(r#"{{"success":[{many}]}}"#)).await;
     assert!(response.contains("etcdserver: too many operations in txn request"), "{response}");
-    assert!(server.asked.try_recv().is_err());
+    assert!(server.received.try_recv().is_err());
 }
 
 #[tokio::test]
@@ -277,9 +291,9 @@ async fn a_connection_above_the_limit_is_closed() {
 async fn idle_and_malformed_connections_are_closed() {
     let limits = Limits { first_bytes_timeout: Duration::from_millis(50), ..Limits::default() };
     let server = Server::start(limits).await;
-    for said in [&b""[..], b"PRI * HT", &[0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3]] {
+    for input in [&b""[..], b"PRI * HT", &[0x16, 3, 1, 2, 0, 1, 0, 1, 0xfc, 3, 3]] {
         let mut stream = server.connect().await;
-        stream.write_all(said).await.expect("the server reads");
+        stream.write_all(input).await.expect("the server reads");
         let response = read_to_end(stream).await;
         assert!(response.is_empty() || response.starts_with("HTTP/1.1 400"), "{response}");
     }
@@ -316,16 +330,16 @@ async fn a_client_that_stops_reading_is_disconnected() {
 #[tokio::test]
 async fn a_shutdown_lets_requests_in_flight_end() {
     let mut server = Server::start(Limits::default()).await;
-    server.answering.send_replace(false);
+    server.responding.send_replace(false);
     let mut stream = server.connect().await;
     let request = "POST /v3/kv/put HTTP/1.1\r\nHost: a\r\nContent-Length: 14\r\n\r\n";
     stream.write_all(request.as_bytes()).await.expect("the server reads");
     stream.write_all(br#"{"key":"YQ=="}"#).await.expect("the server reads");
-    assert_eq!(server.asked.recv().await, Some("propose"));
+    assert_eq!(server.received.recv().await, Some("propose"));
     server.shut_down();
     while TcpStream::connect(server.address).await.is_ok() {}
     assert!(!server.serving.is_finished(), "the request is still in flight");
-    server.answering.send_replace(true);
+    server.responding.send_replace(true);
     assert!(read_to_end(stream).await.contains(r#""revision":"2""#));
     server.serving.await.expect("it ends without a panic");
 }
@@ -334,10 +348,10 @@ async fn a_shutdown_lets_requests_in_flight_end() {
 async fn a_shutdown_ends_after_the_grace_period() {
     let limits = Limits { shutdown_grace: Duration::from_millis(50), ..Limits::default() };
     let mut server = Server::start(limits).await;
-    let mut deaf = server.connect().await;
-    deaf.write_all(PREFACE).await.expect("the server reads");
+    let mut unresponsive = server.connect().await;
+    unresponsive.write_all(PREFACE).await.expect("the server reads");
     let mut frame = [0; 9];
-    deaf.read_exact(&mut frame).await.expect("the server's settings");
+    unresponsive.read_exact(&mut frame).await.expect("the server's settings");
     // The client acknowledges nothing from here on.
     server.shut_down();
     server.serving.await.expect("it ends without a panic");

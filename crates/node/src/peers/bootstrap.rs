@@ -174,8 +174,8 @@ impl Bootstrap {
             let Ok(permit) = Arc::clone(&permits).try_acquire_owned() else { continue };
             let this = Arc::clone(&self);
             requests.spawn(async move {
-                let answered = timeout(REQUEST_TIMEOUT, this.serve_request(stream)).await;
-                if let Ok(Err(error)) = answered {
+                let served = timeout(REQUEST_TIMEOUT, this.serve_request(stream)).await;
+                if let Ok(Err(error)) = served {
                     tracing::debug!("connection from {address}: {error}");
                 }
                 drop(permit);

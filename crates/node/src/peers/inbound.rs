@@ -391,7 +391,7 @@ mod tests {
     #[test]
     fn a_node_without_a_configuration_accepts_peers() {
         let identity = NodeIdentity { cluster: ClusterId(7), node: node(1) };
-        let nobody = membership(Configuration::default(), 0);
-        assert_eq!(check_hello(identity, &nobody, &hello(2, 0)), (HelloResponse::Accepted, true));
+        let empty = membership(Configuration::default(), 0);
+        assert_eq!(check_hello(identity, &empty, &hello(2, 0)), (HelloResponse::Accepted, true));
     }
 }

@@ -216,13 +216,13 @@ fn the_certificate_expiry_is_parsed() {
 #[test]
 fn expiry_warnings_start_two_weeks_ahead() {
     const DAY_SECONDS: i64 = 86_400;
-    let said =
+    let warning =
         |left| expiry_warning(100 * DAY_SECONDS, 100 * DAY_SECONDS - left).unwrap_or_default();
-    assert_eq!(said(14 * DAY_SECONDS + 1), "");
-    assert!(said(14 * DAY_SECONDS).starts_with("expires in 14 days; replace the file"));
-    assert_eq!(said(2 * DAY_SECONDS), said(3 * DAY_SECONDS - 1), "a day has one warning");
-    assert!(said(DAY_SECONDS - 1).starts_with("expires within a day;"));
-    assert!(said(-1).starts_with("has expired,") && said(-1) == said(-900 * DAY_SECONDS));
+    assert_eq!(warning(14 * DAY_SECONDS + 1), "");
+    assert!(warning(14 * DAY_SECONDS).starts_with("expires in 14 days; replace the file"));
+    assert_eq!(warning(2 * DAY_SECONDS), warning(3 * DAY_SECONDS - 1), "a day has one warning");
+    assert!(warning(DAY_SECONDS - 1).starts_with("expires within a day;"));
+    assert!(warning(-1).starts_with("has expired,") && warning(-1) == warning(-900 * DAY_SECONDS));
     assert_eq!(expiry_warning(0, DAY_SECONDS), None, "the expiry is unknown");
 }
 

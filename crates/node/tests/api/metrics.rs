@@ -14,9 +14,9 @@ A node serves its metrics at `/metrics`, on the client port and on the `--listen
 endpoint needs no authentication. The format is OpenMetrics, or the Prometheus text format if the
 `Accept` header prefers `text/plain`.
 
-Metric names are stable. Where etcd has the same metric, only the prefix differs: `althing_`
-instead of `etcd_`. The histogram buckets double from 16 microseconds to 8.4 seconds. The label
-`To` is the peer's member ID in hexadecimal.
+Metric names are stable. Many are etcd's names with the prefix `althing_` instead of `etcd_`. The
+histogram buckets double from 16 microseconds to 8.4 seconds. The label `To` is the peer's member ID
+in hexadecimal.
 
 `UPDATE_GOLDENFILES=1 cargo test -p althing-node --test api metrics` generates this page.
 
