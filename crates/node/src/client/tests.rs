@@ -135,7 +135,7 @@ async fn fake_driver(
             DriverRequest::Lease { respond, .. } => drop(respond.send(Err(RequestError::Stopped))),
             // Membership changes are tested with real nodes.
             DriverRequest::Members { respond, .. } => {
-                drop(respond.send(Err(RequestError::Stopped)))
+                let _ = respond.send(Err(RequestError::Stopped));
             }
             DriverRequest::Transfer { respond, .. } => {
                 let _ = respond.send(Err(RequestError::Stopped.into()));
