@@ -13,16 +13,16 @@ fn main() -> Result<(), RingError> {
 
     let before = ring.clone();
     ring.add(node("D", [90, 210, 330]))?;
-    println!("\nD comes with 90, 210, 330.");
+    println!("\nAdding D with 90, 210, 330.");
     tell(&ring);
 
-    println!("\nWhat moves, by the successor rule:");
+    println!("\nMoved ranges, by the successor rule:");
     for moved in before.diff(&ring) {
         let (from, to) = (moved.from.unwrap_or(&"nobody"), moved.to.unwrap_or(&"nobody"));
         let (start, end) = (moved.range.start() >> 32, moved.range.end() >> 32);
         println!("  hashes above {start} and up to {end}: from {from} to {to}");
     }
-    println!("Key 100 stays where it was: 90 lies behind it, and B loses nothing at all.");
+    println!("Key 100 does not move: point 90 precedes it. B loses no keys.");
     Ok(())
 }
 

@@ -36,12 +36,12 @@ pub enum RingError {
 impl fmt::Display for RingError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::DuplicateNode => write!(formatter, "two nodes have the same id"),
-            Self::UnknownNode => write!(formatter, "no node has this id"),
-            Self::NoPointsPerWeight => write!(formatter, "no points for a unit of weight"),
-            Self::TooManyNodes { max } => write!(formatter, "more than {max} nodes"),
+            Self::DuplicateNode => write!(formatter, "duplicate node id"),
+            Self::UnknownNode => write!(formatter, "node not found"),
+            Self::NoPointsPerWeight => write!(formatter, "points per weight must be at least 1"),
+            Self::TooManyNodes { max } => write!(formatter, "too many nodes: the maximum is {max}"),
             Self::TooManyPoints { needed, max } => {
-                write!(formatter, "{needed} points, and no more than {max} are allowed")
+                write!(formatter, "too many points: {needed} needed, the maximum is {max}")
             }
         }
     }

@@ -219,8 +219,8 @@ impl<Id: Ord + Clone> Loads<Id> {
 impl fmt::Display for LoadsError {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter.write_str(match self {
-            Self::NoNodes => "no node of the ring has any weight",
-            Self::NothingToRelease => "the node carries nothing that could be released",
+            Self::NoNodes => "the ring has no node with a positive weight",
+            Self::NothingToRelease => "the node has no load to release",
         })
     }
 }

@@ -53,7 +53,7 @@ where
         let read = Read::<Id>::deserialize(deserializer)?;
         let hasher = H::default();
         if hasher.hash_bytes(CHECKED) != read.hash_check {
-            return Err(D::Error::custom("the ring was written by a program with another hash"));
+            return Err(D::Error::custom("the ring was serialized with a different hasher"));
         }
         Self::with(read.settings, hasher, read.nodes).map_err(D::Error::custom)
     }

@@ -39,13 +39,13 @@ fn what_is_wrong_is_refused_and_named() {
         serde_json::from_value::<Ring<String>>(value).expect_err("it is wrong").to_string()
     };
     let twice = refusal(&|value| value["nodes"][1]["id"] = "a".into());
-    assert_eq!(twice, "two nodes have the same id");
+    assert_eq!(twice, "duplicate node id");
     let heavy = refusal(&|value| value["nodes"][0]["weight"] = u32::MAX.into());
-    assert!(heavy.ends_with("points, and no more than 16777216 are allowed"), "{heavy}");
+    assert!(heavy.ends_with("needed, the maximum is 16777216"), "{heavy}");
     let none = refusal(&|value| value["settings"]["points_per_weight"] = 0.into());
-    assert_eq!(none, "no points for a unit of weight");
+    assert_eq!(none, "points per weight must be at least 1");
     let other = serde_json::from_value::<Ring<String, Md5>>(good).expect_err("another hash");
-    assert_eq!(other.to_string(), "the ring was written by a program with another hash");
+    assert_eq!(other.to_string(), "the ring was serialized with a different hasher");
 }
 
 #[test]

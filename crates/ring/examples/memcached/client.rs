@@ -50,14 +50,14 @@ impl Client {
             let length = head.rsplit(' ').next().and_then(|length| length.parse().ok());
             let length = length.filter(|length| *length <= VALUE_BYTES_MAX);
             let Some(length) = length.filter(|_| head.starts_with("VALUE ")) else {
-                return Err(io::Error::other(format!("no value: {head}")));
+                return Err(io::Error::other(format!("expected VALUE, got: {head}")));
             };
             let mut value = vec![0; length + 2];
             connection.read_exact(&mut value)?;
             value.truncate(length);
             match &*line(connection)? {
                 "END" => Ok(Some(value)),
-                other => Err(io::Error::other(format!("more than a value: {other}"))),
+                other => Err(io::Error::other(format!("expected END, got: {other}"))),
             }
         })
     }

@@ -13,16 +13,16 @@ use std::path::Path;
 fn main() -> Result<(), Box<dyn Error>> {
     let told = story::tell(Path::new("memcached"), 5, 2_000)?;
     for (server, keys) in &told.stored {
-        println!("{server} got {keys} keys");
+        println!("{server} stores {keys} keys");
     }
-    println!("{} is killed", told.killed);
-    println!("{} keys are still where they were, {} are lost", told.kept, told.lost);
+    println!("killed {}", told.killed);
+    println!("{} keys are still readable, {} are lost", told.kept, told.lost);
     println!(
-        "among the servers that are left {} keys have another owner: {} that were lost, {} others",
+        "{} keys have a new owner among the remaining servers: {} lost keys, {} others",
         told.moved + told.moved_in_vain,
         told.moved,
         told.moved_in_vain
     );
-    println!("stored again, all {} keys are found", told.found_again);
+    println!("after storing the lost keys again, {} keys are readable", told.found_again);
     Ok(())
 }

@@ -27,7 +27,7 @@ impl Memcached {
                 return Ok(server);
             }
         }
-        Err(io::Error::other("memcached does not start"))
+        Err(io::Error::other("memcached failed to start"))
     }
 
     /// `None` if the process ended before it answered.

@@ -300,22 +300,26 @@ fn collect<I: Iterator<Item = u32>>(count: usize, points: impl Fn(usize) -> I) -
 impl fmt::Display for ContinuumError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NoServers => f.write_str("there is no server"),
-            Self::NoAddress => f.write_str("a server has no address, or an empty name"),
-            Self::ZeroWeight(label) => write!(f, "{label} has the weight 0"),
-            Self::Duplicate(label) => write!(f, "{label} stands there twice"),
+            Self::NoServers => f.write_str("the server list is empty"),
+            Self::NoAddress => f.write_str("a server has an empty address or an empty name"),
+            Self::ZeroWeight(label) => write!(f, "server {label} has weight 0; the minimum is 1"),
+            Self::Duplicate(label) => write!(f, "duplicate server {label}"),
             Self::Ambiguous(label) => {
                 write!(f, "{label} looks like an IPv6 address; put it in brackets, as in [::1]:80")
             }
-            Self::Port(label) => write!(f, "{label} has no port, or none that is valid"),
+            Self::Port(label) => write!(f, "server {label} has a missing or invalid port"),
             Self::TooLong(label) => {
-                write!(f, "{label} is too long: twemproxy hashes at most 85 bytes with the number")
+                write!(
+                    f,
+                    "server name {label} is too long: twemproxy hashes at most 85 bytes, \
+                     including the point number"
+                )
             }
             Self::TooHeavy => {
-                write!(f, "all weights together are over {}, which twemproxy can add up", u32::MAX)
+                write!(f, "total weight exceeds twemproxy's maximum of {}", u32::MAX)
             }
             Self::TooManyPoints(points) => {
-                write!(f, "there would be {points} points, and {POINTS_MAX} are allowed")
+                write!(f, "too many points: {points} needed, the maximum is {POINTS_MAX}")
             }
         }
     }

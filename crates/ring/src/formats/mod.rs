@@ -145,7 +145,7 @@ pub struct UnknownFormat;
 
 impl fmt::Display for UnknownFormat {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("no such format; there are")?;
+        f.write_str("unknown format; expected one of")?;
         for (position, format) in Format::ALL.into_iter().enumerate() {
             write!(f, "{} {format}", if position == 0 { "" } else { "," })?;
         }

@@ -207,10 +207,10 @@ impl fmt::Display for Server {
 impl fmt::Display for ServerError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::NoAddress => "there is no address",
-            Self::NoName => "there is no name before the @",
-            Self::Weight => "the weight is no whole number from 1 to 4294967295",
-            Self::Blank => "there is a blank or a control character in it",
+            Self::NoAddress => "missing address",
+            Self::NoName => "missing name before the @",
+            Self::Weight => "the weight must be an integer from 1 to 4294967295",
+            Self::Blank => "the server contains whitespace or a control character",
         })
     }
 }

@@ -98,7 +98,9 @@ pub enum BalanceError<E> {
 impl<E: fmt::Display> fmt::Display for BalanceError<E> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::NoNodes => write!(formatter, "no node has weight and a service that works"),
+            Self::NoNodes => {
+                write!(formatter, "no node has both a positive weight and a working service")
+            }
             Self::Node(error) => error.fmt(formatter),
         }
     }
@@ -387,7 +389,10 @@ where
     /// If it was not ready: it was not asked, or it said no.
     fn call(&mut self, request: R) -> Self::Future {
         let hash = self.ring.hash((self.key)(&request));
-        let id = self.choose(hash).expect("a service is called only when it was ready").clone();
+        let id = self
+            .choose(hash)
+            .expect("`poll_ready` must return `Ready(Ok(()))` before `call`")
+            .clone();
         let retries = self.retries::<R>(hash, &id);
         let served = self.nodes.get_mut(&id).expect("it was just chosen from these");
         served.state = State::Waiting;

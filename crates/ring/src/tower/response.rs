@@ -146,7 +146,7 @@ impl<S: Service<R> + Clone, R: Clone> Future for Response<S, R> {
                         return Poll::Ready(Err(BalanceError::Node(error)));
                     }
                 }
-                Step::Done => panic!("a future is not polled once it is ready"),
+                Step::Done => panic!("future polled after completion"),
             }
         }
     }
