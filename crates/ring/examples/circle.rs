@@ -1,4 +1,5 @@
-//! A circle of 0 to 359 with points set by hand, and who owns key 100 under either rule.
+//! Builds a ring with explicit points from 0 to 359, and shows the owner of key 100 under the
+//! successor rule and the predecessor rule.
 //!
 //! `cargo run -p althing-ring --example circle`
 
@@ -18,7 +19,7 @@ fn main() -> Result<(), RingError> {
 
     println!("\nMoved ranges, by the successor rule:");
     for moved in before.diff(&ring) {
-        let (from, to) = (moved.from.unwrap_or(&"nobody"), moved.to.unwrap_or(&"nobody"));
+        let (from, to) = (moved.from.unwrap_or(&"none"), moved.to.unwrap_or(&"none"));
         let (start, end) = (moved.range.start() >> 32, moved.range.end() >> 32);
         println!("  hashes above {start} and up to {end}: from {from} to {to}");
     }

@@ -1,41 +1,44 @@
-//! Who owns whole stretches of a small circle, so that most lookups end after one load.
+//! Direct lookup table for small rings: resolves most lookups with one memory load.
 //!
-//! The circle is cut into equal cells, several for each point. Where a cell has no point, all of
-//! its hashes belong to the next point's node; where it has one, those up to the point belong to
-//! its node and the others to the next one's. The cell names both. Only in a cell with more points
-//! does a lookup have to search.
+//! The table splits the hash space into equal cells, several per point. In a cell without a point,
+//! all hashes belong to the next point's node. A cell with one point stores two owners: the point's
+//! node for hashes up to the point, and the next point's node for the rest. Only a cell with
+//! several points needs a search.
 
 use alloc::boxed::Box;
 use alloc::vec;
 
 use crate::word::slot_of;
 
-/// How many cells there are, of four bytes each: few enough for the second cache. A number that is
-/// known at compile time makes a lookup a tenth shorter.
+/// Number of cells. At four bytes each, the table fits in the L2 cache. A compile-time constant
+/// makes lookups about 10% faster.
 const COUNT: usize = 1 << 16;
-/// For how many points there are cells. With more of them too many cells have several.
+/// Maximum number of points for which the table is built. With more, too many cells contain several
+/// points.
 const POINTS_MAX: usize = COUNT / 2;
-/// How many cells are written at once, which is faster than as many as there are up to a point. The
-/// last ones need room for that.
+/// Number of cells filled per write. Fixed-size writes are faster than exact ones. The table has
+/// this many extra cells as padding.
 const STRETCH: usize = 8;
-/// No slot: there are several points in the cell.
+/// Owner value of a cell that contains several points and needs a search.
 const NOBODY: u8 = u8::MAX;
 
-/// The cells of a circle, or none if it has no points, or too many points or slots.
+/// Maps the upper 16 bits of a hash to its owner. Empty if the circle has no points, too many
+/// points, or a slot above 254.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Cells(Option<Box<[Cell; COUNT + STRETCH]>>);
 
-/// Who owns the hashes of a cell.
+/// The owners of the hashes that share their upper 16 bits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Cell {
-    /// Where in the cell its point is, in parts of 2^16; anywhere, if there is none.
+    /// Offset of the point within the cell, in 1/65,536 of the cell. Arbitrary if the cell has no
+    /// point.
     place: u16,
-    /// The slot up to the point, and the one behind it.
+    /// Slots that own the hashes before and after `offset`.
     owners: [u8; 2],
 }
 
 impl Cells {
-    /// Makes them those of a circle of sorted `words`.
+    /// Rebuilds the table from sorted `entries`, or drops it if they exceed its limits.
     pub(crate) fn follow(&mut self, words: &[u64]) {
         let fit =
             words.len() <= POINTS_MAX && words.iter().all(|&word| slot_of(word) < NOBODY.into());
@@ -45,7 +48,7 @@ impl Cells {
         };
         let cells = self.0.get_or_insert_with(|| {
             let cells = vec![Cell::default(); COUNT + STRETCH].into_boxed_slice();
-            cells.try_into().expect("there are as many")
+            cells.try_into().expect("the lengths match")
         });
         let mut start = 0;
         for (position, &word) in words.iter().enumerate() {
@@ -65,17 +68,17 @@ impl Cells {
             cells[cell] = Cell { place, owners: [word, next].map(owner) };
             start = cell + 1;
         }
-        // Behind the last point, the first one's node owns all.
+        // Hashes after the last point wrap around to the first point.
         cells[start..].fill(Cell::before(first));
     }
 
-    /// Whether nothing is known.
     #[inline]
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_none()
     }
 
-    /// The slot that owns `hash`, if its cell can tell. Only the upper 32 bits count.
+    /// Returns the slot that owns `hash`, or `None` if the lookup needs a search. Uses only the
+    /// upper 32 bits of `hash`.
     #[inline]
     pub(crate) fn owner(&self, hash: u64) -> Option<u32> {
         let (cell, place) = locate(hash);
@@ -84,26 +87,25 @@ impl Cells {
         (place != cell.place && owner != NOBODY).then(|| owner.into())
     }
 
-    /// How many bytes this takes from the heap.
     pub(crate) fn bytes(&self) -> usize {
         self.0.as_ref().map_or(0, |cells| size_of_val(&**cells))
     }
 }
 
 impl Cell {
-    /// One without a point, where `word` is the next.
+    /// Returns a cell without a point, whose hashes all belong to the node of `entry`.
     fn before(word: u64) -> Self {
         Self { place: 0, owners: [owner(word); 2] }
     }
 }
 
-/// The cell of a hash or of a word, and where in it that lies.
+/// Returns the cell index of a hash or entry, and its offset within that cell.
 #[inline]
 fn locate(hash: u64) -> (usize, u16) {
     ((hash >> 48) as usize, (hash >> 32) as u16)
 }
 
-/// The slot of a word, which has a name here.
+/// Returns the slot of an entry as a byte. The caller has checked that it fits.
 fn owner(word: u64) -> u8 {
     slot_of(word) as u8
 }
@@ -115,8 +117,8 @@ mod tests {
     use super::*;
     use crate::word::{point_of, word};
 
-    /// The sorted words of some nodes, of which each has `points`, and every third of these is
-    /// where another node has one too.
+    /// Returns sorted entries for `slots` nodes with `points` points each. Every third point
+    /// collides with a point of another node.
     fn words(slots: u32, points: u64) -> Vec<u64> {
         let place = |slot: u32, point: u64| {
             let node = if point.is_multiple_of(3) { slot / 2 } else { slot };
@@ -129,7 +131,7 @@ mod tests {
         words
     }
 
-    /// Whether the cells can tell who owns a hash, and then they are right.
+    /// Returns whether the table resolves `hash`. Panics if it resolves it to the wrong owner.
     fn is_told(cells: &Cells, words: &[u64], hash: u64) -> bool {
         let next = words.partition_point(|&word| point_of(word) < point_of(hash));
         let expected = slot_of(*words.get(next).unwrap_or(&words[0]));
@@ -150,7 +152,7 @@ mod tests {
             assert!(100 * told >= least * COUNT, "{told} of {COUNT}, {slots} slots");
             for point in words.iter().map(|&word| point_of(word)) {
                 is_told(&cells, &words, point);
-                // To a cell, the next point of all is at the same place.
+                // An adjacent position (2^20 away) has the same cell offset as the point.
                 for far in [1 << 20, 1 << 32] {
                     is_told(&cells, &words, point.wrapping_sub(far));
                     is_told(&cells, &words, point.wrapping_add(far));

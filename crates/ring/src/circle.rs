@@ -1,7 +1,7 @@
-//! Points on a circle, each with a node, and the first one at or after a place.
+//! The sorted points of a ring, and the search for the first point at or after a hash.
 //!
-//! The lowest layer: it knows numbers, not names. [`Ring`](crate::Ring) makes points from names and
-//! weights; the formats of other programs make them by their own rules.
+//! This is the lowest layer: it stores node numbers, not names. [`Ring`](crate::Ring) derives
+//! points from names and weights, and each compatibility format uses its program's rules.
 
 use alloc::vec::Vec;
 use core::cmp::Ordering;
@@ -11,12 +11,12 @@ use crate::error::RingError;
 use crate::lines::Lines;
 use crate::word::{POINT_MASK, SLOTS_MAX, point_of, slot_of, word};
 
-/// Sorted points, each with the slot of its node: a number below [`Circle::SLOTS_MAX`] which the
-/// caller gives a meaning.
+/// A sorted list of points (virtual nodes). Each point has a position in the hash space and a
+/// *slot*: a caller-defined node number below [`Circle::SLOTS_MAX`].
 ///
-/// Points are places among all hashes of 64 bits, of which the upper 44 count; points of 32 bits go
-/// into the upper half and keep all of theirs. Several points may be at one place. They stay in the
-/// order in which they came, and the first of them is the one that is found.
+/// Positions are 64-bit hashes, of which the upper 44 bits are kept. A 32-bit position goes into
+/// the upper half and loses no bits. Points at the same position stay in insertion order, and a
+/// lookup finds the first of them.
 ///
 /// ```
 /// use althing_ring::{Circle, hash_of_u32};
@@ -29,7 +29,7 @@ use crate::word::{POINT_MASK, SLOTS_MAX, point_of, slot_of, word};
 /// # Ok::<(), althing_ring::RingError>(())
 /// ```
 ///
-/// **Invariant**: `words` is sorted by point.
+/// **Invariant**: `entries` is sorted by position.
 #[derive(Clone, Debug, Default)]
 pub struct Circle {
     words: Vec<u64>,
@@ -38,7 +38,7 @@ pub struct Circle {
 }
 
 impl Circle {
-    /// How many slots there can be: 1,048,576.
+    /// Maximum number of slots: 1,048,576.
     ///
     /// ```
     /// use althing_ring::{Circle, RingError};
@@ -51,8 +51,8 @@ impl Circle {
     /// ```
     pub const SLOTS_MAX: usize = SLOTS_MAX;
 
-    /// How many points there can be: 2,147,483,648, at about twenty bytes each, and half a MiB for
-    /// all.
+    /// Maximum number of points: 2,147,483,648. A circle uses about 20 bytes per point, plus up to
+    /// 512 KiB.
     ///
     /// ```
     /// use althing_ring::{Circle, Settings};
@@ -62,8 +62,8 @@ impl Circle {
     /// ```
     pub const POINTS_MAX: usize = 1 << 31;
 
-    /// A circle with these points: pairs of a place and a slot, in any order; those of equal place
-    /// keep theirs.
+    /// Creates a circle from `(position, slot)` pairs in any order. Pairs with equal positions keep
+    /// their order.
     ///
     /// ```
     /// use althing_ring::Circle;
@@ -75,7 +75,7 @@ impl Circle {
     /// ```
     ///
     /// # Errors
-    /// A slot or a number of points that is too large.
+    /// Fails if a slot or the number of points exceeds its maximum.
     pub fn new(points: impl IntoIterator<Item = (u64, u32)>) -> Result<Self, RingError> {
         let mut words = Vec::new();
         for (point, slot) in points {
@@ -91,19 +91,19 @@ impl Circle {
         Ok(Self::from_words(words))
     }
 
-    /// The same circle in less memory, for whoever has no use for [`Self::owner`]; until the next
-    /// change.
+    /// Drops the direct table to save memory, for callers that never use [`Self::owner`]. The next
+    /// change rebuilds it.
     pub(crate) fn without_cells(self) -> Self {
         Self { cells: Cells::default(), ..self }
     }
 
-    /// For how many points there is room at first: for some more than there are, so that the next
-    /// node does not find all of them copied.
+    /// Returns the capacity to allocate for `points` points. The headroom lets the next node be
+    /// added without a reallocation.
     pub(crate) fn room(points: usize) -> usize {
         points + points / 16
     }
 
-    /// A circle of words in any order; those of equal points keep theirs.
+    /// Creates a circle from unsorted entries. Entries with equal positions keep their order.
     pub(crate) fn from_words(mut words: Vec<u64>) -> Self {
         words.shrink_to(Self::room(words.len()));
         let lines = Lines::sort(&mut words);
@@ -112,13 +112,13 @@ impl Circle {
         Self { words, lines, cells }
     }
 
-    /// How many points there are.
+    /// Returns the number of points.
     ///
     /// ```
     /// use althing_ring::Circle;
     ///
     /// let circle = Circle::new([(1 << 60, 0), (1 << 60, 1)])?;
-    /// assert_eq!(circle.len(), 2, "points at one place are counted one by one");
+    /// assert_eq!(circle.len(), 2, "colliding points count separately");
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```
     #[inline]
@@ -126,7 +126,7 @@ impl Circle {
         self.words.len()
     }
 
-    /// Whether there is no point.
+    /// Returns `true` if the circle has no points.
     ///
     /// ```
     /// assert!(althing_ring::Circle::default().is_empty());
@@ -136,14 +136,14 @@ impl Circle {
         self.words.is_empty()
     }
 
-    /// The slot of the first point that is at `hash` or after it, going round past the end; `None`
-    /// if there is no point.
+    /// Returns the slot of the first point at or after `hash`, wrapping around at the end. Returns
+    /// `None` if the circle is empty.
     ///
     /// ```
     /// use althing_ring::Circle;
     ///
     /// let circle = Circle::new([(1 << 60, 0), (2 << 60, 1)])?;
-    /// assert_eq!(circle.owner((1 << 60) + 0xf_ffff), Some(0)); // The lowest 20 bits do not count.
+    /// assert_eq!(circle.owner((1 << 60) + 0xf_ffff), Some(0)); // The low 20 bits are ignored.
     /// assert_eq!(circle.owner((1 << 60) + 0x10_0000), Some(1));
     /// assert_eq!(circle.owner(u64::MAX), Some(0));
     /// assert_eq!(Circle::default().owner(7), None);
@@ -154,8 +154,8 @@ impl Circle {
         self.quick_owner(hash).or_else(|| self.search_owner(hash))
     }
 
-    /// The first step of [`Self::owner`], which is enough for almost all hashes; `None` says only
-    /// that the other has to be taken. Of the hash, no more than the upper 32 bits count here.
+    /// Fast path of [`Self::owner`], which resolves almost all hashes. `None` means that
+    /// [`Self::search_owner`] is needed. Uses at most the upper 32 bits of `hash`.
     #[inline]
     pub(crate) fn quick_owner(&self, hash: u64) -> Option<u32> {
         if self.cells.is_empty() {
@@ -164,27 +164,27 @@ impl Circle {
         self.cells.owner(hash)
     }
 
-    /// The second step of [`Self::owner`].
+    /// Slow path of [`Self::owner`]: tries the bucket index, then the sorted entries.
     #[inline]
     pub(crate) fn search_owner(&self, hash: u64) -> Option<u32> {
         self.lines.next(hash).map(|[slot]| slot).or_else(|| self.seek_owner(hash))
     }
 
-    /// The third and last step of [`Self::owner`], for one hash in some thousands.
+    /// Looks up the owner in the sorted entries. About one hash in several thousand needs this.
     #[cold]
     fn seek_owner(&self, hash: u64) -> Option<u32> {
         self.successor(hash).map(|position| slot_of(self.words[position]))
     }
 
-    /// The slots of so many points, from the first one that is at `hash` or after it; `None` says
-    /// only that it takes a longer way to find them. A slot that has been named may be left out.
+    /// Returns the slots of the next `COUNT` points at or after `hash`, or `None` if the bucket
+    /// index cannot resolve them. Repeated slots may be omitted.
     #[inline]
     pub(crate) fn quick_next<const COUNT: usize>(&self, hash: u64) -> Option<[u32; COUNT]> {
         self.lines.next(hash)
     }
 
-    /// The position of the first point that is at `hash` or after it, going round past the end;
-    /// `None` if there is no point.
+    /// Returns the index of the first point at or after `hash`, wrapping around at the end. Returns
+    /// `None` if the circle is empty.
     ///
     /// ```
     /// use althing_ring::Circle;
@@ -200,8 +200,9 @@ impl Circle {
         (!self.is_empty()).then_some(if position == self.len() { 0 } else { position })
     }
 
-    /// The position of the last place that is at `hash` or before it, going round past the
-    /// beginning, and there of the first of its points; `None` if there is no point.
+    /// Returns the index of the last point at or before `hash`, wrapping around at the start. If
+    /// several points share that position, returns the first. Returns `None` if the circle is
+    /// empty.
     ///
     /// ```
     /// use althing_ring::Circle;
@@ -220,7 +221,7 @@ impl Circle {
         Some(self.lower_bound(point_of(self.words[last])))
     }
 
-    /// The point at a position and its slot; `None` behind the last one.
+    /// Returns the position and slot of the point at `index`, or `None` if it is out of range.
     ///
     /// ```
     /// use althing_ring::Circle;
@@ -235,7 +236,7 @@ impl Circle {
         self.words.get(position).map(|&word| (point_of(word), slot_of(word)))
     }
 
-    /// All points with their slots, in order.
+    /// Returns the position and slot of every point, in ascending order of position.
     ///
     /// ```
     /// use althing_ring::Circle;
@@ -248,7 +249,8 @@ impl Circle {
         self.words.iter().map(|&word| (point_of(word), slot_of(word)))
     }
 
-    /// The slots of all points, once round from the first that is at `hash` or after it.
+    /// Returns the slots of all points, going once around the circle from the first point at or
+    /// after `hash`.
     ///
     /// ```
     /// use althing_ring::Circle;
@@ -263,7 +265,7 @@ impl Circle {
         Walk { now: after.iter(), later: before }
     }
 
-    /// How many bytes this takes from the heap.
+    /// Returns the heap memory used, in bytes.
     ///
     /// ```
     /// use althing_ring::Circle;
@@ -276,14 +278,14 @@ impl Circle {
         self.words.capacity() * size_of::<u64>() + self.lines.bytes() + self.cells.bytes()
     }
 
-    /// How many points are less than `target`.
+    /// Returns the number of points with a position below `target`.
     #[inline]
     fn lower_bound(&self, target: u64) -> usize {
         self.lines.position(target, &self.words)
     }
 
-    /// Puts `added` in, which is in order; `order` says which of two slots is first where points
-    /// are equal.
+    /// Merges the sorted entries `added` into the circle. `order` compares the slots of points at
+    /// the same position.
     pub(crate) fn insert(&mut self, added: &[u64], order: impl Fn(u32, u32) -> Ordering) {
         if added.is_empty() {
             return;
@@ -303,8 +305,8 @@ impl Circle {
         self.cells.follow(&self.words);
     }
 
-    /// Takes `removed` out, which is in order and in the circle; `order` is that of
-    /// [`Self::insert`].
+    /// Removes the entries `removed`, which must be sorted and present. `order` must be the one
+    /// given to [`Self::insert`].
     pub(crate) fn remove(&mut self, removed: &[u64], order: impl Fn(u32, u32) -> Ordering) {
         let Some(&first) = removed.first() else { return };
         let mut position = 0;
@@ -316,7 +318,7 @@ impl Circle {
             } else {
                 self.rank(word, |slot| order(slot, slot_of(word)).is_lt())
             };
-            assert_eq!(self.words[position], word, "only a point that is there is taken out");
+            assert_eq!(self.words[position], word, "a removed point must be present");
             positions.push(position);
             previous = word;
         }
@@ -331,8 +333,8 @@ impl Circle {
         self.cells.follow(&self.words);
     }
 
-    /// How many points are before `word`: those that are less, and of those at the same place the
-    /// ones whose slot is `before` it.
+    /// Returns the number of points that sort before `entry`: those at lower positions, and those
+    /// at the same position whose slot satisfies `before`.
     fn rank(&self, word: u64, before: impl Fn(u32) -> bool) -> usize {
         let start = self.lower_bound(point_of(word));
         let rest = &self.words[start..];
@@ -345,7 +347,7 @@ impl Circle {
     }
 }
 
-/// Circles are equal if their points are.
+/// Circles are equal if they have the same points.
 impl PartialEq for Circle {
     fn eq(&self, other: &Self) -> bool {
         self.words == other.words
@@ -354,7 +356,7 @@ impl PartialEq for Circle {
 
 impl Eq for Circle {}
 
-/// Once round a circle; made by [`Circle::walk`].
+/// An iterator over the slots of all points, once around a circle. Created by [`Circle::walk`].
 ///
 /// ```
 /// use althing_ring::Circle;
@@ -362,7 +364,7 @@ impl Eq for Circle {}
 /// let circle = Circle::new([(1 << 60, 0), (2 << 60, 1), (3 << 60, 0)])?;
 /// let mut walk = circle.walk(2 << 60);
 /// assert_eq!((walk.next(), walk.len()), (Some(1), 2));
-/// assert!(walk.eq([0, 0]), "a slot comes once for each of its points");
+/// assert!(walk.eq([0, 0]), "a slot appears once per point");
 /// # Ok::<(), althing_ring::RingError>(())
 /// ```
 #[derive(Clone, Debug)]
@@ -391,7 +393,7 @@ impl Iterator for Walk<'_> {
 
 impl ExactSizeIterator for Walk<'_> {}
 
-/// The place of a hash or point of 32 bits among those of 64 bits: the upper half.
+/// Widens a 32-bit hash or position to 64 bits by shifting it into the upper half.
 ///
 /// ```
 /// assert_eq!(althing_ring::hash_of_u32(0x1234_5678), 0x1234_5678_0000_0000);

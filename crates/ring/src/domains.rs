@@ -1,10 +1,10 @@
-//! Which nodes fail together: the zone and the rack of each slot, as numbers.
+//! Failure domains: maps each slot to a zone number and a rack number.
 
 use alloc::collections::BTreeMap;
 use alloc::string::String;
 use alloc::vec::Vec;
 
-/// Zones, and racks within them, of the nodes that own something.
+/// The zones and racks of the nodes that have points.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Domains {
     zones: Groups<Option<String>>,
@@ -12,31 +12,34 @@ pub(crate) struct Domains {
 }
 
 impl Domains {
-    /// The node in `slot` begins to own something.
+    /// Adds the node in `slot` to its zone and rack.
     pub(crate) fn join(&mut self, slot: u32, zone: Option<&String>, rack: Option<&String>) {
         self.zones.join(slot, zone.cloned());
         self.racks.join(slot, (zone.cloned(), rack.cloned()));
     }
 
-    /// The node in `slot`, which had joined with the same zone and rack, owns nothing any more.
+    /// Removes one node from the zone and rack that it joined.
     pub(crate) fn leave(&mut self, zone: Option<&String>, rack: Option<&String>) {
         self.zones.leave(&zone.cloned());
         self.racks.leave(&(zone.cloned(), rack.cloned()));
     }
 
-    /// From the widest domain to the narrowest: how many there are and, by slot, which one.
+    /// Returns the number of domains and the domain number of each slot, first for zones, then for
+    /// racks.
     pub(crate) fn levels(&self) -> [(usize, &[u32]); 2] {
         [(self.zones.len(), &self.zones.of_slot), (self.racks.len(), &self.racks.of_slot)]
     }
 
-    /// Whether there is nothing to choose between: all nodes are in one rack of one zone.
+    /// Returns `true` if all nodes share one zone and rack, so replica selection can ignore
+    /// domains.
     #[inline]
     pub(crate) fn is_flat(&self) -> bool {
         self.racks.len() <= 1
     }
 }
 
-/// Numbers for names, as low as can be, and how many members each name has.
+/// Assigns a small number to each domain name and counts its members. Reuses the numbers of empty
+/// domains.
 #[derive(Clone, Debug)]
 struct Groups<Name> {
     numbers: BTreeMap<Name, Group>,
@@ -77,7 +80,7 @@ impl<Name: Ord> Groups<Name> {
     }
 
     fn leave(&mut self, name: &Name) {
-        let group = self.numbers.get_mut(name).expect("who leaves had joined");
+        let group = self.numbers.get_mut(name).expect("the node joined this domain");
         group.members -= 1;
         if group.members == 0 {
             self.free.push(group.number);

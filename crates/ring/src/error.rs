@@ -1,9 +1,8 @@
-//! What can be wrong with what a caller asks for.
+//! The error type for building and changing a set of nodes.
 
 use core::fmt;
 
-/// Why a change to a set of nodes was refused. It is the input that is to blame, and the set is as
-/// it was before.
+/// An invalid set of nodes, or an invalid change to one. A failed change leaves the set unchanged.
 ///
 /// ```
 /// use althing_ring::{Ring, RingError};
@@ -15,20 +14,21 @@ use core::fmt;
 pub enum RingError {
     /// Two nodes have the same id.
     DuplicateNode,
-    /// No node has this id.
+    /// No node has the given id.
     UnknownNode,
-    /// A ring was to have no points for a unit of weight.
+    /// [`Settings::points_per_weight`](crate::Settings::points_per_weight) is 0.
     NoPointsPerWeight,
-    /// There would be more nodes than can be told apart.
+    /// The number of nodes exceeds the maximum.
     TooManyNodes {
-        /// The most nodes there can be.
+        /// Maximum number of nodes.
         max: usize,
     },
-    /// There would be more points than allowed: memory that a weight alone could ask for.
+    /// The number of points exceeds the maximum. The limit keeps a large weight from exhausting
+    /// memory.
     TooManyPoints {
-        /// How many points there would be.
+        /// Number of points that the nodes need.
         needed: u64,
-        /// The most points allowed.
+        /// Maximum number of points.
         max: usize,
     },
 }

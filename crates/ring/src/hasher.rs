@@ -1,13 +1,13 @@
-//! From the bytes of a key, or of a node's name, to a place on the circle.
+//! Hash functions that map keys and node names to positions on the ring.
 
-/// A hash of bytes to 64 bits that never changes: not between processes, platforms, nor versions of
-/// the compiler or of a library. Two programs that should agree on owners must use the same one.
+/// A stable 64-bit hash function. Its output must not vary between processes, platforms, compilers
+/// or library versions. Programs that must agree on owners need the same hasher.
 ///
-/// `std::hash::Hash` is not used on purpose: it adds bytes of its own to strings, hashes integers
-/// in the machine's byte order, and promises nothing between versions.
+/// `std::hash::Hash` is unsuitable: it appends bytes to strings, hashes integers in native byte
+/// order, and can change between versions.
 ///
-/// All 64 bits count, the highest first: a hash of 32 bits goes into the upper half, for which
-/// there is [`hash_of_u32`](crate::hash_of_u32). Every function from bytes to `u64` is a hasher:
+/// The upper bits matter most, so shift a 32-bit hash into the upper half with
+/// [`hash_of_u32`](crate::hash_of_u32). Every `Fn(&[u8]) -> u64` is a hasher:
 ///
 /// ```
 /// use althing_ring::{KeyHasher, hash_of_u32};
@@ -20,7 +20,7 @@
 /// assert_eq!(fnv.hash_bytes(b"a"), 0xe40c_292c_0000_0000);
 /// ```
 pub trait KeyHasher {
-    /// The hash of `bytes`.
+    /// Returns the hash of `bytes`.
     fn hash_bytes(&self, bytes: &[u8]) -> u64;
 }
 
@@ -31,9 +31,8 @@ impl<F: Fn(&[u8]) -> u64> KeyHasher for F {
     }
 }
 
-/// rapidhash, version 3 with its default seed: the fast default. About a nanosecond for a short
-/// key. It does not withstand a sender who picks keys in order to overload one node; nor does any
-/// hash without a secret.
+/// The default hasher: rapidhash v3 with its default seed. Like any unkeyed hash, it does not
+/// protect against an attacker who chooses keys to overload one node.
 ///
 /// ```
 /// use althing_ring::{KeyHasher, RapidHash};
@@ -52,7 +51,7 @@ impl KeyHasher for RapidHash {
     }
 }
 
-/// The first eight bytes of MD5, read with the most significant byte first.
+/// A hasher that returns the first eight bytes of the MD5 digest, big-endian.
 ///
 /// ```
 /// use althing_ring::{KeyHasher, Md5};
@@ -71,7 +70,7 @@ impl KeyHasher for Md5 {
     }
 }
 
-/// The first eight bytes of SHA-1, read with the most significant byte first.
+/// A hasher that returns the first eight bytes of the SHA-1 digest, big-endian.
 ///
 /// ```
 /// use althing_ring::{KeyHasher, Sha1};

@@ -1,4 +1,4 @@
-//! Consistent hashing: which node owns this key, and what moves when the nodes change.
+//! Consistent hashing: maps keys to nodes, and moves few keys when the nodes change.
 //!
 #![doc = include_str!("../README.md")]
 #![no_std]

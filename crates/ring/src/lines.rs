@@ -1,9 +1,9 @@
-//! Who owns a hash and who comes after that, in one line of the processor's cache.
+//! Bucket index: finds the owner of a hash and the next nodes with one cache line read.
 //!
-//! The circle is cut into equal stretches, one for a few points, and each has a line. The line has
-//! the points of its stretch, as far as there is room, and then those that follow. Where a point
-//! lies in its stretch is rounded down: one that rounds to the same as a hash may be before it or
-//! behind it, and then the words themselves have to tell.
+//! The index splits the hash space into equal ranges, each with one bucket. A bucket holds the
+//! points in its range, as far as they fit, followed by the next points on the ring. Offsets within
+//! a range are rounded down to 15 bits. If a hash has the same offset as a point, the lookup falls
+//! back to the sorted entries.
 
 use alloc::vec::Vec;
 use core::array::from_fn;
@@ -12,40 +12,43 @@ use core::iter::once;
 use crate::sort::{sort, starts};
 use crate::word::{slot_of, stretch};
 
-/// For how many points a line has room: two lines fill one of the processor's.
+/// Points stored per bucket. Two buckets fill a 64-byte cache line.
 const ROOM: usize = 8;
-/// How many points there are for each line. With more of them a hash may lie behind the last one
-/// that had room, which costs a search.
+/// Average number of points per bucket range. With more, a hash lies past the last stored point
+/// more often, which costs a search.
 const POINTS: usize = 3;
-/// How many lines there are where that leaves not more than four for each point. Three different
-/// nodes are easier to find from a short stretch, and what is read all the time should stay in the
-/// second cache.
+/// Preferred minimum number of buckets, subject to a cap of four per point. Short ranges make it
+/// likelier that a bucket names three distinct nodes, and this many buckets still fit in the L2
+/// cache.
 const LINES: usize = 1 << 13;
 
-/// **Invariant**: there are no lines if there are no words; else `starts` has one number more than
-/// there are lines, and line `n` is that of the words from `starts[n]` on.
+/// An index over the sorted entries of a circle, with one bucket per range of hashes.
+///
+/// **Invariant**: an empty circle has no buckets. Otherwise `starts` has one more element than
+/// `buckets`, and bucket `n` describes the entries from `starts[n]` on.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Lines {
     lines: Vec<Line>,
-    /// How many words lie before each stretch, and how many there are.
+    /// Index of the first entry of each bucket, followed by the total number of entries.
     starts: Vec<u32>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 #[repr(align(32))]
 struct Line {
-    /// Where the points of the stretch lie in it, and [`END`] for all that follow; [`NOWHERE`] if
-    /// one of the slots has more than 16 bits.
+    /// Offset of each point within the bucket's range, or [`END`] for points past the range. All
+    /// are [`UNUSABLE`] if a slot does not fit in 16 bits.
     places: [u16; ROOM],
     slots: [u16; ROOM],
 }
 
-/// The end of a stretch, which begins at 0.
+/// The largest 15-bit offset, which also marks points past the bucket's range.
 const END: u16 = u16::MAX >> 1;
-/// Less than all places, as far as [`Line::before`] can tell.
+/// Offset that marks a bucket as unusable. [`Bucket::count_before`] treats it as less than every
+/// offset.
 const NOWHERE: u16 = u16::MAX;
-/// What makes ends of all places but so many. How many points a stretch has is as good as random,
-/// and to look it up takes no branch.
+/// `END_MASKS[n]` sets all offsets after the first `n` to [`END`]. The number of points in a range
+/// is unpredictable, and a table lookup avoids a branch.
 const ENDS: [[u16; ROOM]; ROOM + 1] = {
     let mut ends = [[0; ROOM]; ROOM + 1];
     let mut own = 0;
@@ -61,14 +64,14 @@ const ENDS: [[u16; ROOM]; ROOM + 1] = {
 };
 
 impl Lines {
-    /// Sorts `words` by point, those of equal ones staying in their order, and makes their lines.
+    /// Stable-sorts `entries` by position and builds their index.
     pub(crate) fn sort(words: &mut [u64]) -> Self {
         let count = count(words.len());
         let starts = sort(words, count);
         Self::with(starts, words)
     }
 
-    /// The lines of sorted `words`.
+    /// Builds the index of sorted `entries`.
     fn new(words: &[u64]) -> Self {
         Self::with(starts(words, count(words.len())), words)
     }
@@ -84,9 +87,9 @@ impl Lines {
         Self { lines: starts.windows(2).map(line).collect(), starts }
     }
 
-    /// The slots of so many points from the first one on that is not less than `hash`, going round
-    /// past the end; `None` if the line of `hash` does not tell. One whose node has been named may
-    /// be left out, but for the first. Only the upper 32 bits of `hash` count.
+    /// Returns the slots of the next `COUNT` points at or after `hash`, wrapping around, or `None`
+    /// if the bucket cannot resolve them. Repeated slots after the first may be omitted. Uses only
+    /// the upper 32 bits of `hash`.
     #[inline]
     pub(crate) fn next<const COUNT: usize>(&self, hash: u64) -> Option<[u32; COUNT]> {
         let (number, place) = stretch(hash, self.lines.len());
@@ -96,7 +99,7 @@ impl Lines {
         Some(slots.map(u32::from))
     }
 
-    /// How many of `words` are less than `target`.
+    /// Returns the number of `entries` below `target`.
     pub(crate) fn position(&self, target: u64, words: &[u64]) -> usize {
         let (number, place) = stretch(target, self.lines.len());
         let Some(line) = self.lines.get(number) else { return 0 };
@@ -110,7 +113,8 @@ impl Lines {
         )
     }
 
-    /// Follows a change: `changed`, which is sorted, was put into `words` or taken out of them.
+    /// Updates the index after the sorted entries `changed` were inserted into or removed from
+    /// `entries`.
     pub(crate) fn update(&mut self, words: &[u64], changed: &[u64]) {
         let count = self.lines.len();
         let wanted = self::count(words.len());
@@ -119,7 +123,7 @@ impl Lines {
             return;
         }
         let stretches = || changed.iter().map(|&word| stretch(word, count).0).chain(once(count));
-        // A stretch starts later or earlier by as many as were put in or taken out before it.
+        // Shift each bucket's start by the number of entries inserted or removed before it.
         let step = if words.len() > self.starts[count] as usize { 1 } else { u32::MAX };
         let (mut next, mut moved) = (0, 0_u32);
         for number in stretches() {
@@ -129,8 +133,8 @@ impl Lines {
             next = number + 1;
             moved = moved.wrapping_add(step);
         }
-        // Lines before a change may have it among the points that follow, and those before the end
-        // have the first points there.
+        // Also rewrite the earlier buckets that store a changed point as a following point, and the
+        // last buckets, which wrap around to the first points.
         let is_small = is_small(words, count);
         let mut done = 0;
         for number in stretches() {
@@ -146,18 +150,17 @@ impl Lines {
         }
     }
 
-    /// How many bytes this takes from the heap.
     pub(crate) fn bytes(&self) -> usize {
         self.lines.capacity() * size_of::<Line>() + self.starts.capacity() * size_of::<u32>()
     }
 }
 
 impl Line {
-    /// The line of a stretch that has the first so many of the points.
+    /// Builds a bucket whose range contains the first `in_range` of the given points.
     #[inline]
     fn new(own: u32, places: &[u16], slots: &[u16], is_small: bool) -> Self {
-        let places: &[u16; ROOM] = places.first_chunk().expect("there is room");
-        let slots = slots.first_chunk().expect("there is room");
+        let places: &[u16; ROOM] = places.first_chunk().expect("the input is padded");
+        let slots = slots.first_chunk().expect("the input is padded");
         let own = ROOM.min(own as usize);
         let is_told = places.iter().fold(0, |bits, &place| bits | place) <= END;
         let nowhere = if is_told { 0 } else { NOWHERE };
@@ -169,46 +172,48 @@ impl Line {
         line
     }
 
-    /// Leaves out those of the points that follow whose node has been named. Where there are a
-    /// few nodes, almost every stretch has a line then that ends any search for copies.
+    /// Removes repeated slots from the points that follow the bucket's range. In a ring with few
+    /// nodes, almost every bucket can then resolve a replica lookup.
     fn leave_out_repeats(&mut self, own: usize) {
         let slots = self.slots;
         let mut kept = own;
-        // Without a branch, for nobody can guess who comes again.
+        // Branch-free, because repeats are unpredictable.
         for (entry, &slot) in slots.iter().enumerate() {
             let is_repeat = |before: usize| (before >= own) & (slots[before] == slot);
             let is_new = !(0..entry).fold(false, |known, before| known | is_repeat(before));
             self.slots[kept.min(ROOM - 1)] = slot;
             kept += usize::from(is_new & (entry >= own));
         }
-        // Who is next is not known here. The last one once more cannot be taken for another.
+        // Pad with the last slot. Callers see a duplicate and cannot mistake it for another node.
         if own < kept {
             let last = self.slots[kept - 1];
             self.slots[kept..].fill(last);
         }
     }
 
-    /// How many of the points are before `place`; `None` if that cannot be told.
+    /// Returns the number of points before `offset`, or `None` if a point has the same offset or
+    /// all stored points are before it.
     #[inline]
     fn before(&self, place: u16) -> Option<usize> {
-        // Without a branch, so that they are compared all at once.
+        // Branch-free, so that the comparisons are vectorized.
         let is_before = |&point: &u16| point.wrapping_sub(place) >> 15;
         let before = usize::from(self.places.iter().map(is_before).sum::<u16>());
         (*self.places.get(before)? != place).then_some(before)
     }
 }
 
-/// How many lines so many points are worth.
+/// Returns the number of buckets to use for `points` points.
 fn count(points: usize) -> usize {
     points.div_ceil(POINTS).max((4 * points).min(LINES))
 }
 
-/// Whether there are few enough points for each line to reach far behind its stretch.
+/// Returns `true` if there are at most two points per bucket, so buckets reach well past their
+/// ranges.
 fn is_small(words: &[u64], count: usize) -> bool {
     words.len() <= 2 * count
 }
 
-/// The words from `start` on, the first ones after the last.
+/// Returns one bucket's worth of entries from `start`, wrapping around at the end.
 #[inline]
 fn words_from(words: &[u64], start: usize) -> [u64; ROOM] {
     match words[start..].first_chunk() {
@@ -217,7 +222,7 @@ fn words_from(words: &[u64], start: usize) -> [u64; ROOM] {
     }
 }
 
-/// Where a word lies in its stretch, if its slot has a name in a line.
+/// Returns the offset of an entry in its bucket, or [`UNUSABLE`] if its slot exceeds 16 bits.
 fn place(word: u64, count: usize) -> u16 {
     if slot_of(word) > u16::MAX.into() { NOWHERE } else { stretch(word, count).1 }
 }
@@ -226,7 +231,8 @@ fn slot(word: u64) -> u16 {
     slot_of(word) as u16
 }
 
-/// What lines have of each word, and of the first ones once more behind the last.
+/// Maps every entry with `of`, then appends the first entries again so that buckets can wrap
+/// around.
 fn round(words: &[u64], of: impl Fn(u64) -> u16) -> Vec<u16> {
     let mut round = Vec::with_capacity(words.len() + ROOM);
     round.extend(words.iter().map(|&word| of(word)));
@@ -239,7 +245,8 @@ mod tests {
     use super::*;
     use crate::word::{POINT_MASK, point_of, word};
 
-    /// Sorted words of so many slots with so many points each, where `place` says.
+    /// Returns sorted entries for `slots` nodes with `points` points each, at the positions that
+    /// the given function returns.
     fn words(slots: u32, points: u64, place: impl Fn(u64) -> u64) -> Vec<u64> {
         let point = |slot, point| word(place(u64::from(slot) * points + point), slot);
         let mut words: Vec<u64> = (0..slots)
@@ -250,14 +257,14 @@ mod tests {
         words
     }
 
-    /// Evenly, in no order.
+    /// Returns a uniformly distributed pseudo-random position.
     fn even(number: u64) -> u64 {
         let mixed = number.wrapping_add(1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         (mixed ^ (mixed >> 32)).wrapping_mul(0xd6e8_feb8_6659_fd93)
     }
 
-    /// Asks about hashes at every point, next to it, and between it and the next one; how many the
-    /// lines could tell the owner of, in the hundred.
+    /// Checks lookups at, next to and between all points. Returns the number of lookups that the
+    /// buckets resolved, per 100 points.
     fn check(lines: &Lines, words: &[u64]) -> usize {
         let mut told = 0;
         let after = |number: usize| words.get(number + 1).map_or(u64::MAX, |&word| point_of(word));
@@ -288,7 +295,8 @@ mod tests {
 
     #[test]
     fn a_line_tells_who_is_next() {
-        // Even ones, and crowds at the beginning, at the end, at seven places and at both ends.
+        // Uniform points, then clusters: at the start, at the end, at seven positions, and in two
+        // narrow ranges.
         let places: [fn(u64) -> u64; 5] = [
             even,
             |number| number << 20,
@@ -300,7 +308,7 @@ mod tests {
             for (slots, points) in [(1, 1), (2, 1), (3, 160), (10, 160), (100, 160)] {
                 let words = words(slots, points, place);
                 let told = check(&Lines::new(&words), &words);
-                assert!(kind > 0 || told >= 90, "{told} of a hundred, {slots} slots");
+                assert!(kind > 0 || told >= 90, "{told} per 100 points, {slots} slots");
             }
         }
     }
@@ -311,7 +319,7 @@ mod tests {
             let all = words(60, 160, place);
             let mut now = Vec::new();
             let mut lines = Lines::default();
-            // Each slot comes once and goes once.
+            // Insert every slot, then remove every slot.
             for slot in (0..60).chain((0..60).rev()) {
                 let changed: Vec<u64> =
                     all.iter().copied().filter(|&word| slot_of(word) == slot).collect();

@@ -1,4 +1,4 @@
-//! Bounded loads: no node takes much more than its share, whatever the keys are.
+//! Consistent hashing with bounded loads: caps each node's load for any key distribution.
 //!
 //! V. Mirrokni, M. Thorup, M. Zadimoghaddam: Consistent Hashing with Bounded Loads (2016), with
 //! capacities in proportion to weights.
@@ -11,12 +11,12 @@ use crate::name::NodeName;
 use crate::node::Node;
 use crate::ring::Ring;
 
-/// How much each node carries, and how far above its share it may go.
+/// Tracks the load of each node and caps it near the node's fair share.
 ///
-/// With a slack of `e` percent and `n` things placed, this one included, a node of weight `w` among
-/// weights that sum to `W` takes no more than `ceil((1 + e/100) * n * w / W)`. Whoever finds the
-/// owner full goes on to the next node of the ring. A smaller slack is a flatter load and a longer
-/// way to a node with room.
+/// With a slack of `e` percent and `n` assigned items including the new one, a node with weight `w`
+/// out of a total `W` accepts at most `ceil((1 + e/100) * n * w / W)` items. If the owner is full,
+/// the item goes to the next node on the ring that has capacity. Less slack gives a more even load
+/// but longer searches.
 ///
 /// ```
 /// use althing_ring::{Loads, Ring};
@@ -24,18 +24,17 @@ use crate::ring::Ring;
 /// let ring = Ring::new(["a", "b", "c"])?;
 /// let mut loads = Loads::new(25);
 /// for _ in 0..300 {
-///     loads.place(&ring, "the one key everybody asks for")?;
+///     loads.place(&ring, "hot key")?;
 /// }
 /// assert!(["a", "b", "c"].iter().all(|node| loads.of(node) <= 125));
 /// assert_eq!(loads.total(), 300);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 ///
-/// Where the limits are others than these, such as a number of connections for each node, there is
-/// [`Ring::first_that`].
+/// For other limits, such as a number of connections per node, use [`Ring::find_node`].
 ///
-/// The loads are kept by id, not by ring: a ring may change while they stand. What a node carries
-/// that is then above its bound stays until it is released.
+/// Loads are tracked by node id, so the ring may change between calls. A node that is then above
+/// its bound keeps its items until they are released.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Loads<Id: Ord> {
     slack_percent: u16,
@@ -43,7 +42,7 @@ pub struct Loads<Id: Ord> {
     loads: BTreeMap<Id, u64>,
 }
 
-/// Why a key could not be placed.
+/// The error from assigning or releasing an item.
 ///
 /// ```
 /// use althing_ring::{Loads, LoadsError, Ring};
@@ -54,15 +53,15 @@ pub struct Loads<Id: Ord> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum LoadsError {
-    /// No node of the ring has any weight.
+    /// The ring has no node with a positive weight.
     NoNodes,
-    /// The node carries nothing that could be released.
+    /// The node has no load to release.
     NothingToRelease,
 }
 
 impl<Id: Ord + Clone> Loads<Id> {
-    /// No load yet, and a slack in percent: 25 lets a node take a quarter more than its share, 0
-    /// nothing but the rounding.
+    /// Creates an empty tracker. A slack of 25 lets a node take 25% more than its share; 0 allows
+    /// only rounding up.
     ///
     /// ```
     /// assert_eq!(althing_ring::Loads::<u32>::new(25).total(), 0);
@@ -71,7 +70,7 @@ impl<Id: Ord + Clone> Loads<Id> {
         Self { slack_percent, total: 0, loads: BTreeMap::new() }
     }
 
-    /// How many things lie on a node.
+    /// Returns the number of items assigned to a node.
     ///
     /// ```
     /// assert_eq!(althing_ring::Loads::<u32>::new(25).of(&7), 0);
@@ -80,7 +79,7 @@ impl<Id: Ord + Clone> Loads<Id> {
         self.loads.get(id).copied().unwrap_or(0)
     }
 
-    /// How many things lie on all nodes together.
+    /// Returns the number of items assigned to all nodes.
     ///
     /// ```
     /// let mut loads = althing_ring::Loads::new(25);
@@ -92,8 +91,8 @@ impl<Id: Ord + Clone> Loads<Id> {
         self.total
     }
 
-    /// Places one more thing: on the owner of its key or, if that is full, on the next node that is
-    /// not. The caller remembers on which, to release it there.
+    /// Assigns one item to the owner of `key`, or to the next node with capacity if the owner is
+    /// full. Pass the returned id to [`Self::release`] when the item is done.
     ///
     /// ```
     /// use althing_ring::{Loads, Ring};
@@ -106,8 +105,8 @@ impl<Id: Ord + Clone> Loads<Id> {
     /// ```
     ///
     /// # Errors
-    /// A ring of which no node has any weight. That all are full cannot be: the bounds of the nodes
-    /// sum to more than is placed.
+    /// Fails if no node has a positive weight. The nodes are never all full, because their bounds
+    /// sum to more than the total load.
     pub fn place<'a, H: KeyHasher>(
         &mut self,
         ring: &'a Ring<Id, H>,
@@ -119,7 +118,7 @@ impl<Id: Ord + Clone> Loads<Id> {
         self.place_hash(ring, ring.hash(key))
     }
 
-    /// The same as [`Self::place`] for the hash of a key.
+    /// Like [`Self::assign`], but takes the hash of a key.
     ///
     /// ```
     /// use althing_ring::{Loads, Placement, Ring};
@@ -130,7 +129,7 @@ impl<Id: Ord + Clone> Loads<Id> {
     /// ```
     ///
     /// # Errors
-    /// Those of [`Self::place`].
+    /// Same as [`Self::assign`].
     pub fn place_hash<'a, H>(
         &mut self,
         ring: &'a Ring<Id, H>,
@@ -138,15 +137,15 @@ impl<Id: Ord + Clone> Loads<Id> {
     ) -> Result<&'a Id, LoadsError> {
         let has_room =
             |node: &Node<Id>| self.of(&node.id) < self.bound_of_weight(ring, node.weight);
-        // The bounds sum to more than all that is placed, so that some node is below its own.
+        // The bounds sum to more than the total load, so some node has capacity.
         let id = ring.first_that(hash, has_room).ok_or(LoadsError::NoNodes)?;
-        // A count of things that were placed one by one does not reach 2^64.
+        // A counter that grows by one per call cannot reach 2^64.
         self.total += 1;
         *self.loads.entry(id.clone()).or_insert(0) += 1;
         Ok(id)
     }
 
-    /// Takes away one thing that was placed on a node.
+    /// Releases one item from a node.
     ///
     /// ```
     /// use althing_ring::{Loads, LoadsError, Ring};
@@ -160,7 +159,7 @@ impl<Id: Ord + Clone> Loads<Id> {
     /// ```
     ///
     /// # Errors
-    /// A node that carries nothing.
+    /// Fails if the node has no load.
     pub fn release(&mut self, id: &Id) -> Result<(), LoadsError> {
         let load = self.loads.get_mut(id).ok_or(LoadsError::NothingToRelease)?;
         *load -= 1;
@@ -171,7 +170,7 @@ impl<Id: Ord + Clone> Loads<Id> {
         Ok(())
     }
 
-    /// Forgets a node that is gone with all it carried; returns how much that was.
+    /// Discards the load of a node that left the ring, and returns that load.
     ///
     /// ```
     /// use althing_ring::{Loads, Ring};
@@ -188,7 +187,8 @@ impl<Id: Ord + Clone> Loads<Id> {
         load
     }
 
-    /// How much a node may carry once another thing is placed; 0 if it is not in the ring.
+    /// Returns the maximum load of a node after one more item is assigned, or 0 if the node is not
+    /// in the ring.
     ///
     /// ```
     /// use althing_ring::{Loads, Node, Ring};
@@ -209,7 +209,7 @@ impl<Id: Ord + Clone> Loads<Id> {
         if ring.weight == 0 {
             return 0;
         }
-        // At most 2^17 * 2^64 * 2^32.
+        // At most 2^17 * 2^64 * 2^32, which fits in a `u128`.
         let percent = u128::from(self.slack_percent) + 100;
         let share = percent * (u128::from(self.total) + 1) * u128::from(weight);
         u64::try_from(share.div_ceil(100 * u128::from(ring.weight))).unwrap_or(u64::MAX)

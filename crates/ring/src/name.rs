@@ -1,4 +1,4 @@
-//! What a node is called: the bytes from which its points are made.
+//! Converts node ids to the bytes from which their points are hashed.
 
 use alloc::boxed::Box;
 use alloc::string::String;
@@ -7,14 +7,14 @@ use alloc::vec::Vec;
 use core::fmt::{self, Write as _};
 use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6};
 
-/// A stable identity of a node.
+/// A node id with a stable byte representation.
 ///
-/// The bytes place the node's points, so they must be the same in every program that should agree
-/// on owners, and differ between nodes; the order settles ties between nodes, so it must be total
-/// and the same everywhere too.
+/// The bytes determine the node's points. They must differ between nodes, and be the same in all
+/// programs that must agree on owners. `Ord` breaks ties between nodes, so it must also be the same
+/// in all of them.
 ///
-/// Strings are their bytes and numbers their decimal digits, so that `7_u32`, `7_u64` and `"7"` are
-/// placed alike. Addresses are their usual text.
+/// Strings use their bytes and integers their decimal digits, so `7_u32`, `7_u64` and `"7"` get the
+/// same points. Addresses use their `Display` text.
 ///
 /// ```
 /// use althing_ring::NodeName;
@@ -38,7 +38,7 @@ use core::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddr
 /// assert_eq!(bytes, b"orders/7");
 /// ```
 pub trait NodeName: Clone + Ord {
-    /// Appends the name to `bytes`. Equal ids append equal bytes, and different ids different ones.
+    /// Appends the name to `bytes`. Two ids must append equal bytes exactly if they are equal.
     fn write_name(&self, bytes: &mut Vec<u8>);
 }
 
@@ -66,7 +66,7 @@ macro_rules! name_is_text {
     ($($id:ty),*) => {$(
         impl NodeName for $id {
             fn write_name(&self, bytes: &mut Vec<u8>) {
-                write!(Text(bytes), "{self}").expect("a vector takes everything");
+                write!(Text(bytes), "{self}").expect("writing to a Vec cannot fail");
             }
         }
     )*};
@@ -75,7 +75,7 @@ macro_rules! name_is_text {
 name_is_text!(u8, u16, u32, u64, u128, usize, i8, i16, i32, i64, i128, isize);
 name_is_text!(IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6);
 
-/// Text that goes to the end of a vector of bytes.
+/// Adapts a byte vector to `fmt::Write`.
 struct Text<'a>(&'a mut Vec<u8>);
 
 impl fmt::Write for Text<'_> {

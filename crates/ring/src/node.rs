@@ -1,12 +1,12 @@
-//! A node: who it is, how much it takes, and with whom it fails.
+//! The description of a node: id, weight, failure domains and optional explicit points.
 
 use alloc::string::String;
 use alloc::vec::Vec;
 
 use crate::name::NodeName;
 
-/// A node as the user describes it. Wherever a node is asked for, an id alone will do: a node of
-/// weight 1 in no particular place.
+/// A node to which keys are assigned. Functions that take a node also accept a bare id, which means
+/// weight 1 and no zone or rack.
 ///
 /// ```
 /// use althing_ring::Node;
@@ -18,27 +18,27 @@ use crate::name::NodeName;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Node<Id> {
-    /// Which node this is; no two nodes of a placement have the same.
+    /// The id, which must be unique within a placement.
     pub id: Id,
-    /// How much it takes, in proportion to the others. 0 is a node that is known and takes nothing,
-    /// such as one that is being emptied.
+    /// The node's share of the keys, relative to other nodes. A node of weight 0 stays a member but
+    /// owns nothing, for example while it is drained.
     pub weight: u32,
-    /// What fails together: a building, an availability zone. All nodes that name none are taken to
-    /// be in the same.
+    /// The outer failure domain, such as an availability zone. All nodes without a zone count as
+    /// one zone.
     #[cfg_attr(feature = "serde", serde(default, skip_serializing_if = "Option::is_none"))]
     pub zone: Option<String>,
-    /// What fails together within the zone: a rack, a machine. Racks of different zones are
-    /// different, even if they share a name.
+    /// The failure domain within the zone, such as a rack or host. Racks in different zones are
+    /// distinct even if they share a name.
     #[cfg_attr(feature = "serde", serde(default, skip_serializing_if = "Option::is_none"))]
     pub rack: Option<String>,
-    /// The node's points, if they are set by hand instead of made from its name; its weight then
-    /// does not change their number, except that weight 0 takes them all off.
+    /// Explicit positions that replace the points hashed from the id. The weight does not affect
+    /// their number, except that weight 0 removes them all.
     #[cfg_attr(feature = "serde", serde(default, skip_serializing_if = "Option::is_none"))]
     pub points: Option<Vec<u64>>,
 }
 
 impl<Id> Node<Id> {
-    /// A node of weight 1.
+    /// Creates a node of weight 1 without a zone or rack.
     ///
     /// ```
     /// use althing_ring::Node;
@@ -50,7 +50,7 @@ impl<Id> Node<Id> {
         Self { id, weight: 1, zone: None, rack: None, points: None }
     }
 
-    /// The same node, with this weight.
+    /// Sets the weight.
     ///
     /// ```
     /// use althing_ring::{Node, Ring};
@@ -64,14 +64,14 @@ impl<Id> Node<Id> {
         Self { weight, ..self }
     }
 
-    /// The same node, in this zone.
+    /// Sets the zone.
     ///
     /// ```
     /// use althing_ring::{Node, Ring};
     ///
     /// let east = ["a", "b"].map(|id| Node::new(id).zone("east"));
     /// let ring = Ring::new(east.into_iter().chain([Node::new("c").zone("west")]))?;
-    /// // The only one in the west has a copy of every key.
+    /// // The only node in the west zone is a replica of every key.
     /// assert!((0..100_u8).all(|key| ring.replicas([key], 2).contains(&&"c")));
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```
@@ -80,14 +80,14 @@ impl<Id> Node<Id> {
         Self { zone: Some(zone.into()), ..self }
     }
 
-    /// The same node, in this rack of its zone.
+    /// Sets the rack within the zone.
     ///
     /// ```
     /// use althing_ring::{Node, Ring};
     ///
     /// let node = |id, rack| Node::new(id).zone("east").rack(rack);
     /// let ring = Ring::new([node("a", "r1"), node("b", "r1"), node("c", "r2")])?;
-    /// // The only one in its rack has a copy of every key.
+    /// // The only node in rack r2 is a replica of every key.
     /// assert!((0..100_u8).all(|key| ring.replicas([key], 2).contains(&&"c")));
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```
@@ -96,8 +96,8 @@ impl<Id> Node<Id> {
         Self { rack: Some(rack.into()), ..self }
     }
 
-    /// The same node, with its points set by hand. They are places among all hashes of 64 bits; for
-    /// points of 32 bits there is [`hash_of_u32`](crate::hash_of_u32).
+    /// Sets explicit points, as positions in the 64-bit hash space. Convert 32-bit positions with
+    /// [`hash_of_u32`](crate::hash_of_u32).
     ///
     /// ```
     /// use althing_ring::{Node, Placement, Ring, hash_of_u32};
@@ -113,7 +113,7 @@ impl<Id> Node<Id> {
     }
 }
 
-/// What describes a node: a [`Node`], or an id alone for one of weight 1.
+/// Conversion into a [`Node`]. A bare id becomes a node of weight 1.
 ///
 /// ```
 /// use althing_ring::{IntoNode, Node};
@@ -121,10 +121,10 @@ impl<Id> Node<Id> {
 /// assert_eq!("b".into_node(), Node::new("b").weight(1));
 /// ```
 pub trait IntoNode {
-    /// What the node is known by.
+    /// The type of the node's id.
     type Id: NodeName;
 
-    /// The node.
+    /// Converts `self` into a node.
     fn into_node(self) -> Node<Self::Id>;
 }
 

@@ -1,12 +1,12 @@
-//! What every algorithm of this crate can answer.
+//! The lookup trait that all algorithms implement.
 
 use alloc::vec;
 use alloc::vec::Vec;
 
-/// Nodes that share out the hashes of keys among themselves.
+/// Maps key hashes to nodes.
 ///
-/// The input is a hash of 64 bits, made by a [`KeyHasher`](crate::KeyHasher), so that one hash of a
-/// key serves any number of placements. The trait can be made into an object:
+/// The input is a 64-bit hash from a [`KeyHasher`](crate::KeyHasher), so a key can be hashed once
+/// and looked up in several placements. The trait is dyn-compatible:
 ///
 /// ```
 /// use althing_ring::{Placement, Ring};
@@ -17,28 +17,26 @@ use alloc::vec::Vec;
 /// # Ok::<(), althing_ring::RingError>(())
 /// ```
 ///
-/// **What every implementation keeps**
-/// - The answers depend on the set of nodes, their weights and the hash, and on nothing else.
-///   (An algorithm that remembers its history says so.)
-/// - The first replica is the owner, and no node comes twice.
-/// - A node without weight owns nothing and is never a replica.
+/// **Guarantees of every implementation**
+/// - Results depend only on the nodes and the hash, unless the algorithm documents that it depends
+///   on node order or history.
+/// - The first replica is the owner, and replicas are distinct.
+/// - A node of weight 0 is never an owner or a replica.
 pub trait Placement<Id> {
-    /// The node that owns `hash`; `None` if no node can own anything.
+    /// Returns the node that owns `hash`, or `None` if no node has a positive weight.
     fn owner_of(&self, hash: u64) -> Option<&Id>;
 
-    /// Fills `found` from the front with the nodes that hold copies of `hash`, the owner first,
-    /// each node once, in the order in which they should be asked. Returns how many it found,
-    /// which is less than the length of `found` only if there are not as many nodes. The rest of
-    /// `found` is left as it was.
+    /// Writes the distinct replicas of `hash` to the front of `found`, in preference order with the
+    /// owner first. Returns their number, which is less than `found.len()` only if there are too
+    /// few nodes. The rest of `found` is unchanged.
     ///
-    /// This is the form that allocates nothing.
+    /// Unlike [`Self::replicas_of`], this does not allocate the result.
     fn replicas_into<'a>(&'a self, hash: u64, found: &mut [Option<&'a Id>]) -> usize;
 
-    /// How many nodes can own something: those that have weight.
+    /// Returns the number of nodes that can own keys, which excludes nodes of weight 0.
     fn live_nodes(&self) -> usize;
 
-    /// The first `count` nodes for `hash`, as [`Self::replicas_into`] finds them; fewer if there
-    /// are not as many.
+    /// Returns up to `count` replicas of `hash`, in the order of [`Self::replicas_into`].
     fn replicas_of(&self, hash: u64, count: usize) -> Vec<&Id> {
         let mut found = vec![None; count.min(self.live_nodes())];
         let count = self.replicas_into(hash, &mut found);

@@ -1,4 +1,4 @@
-//! Which hashes belong to whom, and what changes hands between two rings.
+//! Hash ranges per owner, and the ranges that move between two rings.
 
 use alloc::vec::Vec;
 use core::iter::Peekable;
@@ -6,10 +6,10 @@ use core::ops::RangeInclusive;
 
 use crate::ring::Ring;
 
-/// How many hashes there are.
+/// Size of the hash space: 2^64.
 const HASHES: f64 = 18_446_744_073_709_551_616.0;
 
-/// Hashes that belong to one node. Made by [`Ring::ranges`].
+/// A range of hashes and the node that owns it. Returned by [`Ring::ranges`].
 ///
 /// ```
 /// use althing_ring::{Owned, Placement, Ring};
@@ -23,13 +23,13 @@ const HASHES: f64 = 18_446_744_073_709_551_616.0;
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Owned<'a, Id> {
-    /// The hashes, first and last.
+    /// The hashes, with both ends included.
     pub range: RangeInclusive<u64>,
-    /// Whose they are.
+    /// The node that owns the range.
     pub owner: &'a Id,
 }
 
-/// Hashes that change hands. Made by [`Ring::diff`].
+/// A range of hashes whose owner changes. Returned by [`Ring::diff`].
 ///
 /// ```
 /// use althing_ring::{Move, Ring};
@@ -41,25 +41,25 @@ pub struct Owned<'a, Id> {
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move<'a, Id> {
-    /// The hashes, first and last.
+    /// The hashes, with both ends included.
     pub range: RangeInclusive<u64>,
-    /// Whose they were; `None` if nobody's.
+    /// The previous owner, or `None` if the old ring has no points.
     pub from: Option<&'a Id>,
-    /// Whose they are now; `None` if nobody's.
+    /// The new owner, or `None` if the new ring has no points.
     pub to: Option<&'a Id>,
 }
 
 impl<Id: Ord, H> Ring<Id, H> {
-    /// All hashes by ascending value, with their owners: every hash is in exactly one range, and
-    /// ranges that follow each other have different owners. What goes round past the end is two
-    /// ranges. Nothing, if no node has any weight.
+    /// Returns the hash space as ascending ranges with their owners. Every hash is in exactly one
+    /// range, and adjacent ranges have different owners. A range that wraps around is split in two.
+    /// Returns nothing if the ring has no points.
     ///
     /// ```
     /// use althing_ring::{Node, Owned, Ring, hash_of_u32};
     ///
     /// let half = hash_of_u32(1 << 31);
     /// let ring = Ring::new([Node::new("a").points([0]), Node::new("b").points([half])])?;
-    /// let last_of_b = half | 0xf_ffff; // The lowest 20 bits of a hash do not count.
+    /// let last_of_b = half | 0xf_ffff; // The low 20 bits of a hash are ignored.
     /// assert!(ring.ranges().map(|owned| (*owned.range.end(), *owned.owner)).eq([
     ///     (0xf_ffff, "a"),
     ///     (last_of_b, "b"),
@@ -81,9 +81,9 @@ impl<Id: Ord, H> Ring<Id, H> {
         })
     }
 
-    /// What changes hands when `self` becomes `after`, by ascending hash: every hash whose owner is
-    /// another is in exactly one of the ranges, and no other hash is. Both rings must have the same
-    /// hash for the keys. Takes a time proportional to the points of both.
+    /// Returns the ascending, disjoint ranges of exactly those hashes whose owner differs between
+    /// `self` and `after`. Both rings must use the same hasher. Takes time linear in the number of
+    /// points of both rings.
     ///
     /// ```
     /// use althing_ring::Ring;
@@ -113,8 +113,8 @@ impl<Id: Ord, H> Ring<Id, H> {
         moves
     }
 
-    /// How much of all hashes each node owns, by ascending id: exact but for the rounding of the
-    /// result, which is at least 0 and at most 1.
+    /// Returns the fraction of the hash space that each node owns, from 0 to 1, in ascending id
+    /// order. The values are exact except for the final rounding.
     ///
     /// ```
     /// let ring = althing_ring::Ring::new(["a", "b"])?;
@@ -130,7 +130,7 @@ impl<Id: Ord, H> Ring<Id, H> {
             if let Some(slot) = slot {
                 owned[slot as usize] += u128::from(last - first) + 1;
             }
-            // A point may lie at the very end.
+            // A point can lie at the last position, which ends the hash space.
             let Some(next) = last.checked_add(1) else { break };
             first = next;
         }
@@ -138,8 +138,8 @@ impl<Id: Ord, H> Ring<Id, H> {
         slots.map(move |&slot| (self.id(slot), owned[slot as usize] as f64 / HASHES))
     }
 
-    /// The circle from hash 0 on: the last hash of each piece and its owner. The last piece ends
-    /// with the last hash.
+    /// Returns the last hash and the owner of each arc, in ascending order from hash 0. The last
+    /// arc ends at `u64::MAX`.
     fn arcs(&self) -> impl Iterator<Item = (u64, Option<&Id>)> + '_ {
         self.slot_arcs().map(|(last, slot)| (last, slot.map(|slot| self.id(slot))))
     }
@@ -157,7 +157,7 @@ impl<Id: Ord, H> Ring<Id, H> {
     }
 }
 
-/// Adds a move to those before it, or to the last of them if it goes on where that one ends.
+/// Appends a move, merging it into the previous one if they are adjacent and have the same owners.
 fn extend<'a, Id: Eq>(moves: &mut Vec<Move<'a, Id>>, next: Move<'a, Id>) {
     match moves.last_mut() {
         Some(last)
@@ -170,8 +170,7 @@ fn extend<'a, Id: Eq>(moves: &mut Vec<Move<'a, Id>>, next: Move<'a, Id>) {
     }
 }
 
-/// Drops the pieces that end at `last`. There may be two at the last hash of all, if a point is
-/// there.
+/// Skips the arcs that end at `last`. Two arcs end at `u64::MAX` if a point lies there.
 fn pass<T>(arcs: &mut Peekable<impl Iterator<Item = (u64, T)>>, last: u64) {
     while arcs.next_if(|&(end, _)| end == last).is_some() {}
 }

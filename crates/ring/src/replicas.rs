@@ -1,4 +1,4 @@
-//! Lookup in a ring: the owner, and the nodes that hold the copies.
+//! Owner and replica lookup for [`Ring`].
 
 use alloc::vec::Vec;
 
@@ -6,11 +6,11 @@ use crate::node::Node;
 use crate::placement::Placement;
 use crate::ring::Ring;
 
-/// Up to this many, looking through what was found is faster than a bit for each.
+/// Maximum set size for which a linear scan is faster than a bitset.
 const FEW: usize = 16;
 
 impl<Id, H> Placement<Id> for Ring<Id, H> {
-    // As a call of its own this takes a tenth more.
+    // Without inlining, a lookup takes about 10% longer.
     #[inline(always)]
     fn owner_of(&self, hash: u64) -> Option<&Id> {
         match self.circle.quick_owner(hash) {
@@ -19,8 +19,8 @@ impl<Id, H> Placement<Id> for Ring<Id, H> {
         }
     }
 
-    /// Where the ring has zones or racks, walks on until there is a node of each, as far as
-    /// `found` has room: at worst once round for zones, once for racks and once for nodes.
+    /// Spreads replicas over zones and racks, if the ring has any. In the worst case this walks the
+    /// ring three times: for zones, for racks and for nodes.
     #[inline]
     fn replicas_into<'a>(&'a self, hash: u64, found: &mut [Option<&'a Id>]) -> usize {
         let wanted = found.len().min(self.live);
@@ -50,13 +50,14 @@ impl<Id, H> Placement<Id> for Ring<Id, H> {
 }
 
 impl<Id, H> Ring<Id, H> {
-    /// What few lookups need, kept out of the way of all others.
+    /// Slow path of the owner lookup, kept out of line.
     #[cold]
     fn search_owner(&self, hash: u64) -> Option<&Id> {
         Some(self.id(self.circle.search_owner(hash & self.mask)?))
     }
 
-    /// The nodes of the next points, if these are as many different ones and need not be apart.
+    /// Fast path of the replica lookup. Succeeds if the next `COUNT` points belong to distinct
+    /// nodes and the ring has a single failure domain.
     #[inline]
     pub(crate) fn quick_replicas<const COUNT: usize>(&self, hash: u64) -> Option<[u32; COUNT]> {
         let slots = self.circle.quick_next::<COUNT>(hash)?;
@@ -64,7 +65,7 @@ impl<Id, H> Ring<Id, H> {
         (self.domains.is_flat() && (1..COUNT).all(is_new)).then_some(slots)
     }
 
-    /// What fewer lookups need, kept out of the way of the others.
+    /// Slow path of the replica lookup, kept out of line.
     #[inline(never)]
     pub(crate) fn search_replicas<const COUNT: usize>(&self, hash: u64) -> [Option<&Id>; COUNT] {
         let mut found = [None; COUNT];
@@ -72,9 +73,9 @@ impl<Id, H> Ring<Id, H> {
         found
     }
 
-    /// The first node from `hash` on that `accepts` takes, each node being asked at most once, the
-    /// owner first; `None` if it takes none. For whoever spills over: a node that is full or does
-    /// not answer is one not to accept.
+    /// Returns the first node at or after `hash` that satisfies `accepts`, or `None` if no node
+    /// does. Tests each node at most once, starting with the owner. Use it to skip nodes that are
+    /// full or unreachable.
     ///
     /// ```
     /// use althing_ring::{Placement, Ring};
@@ -115,7 +116,7 @@ impl<Id, H> Ring<Id, H> {
         self.roster.id(slot)
     }
 
-    /// The next nodes, each once. There are at least as many that have points.
+    /// Fills `slots` with the next distinct nodes. At least `slots.len()` nodes must have points.
     #[inline]
     fn next_few(&self, hash: u64, slots: &mut [u32]) {
         let mut count = 0;
@@ -130,8 +131,8 @@ impl<Id, H> Ring<Id, H> {
         }
     }
 
-    /// The next nodes, each once, apart from each other for as long as that goes. There are at
-    /// least as many that have points.
+    /// Fills `slots` with distinct nodes, preferring unused zones, then unused racks. At least
+    /// `slots.len()` nodes must have points.
     #[inline(never)]
     fn spread(&self, hash: u64, slots: &mut [u32]) {
         let mut count = 0;
@@ -144,7 +145,8 @@ impl<Id, H> Ring<Id, H> {
         self.choose(hash, slots, &mut count, self.live, |slot| slot);
     }
 
-    /// Chooses further nodes, each of a group that has none yet, until every group has one.
+    /// Appends one node from each group that has no replica yet, until `slots` is full or all
+    /// groups are used.
     fn choose(
         &self,
         hash: u64,
@@ -169,7 +171,7 @@ impl<Id, H> Ring<Id, H> {
     }
 }
 
-/// A set of small numbers that grows to a known size.
+/// A set of slot or domain numbers: an array for small sets, a bitset for large ones.
 enum Seen {
     Few([u32; FEW], usize),
     Many(Vec<u64>),
@@ -180,7 +182,7 @@ impl Seen {
         if size <= FEW { Self::Few([0; FEW], 0) } else { Self::Many(Vec::new()) }
     }
 
-    /// Whether `number` is new.
+    /// Adds `number` and returns `true` if it was absent.
     fn insert(&mut self, number: u32) -> bool {
         match self {
             Self::Few(numbers, count) => {

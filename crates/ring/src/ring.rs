@@ -1,4 +1,4 @@
-//! The ring: nodes of a name and a weight, and the points that follow from them.
+//! [`Ring`]: consistent hashing with weighted virtual nodes.
 
 use alloc::vec::Vec;
 use core::borrow::Borrow;
@@ -30,7 +30,8 @@ pub type DefaultHash = crate::hasher::RapidHash;
 #[cfg(not(feature = "rapidhash"))]
 pub type DefaultHash = fn(&[u8]) -> u64;
 
-/// Consistent hashing with virtual nodes: a key belongs to the first point at or after its hash.
+/// A consistent hash ring with virtual nodes (*points*). A key belongs to the node of the first
+/// point at or after its hash.
 ///
 /// ```
 /// use althing_ring::Ring;
@@ -43,14 +44,13 @@ pub type DefaultHash = fn(&[u8]) -> u64;
 /// # Ok::<(), althing_ring::RingError>(())
 /// ```
 ///
-/// **Where the points are.** Point `k` of a node, counted from 0, is the hash of its name followed
-/// by `k` in four bytes, the lowest first. A node has [`Settings::points_per_weight`] of them for
-/// each unit of its weight, whatever the others weigh, so that a change to one node moves keys to
-/// it or from it and never between others. Points at the same place are all kept; the smallest id
-/// comes first.
+/// **Point positions.** Point `k` of a node, counting from 0, is the hash of the node's name
+/// followed by `k` as four little-endian bytes. A node has [`Settings::points_per_weight`] points
+/// per unit of weight, regardless of other nodes. A change to one node therefore never moves keys
+/// between other nodes. Colliding points are all kept, and the smallest id comes first.
 ///
-/// **Invariant**: the circle has exactly the points of the nodes in the roster, ordered by point
-/// and id; `live` and `weight` count the nodes that have points, and they alone are in a domain.
+/// **Invariant**: `circle` holds exactly the points of the nodes in `node_table`, ordered by
+/// position, then id. `live`, `weight` and `domains` count only nodes that have points.
 #[derive(Clone)]
 pub struct Ring<Id, H = DefaultHash> {
     pub(crate) circle: Circle,
@@ -65,8 +65,8 @@ pub struct Ring<Id, H = DefaultHash> {
 
 #[cfg(feature = "rapidhash")]
 impl<Id: NodeName> Ring<Id> {
-    /// A ring of these nodes: ids, or [`Node`]s where they differ in weight or place. It has 160
-    /// points for each unit of weight and the default hash.
+    /// Creates a ring from ids or [`Node`]s, with the default hasher and 160 points per unit of
+    /// weight.
     ///
     /// ```
     /// use althing_ring::{Node, Ring};
@@ -77,7 +77,7 @@ impl<Id: NodeName> Ring<Id> {
     /// ```
     ///
     /// # Errors
-    /// Two equal ids, or more nodes or points than there can be.
+    /// Fails on a duplicate id, too many nodes, or too many points.
     pub fn new<N: IntoNode<Id = Id>>(
         nodes: impl IntoIterator<Item = N>,
     ) -> Result<Self, RingError> {
@@ -86,7 +86,7 @@ impl<Id: NodeName> Ring<Id> {
 }
 
 impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
-    /// A ring of these nodes with other settings or another hash.
+    /// Creates a ring with the given settings and hasher.
     ///
     /// ```
     /// use althing_ring::{KeyHasher, Node, Ring, Settings};
@@ -94,7 +94,7 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
     /// let fnv = |bytes: &[u8]| {
     ///     const PRIME: u64 = 0x100_0000_01b3;
     ///     let step = |hash: u64, &byte: &u8| (hash ^ u64::from(byte)).wrapping_mul(PRIME);
-    ///     // FNV's upper bits hardly depend on the last bytes, and it is they that count.
+    ///     // The ring uses the upper bits, which FNV mixes poorly, so multiply once more.
     ///     bytes.iter().fold(0xcbf2_9ce4_8422_2325, step).wrapping_mul(0x9e37_79b9_7f4a_7c15)
     /// };
     /// let nodes = [Node::new(1_u32), Node::new(2).weight(3)];
@@ -104,7 +104,7 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
     /// ```
     ///
     /// # Errors
-    /// Those of `new`, and a setting of no points for a unit of weight.
+    /// Fails on a duplicate id, too many nodes, too many points, or a `points_per_weight` of 0.
     pub fn with<N: IntoNode<Id = Id>>(
         settings: Settings,
         hasher: H,
@@ -134,7 +134,7 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
         Ok(ring)
     }
 
-    /// Makes the points of all nodes of a ring that has none yet.
+    /// Computes the points of all nodes. The circle must still be empty.
     fn place_all(&mut self) -> Result<(), RingError> {
         let mut needed = 0_u64;
         for &slot in self.roster.slots_by_id() {
@@ -149,12 +149,12 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
                 self.join(slot);
             }
         }
-        // The slots follow the ids here, and so do the words.
+        // Slots are in id order here, so the stable sort orders colliding points by id.
         self.circle = Circle::from_words(words);
         Ok(())
     }
 
-    /// The hash of a key, with which every other method that takes a hash can be asked.
+    /// Returns the hash of `key`, for methods such as [`Placement::owner_of`].
     ///
     /// ```
     /// use althing_ring::{Placement, Ring};
@@ -168,7 +168,7 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
         self.hasher.hash_bytes(key.as_ref())
     }
 
-    /// The node that owns a key; `None` if no node has any weight.
+    /// Returns the node that owns `key`, or `None` if no node has a positive weight.
     ///
     /// ```
     /// use althing_ring::Ring;
@@ -183,9 +183,9 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
         self.owner_of(self.hash(key))
     }
 
-    /// The nodes that hold copies of a key, the owner first, each node once; fewer than `count`
-    /// only if there are not as many. As long as there are zones left, each is in a zone of its
-    /// own, and after that in a rack of its own as long as there are racks left.
+    /// Returns `count` distinct nodes for `key`, the owner first, or fewer if there are too few
+    /// nodes. Replicas go to distinct zones while unused zones remain, then to distinct racks while
+    /// unused racks remain.
     ///
     /// ```
     /// use althing_ring::{Node, Ring};
@@ -202,8 +202,7 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
         self.replicas_of(self.hash(key), count)
     }
 
-    /// The same as [`Self::replicas`] for a count that is known at compile time, without an
-    /// allocation.
+    /// Like [`Self::replicas`], but returns an array. Does not allocate for up to 16 replicas.
     ///
     /// ```
     /// use althing_ring::Ring;
@@ -214,7 +213,7 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
     /// assert!(second.is_some() && third.is_none());
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```
-    // As a call of its own this takes half as much again.
+    // Without inlining, a lookup takes about 50% longer.
     #[inline(always)]
     pub fn replica_array<const COUNT: usize>(&self, key: impl AsRef<[u8]>) -> [Option<&Id>; COUNT] {
         let hash = self.hash(key);
@@ -226,7 +225,7 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
 }
 
 impl<Id: Ord, H> Ring<Id, H> {
-    /// The nodes by ascending id, those without weight too.
+    /// Returns all nodes in ascending id order, including those of weight 0.
     ///
     /// ```
     /// use althing_ring::Ring;
@@ -239,7 +238,7 @@ impl<Id: Ord, H> Ring<Id, H> {
         self.roster.slots_by_id().iter().map(|&slot| self.roster.node(slot))
     }
 
-    /// The node of an id.
+    /// Returns the node with the given id.
     ///
     /// ```
     /// use althing_ring::{Node, Ring};
@@ -256,7 +255,7 @@ impl<Id: Ord, H> Ring<Id, H> {
         self.roster.find(id).map(|slot| self.roster.node(slot))
     }
 
-    /// How many nodes there are, those without weight too.
+    /// Returns the number of nodes, including those of weight 0.
     ///
     /// ```
     /// use althing_ring::{Node, Placement, Ring};
@@ -269,7 +268,7 @@ impl<Id: Ord, H> Ring<Id, H> {
         self.roster.len()
     }
 
-    /// Whether there is no node.
+    /// Returns `true` if the ring has no nodes.
     ///
     /// ```
     /// assert!(althing_ring::Ring::<u32>::default().is_empty());
@@ -278,7 +277,7 @@ impl<Id: Ord, H> Ring<Id, H> {
         self.len() == 0
     }
 
-    /// Every point with its node, in the order of the circle.
+    /// Returns the position and node of every point, in ascending order.
     ///
     /// ```
     /// use althing_ring::{Node, Ring};
@@ -292,7 +291,7 @@ impl<Id: Ord, H> Ring<Id, H> {
         self.circle.points().map(|(point, slot)| (point, &self.roster.node(slot).id))
     }
 
-    /// What is the same for all nodes.
+    /// Returns the settings that the ring was created with.
     ///
     /// ```
     /// let ring = althing_ring::Ring::<u32>::default();
@@ -302,7 +301,7 @@ impl<Id: Ord, H> Ring<Id, H> {
         self.settings
     }
 
-    /// The points alone, with the slots that stand for nodes here.
+    /// Returns the underlying points, which identify nodes by slot number.
     ///
     /// ```
     /// let ring = althing_ring::Ring::new(["a", "b"])?;
@@ -314,7 +313,7 @@ impl<Id: Ord, H> Ring<Id, H> {
     }
 }
 
-/// A ring without nodes.
+/// Creates an empty ring with the default settings.
 impl<Id, H: Default> Default for Ring<Id, H> {
     fn default() -> Self {
         let settings = Settings::default();
@@ -331,7 +330,7 @@ impl<Id, H: Default> Default for Ring<Id, H> {
     }
 }
 
-/// Rings are equal if they have the same settings, nodes and points, however they came to them.
+/// Rings are equal if they have the same settings, nodes and points, regardless of their history.
 impl<Id: Ord, H> PartialEq for Ring<Id, H> {
     fn eq(&self, other: &Self) -> bool {
         self.settings == other.settings
@@ -342,7 +341,7 @@ impl<Id: Ord, H> PartialEq for Ring<Id, H> {
 
 impl<Id: Ord, H> Eq for Ring<Id, H> {}
 
-/// The nodes and the settings; the points are too many to be read.
+/// Shows the settings and nodes, and omits the points.
 impl<Id: Ord + fmt::Debug, H> fmt::Debug for Ring<Id, H> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         formatter

@@ -1,4 +1,4 @@
-//! The nodes of a ring: by slot, for whoever has a point, and in the order of their ids.
+//! Stores the nodes of a ring, indexed by slot and by id.
 
 use alloc::vec::Vec;
 use core::borrow::Borrow;
@@ -6,13 +6,13 @@ use core::cmp::Ordering;
 
 use crate::node::Node;
 
-/// Nodes in slots. A slot keeps its number as long as its node is there, and is then used again.
+/// A slab of nodes. A node keeps its slot until it is removed, and the slot is then reused.
 ///
-/// **Invariant**: `ids` are those of `nodes`; `order` has every taken slot once, by ascending id;
-/// `free` has all others.
+/// **Invariant**: `ids[n]` is the id of `nodes[n]`. `order` lists every occupied slot once, in
+/// ascending id order, and `free` lists the others.
 #[derive(Clone, Debug)]
 pub(crate) struct Roster<Id> {
-    /// The ids once more, close together: they are all that a lookup reads.
+    /// A compact copy of the ids, because lookups read nothing else.
     ids: Vec<Id>,
     nodes: Vec<Node<Id>>,
     order: Vec<u32>,
@@ -26,19 +26,19 @@ impl<Id> Default for Roster<Id> {
 }
 
 impl<Id> Roster<Id> {
-    /// The node in a slot that is taken.
+    /// Returns the node in an occupied slot.
     #[inline]
     pub(crate) fn node(&self, slot: u32) -> &Node<Id> {
         &self.nodes[slot as usize]
     }
 
-    /// The id in a slot, if there is such a slot.
+    /// Returns the id in `slot`, or `None` if the slot is out of range.
     #[inline]
     pub(crate) fn get(&self, slot: u32) -> Option<&Id> {
         self.ids.get(slot as usize)
     }
 
-    /// The id in a slot that is taken.
+    /// Returns the id in an occupied slot.
     #[inline]
     pub(crate) fn id(&self, slot: u32) -> &Id {
         &self.ids[slot as usize]
@@ -46,8 +46,8 @@ impl<Id> Roster<Id> {
 }
 
 impl<Id: Ord> Roster<Id> {
-    /// The nodes in the order of their ids, which are the numbers of their slots too; `None` if two
-    /// ids are equal. There are no more than 2^32 of them.
+    /// Assigns slots in ascending id order. Returns `None` on a duplicate id. The number of nodes
+    /// must fit in a `u32`.
     pub(crate) fn new(mut nodes: Vec<Node<Id>>) -> Option<Self>
     where
         Id: Clone,
@@ -61,17 +61,16 @@ impl<Id: Ord> Roster<Id> {
         Some(Self { ids, nodes, order, free: Vec::new() })
     }
 
-    /// How many nodes there are.
     pub(crate) fn len(&self) -> usize {
         self.order.len()
     }
 
-    /// How many slots there are, free ones too.
+    /// Returns the number of slots, including free ones.
     pub(crate) fn slots(&self) -> usize {
         self.nodes.len()
     }
 
-    /// The slot of a node.
+    /// Returns the slot of the node with the given id.
     pub(crate) fn find<Q: Ord + ?Sized>(&self, id: &Q) -> Option<u32>
     where
         Id: Borrow<Q>,
@@ -79,22 +78,22 @@ impl<Id: Ord> Roster<Id> {
         self.position(id).ok().map(|position| self.order[position])
     }
 
-    /// The node in a slot that is taken; its id must stay what it is.
+    /// Returns the node in an occupied slot. The caller must not change its id.
     pub(crate) fn node_mut(&mut self, slot: u32) -> &mut Node<Id> {
         &mut self.nodes[slot as usize]
     }
 
-    /// Which of two taken slots comes first where points are equal: the one with the smaller id.
+    /// Compares two occupied slots by node id, which breaks ties between colliding points.
     pub(crate) fn compare(&self, one: u32, other: u32) -> Ordering {
         self.id(one).cmp(self.id(other))
     }
 
-    /// The taken slots by ascending id.
+    /// Returns the occupied slots in ascending id order.
     pub(crate) fn slots_by_id(&self) -> &[u32] {
         &self.order
     }
 
-    /// Gives a node a slot; `None` if its id is taken.
+    /// Adds a node and returns its slot, or `None` on a duplicate id.
     pub(crate) fn insert(&mut self, node: Node<Id>) -> Option<u32>
     where
         Id: Clone,
@@ -117,9 +116,9 @@ impl<Id: Ord> Roster<Id> {
         Some(slot)
     }
 
-    /// Frees a slot that is taken. The node stays in it until another one comes, and nobody asks.
+    /// Frees an occupied slot. The node stays in memory until the slot is reused.
     pub(crate) fn remove(&mut self, slot: u32) {
-        let position = self.position(&self.node(slot).id).expect("the slot is taken");
+        let position = self.position(&self.node(slot).id).expect("the slot is occupied");
         self.order.remove(position);
         self.free.push(slot);
     }

@@ -1,4 +1,4 @@
-//! A ring as data: its settings and nodes, from which the points follow.
+//! Serde support. A ring is stored as its settings and nodes, and rebuilt when it is read.
 
 use alloc::vec::Vec;
 
@@ -11,7 +11,7 @@ use crate::node::Node;
 use crate::ring::Ring;
 use crate::settings::Settings;
 
-/// What is hashed to see whether the reader's hash is the writer's.
+/// A fixed input whose hash is stored with the ring, to detect a reader with a different hasher.
 const CHECKED: &[u8] = b"althing-ring";
 
 #[derive(Serialize)]
@@ -29,8 +29,8 @@ struct Read<Id> {
     nodes: Vec<Node<Id>>,
 }
 
-/// Writes the settings and the nodes by ascending id, and a value of the hash by which a reader
-/// notices that it has another.
+/// Writes the settings, the nodes in ascending id order, and a check value that identifies the
+/// hasher.
 impl<Id: Serialize + NodeName, H: KeyHasher> Serialize for Ring<Id, H> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let written = Written {
@@ -42,8 +42,8 @@ impl<Id: Serialize + NodeName, H: KeyHasher> Serialize for Ring<Id, H> {
     }
 }
 
-/// Refuses what [`Ring::with`] refuses, another hash, and, since it may come from outside, more
-/// points than [`Settings::default`] allows.
+/// Fails if [`Ring::with_hasher`] fails or the hasher differs from the writer's. The input may be
+/// untrusted, so the point limit is always that of [`Settings::default`].
 impl<'de, Id, H> Deserialize<'de> for Ring<Id, H>
 where
     Id: Deserialize<'de> + NodeName,

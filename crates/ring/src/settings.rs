@@ -1,9 +1,9 @@
-//! What is the same for all nodes of a ring.
+//! Ring-wide settings: number, width and limit of points.
 
 use crate::circle::Circle;
 
-/// How many points a node has, how long they are, and how many there may be in all. Programs that
-/// should agree on owners need the same settings, except for `points_max`.
+/// The number, width and limit of a ring's points. Programs that must agree on owners need the same
+/// settings, except for `points_max`.
 ///
 /// ```
 /// use althing_ring::{PointBits, RapidHash, Ring, Settings};
@@ -16,19 +16,19 @@ use crate::circle::Circle;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Settings {
-    /// Points for each unit of weight: the virtual nodes. More of them share more evenly, with a
-    /// standard deviation of about `1 / sqrt(points)` of a node's share, and take twenty bytes
-    /// each. At least 1.
+    /// Points (virtual nodes) per unit of weight, at least 1. More points give a more even
+    /// distribution: the relative standard deviation of a node's share is about `1 / sqrt(points)`.
+    /// Each point uses about 20 bytes.
     pub points_per_weight: u32,
-    /// How much of a hash counts.
+    /// Number of hash bits that determine a position.
     pub point_bits: PointBits,
-    /// The most points the ring may have in all, so that a weight cannot take all the memory. Never
-    /// more than [`Circle::POINTS_MAX`].
+    /// Maximum total number of points, which keeps a large weight from exhausting memory. Capped at
+    /// [`Circle::POINTS_MAX`].
     #[cfg_attr(feature = "serde", serde(skip, default = "points_max"))]
     pub points_max: usize,
 }
 
-/// How many bits of a hash say where it lies.
+/// The number of upper hash bits that determine a position on the ring.
 ///
 /// ```
 /// use althing_ring::{Placement, PointBits, RapidHash, Ring, Settings};
@@ -43,17 +43,19 @@ pub struct Settings {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub enum PointBits {
-    /// The upper 32: what a hash such as CRC-32 has.
+    /// The upper 32 bits, for hashes such as CRC-32.
     ThirtyTwo,
-    /// All that a [`Circle`] keeps of a hash of 64 bits: the upper 44. A million points then have a
-    /// chance of one in thirty that any two of them are at one place, which the order of ids
-    /// settles.
+    /// The upper **44** bits of a 64-bit hash, which is all that a [`Circle`] keeps. Among a
+    /// million points, the chance of any collision is about 1 in 30, and id order resolves it.
+    ///
+    /// [`PointBits::FortyFour`] is the same value under an accurate name. The variant keeps this
+    /// name because serialized rings and `use` declarations contain it.
     #[default]
     SixtyFour,
 }
 
 impl PointBits {
-    /// The bits that count.
+    /// Returns the mask of the significant hash bits.
     #[inline]
     pub(crate) fn mask(self) -> u64 {
         match self {
@@ -64,8 +66,8 @@ impl PointBits {
 }
 
 impl Default for Settings {
-    /// 160 points for each unit of weight, of 64 bits, and no more than 16,777,216 in all, which is
-    /// about 340 MB.
+    /// Returns 160 points per unit of weight, 44-bit positions, and a limit of 16,777,216 points
+    /// (about 340 MB).
     fn default() -> Self {
         Self { points_per_weight: 160, point_bits: PointBits::default(), points_max: points_max() }
     }
@@ -76,7 +78,7 @@ fn points_max() -> usize {
 }
 
 impl Settings {
-    /// The same, with this many points for each unit of weight.
+    /// Sets the number of points per unit of weight.
     ///
     /// ```
     /// use althing_ring::{RapidHash, Ring, RingError, Settings};
@@ -92,7 +94,7 @@ impl Settings {
         Self { points_per_weight, ..self }
     }
 
-    /// The same, with points of this length.
+    /// Sets the number of hash bits that determine a position.
     ///
     /// ```
     /// use althing_ring::{PointBits, RapidHash, Ring, Settings};
@@ -107,7 +109,7 @@ impl Settings {
         Self { point_bits, ..self }
     }
 
-    /// The same, with this many points in all at most.
+    /// Sets the maximum total number of points, capped at [`Circle::POINTS_MAX`].
     ///
     /// ```
     /// use althing_ring::{RapidHash, Ring, RingError, Settings};

@@ -1,8 +1,7 @@
-//! Sorts points by where they lie.
+//! Sorts entries by position with a bucket sort.
 //!
-//! Hashes lie evenly, so that each word can be put close to its place at once, and only neighbours
-//! are left to be compared. The circle is cut into equal stretches for that, and how many words lie
-//! before each of them is known in the end, too.
+//! Hashes are uniform, so a counting sort puts each entry close to its final index, and an
+//! insertion sort finishes the job. The counting sort also yields the start index of each bucket.
 
 use alloc::vec;
 use alloc::vec::Vec;
@@ -10,13 +9,14 @@ use core::hint::select_unpredictable;
 
 use crate::word::{point_of, stretch};
 
-/// How many words are brought to their neighbourhood together, about. Few enough for the second
-/// cache: to put each of more words into its stretch is to wait for memory each time.
+/// Approximate number of entries per partition in the first pass. A partition fits in the L2 cache,
+/// which avoids a cache miss per entry in the second pass.
 const NEIGHBOURS: usize = 1 << 13;
-/// How far a word may be from its place, at most, for the neighbours to be compared one by one.
+/// Maximum number of entries in any bucket for which insertion sort is used.
 const CROWD: u32 = 32;
 
-/// How many of `words` lie before each of `count` stretches, and how many there are.
+/// Returns the start index of each of `count` buckets in sorted order, followed by the number of
+/// entries.
 pub(crate) fn starts(words: &[u64], count: usize) -> Vec<u32> {
     let mut starts = vec![0; count + 1];
     for &word in words {
@@ -30,7 +30,7 @@ pub(crate) fn starts(words: &[u64], count: usize) -> Vec<u32> {
     starts
 }
 
-/// Sorts `words` by point, those of equal ones staying in their order; and their [`starts`].
+/// Stable-sorts `entries` by position and returns their [`bucket_starts`].
 pub(crate) fn sort(words: &mut [u64], count: usize) -> Vec<u32> {
     let neighbourhoods = words.len().div_ceil(NEIGHBOURS);
     let mut near = vec![0; words.len()];
@@ -46,7 +46,7 @@ pub(crate) fn sort(words: &mut [u64], count: usize) -> Vec<u32> {
     starts
 }
 
-/// Brings the words of each stretch together, in the order in which they were.
+/// Copies `entries` to `gathered`, grouped by bucket and in their original order within each.
 fn gather(words: &[u64], mut starts: Vec<u32>, gathered: &mut [u64]) {
     let count = starts.len() - 1;
     for &word in words {
@@ -56,13 +56,12 @@ fn gather(words: &[u64], mut starts: Vec<u32>, gathered: &mut [u64]) {
     }
 }
 
-/// Sorts words that are close to their places: an insertion sort that holds the largest word back.
-/// How neighbours compare nobody can guess. Here it takes no branch to pass the one that is held,
-/// and hardly any word has to go further.
+/// Sorts nearly sorted entries. The largest entry so far is held back, so the unpredictable
+/// comparison with it needs no branch. Few entries have to move further.
 fn settle(words: &mut [u64]) {
     let mut held = 0;
     for end in 0..=words.len() {
-        // Behind the end, the largest one of all drives out the one that is held.
+        // Past the end, a maximal sentinel flushes the held entry.
         let next = words.get(end).copied().unwrap_or(u64::MAX);
         let is_less = next < point_of(held);
         let word = select_unpredictable(is_less, next, held);
@@ -88,7 +87,7 @@ mod tests {
             [|_| u64::MAX, |_| 0, |number| number % 7, |number| !(number << 40), even];
         for length in [0, 1, 2, 3, 4, 63, 10_000, 20_000] {
             for way in ways {
-                // Two at each place, and the slots descend: they tell who came first.
+                // Two entries share each position. Descending slots reveal an unstable sort.
                 let slot = |number| (length - number) as u32;
                 let mut words: Vec<u64> =
                     (0..length).map(|number| word(way(number / 2), slot(number))).collect();

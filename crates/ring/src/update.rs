@@ -1,4 +1,4 @@
-//! Changes to a ring: a node comes, goes or weighs something else.
+//! Incremental ring updates: adding, removing and reweighting nodes.
 
 use alloc::vec::Vec;
 use core::borrow::Borrow;
@@ -12,11 +12,11 @@ use crate::node::{IntoNode, Node};
 use crate::ring::Ring;
 use crate::word::word;
 
-/// How many names of points are written at once.
+/// Number of point names prepared per batch before hashing.
 const NAMES: usize = 16;
 
 impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
-    /// Adds a node. Its keys come from every other node; between those none moves.
+    /// Adds a node. Keys move only to the new node.
     ///
     /// ```
     /// use althing_ring::{Node, Ring, RingError};
@@ -28,7 +28,7 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
     /// ```
     ///
     /// # Errors
-    /// An id that is taken, or more nodes or points than there can be.
+    /// Fails on a duplicate id, too many nodes, or too many points.
     pub fn add(&mut self, node: impl IntoNode<Id = Id>) -> Result<(), RingError> {
         let node = node.into_node();
         if self.roster.find(&node.id).is_some() {
@@ -39,7 +39,7 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
         }
         let points = self.points_of(&node);
         self.check_points((self.circle.len() as u64).saturating_add(points))?;
-        let slot = self.roster.insert(node).expect("the id is not taken");
+        let slot = self.roster.insert(node).expect("the id is unused");
         self.put(slot, 0..points);
         if points > 0 {
             self.join(slot);
@@ -47,7 +47,7 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
         Ok(())
     }
 
-    /// Removes a node and returns it. Its keys go to the others; between those none moves.
+    /// Removes and returns a node. Only its keys move.
     ///
     /// ```
     /// use althing_ring::{Ring, RingError};
@@ -59,7 +59,7 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
     /// ```
     ///
     /// # Errors
-    /// An id that is not in the ring.
+    /// Fails if no node has this id.
     pub fn remove<Q: Ord + ?Sized>(&mut self, id: &Q) -> Result<Node<Id>, RingError>
     where
         Id: Borrow<Q>,
@@ -74,8 +74,8 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
         Ok(self.roster.node(slot).clone())
     }
 
-    /// Changes the weight of a node. Keys move to it or from it, never between others, and no more
-    /// than the change asks for. Weight 0 leaves the node in the ring, owning nothing.
+    /// Changes the weight of a node. Keys move only to or from that node, and only as many as the
+    /// change requires. With weight 0, the node stays in the ring and owns nothing.
     ///
     /// ```
     /// use althing_ring::{Ring, RingError};
@@ -87,7 +87,7 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
     /// ```
     ///
     /// # Errors
-    /// An id that is not in the ring, or more points than there can be.
+    /// Fails if no node has this id, or if the ring would have too many points.
     pub fn set_weight<Q: Ord + ?Sized>(&mut self, id: &Q, weight: u32) -> Result<(), RingError>
     where
         Id: Borrow<Q>,
@@ -113,7 +113,7 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
         Ok(())
     }
 
-    /// Refuses more points than allowed.
+    /// Fails if `needed` exceeds the ring's point limit.
     pub(crate) fn check_points(&self, needed: u64) -> Result<(), RingError> {
         let max = self.settings.points_max;
         if needed > max as u64 {
@@ -122,7 +122,7 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
         Ok(())
     }
 
-    /// How many points a node has.
+    /// Returns the number of points of a node.
     pub(crate) fn points_of(&self, node: &Node<Id>) -> u64 {
         match &node.points {
             _ if node.weight == 0 => 0,
@@ -131,7 +131,7 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
         }
     }
 
-    /// Appends the words of some of a node's points, which are fewer than 2^31.
+    /// Appends the entries for a range of a node's point numbers, which must be below 2^31.
     pub(crate) fn make(&self, slot: u32, points: Range<u64>, words: &mut Vec<u64>) {
         let node = self.roster.node(slot);
         let (first, end) = (points.start as usize, points.end as usize);
@@ -144,8 +144,8 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
         node.id.write_name(&mut name);
         let number = name.len();
         name.extend([0; size_of::<u32>()]);
-        // A processor waits for bytes that it has just written in two pieces, so that some names
-        // are written before the first one is read.
+        // Reading bytes that were just written in two pieces stalls store forwarding, so write a
+        // batch of names before hashing the first.
         let mut names = name.repeat(NAMES);
         for start in (first..end).step_by(NAMES) {
             let count = NAMES.min(end - start);
@@ -158,7 +158,7 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
         }
     }
 
-    /// Puts some of a node's points on the circle.
+    /// Inserts a range of a node's points into the circle.
     fn put(&mut self, slot: u32, points: Range<u64>) {
         let mut words = Vec::new();
         self.make(slot, points, &mut words);
@@ -166,7 +166,7 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
         self.circle.insert(&words, |one, other| self.roster.compare(one, other));
     }
 
-    /// Takes some of a node's points off the circle.
+    /// Removes a range of a node's points from the circle.
     fn take(&mut self, slot: u32, points: Range<u64>) {
         let mut words = Vec::new();
         self.make(slot, points, &mut words);
@@ -174,7 +174,7 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
         self.circle.remove(&words, |one, other| self.roster.compare(one, other));
     }
 
-    /// Counts a node that has points.
+    /// Adds a node that has points to the live count, total weight and failure domains.
     pub(crate) fn join(&mut self, slot: u32) {
         let Node { weight, zone, rack, .. } = self.roster.node(slot);
         self.live += 1;
@@ -182,7 +182,7 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
         self.domains.join(slot, zone.as_ref(), rack.as_ref());
     }
 
-    /// Counts a node no longer.
+    /// Reverses [`Self::add_to_totals`].
     fn leave(&mut self, slot: u32) {
         let Node { weight, zone, rack, .. } = self.roster.node(slot);
         self.live -= 1;

@@ -1,14 +1,14 @@
-//! A point and the slot of its node in one word, so that one load gives both and sorting points is
-//! sorting integers.
+//! Packs a point into one `u64` *entry*: 44 bits of position above 20 bits of slot (node number).
+//! One load reads both, and sorting points is sorting integers.
 
-/// The low bits of a word: a number for the node.
+/// Number of low bits of an entry that hold the slot.
 const SLOT_BITS: u32 = 20;
 const SLOT_MASK: u64 = (1 << SLOT_BITS) - 1;
 
-/// The bits of a hash that count: the upper 44.
+/// Mask of the upper 44 bits of an entry or hash, which hold the position.
 pub(crate) const POINT_MASK: u64 = !SLOT_MASK;
 
-/// How many nodes can be told apart: 1,048,576.
+/// Maximum number of slots: 1,048,576.
 pub(crate) const SLOTS_MAX: usize = 1 << SLOT_BITS;
 
 #[inline]
@@ -27,8 +27,8 @@ pub(crate) fn slot_of(word: u64) -> u32 {
     (word & SLOT_MASK) as u32
 }
 
-/// The stretch of a hash or of a word where the circle is cut into `count` equal ones, and where in
-/// it that lies, in 15 bits.
+/// Returns the bucket of a hash or entry among `count` equal ranges, and its 15-bit offset within
+/// that bucket.
 #[inline]
 pub(crate) fn stretch(hash: u64, count: usize) -> (usize, u16) {
     let place = (hash >> 32) * count as u64;

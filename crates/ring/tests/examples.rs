@@ -1,12 +1,13 @@
-//! Every public item has an example of its own: the documentation is where a library is learned.
+//! Checks that every public item has a doc example.
 
 use std::fs;
 use std::path::Path;
 
 const KINDS: [&str; 7] = ["fn", "struct", "enum", "trait", "type", "const", "async"];
 
-/// The lines, from 1, of public items whose comment has no example. Tests stand last in a file.
-/// What exists only while a feature is off is left out: documentation is built with all of them.
+/// Returns the 1-based line numbers of public items without an example. Stops at the test module.
+/// Skips items that exist only while a feature is off, because docs are built with all features,
+/// and deprecated aliases.
 fn without_example(source: &str) -> Vec<usize> {
     let mut above: Vec<&str> = Vec::new();
     let mut found = Vec::new();
@@ -20,7 +21,7 @@ fn without_example(source: &str) -> Vec<usize> {
         }
         let kind = line.strip_prefix("pub ").and_then(|item| item.split(' ').next());
         if kind.is_some_and(|kind| KINDS.contains(&kind)) {
-            // Of two fences the first opens a block, and one that names a language is no example.
+            // Every other fence opens a block. A block that names a language is not a doctest.
             let mut fences = above.iter().filter(|line| line.starts_with("/// ```")).step_by(2);
             let is_off = above.iter().any(|line| line.starts_with("#[cfg(not(feature"));
             if !is_off && !fences.any(|fence| *fence == "/// ```") {
@@ -33,12 +34,13 @@ fn without_example(source: &str) -> Vec<usize> {
 }
 
 fn check(folder: &Path, missing: &mut Vec<String>) {
-    for entry in fs::read_dir(folder).expect("the sources lie beside the tests") {
+    for entry in fs::read_dir(folder).expect("the source folder exists") {
         let path = entry.expect("the folder can be read").path();
         if path.is_dir() {
             check(&path, missing);
         } else {
-            let lines = without_example(&fs::read_to_string(&path).expect("a source is text"));
+            let lines =
+                without_example(&fs::read_to_string(&path).expect("the source file is UTF-8"));
             missing.extend(lines.iter().map(|line| format!("{}:{line}", path.display())));
         }
     }

@@ -1,4 +1,4 @@
-//! Every key of every vector, as the real programs answered it on Debian 12.
+//! Compares owners with test vectors recorded from the real programs on Debian 12.
 
 use althing_ring::formats::{Continuum, Format, Server};
 
@@ -6,13 +6,13 @@ fn servers(texts: &[&str]) -> Vec<Server> {
     texts.iter().map(|text| text.parse().expect("a server")).collect()
 }
 
-/// Rows are `key,hash,server,position` under a line of headings.
+/// Checks CSV vectors with a header line and rows of `key,hash,server,position`.
 fn agrees(format: Format, texts: &[&str], vectors: &str) {
     let continuum = Continuum::new(format, servers(texts)).expect("a real configuration");
     let mut rows = 0;
     for row in vectors.lines().skip(1) {
         let fields: Vec<&str> = row.split(',').collect();
-        let [key, _, server, position] = fields[..] else { panic!("no row: {row}") };
+        let [key, _, server, position] = fields[..] else { panic!("malformed row: {row}") };
         let owner = continuum.owner(key.as_bytes()).expect("the key is not empty");
         assert_eq!(owner.label(), server, "{format}: {key}");
         let expected = position.parse().expect("a number");
@@ -22,8 +22,8 @@ fn agrees(format: Format, texts: &[&str], vectors: &str) {
     assert_eq!(rows, 200, "{format}");
 }
 
-/// Rows are `key,server` under a line of headings, the key in hexadecimal digits: bytes that are no
-/// ASCII, which are negative numbers to these programs.
+/// Checks CSV vectors with a header line and rows of `key,server`. Keys are hex-encoded and contain
+/// non-ASCII bytes, which these programs treat as negative.
 fn agrees_in_bytes(format: Format, texts: &[&str], vectors: &str) {
     let continuum = Continuum::new(format, servers(texts)).expect("a real configuration");
     let mut rows = 0;

@@ -1,10 +1,10 @@
-//! Whatever comes in: an error or a sound answer, never a panic.
+//! Checks that arbitrary input gives an error or a valid result, never a panic.
 
 use althing_ring::formats::{Continuum, ContinuumError, Format, POINTS_MAX, Server};
 use althing_ring::{Jump, Maglev, Memento, MultiProbe, Node, Placement, Rendezvous, RingError};
 use proptest::prelude::*;
 
-/// Text that looks like a server, more or less.
+/// Generates valid and almost valid server text.
 fn server_text() -> impl Strategy<Value = String> {
     prop_oneof![
         "[a-c]?@?[0-9a-f.:]{0,12}(:[0-9]{1,6})?(=[0-9]{1,3})?",
@@ -13,7 +13,7 @@ fn server_text() -> impl Strategy<Value = String> {
     ]
 }
 
-/// Servers that no text was needed for. Weights are small, or more than can be.
+/// Generates servers without the parser's validation. Weights are small or close to `u32::MAX`.
 fn server() -> impl Strategy<Value = Server> {
     let weight = prop_oneof![4 => 0..200_u32, 1 => (u32::MAX - 9)..=u32::MAX];
     (server_text(), proptest::option::of("[a-z]{0,90}"), weight).prop_map(
@@ -68,7 +68,7 @@ proptest! {
         hashes in proptest::collection::vec(any::<u64>(), 1..20),
         count in 0..50_usize,
     ) {
-        // A hash that only ever sets its lowest few bits, down to none at all.
+        // A poor hasher that sets only its lowest `kept_bits` bits, possibly none.
         let mask = u64::MAX.checked_shr(64 - kept_bits).unwrap_or(0);
         let hasher = move |bytes: &[u8]| {
             bytes.iter().fold(0, |hash: u64, byte| hash.wrapping_mul(31) ^ u64::from(*byte)) & mask

@@ -1,4 +1,4 @@
-//! The example on real memcached processes, run as a test.
+//! Runs the memcached example against real memcached processes.
 
 use std::io::Write as _;
 use std::path::PathBuf;
@@ -10,7 +10,7 @@ mod server;
 #[path = "../examples/memcached/story.rs"]
 mod story;
 
-/// The program, or a note that the test is skipped.
+/// Returns the path of memcached, or reports the test as skipped.
 fn memcached(test: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&path)

@@ -1,4 +1,4 @@
-//! A ring as data: what comes back is what went out, and what is wrong is refused.
+//! Tests serde round trips and the rejection of invalid data.
 
 use althing_ring::{KeyHasher, Md5, Node, Ring, Settings};
 
@@ -11,7 +11,7 @@ fn ring() -> Ring<String> {
 #[test]
 fn a_ring_that_is_read_is_the_one_that_was_written() {
     let text = serde_json::to_string(&ring()).expect("a ring can be written");
-    let read: Ring<String> = serde_json::from_str(&text).expect("and read");
+    let read: Ring<String> = serde_json::from_str(&text).expect("the ring deserializes");
     assert_eq!(read, ring());
     assert_eq!(read.replicas("key", 3), ring().replicas("key", 3));
 }

@@ -1,4 +1,4 @@
-//! What every algorithm keeps, and what each of them promises beyond that.
+//! Tests the guarantees shared by all algorithms, and those specific to each.
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use althing_ring::{
 
 type Any = Box<dyn Placement<u32>>;
 
-/// What algorithm, with a table of at least so many places where it has one.
+/// The algorithm under test.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
     Ring,
@@ -61,7 +61,7 @@ fn loads(owners: &[u32]) -> BTreeMap<u32, f64> {
     loads
 }
 
-/// Keys whose owner changed although neither the old one nor the new one is `changed`.
+/// Counts the keys that moved between two nodes other than `changed`.
 fn moved_between_others(before: &[u32], after: &[u32], changed: u32) -> usize {
     let pairs = before.iter().zip(after);
     pairs.filter(|(old, new)| old != new && **old != changed && **new != changed).count()
@@ -98,7 +98,7 @@ fn equal_ids_and_too_much_weight_are_refused() {
             "{kind:?}: {many:?}"
         );
     }
-    // Rendezvous hashing has no points that a weight could ask for.
+    // Rendezvous hashing has no points, so it accepts any weight.
     let heavy = vec![Node::new(1).weight(u32::MAX), Node::new(2).weight(u32::MAX)];
     assert_eq!(build(R, heavy).expect("two nodes").live_nodes(), 2);
 }
@@ -128,7 +128,7 @@ fn replicas_are_distinct_and_begin_with_the_owner() {
 fn the_shares_are_as_even_as_each_can_make_them() {
     const KEYS: u64 = 200_000;
     const NODES: u32 = 100;
-    // The standard deviation that chance alone leaves, of a node's share.
+    // Relative standard deviation of a node's share under random assignment.
     let floor = (f64::from(NODES) / KEYS as f64).sqrt();
     for (kind, deviation_max, peak_max) in [
         (R, 1.2 * floor, 1.1),
@@ -191,7 +191,7 @@ fn a_node_that_goes_moves_its_keys_and_others_only_in_maglev() {
         let after = owners(&*build(kind, left).expect("ninety-nine nodes"), KEYS);
         assert!(after.iter().all(|owner| *owner != gone), "{kind:?}");
         let needless = moved_between_others(&before, &after, gone);
-        println!("{kind:?}: {needless} of {KEYS} moved without need");
+        println!("{kind:?}: {needless} of {KEYS} moved needlessly");
         if kind == M {
             assert!((500..2_500).contains(&needless), "{needless}");
         } else {
@@ -212,16 +212,16 @@ fn maglev_moves_some_keys_in_vain_and_nearly_all_in_a_table_of_another_size() {
         left.remove(41);
         moved_between_others(&table(places_before, equal(100)), &table(places_after, left), 41)
     };
-    // One in a hundred has to move.
+    // The necessary moves are 1% of the keys, or 1,000.
     let (small, large) = (needless(10_007, 10_007), needless(65_537, 65_537));
     let resized = needless(10_007, 65_537);
     println!(
-        "Maglev: {small} in vain of 10,007 places, {large} of 65,537, {resized} from one to other"
+        "Maglev needless moves: {small} at size 10,007, {large} at 65,537, {resized} on resize"
     );
     assert!((500..2_500).contains(&small), "{small}");
     assert!((500..2_500).contains(&large), "{large}");
     assert!(resized > 90_000, "{resized}");
-    // By itself the size stays until the weight has doubled.
+    // The automatic size changes only when the total weight doubles.
     let places = |count| Maglev::new(equal(count)).expect("nodes").places();
     assert_eq!(
         [places(1), places(655), places(656), places(1_310)],
@@ -310,7 +310,7 @@ fn memento_moves_nothing_in_vain_through_a_long_life() {
     let mut before = owners(&memento, KEYS);
     for (step, draw) in (0_u32..).zip(hashes(300)) {
         let next = 60 + step;
-        // Down to a handful, then up again.
+        // Shrink to a few nodes, then grow again.
         let grows = if step < 60 { false } else { draw % 5 < 3 };
         let changed = if grows || present.len() < 4 {
             memento.add(Node::new(next).weight(1 + step % 3)).expect("a new node");
@@ -327,7 +327,7 @@ fn memento_moves_nothing_in_vain_through_a_long_life() {
         assert_eq!(memento.live_nodes(), present.len());
         before = after;
     }
-    // And the shares are still as even as chance allows, for each weight.
+    // Shares still match the weights, within random variation.
     let mean = KEYS as f64 / present.iter().map(|id| weight_of(*id)).sum::<f64>();
     for (id, load) in loads(&before) {
         let fair = mean * weight_of(id);

@@ -1,4 +1,4 @@
-//! The balancer over services that are full, that fail, that take their time.
+//! Tests the balancer with full, failing and slow services.
 
 use std::collections::BTreeMap;
 use std::future::{Future, Ready, ready};
@@ -15,7 +15,7 @@ use tower::{Service, ServiceBuilder, ServiceExt};
 
 const NODES: [&str; 5] = ["a", "b", "c", "d", "e"];
 
-/// A node of the tests: what it does is set from outside.
+/// A mock service whose behavior the test controls.
 #[derive(Clone, Debug)]
 struct Server {
     name: &'static str,
@@ -88,7 +88,7 @@ fn keys(count: usize) -> impl Iterator<Item = String> {
     (0..count).map(|number| format!("user:{number}"))
 }
 
-/// Counts how often it is woken.
+/// A waker that counts its wake-ups.
 #[derive(Default)]
 struct Alarm(AtomicUsize);
 
@@ -134,7 +134,7 @@ async fn what_a_full_node_owns_goes_to_the_next_and_comes_back() {
     let mut balance = balance(servers.clone());
     for key in keys(50) {
         let order: Vec<&str> = balance.ring().replicas(&key, 3).into_iter().copied().collect();
-        // The first is asked anew once it has taken the request that it is ready for.
+        // A node is polled again only after it has served the request it was ready for.
         assert_eq!(ask(&mut balance, &key).await, Ok(order[0]));
         servers[order[0]].full(true);
         assert_eq!(ask(&mut balance, &key).await, Ok(order[1]));
@@ -157,15 +157,15 @@ fn with_all_nodes_full_it_is_not_ready_and_is_woken_when_one_is() {
     assert_eq!(alarm.0.load(Ordering::SeqCst), 0);
     servers["c"].full(false);
     assert_eq!(alarm.0.load(Ordering::SeqCst), 1);
-    // It asks twice before it takes somebody for busy.
+    // The balancer polls twice before it marks a node as busy.
     assert_eq!(is_ready(&mut balance, &waker), None);
     assert_eq!(is_ready(&mut balance, &waker), Some(Ok(())));
-    // Whatever the key, there is but one to take it.
+    // Only one node is ready, so it gets every key.
     let answer = pin!(balance.call("user:1".to_owned()));
     assert_eq!(poll(answer), Poll::Ready(Ok("c")));
 }
 
-/// Answers when a permit is there.
+/// A service that responds once it gets a semaphore permit.
 #[derive(Clone)]
 struct Slow(&'static str, Arc<Semaphore>);
 
@@ -203,10 +203,10 @@ fn one_key_that_everybody_asks_for_fills_no_node_beyond_its_bound() {
     }
     let loads: BTreeMap<&str, u64> = balance.loads().map(|(id, load)| (*id, load)).collect();
     assert_eq!(loads.values().sum::<u64>(), REQUESTS as u64);
-    // The first four in the order of the key are as full as they may be.
+    // The first four replicas of the key are at their bound.
     assert!(order[..4].iter().all(|id| loads[id] == 50), "{order:?} {loads:?}");
 
-    // Some are answered, the others given up: nobody has anything left.
+    // Complete some requests and cancel the rest. All loads return to zero.
     permits.add_permits(20);
     for answer in answers.iter_mut().take(20) {
         assert!(poll(Pin::new(answer)).is_ready());
@@ -236,7 +236,7 @@ fn limits_of_the_nodes_make_one_limit_and_an_end_wakes() {
     let permits = Arc::new(Semaphore::new(0));
     let limited =
         NODES.map(|name| (name, ConcurrencyLimit::new(Slow(name, Arc::clone(&permits)), 2)));
-    // With so much slack only the nodes' own limits count.
+    // With maximal slack, only the nodes' concurrency limits apply.
     let mut balance = balance(BTreeMap::from(limited)).slack_percent(u16::MAX);
     let alarm = Arc::new(Alarm::default());
     let waker = Waker::from(Arc::clone(&alarm));
@@ -256,7 +256,7 @@ fn limits_of_the_nodes_make_one_limit_and_an_end_wakes() {
 
 #[test]
 fn a_bound_alone_makes_it_wait_and_an_end_wakes_it() {
-    // Of two nodes one is full by itself; the other may not take all.
+    // Node a reaches its concurrency limit, and the load bound stops node b.
     let permits = Arc::new(Semaphore::new(0));
     let services = ["a", "b"].map(|name| {
         let limit = if name == "a" { 1 } else { 100 };
@@ -276,7 +276,7 @@ fn a_bound_alone_makes_it_wait_and_an_end_wakes_it() {
     assert_eq!(is_ready(&mut balance, &waker), Some(Ok(())));
 }
 
-/// What the balancer keeps for the next request would otherwise be missing for the retry.
+/// The balancer must release the permit that it reserved, or the retry would wait for it.
 #[test]
 fn a_retry_finds_the_place_that_was_kept() {
     let servers = BTreeMap::from(["a", "b"].map(|name| (name, Server::new(name))));
@@ -290,7 +290,9 @@ fn a_retry_finds_the_place_that_was_kept() {
     for _ in 0..3 {
         assert_eq!(is_ready(&mut balance, Waker::noop()), Some(Ok(())));
         let mut answer = pin!(balance.call("hot".to_owned()));
-        let Poll::Ready(Ok(name)) = poll(answer.as_mut()) else { panic!("it waits: {answer:?}") };
+        let Poll::Ready(Ok(name)) = poll(answer.as_mut()) else {
+            panic!("the retry is blocked: {answer:?}")
+        };
         assert_ne!(name, failing);
     }
 }
@@ -303,7 +305,7 @@ fn a_retry_is_before_the_balancer_in_the_line_of_a_busy_node() {
         ["a", "b"].map(|name| (name, ConcurrencyLimit::new(Slow(name, permits.clone()), 1)));
     let key: Key = String::clone;
     let mut balance = Balance::new(ring, services, key).attempts(2).slack_percent(1000);
-    // The owner is busy, and so the other one; then both are, and the balancer stands in line.
+    // Fill both nodes, so that the balancer queues for their permits.
     let mut answers = Vec::new();
     while let Some(Ok(())) = is_ready(&mut balance, Waker::noop()) {
         answers.push(Box::pin(balance.call("hot".to_owned())));
@@ -315,7 +317,7 @@ fn a_retry_is_before_the_balancer_in_the_line_of_a_busy_node() {
     assert_eq!(is_ready(&mut balance, Waker::noop()), Some(Ok(())));
 }
 
-/// A node whose answers are counted, as those of a channel are.
+/// A service that consumes tokio's cooperative budget in `poll_ready`, as a channel does.
 #[derive(Clone)]
 struct Counted(Server);
 
@@ -334,11 +336,11 @@ impl Service<String> for Counted {
     }
 }
 
-/// Of so many nodes not all can answer at once.
+/// The cooperative budget runs out before all nodes are polled.
 #[tokio::test]
 async fn hundreds_of_nodes_get_what_is_theirs_with_retries_too() {
     let names: Vec<_> = (0..300).map(|number| &*format!("n{number:03}").leak()).collect();
-    // A task has 128 answers at a time.
+    // A tokio task has a budget of 128 operations per poll.
     for (count, attempts) in [(300, 1), (300, 2), (257, 2), (129, 2), (128, 2)] {
         let services = names[..count].iter().map(|name| (*name, Counted(Server::new(name))));
         let mut balance = balance(services.collect()).attempts(attempts);
@@ -346,7 +348,7 @@ async fn hundreds_of_nodes_get_what_is_theirs_with_retries_too() {
             let owner = *balance.ring().owner(&key).expect("there are nodes");
             let answer = ask(&mut balance, &key).await;
             assert_eq!(answer, Ok(owner), "{count} nodes, {attempts} attempts");
-            // As where there is a network, which takes its time.
+            // Yield, as a network round trip would.
             tokio::task::yield_now().await;
         }
     }
@@ -360,14 +362,14 @@ fn who_is_not_reached_yet_has_no_share_to_carry() {
         (name, ConcurrencyLimit::new(Slow(name, Arc::clone(&permits)), limit))
     });
     let mut balance = balance(BTreeMap::from(services));
-    // It asks twice before it takes somebody for busy.
+    // The balancer polls twice before it marks a node as busy.
     assert_eq!(is_ready(&mut balance, Waker::noop()), None);
     let mut answers = Vec::new();
     for _ in 0..50 {
         assert_eq!(is_ready(&mut balance, Waker::noop()), Some(Ok(())), "{balance:?}");
         answers.push(balance.call("hot".to_owned()));
     }
-    // Where there is nobody else, it is waited for.
+    // With no other node left, the balancer waits for the one that is not ready.
     balance.remove(&"b");
     assert_eq!(is_ready(&mut balance, Waker::noop()), None);
 }
@@ -376,7 +378,7 @@ fn who_is_not_reached_yet_has_no_share_to_carry() {
 fn those_that_work_share_what_the_others_cannot_take() {
     let servers = BTreeMap::from(["a", "b"].map(|name| (name, Server::new(name))));
     servers["b"].set.is_broken.store(true, Ordering::SeqCst);
-    // One that has no place on the ring, and one that has no service.
+    // Node c has no points, and node d has no service.
     let nodes = ["a", "b", "c", "d"].map(|name| match name {
         "c" => Node::new(name).points([]),
         _ => Node::new(name),
@@ -460,7 +462,7 @@ fn a_retry_passes_over_who_is_full_or_waits_if_all_are() {
     let answer = pin!(balance.call("key".to_owned()));
     assert_eq!(poll(answer), Poll::Ready(Ok(order[2])));
 
-    // It asks twice before it takes somebody for busy.
+    // The balancer polls twice before it marks a node as busy.
     assert_eq!(is_ready(&mut balance, Waker::noop()), None);
     assert_eq!(is_ready(&mut balance, Waker::noop()), Some(Ok(())));
     order[2..].iter().for_each(|name| servers[name].full(true));
@@ -481,7 +483,7 @@ async fn a_broken_node_is_passed_over_until_it_is_replaced() {
     let order: Vec<&str> = balance.ring().replicas("key", 2).into_iter().copied().collect();
     servers[order[0]].set.is_broken.store(true, Ordering::SeqCst);
     assert_eq!(ask(&mut balance, "key").await, Ok(order[1]));
-    // It is not asked again, even if it would work.
+    // A failed node is not polled again, even after it recovers.
     servers[order[0]].set.is_broken.store(false, Ordering::SeqCst);
     assert_eq!(ask(&mut balance, "key").await, Ok(order[1]));
     balance.insert(order[0], Server::new(order[0])).expect("it is in the ring");

@@ -1,5 +1,5 @@
-//! A client of several memcached servers: `set` and `get` in memcached's text protocol, to the
-//! server that libmemcached would ask.
+//! A sharding memcached client. It sends `set` and `get` in the text protocol to the server that
+//! libmemcached would choose.
 
 use std::collections::BTreeMap;
 use std::io::{self, BufRead as _, BufReader, Read as _, Write as _};
@@ -7,29 +7,27 @@ use std::net::TcpStream;
 
 use althing_ring::formats::{Continuum, ContinuumError, Format, Server};
 
-/// Bytes of a value, beyond which an answer is not believed.
+/// Maximum size of a value in a response, in bytes.
 const VALUE_BYTES_MAX: usize = 1 << 20;
 
-/// Servers and the connections to them, which are made when they are needed.
+/// A client for several servers. Connects to each server on first use.
 pub(crate) struct Client {
     continuum: Continuum,
     connections: BTreeMap<usize, BufReader<TcpStream>>,
 }
 
 impl Client {
-    /// A client of servers at these addresses.
     pub(crate) fn new(addresses: &[String]) -> Result<Self, ContinuumError> {
         let servers = addresses.iter().map(Server::new).collect();
         let continuum = Continuum::new(Format::LibmemcachedWeighted, servers)?;
         Ok(Self { continuum, connections: BTreeMap::new() })
     }
 
-    /// The address of the server that has `key`.
+    /// Returns the address of the server that owns `key`.
     pub(crate) fn owner(&self, key: &str) -> &str {
-        self.continuum.owner(key.as_bytes()).expect("libmemcached has an owner for all").address()
+        self.continuum.owner(key.as_bytes()).expect("every key has an owner").address()
     }
 
-    /// Stores a value.
     pub(crate) fn set(&mut self, key: &str, value: &[u8]) -> io::Result<()> {
         let mut request = format!("set {key} 0 0 {}\r\n", value.len()).into_bytes();
         request.extend_from_slice(value);
@@ -40,7 +38,7 @@ impl Client {
         })
     }
 
-    /// Reads a value; `None` if the server does not have it.
+    /// Returns the value of `key`, or `None` on a cache miss.
     pub(crate) fn get(&mut self, key: &str) -> io::Result<Option<Vec<u8>>> {
         self.ask(key, format!("get {key}\r\n").as_bytes(), |connection| {
             let head = line(connection)?;
@@ -62,8 +60,8 @@ impl Client {
         })
     }
 
-    /// Sends a request to the server of `key`. After an error nobody knows what the next bytes on
-    /// the connection mean, so that it is closed.
+    /// Sends a request to the owner of `key` and parses the response. An error closes the
+    /// connection, because unread bytes may remain on it.
     fn ask<T>(
         &mut self,
         key: &str,
@@ -71,7 +69,7 @@ impl Client {
         answer: impl Fn(&mut BufReader<TcpStream>) -> io::Result<T>,
     ) -> io::Result<T> {
         let position = self.continuum.owner_position(key.as_bytes());
-        let position = position.expect("libmemcached has an owner for all");
+        let position = position.expect("every key has an owner");
         let mut connection = match self.connections.remove(&position) {
             Some(connection) => connection,
             None => connect(self.continuum.servers()[position].address())?,
@@ -89,7 +87,7 @@ fn connect(address: &str) -> io::Result<BufReader<TcpStream>> {
     Ok(BufReader::new(stream))
 }
 
-/// A line of an answer without its end.
+/// Reads one response line and strips its CRLF.
 fn line(connection: &mut BufReader<TcpStream>) -> io::Result<String> {
     let mut line = String::new();
     connection.by_ref().take(1_024).read_line(&mut line)?;

@@ -1,7 +1,7 @@
-//! A client that shares keys out over several memcached servers, as libmemcached does: it starts
-//! five of them, stores keys, kills one, and shows that only the keys of that one are gone.
+//! Shards keys over memcached servers as libmemcached does. Starts five servers, stores keys, kills
+//! one server, and shows that only its keys are lost.
 //!
-//! `cargo run -p althing-ring --example memcached`, with Debian's package memcached installed.
+//! Install memcached, then run `cargo run -p althing-ring --example memcached`.
 
 mod client;
 mod server;

@@ -1,4 +1,4 @@
-//! A memcached process on this machine.
+//! Starts and stops a local memcached process.
 
 use std::io::{self, BufRead as _, BufReader, Write as _};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
@@ -7,21 +7,20 @@ use std::process::{Child, Command, Stdio};
 use std::thread;
 use std::time::Duration;
 
-/// How often a server is asked whether it answers, and how long until the next time: together far
-/// more than any needs.
+/// Maximum number of readiness checks while a server starts.
 const ASKED_MAX: u32 = 1_000;
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// One server; killed when dropped.
+/// A running memcached process. Dropping it kills the process.
 pub(crate) struct Memcached {
     process: Child,
     address: String,
 }
 
 impl Memcached {
-    /// Starts the program on a port that is free and waits until it answers.
+    /// Starts `program` on a free port and waits until it responds.
     pub(crate) fn start(program: &Path) -> io::Result<Self> {
-        // Between the search for a port and the start another process may take it.
+        // Retry, because another process can take the port before memcached binds it.
         for _ in 0..10 {
             if let Some(server) = Self::try_start(program)? {
                 return Ok(server);
@@ -30,10 +29,10 @@ impl Memcached {
         Err(io::Error::other("memcached failed to start"))
     }
 
-    /// `None` if the process ended before it answered.
+    /// Returns `None` if the process exits or does not respond in time.
     fn try_start(program: &Path) -> io::Result<Option<Self>> {
         let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0))?.local_addr()?.port();
-        // For root, memcached wants to be told whom to run as; anybody else runs as himself.
+        // memcached requires `-u` when run as root, and ignores it otherwise.
         let process = Command::new(program)
             .args(["-l", "127.0.0.1", "-U", "0", "-t", "1", "-m", "16", "-u", "root"])
             .args(["-p", &port.to_string()])
@@ -54,7 +53,7 @@ impl Memcached {
         Ok(None)
     }
 
-    /// Whether who answers at the address is this process.
+    /// Checks that the server at `address` reports the pid of the child process.
     fn is_it(&self) -> io::Result<bool> {
         let mut stream = TcpStream::connect(&self.address)?;
         stream.write_all(b"stats\r\nquit\r\n")?;
@@ -63,12 +62,11 @@ impl Memcached {
         Ok(lines.any(|line| line.is_ok_and(|line| line == pid)))
     }
 
-    /// Where it listens.
     pub(crate) fn address(&self) -> &str {
         &self.address
     }
 
-    /// Kills it, as a crash would, and waits until it is gone.
+    /// Kills the process, simulating a crash, and waits for it to exit.
     pub(crate) fn kill(&mut self) -> io::Result<()> {
         self.process.kill()?;
         self.process.wait().map(|_| ())
@@ -77,12 +75,12 @@ impl Memcached {
 
 impl Drop for Memcached {
     fn drop(&mut self) {
-        // It may be gone already; that is as good.
+        // Ignore the error: the process may have exited already.
         let _ = self.kill();
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "another process needs its time to start")]
+#[expect(clippy::disallowed_methods, reason = "waits for a child process to start")]
 fn pause() {
     thread::sleep(PAUSE);
 }

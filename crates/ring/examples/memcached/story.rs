@@ -1,4 +1,4 @@
-//! What happens to keys on several servers when one of them dies.
+//! The example's scenario: stores keys on several servers, kills one, and counts the lost keys.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -7,25 +7,25 @@ use std::path::Path;
 use super::client::Client;
 use super::server::Memcached;
 
-/// How it went.
+/// Key counts from one run of the scenario.
 pub(crate) struct Told {
-    /// How many keys each server got, by its address.
+    /// Number of keys stored on each server, by address.
     pub(crate) stored: BTreeMap<String, usize>,
-    /// The server that was killed.
+    /// Address of the killed server.
     pub(crate) killed: String,
-    /// Keys that were found where they had been stored.
+    /// Keys still readable after the kill.
     pub(crate) kept: usize,
-    /// Keys that nobody could read any more.
+    /// Keys unreadable after the kill.
     pub(crate) lost: usize,
-    /// Lost keys, which have another owner among the servers that are left.
+    /// Lost keys that have a new owner among the remaining servers.
     pub(crate) moved: usize,
-    /// Keys that were not lost and have another owner nevertheless.
+    /// Keys that changed owner although their server is still running.
     pub(crate) moved_in_vain: usize,
-    /// Keys that were found once the lost ones were stored again.
+    /// Keys readable after the lost ones were stored again.
     pub(crate) found_again: usize,
 }
 
-/// Stores keys on so many servers and kills one.
+/// Starts `servers` memcached processes, stores `keys` keys, and kills one process.
 pub(crate) fn tell(program: &Path, servers: usize, keys: usize) -> Result<Told, Box<dyn Error>> {
     let mut servers =
         (0..servers).map(|_| Memcached::start(program)).collect::<Result<Vec<_>, _>>()?;

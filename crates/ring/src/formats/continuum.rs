@@ -1,4 +1,4 @@
-//! The servers of a configuration on the circle of a format.
+//! Builds the ring of another program from its server list.
 
 use alloc::borrow::ToOwned as _;
 use alloc::string::{String, ToString as _};
@@ -8,8 +8,8 @@ use core::fmt;
 use super::{Format, Server, ketama, libmemcached, nginx, twemproxy};
 use crate::circle::{Circle, hash_of_u32};
 
-/// Points that a continuum holds at most, eight bytes each: 104,857 servers of weight 1. Without a
-/// bound a weight of a few million takes all the memory there is.
+/// Maximum number of points in a continuum, enough for 104,857 servers of weight 1. The limit keeps
+/// a large weight from exhausting memory.
 ///
 /// ```
 /// # use althing_ring::formats::{Continuum, ContinuumError, Format, Server};
@@ -19,9 +19,10 @@ use crate::circle::{Circle, hash_of_u32};
 /// ```
 pub const POINTS_MAX: u64 = 1 << 24;
 
-/// Who owns a key, in the eyes of another program.
+/// A hash ring that maps keys to the same servers as nginx, libmemcached or twemproxy.
 ///
-/// The order of the servers is that of the configuration. It decides where two share a point.
+/// Servers are in configuration order. If two share a point, the earlier one owns it; twemproxy's
+/// formats decide by name instead.
 ///
 /// ```
 /// # use althing_ring::formats::{Continuum, Format, Server};
@@ -37,8 +38,8 @@ pub struct Continuum {
     circle: Circle,
 }
 
-/// Why servers make no continuum. The input is to blame, and the program in question would refuse
-/// it, too, or do what nobody can repeat.
+/// An invalid server list. The original program would also reject it, or would behave in a way that
+/// cannot be reproduced.
 ///
 /// ```
 /// # use althing_ring::formats::{Continuum, ContinuumError, Format, Server};
@@ -49,31 +50,31 @@ pub struct Continuum {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ContinuumError {
-    /// There is no server.
+    /// The server list is empty.
     NoServers,
-    /// A server without a host or a path, or with an empty name.
+    /// A server has no host or path, or has an empty name.
     NoAddress,
-    /// A server of this label has the weight 0.
+    /// The server with this label has weight 0.
     ZeroWeight(String),
-    /// Two servers of this label: by its name, by its address, or by what is hashed of it.
+    /// The server with this label has the same label or hash input as another server.
     Duplicate(String),
-    /// An IPv6 address without brackets, whose port nobody can tell from the rest.
+    /// An IPv6 address has no brackets, so its port is ambiguous.
     Ambiguous(String),
-    /// The address has no port, or one that the program does not take.
+    /// The port of this server is missing, or invalid for the format.
     Port(String),
-    /// twemproxy hashes no more than 85 bytes of a name and a number in a way that can be repeated.
+    /// The server name and point number exceed the 85 bytes that twemproxy hashes reproducibly.
     TooLong(String),
-    /// All weights together are more than a 32-bit number, in which twemproxy adds them up.
+    /// The total weight overflows twemproxy's 32-bit sum.
     TooHeavy,
-    /// There would be so many points, and [`POINTS_MAX`] are allowed.
+    /// The servers need this number of points, which exceeds [`POINTS_MAX`].
     TooManyPoints(u64),
 }
 
 impl Continuum {
-    /// Draws the points of `servers`, which stand in the order of the configuration.
+    /// Computes the points of `servers`, which must be in configuration order.
     ///
     /// # Errors
-    /// When the servers are none, contradict each other, or are too many; see [`ContinuumError`].
+    /// Fails if the list is empty or too large, or has invalid or duplicate servers.
     ///
     /// ```
     /// # use althing_ring::formats::{Continuum, ContinuumError, Format};
@@ -90,17 +91,18 @@ impl Continuum {
             Format::Libmemcached | Format::LibmemcachedWeighted => ketama_points(&servers, &names)?,
             Format::TwemproxyMd5 | Format::TwemproxyFnv1a64 => twemproxy_points(&servers, &names)?,
         };
-        // A stable sort: of equal points the first in the configuration stays the first.
+        // The sort is stable, so colliding points stay in server order.
         points.sort_by_key(|(point, _)| *point);
         if format == Format::Nginx {
             points.dedup_by_key(|(point, _)| *point);
         }
         let places = points.into_iter().map(|(point, position)| (hash_of_u32(point), position));
-        let circle = Circle::new(places).expect("it holds more points and servers than are let in");
+        let circle = Circle::new(places).expect("the limits were checked above");
         Ok(Self { format, servers, circle })
     }
 
-    /// The server that gets `key`; `None` for an empty key in nginx, which deals such out in turn.
+    /// Returns the server that owns `key`. Returns `None` for an empty key in the nginx format,
+    /// because nginx routes those round-robin.
     ///
     /// ```
     /// # use althing_ring::formats::{Continuum, Format, Server};
@@ -114,7 +116,7 @@ impl Continuum {
         self.owner_position(key).map(|position| &self.servers[position])
     }
 
-    /// As [`Self::owner`], but the position of the server in the configuration, from 0.
+    /// Like [`Self::owner`], but returns the index of the server in the configuration.
     ///
     /// ```
     /// # use althing_ring::formats::{Continuum, Format, Server};
@@ -128,12 +130,12 @@ impl Continuum {
         Some(slot as usize)
     }
 
-    /// The servers of one point after the other, from that of the owner of `key` once around the
-    /// circle. A server shows again with each of its points.
+    /// Returns the server of every point, going once around the ring from the owner of `key`. A
+    /// server appears once per point.
     ///
-    /// nginx goes this way past servers that are down or failed, 21 points far, before it deals the
-    /// request out in turn. (libmemcached and twemproxy draw all points anew where they eject
-    /// a server: build another continuum for that.)
+    /// nginx skips servers that are down or failed in this order, and falls back to round-robin
+    /// after 21 points. libmemcached and twemproxy recompute all points when they eject a server;
+    /// build a new continuum to match that.
     ///
     /// ```
     /// # use althing_ring::formats::{Continuum, Format, Server};
@@ -149,13 +151,13 @@ impl Continuum {
         walk.into_iter().flatten().map(|position| &self.servers[position as usize])
     }
 
-    /// The place of a key; `None` where it has none.
+    /// Returns the hash of a key, or `None` for an empty key in the nginx format.
     fn hash(&self, key: &[u8]) -> Option<u64> {
         let has_place = self.format != Format::Nginx || !key.is_empty();
         has_place.then(|| hash_of_u32(self.format.hash(key)))
     }
 
-    /// Whose points these are.
+    /// Returns the format that this continuum reproduces.
     ///
     /// ```
     /// # use althing_ring::formats::{Continuum, Format, Server};
@@ -168,7 +170,7 @@ impl Continuum {
         self.format
     }
 
-    /// The servers, in the order of the configuration.
+    /// Returns the servers in configuration order.
     ///
     /// ```
     /// # use althing_ring::formats::{Continuum, Format, Server};
@@ -181,7 +183,7 @@ impl Continuum {
         &self.servers
     }
 
-    /// All points in order, each with the position of its server.
+    /// Returns all points in ascending order, each with the index of its server.
     ///
     /// ```
     /// # use althing_ring::formats::{Continuum, Format, Server};
@@ -194,10 +196,10 @@ impl Continuum {
     }
 }
 
-/// Points with the positions of their servers.
+/// Pairs of a 32-bit position and a server index.
 type Points = Vec<(u32, u32)>;
 
-/// What no format takes.
+/// Rejects server lists that are invalid in every format.
 fn check(servers: &[Server]) -> Result<(), ContinuumError> {
     if servers.is_empty() {
         return Err(ContinuumError::NoServers);
@@ -214,7 +216,7 @@ fn check(servers: &[Server]) -> Result<(), ContinuumError> {
             return Err(ContinuumError::Ambiguous(label()));
         }
     }
-    // No server has fewer than 156 points at the mean weight, so that this many never pass.
+    // A longer list would exceed the point limit anyway, so reject it before sorting.
     bounded(servers.len() as u64)?;
     let mut labels: Vec<&str> = servers.iter().map(Server::label).collect();
     labels.sort_unstable();
@@ -228,7 +230,7 @@ fn bounded(points: u64) -> Result<(), ContinuumError> {
     if points <= POINTS_MAX { Ok(()) } else { Err(ContinuumError::TooManyPoints(points)) }
 }
 
-/// What each server is hashed under. Two of the same would have the same points.
+/// Returns the hash input of each server. Rejects duplicates, which would get identical points.
 fn hashed_names(format: Format, servers: &[Server]) -> Result<Vec<String>, ContinuumError> {
     let mut names = Vec::with_capacity(servers.len());
     for server in servers {
@@ -279,7 +281,7 @@ fn twemproxy_points(servers: &[Server], names: &[String]) -> Result<Points, Cont
             return Err(ContinuumError::TooLong(server.label().to_owned()));
         }
     }
-    // twemproxy puts its servers in order by the length of the name and then by the name itself.
+    // twemproxy sorts servers by name length, then by name.
     let mut order: Vec<usize> = (0..names.len()).collect();
     order.sort_unstable_by_key(|position| (names[*position].len(), &names[*position]));
     let sorted_servers: Vec<Server> = order.iter().map(|at| servers[*at].clone()).collect();
@@ -291,7 +293,7 @@ fn twemproxy_points(servers: &[Server], names: &[String]) -> Result<Points, Cont
     Ok(points)
 }
 
-/// The points of so many servers, each with the server's position.
+/// Collects the points of `count` servers, each paired with its server index.
 fn collect<I: Iterator<Item = u32>>(count: usize, points: impl Fn(usize) -> I) -> Points {
     let of = |position| points(position).map(move |point| (point, position as u32));
     (0..count).flat_map(of).collect()

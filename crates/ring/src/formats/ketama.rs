@@ -1,29 +1,30 @@
-//! The weighted ketama of libmemcached, which twemproxy follows: MD5 of `name-0`, `name-1` and so
-//! on, four points each, and a count that goes with the share of all weights.
+//! Weighted ketama, as in libmemcached and twemproxy. Each MD5 digest of `name-0`, `name-1`, ...
+//! gives four points. The number of digests is proportional to the server's share of the total
+//! weight.
 
 use alloc::format;
 
 use md5::{Digest as _, Md5};
 
-/// Points that one digest gives.
+/// Points per MD5 digest.
 pub(super) const POINTS_PER_HASH: u64 = 4;
 
-/// Points of a server that carries exactly the mean weight.
+/// Points of a server with the mean weight.
 pub(super) const POINTS_PER_SERVER: u64 = 160;
 
-/// How many digests a server gets, `share` being its part of all weights.
+/// Returns the number of digests for a server of `weight`.
 ///
-/// The arithmetic is that of the C programs, every step in 32-bit floating point and only the
-/// addition in 64. With 25, 47, 50 and many other numbers of equal servers a product that ought to
-/// be 40 falls just short of it and is cut to 39. Whoever wants their owners has to repeat that.
+/// The arithmetic matches the C programs: every step uses `f32`, except for the addition. With 25,
+/// 47, 50 and many other counts of equal servers, a product that should be 40 falls just short and
+/// is truncated to 39. Matching their owners requires the same rounding.
 pub(super) fn hashes(weight: u32, weight_total: u64, servers: u32) -> u32 {
     let share = weight as f32 / weight_total as f32;
     let product = share * POINTS_PER_SERVER as f32 / POINTS_PER_HASH as f32 * servers as f32;
-    // A cast cuts off what follows the point, as `floor` does for what is positive.
+    // The cast truncates, which equals `floor` for positive numbers.
     (f64::from(product) + 1e-10) as f32 as u32
 }
 
-/// The points of a server that is hashed under `name`.
+/// Returns the points of the server whose hash input is `name`.
 pub(super) fn points(name: &str, hashes: u32) -> impl Iterator<Item = u32> {
     (0..hashes).flat_map(move |number| {
         let digest: [u8; 16] = Md5::digest(format!("{name}-{number}").as_bytes()).into();
@@ -31,12 +32,12 @@ pub(super) fn points(name: &str, hashes: u32) -> impl Iterator<Item = u32> {
     })
 }
 
-/// The point of a key that is hashed with MD5.
+/// Returns the MD5-based 32-bit hash of a key.
 pub(super) fn hash(key: &[u8]) -> u32 {
     word(&Md5::digest(key).into(), 0)
 }
 
-/// One of the four words of a digest, which are little-endian.
+/// Returns one of the four little-endian words of a digest.
 fn word(digest: &[u8; 16], part: usize) -> u32 {
     let (words, _) = digest.as_chunks::<4>();
     u32::from_le_bytes(words[part])
@@ -55,7 +56,7 @@ mod tests {
         assert_eq!(short[..8], [25, 47, 50, 55, 61, 71, 94, 100]);
         assert_eq!(short.len(), 305);
         assert!(short.iter().all(|servers| hashes(1, u64::from(*servers), *servers) == 39));
-        // A common factor of the weights changes nothing here.
+        // Scaling all weights by the same factor gives the same result.
         assert_eq!(hashes(7, 7 * 25, 25), 39);
     }
 
@@ -67,7 +68,7 @@ mod tests {
 
     #[test]
     fn words_are_little_endian() {
-        // The digest of nothing, d41d8cd98f00b204e9800998ecf8427e (RFC 1321, appendix A.5).
+        // MD5 of the empty string: d41d8cd98f00b204e9800998ecf8427e (RFC 1321, appendix A.5).
         assert_eq!(hash(b""), 0xd98c_1dd4);
         assert_eq!(word(&Md5::digest(b"").into(), 3), 0x7e42_f8ec);
     }

@@ -1,4 +1,4 @@
-//! The consistent distributions of libmemcached.
+//! Server names and unweighted points of libmemcached's ketama distribution.
 
 use alloc::borrow::ToOwned as _;
 use alloc::format;
@@ -7,17 +7,17 @@ use alloc::string::String;
 use super::server::without_brackets;
 use super::{Server, one_at_a_time};
 
-/// The port that is left out of what is hashed.
+/// The default memcached port, which is omitted from the hash input.
 const DEFAULT_PORT: u16 = 11_211;
 
-/// Points of a server where weights play no part.
+/// Points per server in the unweighted distribution.
 pub(super) const POINTS_UNWEIGHTED: u64 = 100;
 
-/// What a server is hashed under; `None` where the port is no number below 65,536.
+/// Returns the hash input for a server, or `None` if its port is not a number below 65,536.
 pub(super) fn name(server: &Server) -> Option<String> {
     if let Some(path) = server.unix_path() {
-        // Such a server has port 0: one of `memcached_server_add_unix_socket`, or of a list. One
-        // that came by `memcached_server_add`, as from PHP, has the usual port and another place.
+        // A socket from `memcached_server_add_unix_socket` or a server list has port 0. One from
+        // `memcached_server_add`, as in PHP, has the default port and gets other points.
         return Some(format!("{path}:0"));
     }
     let (host, port) = server.host_and_port();
@@ -28,7 +28,7 @@ pub(super) fn name(server: &Server) -> Option<String> {
     }
 }
 
-/// The points of a server where weights play no part.
+/// Returns the points of a server in the unweighted distribution.
 pub(super) fn points_unweighted(name: &str) -> impl Iterator<Item = u32> {
     (0..POINTS_UNWEIGHTED)
         .map(move |number| one_at_a_time::hash(format!("{name}-{number}").as_bytes()))

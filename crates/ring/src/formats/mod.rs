@@ -1,8 +1,8 @@
-//! The rings that run in production today, point for point: the same key goes to the same server.
+//! Rings compatible with nginx, libmemcached and twemproxy: each key maps to the same server as in
+//! the original program.
 //!
-//! Each of these programs draws its points in its own way, and none of them has 64-bit points or
-//! the balance of this crate's own ring. Use them to share servers with a program that is already
-//! there, or to move off it key by key; for a system of your own take [`Ring`](crate::Ring).
+//! Use these formats to share servers with one of these programs, or to migrate away from it. For a
+//! new system, use [`Ring`](crate::Ring), which has longer points and better balance.
 //!
 //! ```
 //! use althing_ring::formats::{Continuum, Format, Server};
@@ -14,28 +14,28 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! # What is computed
-//! | format | points of a server | point of a key |
+//! # Formats
+//! | format | points of a server | hash of a key |
 //! |---|---|---|
 //! | nginx 1.22, `hash KEY consistent` | 160 times its weight, a chain of CRC-32 | CRC-32 |
 //! | libmemcached 1.1, `KETAMA` | 100, one-at-a-time hash of `name-number` | one-at-a-time |
-//! | the same, once a weight is above 1 | as in the next row | one-at-a-time |
+//! | `KETAMA` with a weight above 1 | as in the next row | one-at-a-time |
 //! | libmemcached 1.1, `KETAMA_WEIGHTED` | about 160 times weight over mean, MD5 | MD5 |
 //! | twemproxy 0.5, `ketama` | as in the row above | MD5 or FNV-1a |
 //!
-//! Everywhere the owner is the first point at or after that of the key, and after the last point
-//! comes the first.
+//! In every format, the owner is the first point at or after the key's hash, wrapping around at the
+//! end.
 //!
-//! # What to know before you choose one
-//! - The weighted points of libmemcached and twemproxy are *relative*: a server that comes or goes
-//!   changes the counts of all others, and 1 to 2 % of the keys move between servers that stay.
-//!   nginx's are absolute, and nothing moves between those.
-//! - They are computed in 32-bit floating point: with 25, 47, 50, 55, 61 and many more numbers of
-//!   equal servers each gets 156 points in place of 160. That is repeated here.
-//! - All points have 32 bits. Two servers may share one: the first in the configuration gets it,
-//!   in twemproxy that of the shorter name, or of the smaller among equally long ones.
-//! - Bytes from 0x80 on are negative in the one-at-a-time hash and in twemproxy's FNV-1a, as they
-//!   are on x86. On ARM, where `char` has no sign, these programs disagree with themselves.
+//! # Quirks
+//! - Weights in libmemcached and twemproxy are *relative*. Adding or removing a server changes the
+//!   point counts of the others, so 1% to 2% of the keys move between unchanged servers. nginx's
+//!   weights are absolute, and no such keys move.
+//! - Relative point counts use 32-bit floats. With 25, 47, 50, 55, 61 and many other counts of
+//!   equal servers, each gets 156 points instead of 160. This module reproduces that.
+//! - Points have 32 bits and can collide. The first server in the configuration wins. In twemproxy
+//!   the shorter name wins, then the smaller one.
+//! - The one-at-a-time hash and twemproxy's FNV-1a treat bytes from 0x80 as negative, as on x86. On
+//!   ARM, where `char` is unsigned, the original programs compute different owners.
 
 mod ketama;
 mod libmemcached;
@@ -52,7 +52,7 @@ pub use server::{Server, ServerError};
 use core::fmt;
 use core::str::FromStr;
 
-/// Whose points to compute.
+/// The program and configuration whose ring a [`Continuum`] reproduces.
 ///
 /// ```
 /// # use althing_ring::formats::{Continuum, Format, Server};
@@ -81,7 +81,7 @@ pub enum Format {
 }
 
 impl Format {
-    /// All of them.
+    /// All supported formats.
     ///
     /// ```
     /// # use althing_ring::formats::Format;
@@ -97,7 +97,7 @@ impl Format {
         Self::TwemproxyFnv1a64,
     ];
 
-    /// What it is called on a command line.
+    /// Returns the name of the format, as accepted by `FromStr` and on the command line.
     ///
     /// ```
     /// # use althing_ring::formats::Format;
@@ -114,13 +114,13 @@ impl Format {
         }
     }
 
-    /// The point of a key.
+    /// Returns the 32-bit hash of a key in this format.
     fn hash(self, key: &[u8]) -> u32 {
         match self {
             Self::Nginx => nginx::hash(key),
             Self::Libmemcached => one_at_a_time::hash(key),
             Self::LibmemcachedWeighted => ketama::hash(key),
-            // twemproxy looks at no key that is empty.
+            // twemproxy does not hash an empty key.
             Self::TwemproxyMd5 if key.is_empty() => 0,
             Self::TwemproxyMd5 => ketama::hash(key),
             Self::TwemproxyFnv1a64 => twemproxy::fnv1a_64(key),
@@ -134,7 +134,7 @@ impl fmt::Display for Format {
     }
 }
 
-/// A name that no format has.
+/// The error from parsing an unknown [`Format`] name.
 ///
 /// ```
 /// # use althing_ring::formats::{Format, UnknownFormat};

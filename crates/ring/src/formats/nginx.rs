@@ -1,5 +1,5 @@
-//! `hash KEY consistent` of nginx: a chain of CRC-32 over the address, 160 points for each part of
-//! the weight.
+//! nginx's `hash KEY consistent`: a CRC-32 chain over the server address, with 160 points per unit
+//! of weight.
 
 use alloc::format;
 use alloc::string::String;
@@ -8,19 +8,19 @@ use crc32fast::Hasher;
 
 use super::Server;
 
-/// Points for each part of a weight. They are absolute, so that a server that comes or goes moves
-/// nothing between the others.
+/// Points per unit of weight. The count is absolute, so adding or removing a server moves no keys
+/// between the others.
 pub(super) const POINTS_PER_WEIGHT: u64 = 160;
 
-/// The point of a key.
+/// Returns the CRC-32 of a key.
 pub(super) fn hash(key: &[u8]) -> u32 {
     crc32fast::hash(key)
 }
 
-/// What the points of a server are drawn from: host and port with a zero byte between. An IPv6
-/// address keeps its brackets; a socket of the file system is a host without a port.
+/// Returns the hash input for a server: host and port, separated by a zero byte. An IPv6 address
+/// keeps its brackets. A Unix socket is a host without a port.
 pub(super) fn base(server: &Server) -> String {
-    // A path without `unix:` before it would be a host name to nginx.
+    // nginx treats a path without the `unix:` prefix as a host name.
     let path = server.unix_path().filter(|path| path.len() < server.address().len());
     let (host, port) = match path {
         Some(path) => (path, None),
@@ -29,7 +29,7 @@ pub(super) fn base(server: &Server) -> String {
     format!("{host}\0{}", port.unwrap_or_default())
 }
 
-/// The points of a server, each the checksum of the base and of the point before it.
+/// Returns the points of a server. Each is the CRC-32 of `base` and the previous point.
 pub(super) fn points(base: &str, weight: u32) -> impl Iterator<Item = u32> {
     let mut begun = Hasher::new();
     begun.update(base.as_bytes());
@@ -58,7 +58,7 @@ mod tests {
             ("unix:/run/a.sock", "/run/a.sock\0"),
             ("Unix:/run/a:1", "/run/a:1\0"),
             ("h:", "h\0"),
-            // To nginx this is a host, and a port.
+            // nginx parses this as a host and a port.
             ("/run/a:1", "/run/a\x001"),
         ] {
             assert_eq!(base(&Server::new(address)), expected, "{address}");

@@ -1,7 +1,6 @@
 //! Bob Jenkins' one-at-a-time hash, as libmemcached computes it on x86.
 
-/// The hash of `bytes`. A byte from 0x80 on is taken for a negative number, because `char` has a
-/// sign where these programs run.
+/// Hashes `bytes`, treating bytes from 0x80 as negative because C's `char` is signed on x86.
 pub(super) fn hash(bytes: &[u8]) -> u32 {
     let mut state = 0_u32;
     for byte in bytes {
@@ -14,7 +13,7 @@ pub(super) fn hash(bytes: &[u8]) -> u32 {
     state.wrapping_add(state << 15)
 }
 
-/// A `char` of C on x86, widened.
+/// Sign-extends a byte, as C does with a `char` on x86.
 pub(super) fn signed(byte: u8) -> u32 {
     i32::from(byte.cast_signed()).cast_unsigned()
 }
@@ -25,7 +24,7 @@ mod tests {
 
     #[test]
     fn it_is_the_published_function() {
-        // Known answers for text of seven bits.
+        // Published test vectors for ASCII input.
         assert_eq!(hash(b""), 0);
         assert_eq!(hash(b"a"), 0xca2e_9442);
         assert_eq!(hash(b"The quick brown fox jumps over the lazy dog"), 0x519e_91f5);

@@ -1,14 +1,14 @@
-//! One server, as a configuration names it.
+//! A server entry of a configuration, and its text syntax.
 
 use alloc::borrow::ToOwned as _;
 use alloc::string::String;
 use core::fmt;
 use core::str::FromStr;
 
-/// A server of a [`Continuum`](super::Continuum): where it listens, its share, and perhaps a name.
+/// A server in a [`Continuum`](super::Continuum): an address, a weight and an optional name.
 ///
-/// As text it is `[name@]address[=weight]`, where the address is `host`, `host:port`,
-/// `[ipv6]:port`, `unix:/path` or `/path`.
+/// The text form is `[name@]address[=weight]`. The address is `host`, `host:port`, `[ipv6]:port`,
+/// `unix:/path` or `/path`.
 ///
 /// ```
 /// use althing_ring::formats::Server;
@@ -25,7 +25,7 @@ pub struct Server {
     weight: u32,
 }
 
-/// Why a text is no server. The input is to blame.
+/// The error from parsing a [`Server`].
 ///
 /// ```
 /// # use althing_ring::formats::{Server, ServerError};
@@ -34,19 +34,19 @@ pub struct Server {
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ServerError {
-    /// There is no address, or it is empty.
+    /// The address is missing or empty.
     NoAddress,
-    /// There is an `@` with nothing before it.
+    /// The name before `@` is empty.
     NoName,
-    /// What follows the last `=` is no whole number from 0 to 4,294,967,295.
+    /// The text after the last `=` is not an integer from 0 to 4,294,967,295.
     Weight,
-    /// Blanks and control characters stand in no address and no name.
+    /// The text contains whitespace or a control character.
     Blank,
 }
 
 impl Server {
-    /// A server of weight 1 without a name. The address is taken as the configuration of the
-    /// program in question has it; what is wrong with it shows when a continuum is built.
+    /// Creates an unnamed server of weight 1. Write the address as in the original program's
+    /// configuration. It is validated when a continuum is built.
     ///
     /// ```
     /// # use althing_ring::formats::Server;
@@ -57,8 +57,8 @@ impl Server {
         Self { name: None, address: address.into(), weight: 1 }
     }
 
-    /// The same server under a name. twemproxy hashes the name in place of the address, the others
-    /// only show it.
+    /// Sets the name. twemproxy hashes the name instead of the address; the other formats use it
+    /// only as a label.
     ///
     /// ```
     /// # use althing_ring::formats::Server;
@@ -70,7 +70,7 @@ impl Server {
         self
     }
 
-    /// The same server with a share of so many parts.
+    /// Sets the weight. A continuum requires at least 1.
     ///
     /// ```
     /// # use althing_ring::formats::Server;
@@ -82,7 +82,7 @@ impl Server {
         self
     }
 
-    /// Where it listens, as it was written.
+    /// Returns the address as it was written.
     ///
     /// ```
     /// # use althing_ring::formats::Server;
@@ -93,7 +93,7 @@ impl Server {
         &self.address
     }
 
-    /// Its name, where it was given one.
+    /// Returns the name, if one is set.
     ///
     /// ```
     /// # use althing_ring::formats::Server;
@@ -104,7 +104,7 @@ impl Server {
         self.name.as_deref()
     }
 
-    /// How many parts it takes, of all that the servers take together.
+    /// Returns the weight, which is 1 by default.
     ///
     /// ```
     /// # use althing_ring::formats::Server;
@@ -115,7 +115,7 @@ impl Server {
         self.weight
     }
 
-    /// What to show people: the name, or the address where there is none.
+    /// Returns the name for display, or the address if the server has no name.
     ///
     /// ```
     /// # use althing_ring::formats::Server;
@@ -126,7 +126,7 @@ impl Server {
         self.name().unwrap_or(&self.address)
     }
 
-    /// The path, where it listens on a socket of the file system.
+    /// Returns the socket path if the address is a Unix socket.
     pub(super) fn unix_path(&self) -> Option<&str> {
         if self.address.starts_with('/') {
             return Some(&self.address);
@@ -135,8 +135,7 @@ impl Server {
         scheme.eq_ignore_ascii_case("unix:").then_some(path)
     }
 
-    /// The host and the digits of the port, as written: the text is cut at the last colon if only
-    /// digits follow it.
+    /// Splits the address into host and port text at the last colon, if only digits follow it.
     pub(super) fn host_and_port(&self) -> (&str, Option<&str>) {
         match self.address.rsplit_once(':') {
             Some((host, port)) if port.bytes().all(|byte| byte.is_ascii_digit()) => {
@@ -146,13 +145,13 @@ impl Server {
         }
     }
 
-    /// Whether there is nothing before the port, and no path.
+    /// Returns `true` if the host or socket path is empty.
     pub(super) fn has_no_host(&self) -> bool {
         let host = self.unix_path().unwrap_or_else(|| without_brackets(self.host_and_port().0));
         host.is_empty()
     }
 
-    /// Whether it is an IPv6 address without brackets, whose port nobody can tell from the rest.
+    /// Returns `true` for an IPv6 address without brackets, whose port is ambiguous.
     pub(super) fn is_ambiguous(&self) -> bool {
         self.unix_path().is_none()
             && !self.address.starts_with('[')
@@ -160,7 +159,7 @@ impl Server {
     }
 }
 
-/// An IPv6 address as a program that takes host and port apart has it: without the brackets.
+/// Strips the brackets from an IPv6 host.
 pub(super) fn without_brackets(host: &str) -> &str {
     host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host)
 }
@@ -172,7 +171,7 @@ impl FromStr for Server {
         if text.chars().any(|c| c.is_whitespace() || c.is_control()) {
             return Err(ServerError::Blank);
         }
-        // The path of a socket may have one, too.
+        // An `@` in a socket path does not introduce a name.
         let is_path = text.starts_with('/')
             || text.get(..5).is_some_and(|scheme| scheme.eq_ignore_ascii_case("unix:"));
         let (name, rest) = match text.split_once('@').filter(|_| !is_path) {
@@ -275,7 +274,7 @@ mod tests {
         }
         assert_eq!(Server::new("UNIX:/a").unix_path(), Some("/a"));
         assert_eq!(Server::new("/a:1").unix_path(), Some("/a:1"));
-        assert_eq!(Server::new("héé").unix_path(), None, "no cut inside a character");
+        assert_eq!(Server::new("héé").unix_path(), None, "must not split a UTF-8 character");
         assert!(Server::new("::1:80").is_ambiguous());
         assert!(
             !Server::new("[::1]:80").is_ambiguous() && !Server::new("unix:/:a:1").is_ambiguous()

@@ -1,4 +1,4 @@
-//! `distribution: ketama` of twemproxy.
+//! Server names and key hash of twemproxy's `distribution: ketama`.
 
 use alloc::borrow::ToOwned as _;
 use alloc::format;
@@ -8,21 +8,21 @@ use super::Server;
 use super::one_at_a_time::signed;
 use super::server::without_brackets;
 
-/// The port that is left out of what is hashed.
+/// The default memcached port, which is omitted from the hash input.
 const DEFAULT_PORT: u16 = 11_211;
 
-/// twemproxy writes a name, a hyphen and a number into a buffer of 86 bytes, the last a zero.
-/// What it hashes beyond it is whatever lay there, so that such a server has no points to repeat.
+/// Maximum length of `name-number`, in bytes. twemproxy formats it into an 86-byte buffer with a
+/// terminating zero. For a longer name it hashes memory past the buffer, which is not reproducible.
 pub(super) const HASHED_LENGTH_MAX: usize = 85;
 
-/// What a server is hashed under; `None` where there is neither a name nor a port. Only the port is
-/// compared as a number: what is hashed is the text.
+/// Returns the hash input for a server, or `None` if it has neither a name nor a valid port. The
+/// port is compared as a number but hashed as written.
 pub(super) fn name(server: &Server) -> Option<String> {
     if let Some(name) = server.name() {
         return Some(name.to_owned());
     }
     if let Some(path) = server.unix_path() {
-        // The colon before the weight, which stands where a port would end.
+        // twemproxy includes the colon that precedes the weight in its configuration.
         return Some(format!("{path}:"));
     }
     let (host, port) = server.host_and_port();
@@ -35,8 +35,8 @@ pub(super) fn name(server: &Server) -> Option<String> {
     }
 }
 
-/// The point of a key under `hash: fnv1a_64`, the default: the 64-bit function of that name with
-/// all but the lower 32 bits of its state cut off. Nothing at all has the point 0.
+/// Hashes a key as twemproxy's default `hash: fnv1a_64` does: 64-bit FNV-1a with the state
+/// truncated to 32 bits. An empty key hashes to 0.
 pub(super) fn fnv1a_64(key: &[u8]) -> u32 {
     const OFFSET: u64 = 0xcbf2_9ce4_8422_2325;
     const PRIME: u64 = 0x0100_0000_01b3;

@@ -1,29 +1,29 @@
-//! Numbered buckets, each of a node: what jump hashing and its children choose from.
+//! The bucket limit and replica selection shared by the algorithms other than the ring.
 
 use alloc::collections::BTreeSet;
 use alloc::vec::Vec;
 
 use super::rehash;
 
-/// Buckets there may be in all, so that a weight cannot take all the memory.
+/// Maximum total number of buckets, which keeps a large weight from exhausting memory.
 pub(super) const BUCKETS_MAX: usize = 1 << 24;
 
-/// So many different nodes, by their positions: that of `hash`, then those of the hashes that
-/// follow from it. Where chance does not find the last ones soon, `all` is asked in its order.
+/// Returns the indexes of `wanted` distinct nodes: the owner of `hash`, then the owners of its
+/// rehashes. If those are too few, takes the rest from `all` in order.
 pub(super) fn distinct(
     hash: u64,
     wanted: usize,
     owner_of: impl Fn(u64) -> Option<u32>,
     all: impl Iterator<Item = u32>,
 ) -> Vec<u32> {
-    // A dozen draws for each are enough for all but the last few of very unequal nodes.
+    // Twelve draws per replica are enough, except for the last few of very unequal nodes.
     let draws = (0..12 * wanted as u64).filter_map(|number| owner_of(rehash(hash, number)));
     first_of_each(draws.chain(all), wanted)
 }
 
-/// The first so many different ones, in order.
+/// Returns the first `wanted` distinct values of `all`, in order.
 pub(super) fn first_of_each(all: impl Iterator<Item = u32>, wanted: usize) -> Vec<u32> {
-    /// Up to this many, looking through what was found is faster than a tree.
+    /// Maximum set size for which a linear scan is faster than a `BTreeSet`.
     const FEW: usize = 16;
     let mut found = Vec::with_capacity(wanted);
     let mut seen = BTreeSet::new();

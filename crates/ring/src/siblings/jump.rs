@@ -1,4 +1,4 @@
-//! Jump consistent hash: numbered buckets and no memory.
+//! Jump consistent hash: maps a hash to a numbered bucket without a lookup table.
 //!
 //! J. Lamping, E. Veach: A Fast, Minimal Memory, Consistent Hash Algorithm (2014).
 
@@ -13,8 +13,8 @@ use crate::node::IntoNode;
 use crate::placement::Placement;
 use crate::ring::DefaultHash;
 
-/// The bucket of `hash` among `buckets` of them, from 0; `None` if there are none. With one more
-/// bucket a hash stays where it is or goes to the new one.
+/// Returns the bucket of `hash` in `0..buckets`, or `None` if `buckets` is 0. When a bucket is
+/// added, a hash either stays in its bucket or moves to the new one.
 ///
 /// ```
 /// use althing_ring::jump;
@@ -29,20 +29,21 @@ pub fn jump(hash: u64, buckets: u32) -> Option<u32> {
     let (mut bucket, mut next) = (None, 0_i64);
     while next < i64::from(buckets) {
         bucket = Some(next as u32);
-        // The constants are the paper's.
+        // The constants are from the paper.
         state = state.wrapping_mul(2_862_933_555_777_941_757).wrapping_add(1);
         let random = ((state >> 33) as i64 + 1) as f64;
-        // At most 2^63, where a cast ends; signed numbers are the ones that processors convert.
+        // At most 2^63, where the cast saturates. Signed, because CPUs convert signed integers
+        // faster.
         next = ((next + 1) as f64 * ((1_i64 << 31) as f64 / random)) as i64;
     }
     bucket
 }
 
-/// Nodes in an order of their own, found without any table of points.
+/// Jump consistent hashing over an ordered list of nodes.
 ///
-/// The nodes are numbered as they come, and **their order counts**: only the last one can be taken
-/// away, or another put behind it, without moving keys between the others. That is right for shards
-/// that are numbered anyway. A node of weight `w` is `w` buckets in a row.
+/// **Node order matters.** Only appending a node or removing the last one avoids moving keys
+/// between the others. This suits numbered shards. A node of weight `w` has `w` consecutive
+/// buckets.
 ///
 /// ```
 /// use althing_ring::Jump;
@@ -58,7 +59,7 @@ pub fn jump(hash: u64, buckets: u32) -> Option<u32> {
 #[derive(Clone, Debug)]
 pub struct Jump<Id, H = DefaultHash> {
     nodes: Vec<crate::Node<Id>>,
-    /// The position of each bucket's node.
+    /// Index into `nodes` for each bucket.
     buckets: Vec<u32>,
     live: usize,
     hasher: H,
@@ -66,7 +67,7 @@ pub struct Jump<Id, H = DefaultHash> {
 
 #[cfg(feature = "rapidhash")]
 impl<Id: crate::NodeName> Jump<Id> {
-    /// These nodes in this order, with the default hash.
+    /// Creates a placement of `nodes` in the given order, with the default hasher.
     ///
     /// ```
     /// use althing_ring::Jump;
@@ -77,7 +78,7 @@ impl<Id: crate::NodeName> Jump<Id> {
     /// ```
     ///
     /// # Errors
-    /// Two equal ids, or more nodes or weight than there can be.
+    /// Fails on a duplicate id, too many nodes, or a total weight above 16,777,216.
     pub fn new<N: IntoNode<Id = Id>>(
         nodes: impl IntoIterator<Item = N>,
     ) -> Result<Self, RingError> {
@@ -86,7 +87,7 @@ impl<Id: crate::NodeName> Jump<Id> {
 }
 
 impl<Id: crate::NodeName, H: KeyHasher> Jump<Id, H> {
-    /// These nodes in this order, with another hash.
+    /// Creates a placement of `nodes` in the given order, with the given hasher.
     ///
     /// ```
     /// use althing_ring::{Jump, RapidHash};
@@ -96,7 +97,7 @@ impl<Id: crate::NodeName, H: KeyHasher> Jump<Id, H> {
     /// ```
     ///
     /// # Errors
-    /// Two equal ids, or more nodes or weight than there can be.
+    /// Fails on a duplicate id, too many nodes, or a total weight above 16,777,216.
     pub fn with<N: IntoNode<Id = Id>>(
         hasher: H,
         nodes: impl IntoIterator<Item = N>,
@@ -114,7 +115,7 @@ impl<Id: crate::NodeName, H: KeyHasher> Jump<Id, H> {
         Ok(all)
     }
 
-    /// Puts a node behind the last one. Looks through all ids.
+    /// Appends a node. Takes time linear in the number of nodes.
     ///
     /// ```
     /// use althing_ring::{Jump, RingError};
@@ -124,7 +125,7 @@ impl<Id: crate::NodeName, H: KeyHasher> Jump<Id, H> {
     /// ```
     ///
     /// # Errors
-    /// An id that is there already, or more nodes or weight than there can be.
+    /// Fails on a duplicate id, or a total weight above 16,777,216.
     pub fn push(&mut self, node: impl IntoNode<Id = Id>) -> Result<(), RingError> {
         let node = node.into_node();
         if self.nodes.iter().any(|other| other.id == node.id) {
@@ -144,7 +145,7 @@ impl<Id: crate::NodeName, H: KeyHasher> Jump<Id, H> {
         Ok(())
     }
 
-    /// Takes the last node away; `None` if there is none.
+    /// Removes and returns the last node, or `None` if there are no nodes.
     ///
     /// ```
     /// let mut nodes = althing_ring::Jump::new(["b", "a"])?;
@@ -174,7 +175,7 @@ impl<Id, H> Placement<Id> for Jump<Id, H> {
         Some(&self.nodes[self.position_of(hash)? as usize].id)
     }
 
-    /// The owners of the hashes that follow from this one, each node once.
+    /// Selects the distinct owners of successive rehashes of `hash`.
     fn replicas_into<'a>(&'a self, hash: u64, found: &mut [Option<&'a Id>]) -> usize {
         let wanted = found.len().min(self.live);
         let all = self.buckets.iter().copied();
@@ -196,7 +197,7 @@ mod tests {
 
     #[test]
     fn it_is_the_function_of_the_paper() {
-        // As other implementations of it test themselves.
+        // Test vectors that other implementations also use.
         for (hash, buckets, expected) in [
             (1, 1, 0),
             (42, 57, 43),

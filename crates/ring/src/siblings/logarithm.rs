@@ -1,7 +1,7 @@
-//! The natural logarithm, the same to the last bit on every machine: the standard library's may
-//! differ between platforms, and is not there without an operating system.
+//! A natural logarithm with bit-identical results on every platform. `f64::ln` can differ between
+//! platforms and is unavailable in `no_std`.
 
-/// The logarithm of a positive, normal number, to about 15 digits.
+/// Returns the natural logarithm of a positive, normal number, accurate to about 15 digits.
 pub(super) fn ln(number: f64) -> f64 {
     const MANTISSA: u64 = (1 << 52) - 1;
     const ONE: u64 = 1023 << 52;

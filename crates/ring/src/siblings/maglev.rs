@@ -1,7 +1,7 @@
-//! Maglev: a table that says for every hash whose it is, and one look into it.
+//! Maglev hashing: a precomputed table that resolves a hash with one memory load.
 //!
-//! D. Eisenbud and others: Maglev: A Fast and Reliable Software Network Load Balancer (2016),
-//! section 3.4; weights by giving a node fewer turns.
+//! D. Eisenbud et al.: Maglev: A Fast and Reliable Software Network Load Balancer (2016), section
+//! 3.4. Weights are implemented by giving lighter nodes fewer turns.
 
 use alloc::collections::BinaryHeap;
 use alloc::vec;
@@ -17,22 +17,21 @@ use crate::node::IntoNode;
 use crate::placement::Placement;
 use crate::ring::DefaultHash;
 
-/// Places in a table for each unit of weight, at the least: the paper's advice for shares that
-/// differ by at most 1 %.
+/// Minimum table entries per unit of weight. The paper recommends this for shares within 1%.
 const PLACES_PER_WEIGHT: u64 = 100;
 
-/// No place in the table is taken by this slot.
+/// Marks a table entry that no node has claimed yet.
 const NOBODY: u32 = u32::MAX;
 
-/// The fewest places of a table whose size was not asked for.
+/// Minimum table size if the caller does not choose one.
 const PLACES_MIN: u64 = 1 << 16;
 
-/// Every node fills a table in an order of its own, one place a turn.
+/// Maglev hashing: nodes take turns to claim entries of a lookup table, each in its own order.
 ///
-/// The shares are almost equal and a lookup is one load, but a node that comes or goes also moves
-/// some keys between the others: with 100 places for each node one and a half times as many again
-/// as it has to. The table is built anew for every change, and **a table of another size moves
-/// nearly every key**: who expects to grow asks for the size of the end.
+/// Shares are almost equal, and a lookup is one load. Adding or removing a node also moves keys
+/// between other nodes: about 1.5 times the necessary moves, at 100 entries per node. Every change
+/// needs a new table, and **a different table size moves nearly every key**. If you expect growth,
+/// choose the final size from the start.
 ///
 /// ```
 /// use althing_ring::Maglev;
@@ -46,16 +45,16 @@ const PLACES_MIN: u64 = 1 << 16;
 #[derive(Clone, Debug)]
 pub struct Maglev<Id, H = DefaultHash> {
     members: Vec<Member<Id>>,
-    /// The slot of the node at each place.
+    /// Index into `members` for each table entry.
     table: Vec<u32>,
     hasher: H,
 }
 
 #[cfg(feature = "rapidhash")]
 impl<Id: crate::NodeName> Maglev<Id> {
-    /// These nodes, with the default hash and a table of at least 100 places for each unit of
-    /// weight. Its size is the first prime after a power of two, 65,537 or more, so that it stays
-    /// the same until the weight doubles.
+    /// Creates a table with the default hasher and at least 100 entries per unit of weight. The
+    /// size is the first prime after a power of two, at least 65,537, so it changes only when the
+    /// total weight doubles.
     ///
     /// ```
     /// use althing_ring::{Maglev, Node};
@@ -67,7 +66,7 @@ impl<Id: crate::NodeName> Maglev<Id> {
     /// ```
     ///
     /// # Errors
-    /// Two equal ids, or more nodes or weight than there can be.
+    /// Fails on a duplicate id, too many nodes, or a table size above 16,777,216.
     pub fn new<N: IntoNode<Id = Id>>(
         nodes: impl IntoIterator<Item = N>,
     ) -> Result<Self, RingError> {
@@ -76,8 +75,8 @@ impl<Id: crate::NodeName> Maglev<Id> {
 }
 
 impl<Id: crate::NodeName, H: KeyHasher> Maglev<Id, H> {
-    /// These nodes, with another hash, and the first prime from this number on as the size of the
-    /// table; `None` is what `new` does.
+    /// Creates a table with the given hasher. Its size is the first prime at or above `size_min`
+    /// and the number of nodes. `None` chooses the size as `new` does.
     ///
     /// ```
     /// use althing_ring::{Maglev, RapidHash};
@@ -88,7 +87,7 @@ impl<Id: crate::NodeName, H: KeyHasher> Maglev<Id, H> {
     /// ```
     ///
     /// # Errors
-    /// Two equal ids, or more nodes, weight or places than there can be.
+    /// Fails on a duplicate id, too many nodes, or a table size above 16,777,216.
     pub fn with<N: IntoNode<Id = Id>>(
         hasher: H,
         places_min: Option<u32>,
@@ -97,9 +96,9 @@ impl<Id: crate::NodeName, H: KeyHasher> Maglev<Id, H> {
         let members = by_id(&hasher, nodes)?;
         let weight: u64 = members.iter().map(|member| u64::from(member.weight)).sum();
         let places = weight.saturating_mul(PLACES_PER_WEIGHT).max(PLACES_MIN);
-        // Beyond the limit it only has to stay beyond it.
+        // On overflow, any value above the limit gives the error below.
         let automatic = places.checked_next_power_of_two().unwrap_or(u64::MAX);
-        // Every node needs a place, whatever was asked for.
+        // Every node needs an entry, even if the requested size is smaller.
         let needed = places_min.map_or(automatic, u64::from).max(members.len() as u64);
         if needed > BUCKETS_MAX as u64 {
             return Err(RingError::TooManyPoints { needed, max: BUCKETS_MAX });
@@ -112,7 +111,7 @@ impl<Id: crate::NodeName, H: KeyHasher> Maglev<Id, H> {
 for_keys!(Maglev);
 
 impl<Id, H> Maglev<Id, H> {
-    /// How many places the table has, four bytes each.
+    /// Returns the number of table entries. Each uses four bytes.
     ///
     /// ```
     /// assert_eq!(althing_ring::Maglev::new(["a"])?.places(), 65_537);
@@ -122,7 +121,7 @@ impl<Id, H> Maglev<Id, H> {
         self.table.len()
     }
 
-    /// The place of a hash: its upper bits, scaled to the table.
+    /// Returns the table index of a hash by scaling its upper bits to the table size.
     #[inline]
     fn place(&self, hash: u64) -> usize {
         ((u128::from(hash) * self.table.len() as u128) >> 64) as usize
@@ -136,7 +135,7 @@ impl<Id, H> Placement<Id> for Maglev<Id, H> {
         Some(&self.members[slot as usize].id)
     }
 
-    /// Goes through the table from the owner's place on.
+    /// Scans the table from the owner's entry, wrapping around at the end.
     fn replicas_into<'a>(&'a self, hash: u64, found: &mut [Option<&'a Id>]) -> usize {
         let wanted = found.len().min(self.members.len());
         let (before, after) = self.table.split_at(self.place(hash));
@@ -152,15 +151,15 @@ impl<Id, H> Placement<Id> for Maglev<Id, H> {
     }
 }
 
-/// A node's way through the table: all places, each once, because their number is a prime.
+/// A node's preference order over the table. It visits every entry once because the size is prime.
 struct Way {
     next: u64,
     skip: u64,
     turns: u64,
 }
 
-/// Lets the nodes take places in turn until none is left. The heaviest has a turn in every round,
-/// another as often as its weight is worth, and each has one in the first.
+/// Fills the table by letting nodes claim entries in rounds. The heaviest node has a turn in every
+/// round, and the others in proportion to their weight. Every node has a turn in the first round.
 fn fill<Id>(members: &[Member<Id>], places: u64) -> Vec<u32> {
     let heaviest = members.iter().map(|member| u64::from(member.weight)).max().unwrap_or(1);
     let mut ways: Vec<Way> = members
@@ -171,7 +170,7 @@ fn fill<Id>(members: &[Member<Id>], places: u64) -> Vec<u32> {
             turns: 0,
         })
         .collect();
-    // The round and the slot of each node's next turn, the earliest first.
+    // Min-heap of each node's next turn, as (round, slot).
     let mut turns: BinaryHeap<Reverse<(u64, u32)>> =
         (0..members.len() as u32).map(|slot| Reverse((0, slot))).collect();
     let mut table = vec![NOBODY; places as usize];
@@ -184,19 +183,19 @@ fn fill<Id>(members: &[Member<Id>], places: u64) -> Vec<u32> {
         }
         table[way.next as usize] = slot;
         way.turns += 1;
-        // At most 2^25 turns times 2^32.
+        // At most 2^25 turns times 2^32, which fits in a `u64`.
         turn.0.0 = way.turns * heaviest / u64::from(members[slot as usize].weight);
     }
     table
 }
 
-/// The smallest prime that is at least `number` and at least 3.
+/// Returns the smallest prime that is at least `number` and at least 3.
 fn prime(number: u64) -> u64 {
     let is_prime = |candidate: u64| {
         let divisors = (3..).step_by(2).take_while(|divisor| divisor * divisor <= candidate);
         !divisors.into_iter().any(|divisor| candidate.is_multiple_of(divisor))
     };
-    (number.max(3) | 1..).step_by(2).find(|candidate| is_prime(*candidate)).expect("there are more")
+    (number.max(3) | 1..).step_by(2).find(|candidate| is_prime(*candidate)).expect("a prime exists")
 }
 
 #[cfg(test)]

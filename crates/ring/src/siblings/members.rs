@@ -1,4 +1,5 @@
-//! The nodes of an algorithm that has no circle: who they are, and a random number for each.
+//! Validates node lists and derives a hash seed for each node, for the algorithms other than the
+//! ring.
 
 use alloc::vec::Vec;
 
@@ -8,19 +9,19 @@ use crate::hasher::KeyHasher;
 use crate::name::NodeName;
 use crate::node::{IntoNode, Node};
 
-/// How many nodes there can be, as in a ring.
+/// Maximum number of nodes, the same as for a ring.
 const MEMBERS_MAX: usize = crate::circle::Circle::SLOTS_MAX;
 
-/// A node that has weight.
+/// A node with a positive weight.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Member<Id> {
     pub(super) id: Id,
     pub(super) weight: u32,
-    /// Follows from the name; by all odds no two members have the same.
+    /// Hash of the node's name. Distinct between members with high probability.
     pub(super) seed: u64,
 }
 
-/// All nodes that have weight, in the order of their ids.
+/// Returns the nodes with a positive weight, sorted by id. Fails on duplicates or too many nodes.
 pub(super) fn by_id<N: IntoNode>(
     hasher: &impl KeyHasher,
     nodes: impl IntoIterator<Item = N>,
@@ -42,7 +43,7 @@ pub(super) fn by_id<N: IntoNode>(
     Ok(members)
 }
 
-/// The nodes, if they are not too many.
+/// Collects the nodes, failing if there are more than [`MEMBERS_MAX`].
 pub(super) fn collect<N: IntoNode>(
     nodes: impl IntoIterator<Item = N>,
 ) -> Result<Vec<Node<N::Id>>, RingError> {
@@ -54,8 +55,8 @@ pub(super) fn collect<N: IntoNode>(
     Ok(nodes)
 }
 
-/// Gives members whose names have the same hash numbers of their own, by the order of their ids. It
-/// takes a bad hash, but then all of them would be in each other's way.
+/// Gives distinct seeds, in id order, to members whose names have the same hash. Only a poor hasher
+/// causes this, but such members would otherwise collide on every key.
 fn separate<Id>(members: &mut [Member<Id>]) {
     let mut order: Vec<(u64, usize)> =
         members.iter().enumerate().map(|(position, member)| (member.seed, position)).collect();
@@ -78,7 +79,7 @@ mod tests {
         let members = by_id(&hasher, nodes).expect("three nodes");
         let seen: Vec<_> = members.iter().map(|member| (member.id, member.weight)).collect();
         assert_eq!(seen, [("a", 2), ("c", 1)]);
-        // Their names are equally long, which is all that this hash sees.
+        // This hasher returns the name's length, so both names have the same hash.
         assert_ne!(members[0].seed, members[1].seed);
         assert_eq!(by_id(&hasher, ["a", "a"]), Err(RingError::DuplicateNode));
     }

@@ -1,4 +1,4 @@
-//! MementoHash: jump hashing from which any bucket can be taken, not only the last.
+//! MementoHash: jump hashing that supports removing any bucket, not only the last.
 //!
 //! M. Coluzzi, A. Brocco, A. Antonucci, T. Leidi: MementoHash: A Stateful, Minimal Memory, Best
 //! Performing Consistent Hash Algorithm (2023).
@@ -15,12 +15,12 @@ use crate::node::{IntoNode, Node};
 use crate::placement::Placement;
 use crate::ring::DefaultHash;
 
-/// Nodes that come and go in any order, with shares as equal as chance allows and almost no memory:
-/// the node of each bucket, and an entry for each bucket that is empty.
+/// MementoHash: supports adding and removing nodes in any order, with shares as even as random
+/// assignment. It stores only the node of each bucket and one entry per removed bucket.
 ///
-/// **Its answers depend on its history**: who was removed, in what order. Programs agree on owners
-/// only if they start from the same nodes and see the same changes. (The order of nodes at the
-/// beginning does not count.) A node of weight `w` is `w` buckets.
+/// **Owners depend on the history of changes.** Programs agree only if they start with the same
+/// nodes, in any order, and apply the same changes in the same order. A node of weight `w` has `w`
+/// buckets.
 ///
 /// ```
 /// use althing_ring::Memento;
@@ -35,41 +35,41 @@ use crate::ring::DefaultHash;
 /// # Ok::<(), althing_ring::RingError>(())
 /// ```
 ///
-/// **Invariant**: every bucket below `owners.len()` is either in `removed`, and then its owner
-/// there is stale, or in exactly one of `nodes`.
+/// **Invariant**: every bucket below `owners.len()` is either in `removed`, and its entry in
+/// `owners` is stale, or belongs to exactly one of `nodes`.
 #[derive(Clone, Debug)]
 pub struct Memento<Id, H = DefaultHash> {
-    /// The position in `names` of each bucket's node.
+    /// Index into `ids` for each bucket.
     owners: Vec<u32>,
     names: Vec<Option<Id>>,
     free: Vec<u32>,
     nodes: BTreeMap<Id, Held>,
     live: usize,
     removed: BTreeMap<u32, Removed>,
-    /// The bucket that was removed last, and is the first to be used again.
+    /// The most recently removed bucket, which is reused first.
     last: u32,
     hasher: H,
 }
 
-/// What a node holds.
+/// A node's index in `ids`, and its buckets.
 #[derive(Clone, Debug)]
 struct Held {
     name: u32,
     buckets: Vec<u32>,
 }
 
-/// A bucket that is empty. The paper's entry `<b, c, p>`.
+/// A removed bucket: the paper's entry `<b, c, p>`.
 #[derive(Clone, Copy, Debug)]
 struct Removed {
-    /// How many buckets were left, and so the bucket that took its place among those.
+    /// Number of working buckets after the removal, which is also the replacing bucket.
     left: u32,
-    /// The bucket that was removed before it.
+    /// The previously removed bucket.
     previous: u32,
 }
 
 #[cfg(feature = "rapidhash")]
 impl<Id: crate::NodeName> Memento<Id> {
-    /// These nodes, with the default hash.
+    /// Creates a placement of `nodes` with the default hasher.
     ///
     /// ```
     /// use althing_ring::Memento;
@@ -80,7 +80,7 @@ impl<Id: crate::NodeName> Memento<Id> {
     /// ```
     ///
     /// # Errors
-    /// Two equal ids, or more nodes or weight than there can be.
+    /// Fails on a duplicate id, too many nodes, or a total weight above 16,777,216.
     pub fn new<N: IntoNode<Id = Id>>(
         nodes: impl IntoIterator<Item = N>,
     ) -> Result<Self, RingError> {
@@ -89,7 +89,7 @@ impl<Id: crate::NodeName> Memento<Id> {
 }
 
 impl<Id: crate::NodeName, H: KeyHasher> Memento<Id, H> {
-    /// These nodes, with another hash.
+    /// Creates a placement of `nodes` with the given hasher.
     ///
     /// ```
     /// use althing_ring::{Memento, RapidHash};
@@ -99,7 +99,7 @@ impl<Id: crate::NodeName, H: KeyHasher> Memento<Id, H> {
     /// ```
     ///
     /// # Errors
-    /// Two equal ids, or more nodes or weight than there can be.
+    /// Fails on a duplicate id, too many nodes, or a total weight above 16,777,216.
     pub fn with<N: IntoNode<Id = Id>>(
         hasher: H,
         nodes: impl IntoIterator<Item = N>,
@@ -122,7 +122,7 @@ impl<Id: crate::NodeName, H: KeyHasher> Memento<Id, H> {
         Ok(all)
     }
 
-    /// Adds a node. It takes its share from all others, and nothing moves between those.
+    /// Adds a node. Keys move only to the new node.
     ///
     /// ```
     /// use althing_ring::{Memento, RingError};
@@ -132,7 +132,7 @@ impl<Id: crate::NodeName, H: KeyHasher> Memento<Id, H> {
     /// ```
     ///
     /// # Errors
-    /// An id that is there already, or more weight than there can be.
+    /// Fails on a duplicate id, or a total weight above 16,777,216.
     pub fn add(&mut self, node: impl IntoNode<Id = Id>) -> Result<(), RingError> {
         let Node { id, weight, .. } = node.into_node();
         if self.nodes.contains_key(&id) {
@@ -153,7 +153,7 @@ impl<Id: crate::NodeName, H: KeyHasher> Memento<Id, H> {
         Ok(())
     }
 
-    /// Takes a node away. Its keys go to all others, and nothing moves between those.
+    /// Removes a node. Only its keys move.
     ///
     /// ```
     /// use althing_ring::{Memento, RingError};
@@ -163,19 +163,18 @@ impl<Id: crate::NodeName, H: KeyHasher> Memento<Id, H> {
     /// ```
     ///
     /// # Errors
-    /// An id that is not there.
+    /// Fails if no node has this id.
     pub fn remove(&mut self, id: &Id) -> Result<(), RingError> {
         let Held { name, buckets } = self.nodes.remove(id).ok_or(RingError::UnknownNode)?;
         self.live -= usize::from(!buckets.is_empty());
-        // Backwards, so that a node that came last leaves nothing behind.
+        // Remove in reverse, so that removing the newest node leaves no entries in `removed`.
         buckets.into_iter().rev().for_each(|bucket| self.remove_bucket(bucket));
         self.names[name as usize] = None;
         self.free.push(name);
         Ok(())
     }
 
-    /// The paper's algorithm 3: the bucket that was removed last comes back, else there is one
-    /// more.
+    /// Restores the most recently removed bucket, or appends a new one (algorithm 3 of the paper).
     fn add_bucket(&mut self, name: u32) -> u32 {
         let Some(Removed { previous, .. }) = self.removed.remove(&self.last) else {
             self.owners.push(name);
@@ -187,15 +186,15 @@ impl<Id: crate::NodeName, H: KeyHasher> Memento<Id, H> {
         bucket
     }
 
-    /// The paper's algorithm 2: the last bucket goes without a trace if all are there, another
-    /// leaves an entry.
+    /// Removes a bucket (algorithm 2 of the paper). Records it in `removed`, unless it is the last
+    /// bucket and `removed` is empty.
     fn remove_bucket(&mut self, bucket: u32) {
         if self.removed.is_empty() && bucket as usize + 1 == self.owners.len() {
             self.owners.pop();
             return;
         }
         let left = self.working() as u32 - 1;
-        // The first entry has none before it, which `last` shows by naming itself.
+        // The first removed bucket has no predecessor and points to itself.
         let previous = if self.removed.is_empty() { bucket } else { self.last };
         self.removed.insert(bucket, Removed { left, previous });
         self.last = bucket;
@@ -205,23 +204,23 @@ impl<Id: crate::NodeName, H: KeyHasher> Memento<Id, H> {
 for_keys!(Memento);
 
 impl<Id, H> Memento<Id, H> {
-    /// How many buckets are not empty.
+    /// Returns the number of buckets that are not removed.
     fn working(&self) -> usize {
         self.owners.len() - self.removed.len()
     }
 
-    /// The paper's algorithm 4: a hash that meets an empty bucket is thrown again among those that
-    /// were left when that was removed.
+    /// Returns the owner's index in `ids` (algorithm 4 of the paper). A hash that hits a removed
+    /// bucket is rehashed among the buckets that remained after that removal.
     fn name_of(&self, hash: u64) -> Option<u32> {
         if self.working() == 0 {
             return None;
         }
         let mut bucket = jump(hash, self.owners.len() as u32)?;
         while let Some(removed) = self.removed.get(&bucket) {
-            // Not one of the hashes that replicas are found by.
+            // Invert the hash to keep this independent of the rehashes that select replicas.
             let thrown = rehash(!hash, u64::from(bucket) + 1);
             let mut next = ((u128::from(thrown) * u128::from(removed.left)) >> 64) as u32;
-            // What was empty already was not among them: who took its place then is meant.
+            // A bucket that had already been removed at that time stands for its replacement.
             while let Some(earlier) = self.removed.get(&next).filter(|e| e.left >= removed.left) {
                 next = earlier.left;
             }
@@ -241,7 +240,7 @@ impl<Id, H> Placement<Id> for Memento<Id, H> {
         self.name_of(hash).map(|name| self.id(name))
     }
 
-    /// The owners of the hashes that follow from this one, each node once.
+    /// Selects the distinct owners of successive rehashes of `hash`.
     fn replicas_into<'a>(&'a self, hash: u64, found: &mut [Option<&'a Id>]) -> usize {
         let wanted = found.len().min(self.live);
         let all = self.nodes.values().filter(|held| !held.buckets.is_empty());

@@ -1,5 +1,4 @@
-//! The other algorithms that answer the ring's question, each where it is the better choice. Which
-//! is when stands in `docs/ring.md`.
+//! Placement algorithms other than the ring. `docs/ring.md` compares them.
 
 mod buckets;
 mod jump;
@@ -16,12 +15,12 @@ pub use memento::Memento;
 pub use multi_probe::MultiProbe;
 pub use rendezvous::Rendezvous;
 
-/// What all of them have beside [`Placement`](crate::Placement): the same for keys instead of
-/// hashes.
+/// Implements `hash`, `owner` and `replicas`, the key-based forms of
+/// [`Placement`](crate::Placement), for an algorithm.
 macro_rules! for_keys {
     ($type:ident) => {
         impl<Id, H: $crate::KeyHasher> $type<Id, H> {
-            /// The hash of a key, with which the methods that take a hash can be asked.
+            /// Returns the hash of `key`, for the methods of [`Placement`](crate::Placement).
             ///
             /// ```
             /// # use althing_ring as ring;
@@ -34,7 +33,7 @@ macro_rules! for_keys {
                 self.hasher.hash_bytes(key.as_ref())
             }
 
-            /// The node that owns `key`; `None` if no node has any weight.
+            /// Returns the node that owns `key`, or `None` if no node has a positive weight.
             ///
             /// ```
             /// # use althing_ring as ring;
@@ -47,8 +46,8 @@ macro_rules! for_keys {
                 $crate::Placement::owner_of(self, self.hash(key))
             }
 
-            /// The first `count` nodes for `key`, the owner first, each node once; fewer if there
-            /// are not as many.
+            /// Returns `count` distinct nodes for `key`, the owner first, or fewer if there are too
+            /// few nodes.
             ///
             /// ```
             /// # use althing_ring as ring;
@@ -64,8 +63,8 @@ macro_rules! for_keys {
 }
 use for_keys;
 
-/// Spreads what is in any of the 64 bits over all of them, one to one: the output step of
-/// SplitMix64 (G. Steele, D. Lea, C. Flood: Fast Splittable Pseudorandom Number Generators, 2014).
+/// Mixes 64 bits bijectively with the SplitMix64 finalizer (G. Steele, D. Lea, C. Flood: Fast
+/// Splittable Pseudorandom Number Generators, 2014).
 #[inline]
 fn mix(mut bits: u64) -> u64 {
     bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -73,7 +72,7 @@ fn mix(mut bits: u64) -> u64 {
     bits ^ (bits >> 31)
 }
 
-/// The `number`th hash that follows from `hash`; the 0th is `hash` itself.
+/// Returns the `number`th hash derived from `hash`. Number 0 is `hash` itself.
 #[inline]
 fn rehash(hash: u64, number: u64) -> u64 {
     const STEP: u64 = 0x9e37_79b9_7f4a_7c15;

@@ -1,4 +1,4 @@
-//! Multi-probe consistent hashing: one point for each node, and several looks for each key.
+//! Multi-probe consistent hashing: one point per unit of weight, and several probes per key.
 //!
 //! B. Appleton, M. O'Reilly: Multi-Probe Consistent Hashing (2015).
 
@@ -14,23 +14,22 @@ use crate::node::IntoNode;
 use crate::placement::Placement;
 use crate::ring::DefaultHash;
 
-/// As many places are looked at for a key: `1 + 1 / e` of them for a peak of `1 + e` times the
-/// mean, and here `e` is 0.05.
+/// Probes per key. `1 + 1 / e` probes give a peak load of `1 + e` times the mean; here `e` is 0.05.
 const PROBES: u64 = 21;
 
-/// Points in all at most: where nearly all of them are one heavy node's, the search for a replica
-/// passes every one of them.
+/// Maximum total number of points. It bounds the replica search, which can visit every point of a
+/// very heavy node.
 const POINTS_MAX: usize = 1 << 20;
 
-/// Replicas up to this one are found by probes, those beyond it by walking on.
+/// Maximum number of replicas selected by probing. Further replicas come from walking the circle.
 const PROBED_MAX: usize = 16;
 
-/// A circle with a single point for each unit of weight. Of 21 places that follow from a key, the
-/// one that lies closest before a point decides.
+/// Multi-probe hashing: a circle with one point per unit of weight. Each key is hashed to 21
+/// probes, and the point closest after any probe owns the key.
 ///
-/// It takes a hundredth of a ring's memory, and no node gets much more than its share; but one may
-/// get much less, as only the peak is bounded. A lookup is 21 of a ring's. The next replica is who
-/// would own the key if those before it were gone (as far as the 16th).
+/// It uses about 1% of a ring's memory, and a lookup costs 21 ring lookups. Only the peak load is
+/// bounded, so a node can get much less than its share. Each of the first 16 replicas is the node
+/// that would own the key if the earlier replicas were removed.
 ///
 /// ```
 /// use althing_ring::MultiProbe;
@@ -49,7 +48,7 @@ pub struct MultiProbe<Id, H = DefaultHash> {
 
 #[cfg(feature = "rapidhash")]
 impl<Id: crate::NodeName> MultiProbe<Id> {
-    /// These nodes, with the default hash.
+    /// Creates a placement of `nodes` with the default hasher.
     ///
     /// ```
     /// use althing_ring::{MultiProbe, Node, RingError};
@@ -59,7 +58,7 @@ impl<Id: crate::NodeName> MultiProbe<Id> {
     /// ```
     ///
     /// # Errors
-    /// Two equal ids, or more nodes or weight than there can be.
+    /// Fails on a duplicate id, too many nodes, or a total weight above 1,048,576.
     pub fn new<N: IntoNode<Id = Id>>(
         nodes: impl IntoIterator<Item = N>,
     ) -> Result<Self, RingError> {
@@ -68,7 +67,7 @@ impl<Id: crate::NodeName> MultiProbe<Id> {
 }
 
 impl<Id: crate::NodeName, H: KeyHasher> MultiProbe<Id, H> {
-    /// These nodes, with another hash.
+    /// Creates a placement of `nodes` with the given hasher.
     ///
     /// ```
     /// use althing_ring::{MultiProbe, RapidHash};
@@ -78,7 +77,7 @@ impl<Id: crate::NodeName, H: KeyHasher> MultiProbe<Id, H> {
     /// ```
     ///
     /// # Errors
-    /// Two equal ids, or more nodes or weight than there can be.
+    /// Fails on a duplicate id, too many nodes, or a total weight above 1,048,576.
     pub fn with<N: IntoNode<Id = Id>>(
         hasher: H,
         nodes: impl IntoIterator<Item = N>,
@@ -88,7 +87,7 @@ impl<Id: crate::NodeName, H: KeyHasher> MultiProbe<Id, H> {
         if needed > POINTS_MAX as u64 {
             return Err(RingError::TooManyPoints { needed, max: POINTS_MAX });
         }
-        // Equal points stay in the order of the ids.
+        // Colliding points stay in id order.
         let points = (0_u32..).zip(&members).flat_map(|(slot, member)| {
             (0..u64::from(member.weight)).map(move |unit| (rehash(member.seed, unit), slot))
         });
@@ -100,15 +99,16 @@ impl<Id: crate::NodeName, H: KeyHasher> MultiProbe<Id, H> {
 for_keys!(MultiProbe);
 
 impl<Id, H> MultiProbe<Id, H> {
-    /// The slot of the point that comes closest behind one of the probes, and that probe; points of
-    /// the slots in `without` do not count.
+    /// Returns the slot of the point closest after any probe, and that probe. Skips the slots in
+    /// `without`.
     fn closest(&self, hash: u64, without: &[u32]) -> Option<(u32, u64)> {
         let probes = (0..PROBES).map(|number| rehash(hash, number));
         let next = probes.filter_map(|probe| self.next_point(probe, without));
         next.min_by_key(|(distance, ..)| *distance).map(|(_, slot, probe)| (slot, probe))
     }
 
-    /// How far it is from a probe to the first point that counts, whose that is, and the probe.
+    /// Returns `(distance, slot, probe)` for the first point at or after `probe` whose slot is not
+    /// in `without`.
     fn next_point(&self, probe: u64, without: &[u32]) -> Option<(u64, u32, u64)> {
         let first = self.circle.successor(probe)?;
         for step in 0..self.circle.len() {

@@ -1,4 +1,5 @@
-//! Highest random weight: every node has a number for every key, and the highest wins.
+//! Rendezvous (highest random weight) hashing: every node scores each key, and the highest score
+//! wins.
 //!
 //! D. Thaler, C. Ravishankar: Using Name-Based Mappings to Increase Hit Rates (1998); weights after
 //! C. Schindelhauer, G. Schomaker: Weighted Distributed Hash Tables (2005).
@@ -14,11 +15,12 @@ use crate::node::IntoNode;
 use crate::placement::Placement;
 use crate::ring::DefaultHash;
 
-/// Rendezvous hashing: shares as flat as chance allows, in a time that grows with the nodes.
+/// Rendezvous hashing: shares are as even as random assignment, and a lookup takes time linear in
+/// the number of nodes.
 ///
-/// A node's number for a key is `-w / ln(h)`, where `w` is its weight and `h` a hash of key and
-/// node between 0 and 1. The next replica is who would own the key if those before it were gone; a
-/// node that comes or goes moves nothing between others, whatever the weights.
+/// A node's score for a key is `-w / ln(h)`, where `w` is its weight and `h` is a hash of key and
+/// node between 0 and 1. Each replica is the node that would own the key if the earlier replicas
+/// were removed. Adding or removing a node never moves keys between other nodes.
 ///
 /// ```
 /// use althing_ring::{Node, Rendezvous};
@@ -31,14 +33,14 @@ use crate::ring::DefaultHash;
 #[derive(Clone, Debug)]
 pub struct Rendezvous<Id, H = DefaultHash> {
     members: Vec<Member<Id>>,
-    /// Where all weights are equal, they need not be computed with.
+    /// `false` if all weights are equal, in which case scores need no logarithm.
     is_weighted: bool,
     hasher: H,
 }
 
 #[cfg(feature = "rapidhash")]
 impl<Id: crate::NodeName> Rendezvous<Id> {
-    /// These nodes, with the default hash.
+    /// Creates a placement of `nodes` with the default hasher.
     ///
     /// ```
     /// use althing_ring::Rendezvous;
@@ -51,7 +53,7 @@ impl<Id: crate::NodeName> Rendezvous<Id> {
     /// ```
     ///
     /// # Errors
-    /// Two equal ids, or more nodes than there can be.
+    /// Fails on a duplicate id or too many nodes.
     pub fn new<N: IntoNode<Id = Id>>(
         nodes: impl IntoIterator<Item = N>,
     ) -> Result<Self, RingError> {
@@ -60,7 +62,7 @@ impl<Id: crate::NodeName> Rendezvous<Id> {
 }
 
 impl<Id: crate::NodeName, H: KeyHasher> Rendezvous<Id, H> {
-    /// These nodes, with another hash.
+    /// Creates a placement of `nodes` with the given hasher.
     ///
     /// ```
     /// use althing_ring::{RapidHash, Rendezvous};
@@ -70,7 +72,7 @@ impl<Id: crate::NodeName, H: KeyHasher> Rendezvous<Id, H> {
     /// ```
     ///
     /// # Errors
-    /// Two equal ids, or more nodes than there can be.
+    /// Fails on a duplicate id or too many nodes.
     pub fn with<N: IntoNode<Id = Id>>(
         hasher: H,
         nodes: impl IntoIterator<Item = N>,
@@ -84,19 +86,19 @@ impl<Id: crate::NodeName, H: KeyHasher> Rendezvous<Id, H> {
 for_keys!(Rendezvous);
 
 impl<Id, H> Rendezvous<Id, H> {
-    /// What a node bids for a hash, if that may be more than `least`. Of equal bids, that of the
-    /// smaller id wins.
+    /// Returns the member's score for `hash` if it exceeds `least`. Members are visited in id
+    /// order, so the smaller id wins a tie.
     #[inline]
     fn bid_above(&self, member: &Member<Id>, hash: u64, least: f64) -> Option<f64> {
-        /// Far more than the rounding of all that is computed here, so that no bid is passed over
-        /// that would turn out to be higher.
+        /// Safety factor, far larger than the rounding error, so that the shortcut below never
+        /// skips a winning score.
         const MARGIN: f64 = 1.0 - 1e-12;
         let random = mix(hash ^ member.seed) >> 11;
         let bid = if self.is_weighted {
-            // The middle of one of 2^53 pieces of what lies between 0 and 1, so never either.
+            // Use the midpoint of one of 2^53 intervals, to avoid exactly 0 and 1.
             let random = (random as f64 + 0.5) / (1_u64 << 53) as f64;
             let weight = f64::from(member.weight);
-            // As -ln(h) is at least 1 - h, most bids need no logarithm to be seen to be too low.
+            // Because -ln(h) >= 1 - h, most scores can be rejected without a logarithm.
             if weight <= least * (1.0 - random) * MARGIN {
                 return None;
             }
@@ -112,7 +114,7 @@ impl<Id, H> Placement<Id> for Rendezvous<Id, H> {
     #[inline]
     fn owner_of(&self, hash: u64) -> Option<&Id> {
         let mut best = None;
-        // Every bid is above this.
+        // Lower than any score.
         let mut highest = -1.0;
         for member in &self.members {
             if let Some(bid) = self.bid_above(member, hash, highest) {
@@ -122,9 +124,9 @@ impl<Id, H> Placement<Id> for Rendezvous<Id, H> {
         best
     }
 
-    /// Looks once at every node, and keeps the best in order.
+    /// Scores every node once and selects the highest scores.
     fn replicas_into<'a>(&'a self, hash: u64, found: &mut [Option<&'a Id>]) -> usize {
-        /// Above this many, putting all in order is faster than keeping some in order.
+        /// Above this number of replicas, a full sort is faster than sorted insertion.
         const FEW: usize = 32;
         let wanted = found.len().min(self.members.len());
         let mut best: Vec<(f64, &'a Id)> = Vec::with_capacity(wanted + 1);
@@ -140,7 +142,7 @@ impl<Id, H> Placement<Id> for Rendezvous<Id, H> {
                 best.truncate(wanted);
             }
         }
-        // A stable sort: of equal bids that of the smaller id comes first, as above.
+        // The sort is stable, so the smaller id still wins a tie.
         best.sort_by(|one, other| other.0.total_cmp(&one.0));
         for (place, (_, id)) in found.iter_mut().zip(best).take(wanted) {
             *place = Some(id);

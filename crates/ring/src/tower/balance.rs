@@ -1,4 +1,4 @@
-//! The balancer: a service made of one service for each node of a ring.
+//! [`Balance`]: a service that routes requests to one inner service per ring node.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,25 +18,25 @@ use crate::ring::Ring;
 
 /// Sends each request to the node that owns its key.
 ///
-/// **Spilling over.** A node is full while its service is not ready, or while it has as many
-/// requests under way as bounded loads allow: `ceil((1 + slack) * n * w / W)` for a weight `w` of
-/// `W` and `n` requests under way, this one included. The next node of the ring that is not full
-/// takes it.
+/// **Overflow.** A node is full while its service is not ready or it has reached its load bound.
+/// The bound is `ceil((1 + slack) * n * w / W)` for weight `w` out of `W` and `n` requests in
+/// flight, including the new one. If the owner is full, the request goes to the next node on the
+/// ring that is not.
 ///
-/// **Retrying.** With more than one [attempt](Self::attempts) a request that failed goes to the
-/// next replica that is ready, whatever that has under way: the alternative would be to fail. It
-/// must be safe to repeat then.
+/// **Retries.** With more than one [attempt](Self::attempts), a failed request goes to the next
+/// replica that is ready, regardless of its load bound. Requests must then be idempotent.
 ///
-/// **Backpressure.** It is ready if and only if some node is not full. It keeps no queue: a request
-/// that it takes is with a node at once. It is woken when a node turns ready or a request ends. A
-/// node that is ready stays reserved until a request comes for it, as `tower` has it, so put it
-/// into a buffer to share it. To hear from all nodes it may take a second look, at once: what gives
-/// up on whoever is not ready at the first, as `tower`'s `load_shed`, belongs around a node.
+/// **Backpressure.** The balancer is ready only if some node is not full. It has no queue: `call`
+/// passes the request to a node immediately. Its task is woken when a node becomes ready or a
+/// request ends. As usual in `tower`, a ready node stays reserved until it gets a request, so share
+/// the balancer through a buffer. `poll_ready` may return `Pending` and wake itself to finish
+/// polling the nodes. Therefore put `load_shed` and similar layers around each node, not around the
+/// balancer.
 ///
-/// To be ready takes a look at every node, so this is for hundreds of them, not for millions.
+/// `poll_ready` visits every node, so the balancer suits hundreds of nodes, not millions.
 ///
-/// A node whose service fails when it is asked whether it is ready is not asked again, until
-/// [`insert`](Self::insert) brings another service for it.
+/// If a node's `poll_ready` fails, the node is skipped until [`insert`](Self::insert) replaces its
+/// service.
 ///
 /// ```
 /// use althing_ring::Ring;
@@ -45,10 +45,10 @@ use crate::ring::Ring;
 ///
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let shout = service_fn(|word: String| async move { Ok::<_, std::io::Error>(word.to_uppercase())
-/// }); let ring = Ring::new(["a", "b"])?;
-/// let mut balance = Balance::new(ring, [("a", shout), ("b", shout)], |word: &String|
-/// word.clone()); assert_eq!(balance.ready().await?.call("hey".to_owned()).await?, "HEY");
+/// let shout = service_fn(async |word: String| Ok::<_, std::io::Error>(word.to_uppercase()));
+/// let ring = Ring::new(["a", "b"])?;
+/// let mut balance = Balance::new(ring, [("a", shout), ("b", shout)], String::clone);
+/// assert_eq!(balance.ready().await?.call("hey".to_owned()).await?, "HEY");
 /// # Ok(())
 /// # }
 /// ```
@@ -61,24 +61,24 @@ pub struct Balance<Id, S, K, H = crate::ring::DefaultHash> {
     flight: Arc<Flight>,
 }
 
-/// A node's service.
+/// A node's service, with its readiness and number of requests in flight.
 struct Served<S> {
     service: S,
     state: State,
     load: Arc<AtomicU64>,
 }
 
-/// What a node's service said when it was asked last.
+/// The result of the last `poll_ready` on a node's service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// Nothing yet, or nothing since it was given back the place that it kept for us.
+    /// Readiness is unknown: the service is new, or it gave up its reservation.
     Unasked,
     Waiting,
     Ready,
     Failed,
 }
 
-/// Why a request was not answered.
+/// The error from a [`Balance`] or its response future.
 ///
 /// ```
 /// use althing_ring::tower::BalanceError;
@@ -89,9 +89,9 @@ enum State {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum BalanceError<E> {
-    /// No node of the ring has both weight and a service that works.
+    /// No node has both a positive weight and a working service.
     NoNodes,
-    /// What the last node that was tried said.
+    /// The error from the last node that was tried.
     Node(E),
 }
 
@@ -110,16 +110,15 @@ impl<E: std::error::Error> std::error::Error for BalanceError<E> {
     fn source(&self) -> Option<&(dyn std::error::Error + 'static)> {
         match self {
             Self::NoNodes => None,
-            // It is shown in place of this, so that its cause is the next one.
+            // `Display` forwards to the inner error, so skip it in the source chain.
             Self::Node(error) => error.source(),
         }
     }
 }
 
 impl<Id: NodeName, S, K, H: KeyHasher> Balance<Id, S, K, H> {
-    /// A balancer over the nodes of `ring`, with a slack of 25 percent and one attempt; `key` takes
-    /// the key out of a request. A node without a service is passed over, a service without a node
-    /// is not used.
+    /// Creates a balancer over the nodes of `ring`, with 25% slack and one attempt. `key` extracts
+    /// the key from a request. Nodes without a service and services without a node are ignored.
     ///
     /// ```
     /// use althing_ring::Ring;
@@ -146,7 +145,7 @@ impl<Id: NodeName, S, K, H: KeyHasher> Balance<Id, S, K, H> {
         balance
     }
 
-    /// The same with another slack: how far above its share a node may go, in percent.
+    /// Sets how far a node's load may exceed its share, in percent.
     ///
     /// ```
     /// # use althing_ring::{Ring, tower::Balance};
@@ -159,8 +158,8 @@ impl<Id: NodeName, S, K, H: KeyHasher> Balance<Id, S, K, H> {
         Self { slack_percent, ..self }
     }
 
-    /// The same with so many attempts in all, each on another node; 0 is taken as 1. With more than
-    /// one, requests have to be safe to repeat.
+    /// Sets the maximum number of attempts per request, each on a different node. 0 is treated as
+    /// 1. With more than one attempt, requests must be idempotent.
     ///
     /// ```
     /// # use althing_ring::{Ring, tower::Balance};
@@ -173,7 +172,7 @@ impl<Id: NodeName, S, K, H: KeyHasher> Balance<Id, S, K, H> {
         Self { attempts: attempts.max(1), ..self }
     }
 
-    /// The ring.
+    /// Returns the ring that routes the requests.
     ///
     /// ```
     /// # use althing_ring::{Ring, tower::Balance};
@@ -185,7 +184,7 @@ impl<Id: NodeName, S, K, H: KeyHasher> Balance<Id, S, K, H> {
         &self.ring
     }
 
-    /// The nodes that have a service, by id, each with its requests under way.
+    /// Returns the number of requests in flight for each node that has a service, in id order.
     ///
     /// ```
     /// # use althing_ring::{Ring, tower::Balance};
@@ -197,8 +196,8 @@ impl<Id: NodeName, S, K, H: KeyHasher> Balance<Id, S, K, H> {
         self.nodes.iter().map(|(id, served)| (id, served.load.load(Ordering::Acquire)))
     }
 
-    /// Adds a node with its service. If the ring has the node already, only its service is
-    /// replaced; requests under way on the old one end there.
+    /// Adds a node and its service. If the node is already in the ring, only its service is
+    /// replaced. Requests in flight finish on the old service.
     ///
     /// ```
     /// # use althing_ring::{Ring, tower::Balance};
@@ -209,7 +208,7 @@ impl<Id: NodeName, S, K, H: KeyHasher> Balance<Id, S, K, H> {
     /// ```
     ///
     /// # Errors
-    /// More nodes or points than a ring may have.
+    /// Fails if the ring would have too many nodes or points.
     pub fn insert(
         &mut self,
         node: impl crate::IntoNode<Id = Id>,
@@ -224,8 +223,8 @@ impl<Id: NodeName, S, K, H: KeyHasher> Balance<Id, S, K, H> {
         Ok(())
     }
 
-    /// Takes a node out of the ring and hands its service back; `None` if it had none. Requests
-    /// under way on it end there.
+    /// Removes a node and returns its service, if it had one. Requests in flight on it still
+    /// finish.
     ///
     /// ```
     /// # use althing_ring::{Ring, tower::Balance};
@@ -235,7 +234,7 @@ impl<Id: NodeName, S, K, H: KeyHasher> Balance<Id, S, K, H> {
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```
     pub fn remove(&mut self, id: &Id) -> Option<S> {
-        // A ring that does not know it has nothing to take out.
+        // Removing an unknown node is not an error here.
         let _ = self.ring.remove(id);
         self.nodes.remove(id).map(|served| served.service)
     }
@@ -260,17 +259,17 @@ impl<S> Served<S> {
 }
 
 impl<Id: NodeName, S, K, H: KeyHasher> Balance<Id, S, K, H> {
-    /// The weight of a node that requests can go to, or nothing.
+    /// Returns the weight of a node, or 0 if it cannot receive requests.
     fn weight(&self, id: &Id, served: &Served<S>) -> u32 {
         let node = self.ring.node(id).filter(|node| {
-            // Where it has no place on the ring, no key leads to it.
+            // No key maps to a node without points.
             served.state != State::Failed && node.points.as_ref().is_none_or(|it| !it.is_empty())
         });
         node.map_or(0, |node| node.weight)
     }
 
-    /// The weight of those that carry something, or could at once: the others' share is theirs to
-    /// carry. One that is only being reached may stay so.
+    /// Returns the total weight of the nodes that are ready or have requests in flight. Nodes that
+    /// are still connecting may never become ready, so the others absorb their share.
     fn working_weight(&self) -> u64 {
         let works = |served: &Served<S>| {
             served.state == State::Ready || served.load.load(Ordering::Acquire) > 0
@@ -279,38 +278,37 @@ impl<Id: NodeName, S, K, H: KeyHasher> Balance<Id, S, K, H> {
         working.map(|(id, served)| u64::from(self.weight(id, served))).sum()
     }
 
-    /// Whether a node may have one more request under way, out of those that have this weight in
-    /// all. All loads may shrink while it is asked.
+    /// Returns `true` if a node is below its load bound, given the total `working_weight`. Loads
+    /// can decrease concurrently.
     fn has_room(&self, id: &Id, served: &Served<S>, working_weight: u64) -> bool {
         let weight = self.weight(id, served);
-        // At most 2^17 * 2^64 * 2^32.
+        // At most 2^17 * 2^64 * 2^32, which fits in a `u128`.
         let percent = u128::from(self.slack_percent) + 100;
         let share = percent * (u128::from(self.flight.total()) + 1) * u128::from(weight);
         let bound = share.div_ceil(100 * u128::from(working_weight.max(1)));
         u128::from(served.load.load(Ordering::Acquire)) < bound
     }
 
-    /// The node that takes a request of this hash: the first that is ready and has room.
+    /// Returns the first node from `hash` that is ready and below its load bound.
     fn choose(&self, hash: u64) -> Option<&Id> {
         let working_weight = self.working_weight();
         let ready = |id: &Id| self.nodes.get(id).filter(|served| served.state == State::Ready);
         let has_room =
             |id: &Id| ready(id).is_some_and(|served| self.has_room(id, served, working_weight));
-        // Between being ready and being called others may have ended, which lowers the bounds.
+        // Requests that ended since `poll_ready` lower the bounds, so fall back to any ready node.
         let free = self.ring.first_that(hash, |node| has_room(&node.id));
         free.or_else(|| self.ring.first_that(hash, |node| ready(&node.id).is_some()))
     }
 
-    /// The next nodes in the order of the ring, which could repeat what fails on `first`: as many
-    /// as may have to, and those between them that may only be busy.
+    /// Returns the nodes that can retry a request that fails on `first`, in replica order: one
+    /// available node per remaining attempt, plus the busy nodes between them.
     fn retries<R>(&self, hash: u64, first: &Id) -> Vec<Retry<S>>
     where
         S: Service<R> + Clone,
     {
         let mut retries = Vec::new();
         if self.attempts > 1 {
-            // One that was not ready when it was asked may never be, so the request must not depend
-            // on it.
+            // A node that was not ready may never become ready, so it does not count as available.
             let is_at_hand =
                 |served: &&Served<S>| matches!(served.state, State::Ready | State::Unasked);
             let at_hand = self.nodes.values().filter(is_at_hand).count();
@@ -345,7 +343,7 @@ where
     type Future = Response<S, R>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
-        // Before anybody's load is looked at, so that one that ends meanwhile is not missed.
+        // Register the waker before reading loads, so that no completion is missed.
         self.flight.wake_when_one_ends(context.waker());
         let (mut error, mut has_news) = (None, false);
         for state in [State::Waiting, State::Unasked] {
@@ -362,8 +360,8 @@ where
         }
         let is_any = |state| self.nodes.values().any(|served| served.state == state);
         if is_any(State::Unasked) {
-            // Some may be ready all the same: a runtime gives a task so many answers at a time, and
-            // has the rest wait.
+            // The remaining nodes may be ready too: the runtime's cooperative budget makes services
+            // return `Pending` once it is used up.
             if has_news {
                 context.waker().wake_by_ref();
                 return Poll::Pending;
@@ -386,7 +384,7 @@ where
     }
 
     /// # Panics
-    /// If it was not ready: it was not asked, or it said no.
+    /// Panics if `poll_ready` has not returned `Ready(Ok(()))`.
     fn call(&mut self, request: R) -> Self::Future {
         let hash = self.ring.hash((self.key)(&request));
         let id = self
@@ -394,14 +392,14 @@ where
             .expect("`poll_ready` must return `Ready(Ok(()))` before `call`")
             .clone();
         let retries = self.retries::<R>(hash, &id);
-        let served = self.nodes.get_mut(&id).expect("it was just chosen from these");
+        let served = self.nodes.get_mut(&id).expect("`choose` returns a node with a service");
         served.state = State::Waiting;
         let again = (!retries.is_empty()).then(|| request.clone());
         let flying = Flying::new(&self.flight, &served.load);
         let answer = served.service.call(request);
         if self.attempts > 1 {
-            // One that is ready may keep a place for us, and one that is busy may stand in line for
-            // one: a retry would wait for that.
+            // A ready service may hold a permit, and a busy one may be queued for one. Either would
+            // block a retry, so replace each with a fresh clone to release it.
             let may_keep = |served: &&mut Served<S>| match served.state {
                 State::Ready => true,
                 State::Waiting => served.load.load(Ordering::Acquire) > 0,

@@ -1,24 +1,24 @@
-//! How many requests are under way, on each node and in all.
+//! Counts the requests in flight, per node and in total.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Waker;
 
-/// What a balancer shares with its responses.
+/// State shared between a balancer and its response futures.
 #[derive(Debug, Default)]
 pub(super) struct Flight {
     total: AtomicU64,
-    /// Who waits for room on a node.
+    /// The task that waits for a node to have capacity.
     waiting: Mutex<Option<Waker>>,
 }
 
 impl Flight {
-    /// How many requests are under way on all nodes.
+    /// Returns the number of requests in flight on all nodes.
     pub(super) fn total(&self) -> u64 {
         self.total.load(Ordering::Acquire)
     }
 
-    /// Has `waker` woken when the next request ends.
+    /// Registers `waker` to be woken when the next request ends.
     pub(super) fn wake_when_one_ends(&self, waker: &Waker) {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         match &mut *waiting {
@@ -28,7 +28,8 @@ impl Flight {
     }
 }
 
-/// A request that is under way on a node, until it is dropped: answered, failed, or given up.
+/// Counts one request as in flight on a node until it is dropped: on response, failure or
+/// cancellation.
 #[derive(Debug)]
 pub(super) struct Flying {
     flight: Arc<Flight>,
@@ -36,7 +37,7 @@ pub(super) struct Flying {
 }
 
 impl Flying {
-    /// One more request on the node of this load.
+    /// Increments the total and the node's `load`.
     pub(super) fn new(flight: &Arc<Flight>, load: &Arc<AtomicU64>) -> Self {
         flight.total.fetch_add(1, Ordering::AcqRel);
         load.fetch_add(1, Ordering::AcqRel);
@@ -49,7 +50,7 @@ impl Drop for Flying {
         self.load.fetch_sub(1, Ordering::AcqRel);
         self.flight.total.fetch_sub(1, Ordering::AcqRel);
         let waiting = self.flight.waiting.lock().unwrap_or_else(PoisonError::into_inner).take();
-        // Outside of the lock, because a waker runs what it likes.
+        // Wake outside the lock, because a waker can run arbitrary code.
         if let Some(waker) = waiting {
             waker.wake();
         }

@@ -1,4 +1,4 @@
-//! The balancer as a layer, for whoever builds services from layers.
+//! A `tower` layer that builds a [`Balance`].
 
 use std::collections::BTreeMap;
 
@@ -9,7 +9,7 @@ use crate::hasher::KeyHasher;
 use crate::name::NodeName;
 use crate::ring::{DefaultHash, Ring};
 
-/// Makes a [`Balance`] of a map from nodes to their services.
+/// A layer that turns a map from node ids to services into a [`Balance`].
 ///
 /// ```
 /// use std::collections::BTreeMap;
@@ -34,7 +34,7 @@ pub struct BalanceLayer<Id: Ord, K, H = DefaultHash> {
 }
 
 impl<Id: Ord, K, H> BalanceLayer<Id, K, H> {
-    /// A layer over the nodes of `ring`, with the defaults of [`Balance::new`].
+    /// Creates a layer over the nodes of `ring`, with the defaults of [`Balance::new`].
     ///
     /// ```
     /// # use althing_ring::{Ring, tower::BalanceLayer};

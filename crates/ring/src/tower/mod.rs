@@ -1,8 +1,8 @@
-//! Load balancing by key for [`tower`](https://docs.rs/tower) services: the same key goes to the
-//! same node, over to the next one when that is full, and there again when it fails.
+//! Key-based load balancing for [`tower`](https://docs.rs/tower) services. Requests with the same
+//! key go to the same node, or to the next node if that one is full or fails.
 //!
-//! There are no clocks, threads or runtimes in it: everything happens where it is polled. It is
-//! behind the feature `tower`, which needs the standard library.
+//! The balancer uses no timers, threads or runtime. It requires the `tower` feature, which needs
+//! `std`.
 //!
 //! ```
 //! use std::collections::BTreeMap;

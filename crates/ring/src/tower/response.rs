@@ -1,4 +1,4 @@
-//! The answer to a request, from whichever node gives it.
+//! The response future of the balancer, which also drives retries.
 
 use std::boxed::Box;
 use std::fmt;
@@ -13,10 +13,10 @@ use tower_service::Service;
 use super::balance::BalanceError;
 use super::flight::{Flight, Flying};
 
-/// The future of a [`Balance`](super::Balance): the answer of a node or, if that failed, of
-/// another.
+/// The response future of a [`Balance`](super::Balance). Retries on other nodes if the request
+/// fails and attempts remain.
 ///
-/// Dropping it gives the request up, and the node has room again.
+/// Dropping it cancels the request and frees the node's capacity.
 ///
 /// ```
 /// use althing_ring::Ring;
@@ -40,28 +40,28 @@ pub struct Response<S: Service<R>, R> {
     flight: Arc<Flight>,
 }
 
-/// What there is to do if a request fails.
+/// The data needed to retry a failed request.
 pub(super) struct Next<S, R> {
-    /// The request, as long as it may have to be sent again.
+    /// A copy of the request, kept while a retry is possible.
     pub(super) again: Option<R>,
-    /// Those that could take it.
+    /// Candidate nodes, in replica order.
     pub(super) retries: Vec<Retry<S>>,
-    /// How many of them may be sent it.
+    /// Number of attempts left.
     pub(super) attempts: usize,
 }
 
-/// A node that could repeat the request.
+/// A node that can take a retry.
 pub(super) struct Retry<S> {
     pub(super) service: S,
     pub(super) load: Arc<AtomicU64>,
 }
 
 enum Step<F, E> {
-    /// A node has the request.
+    /// The request is in flight on a node.
     Sent(Pin<Box<F>>, Flying),
-    /// The last node failed, and the next is not ready yet.
+    /// The last attempt failed, and no retry candidate is ready yet.
     Failed(E),
-    /// It was answered.
+    /// The future has completed.
     Done,
 }
 
@@ -77,8 +77,8 @@ impl<S: Service<R>, R> Response<S, R> {
 }
 
 impl<S: Service<R> + Clone, R: Clone> Response<S, R> {
-    /// Sends the request to the first of the nodes left that is ready. Whoever turns out not to
-    /// work is left out, and what it said becomes the reason.
+    /// Sends the request to the first candidate that is ready. A candidate whose `poll_ready` fails
+    /// is dropped, and its error replaces `reason`.
     fn send_again(
         &mut self,
         context: &mut Context<'_>,
@@ -100,10 +100,9 @@ impl<S: Service<R> + Clone, R: Clone> Response<S, R> {
                         retries.clear();
                     }
                     let request = if retries.is_empty() { again.take() } else { again.clone() };
-                    let request = request.expect("it is kept while there are nodes left");
+                    let request = request.expect("kept while retry candidates remain");
                     let flying = Flying::new(&self.flight, &retry.load);
-                    // Those that were not ready may stand in line for a place, and nobody will take
-                    // it.
+                    // Pending candidates may be queued for a permit. Fresh clones leave that queue.
                     for other in retries {
                         other.service = other.service.clone();
                     }
@@ -115,7 +114,7 @@ impl<S: Service<R> + Clone, R: Clone> Response<S, R> {
     }
 }
 
-// Nothing in it is pinned but what is in a box.
+// The only pinned data is boxed.
 impl<S: Service<R>, R> Unpin for Response<S, R> {}
 
 impl<S: Service<R> + Clone, R: Clone> Future for Response<S, R> {
@@ -141,7 +140,7 @@ impl<S: Service<R> + Clone, R: Clone> Future for Response<S, R> {
                         }
                         let Step::Failed(error) = std::mem::replace(&mut this.step, Step::Done)
                         else {
-                            unreachable!("it was just looked at");
+                            unreachable!("the step was just matched");
                         };
                         return Poll::Ready(Err(BalanceError::Node(error)));
                     }

@@ -1,4 +1,4 @@
-//! A ring that was changed is the ring that would have been built, and names what moved.
+//! Checks that incremental updates equal a full rebuild, and that `diff` reports what moved.
 
 use althing_ring::{Node, Placement as _, Ring, RingError, Settings};
 use proptest::prelude::*;
@@ -22,7 +22,7 @@ fn changes() -> impl Strategy<Value = Vec<Change>> {
     prop::collection::vec(change, 1..60)
 }
 
-/// Does the same to the ring and to a list of its nodes; both must agree on whether it can be done.
+/// Applies a change to the ring and to a plain node list, and checks that both accept or reject it.
 fn apply(ring: &mut Ring<u32, Hash>, nodes: &mut Vec<Node<u32>>, change: Change) {
     let position = |id| nodes.iter().position(|node| node.id == id);
     match change {
@@ -47,7 +47,7 @@ fn apply(ring: &mut Ring<u32, Hash>, nodes: &mut Vec<Node<u32>>, change: Change)
     }
 }
 
-/// The ring answers as the plain model does, wherever it could go wrong.
+/// Compares the ring with the reference model at boundary and random hashes.
 fn agrees(ring: &Ring<u32, Hash>, settings: Settings, hash: Hash, nodes: &[Node<u32>]) {
     let model = Model::new(settings, &hash, nodes);
     assert!(ring.points().map(|(point, id)| (point, *id)).eq(model.points()));
@@ -94,7 +94,7 @@ proptest! {
         let mut shuffled = nodes.clone();
         shuffled.sort_by_key(|node| u64::from(node.id).wrapping_mul(order | 1));
         let built = Ring::with(settings, hash, nodes).expect("different ids");
-        let mut grown = Ring::<u32, _>::with::<u32>(settings, hash, []).expect("nothing is fine");
+        let mut grown = Ring::<u32, _>::with::<u32>(settings, hash, []).expect("an empty ring is valid");
         for node in shuffled {
             grown.add(node).expect("different ids");
         }

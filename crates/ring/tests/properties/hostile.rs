@@ -1,4 +1,4 @@
-//! Input that means harm or is merely odd: an error or a sound answer.
+//! Checks edge cases and degenerate hashers: each gives an error or a valid result.
 
 use althing_ring::{
     KeyHasher, Loads, LoadsError, Node, Placement as _, RapidHash, Ring, RingError, Settings,
@@ -44,7 +44,7 @@ fn two_nodes_of_one_name_are_refused_and_change_nothing() {
     assert_eq!(ring, before);
 }
 
-/// A hash that sends everything to one place, wherever that is.
+/// Returns a hasher that maps every input to `position`.
 fn constant(place: u64) -> impl KeyHasher + Copy {
     move |_: &[u8]| place
 }

@@ -1,4 +1,4 @@
-//! Numbers that are too large, or only just not: an error or a sound answer, in bounded memory.
+//! Checks sizes at and beyond the limits: each gives an error or a valid result, in bounded memory.
 
 use althing_ring::{Circle, Node, RapidHash, Ring, RingError, Settings};
 
@@ -36,8 +36,8 @@ fn more_nodes_than_there_are_slots_are_refused() {
     let one = Settings::default().points_per_weight(1);
     let max = Circle::SLOTS_MAX;
     let error = RingError::TooManyNodes { max };
-    assert_eq!(Ring::with(one, RapidHash, 0_u32..).expect_err("no end of nodes"), error);
-    let mut ring = Ring::with(one, RapidHash, 0..max as u32).expect("as many as there can be");
+    assert_eq!(Ring::with(one, RapidHash, 0_u32..).expect_err("an endless iterator"), error);
+    let mut ring = Ring::with(one, RapidHash, 0..max as u32).expect("exactly the maximum");
     assert_eq!(ring.add(max as u32), Err(error));
     assert!(Circle::new([(0, max as u32)]).is_err());
 }

@@ -1,4 +1,4 @@
-//! Bounded loads, and the next node that takes a key.
+//! Tests bounded loads and the search for the next acceptable node.
 
 use althing_ring::{Loads, LoadsError, Node, Placement as _, Ring};
 

@@ -1,4 +1,4 @@
-//! What holds for every ring, whatever its nodes and its hash.
+//! Property tests for `Ring`, and their shared generators.
 
 mod changes;
 mod hostile;
@@ -10,18 +10,18 @@ mod shares;
 use althing_ring::{KeyHasher, Node, PointBits, RapidHash, Settings};
 use proptest::prelude::*;
 
-/// Hashes as good as can be, and as bad as can be.
+/// Test hashers, from uniform to degenerate.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Hash {
-    /// The one that is used.
+    /// The default hasher.
     Good,
-    /// All points and keys at one place.
+    /// Maps every input to one position.
     Constant(u64),
-    /// A handful of places.
+    /// Maps inputs to only eight positions.
     Crowded,
-    /// The upper half of the bits always zero, and nearly all of the places that are left shared.
+    /// Leaves the upper 36 bits zero, so most points collide.
     Low,
-    /// Half of everything in a tiny part of the circle, at its very end.
+    /// Maps half of the inputs to a tiny range at the end of the hash space.
     Lopsided,
 }
 
@@ -55,7 +55,7 @@ pub(crate) fn settings() -> impl Strategy<Value = Settings> {
         .prop_map(|(points, bits)| Settings::default().points_per_weight(points).point_bits(bits))
 }
 
-/// A node with one of twenty ids, a small weight, and perhaps a zone and a rack.
+/// Generates a node with one of 20 ids, a small weight, and an optional zone and rack.
 pub(crate) fn node() -> impl Strategy<Value = Node<u32>> {
     let domain = || prop::option::of(prop_oneof![Just("x"), Just("y"), Just("z")]);
     (0_u32..20, 0_u32..4, domain(), domain()).prop_map(|(id, weight, zone, rack)| {
@@ -65,7 +65,7 @@ pub(crate) fn node() -> impl Strategy<Value = Node<u32>> {
     })
 }
 
-/// Nodes with different ids, in any order.
+/// Generates nodes with distinct ids, in any order.
 pub(crate) fn nodes() -> impl Strategy<Value = Vec<Node<u32>>> {
     prop::collection::vec(node(), 0..20).prop_map(|mut nodes| {
         let mut seen = Vec::new();
@@ -79,13 +79,13 @@ pub(crate) fn nodes() -> impl Strategy<Value = Vec<Node<u32>>> {
     })
 }
 
-/// `count` hashes that are spread over the circle.
+/// Returns `count` uniformly distributed hashes.
 pub(crate) fn spread(count: u64) -> impl Iterator<Item = u64> {
     (0..count).map(|number| RapidHash.hash_bytes(&number.to_le_bytes()))
 }
 
-/// Hashes at which something may go wrong: at every point, just before and just after it, and at
-/// the ends.
+/// Returns boundary hashes: at, just before and just after every point, and at both ends of the
+/// hash space.
 pub(crate) fn edges(points: impl Iterator<Item = u64>) -> Vec<u64> {
     let around = |point: u64| {
         let before = point.wrapping_sub(1);

@@ -1,8 +1,8 @@
-//! A ring that is slow and plain: all points in one list, looked through from the front.
+//! A slow reference ring that scans a sorted list of points.
 
 use althing_ring::{KeyHasher, Node, PointBits, Settings};
 
-/// Every point with the number of its node, sorted by point and id.
+/// All points with their node indexes, sorted by position and id.
 pub(crate) struct Model {
     nodes: Vec<Node<u32>>,
     points: Vec<(u64, usize)>,
@@ -37,7 +37,7 @@ impl Model {
         self.around(hash).next().map(|number| self.nodes[number].id)
     }
 
-    /// First those that bring a new zone, then those that bring a new rack, then the rest.
+    /// Selects nodes in unused zones first, then in unused racks, then any others.
     pub(crate) fn replicas(&self, hash: u64, count: usize) -> Vec<u32> {
         let mut chosen: Vec<usize> = Vec::new();
         let zone = |number: usize| &self.nodes[number].zone;

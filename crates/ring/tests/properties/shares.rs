@@ -1,4 +1,4 @@
-//! Over millions of keys: who gets how much, and that no more moves than must.
+//! Checks load distribution and minimal key movement over millions of keys.
 
 use althing_ring::{Node, Placement as _, Ring};
 
@@ -66,8 +66,7 @@ fn a_change_of_weight_moves_keys_in_one_direction_only() {
     }
 }
 
-/// The stated bound: with `p` points a node's share is within `4 / sqrt(p)` of what its weight
-/// says.
+/// With `p` points, a node's share is within a relative error of `4 / sqrt(p)` of its weight.
 #[test]
 fn weights_are_honoured_within_four_standard_deviations() {
     for nodes in [10_u32, 100, 1_000] {
@@ -107,7 +106,7 @@ fn more_points_share_more_evenly() {
     assert!(peaks[0] > 1.5 && peaks[1] < 1.4 && peaks[2] < 1.1, "{peaks:?}");
 }
 
-/// No release may move keys unnoticed.
+/// Pins owners and points, so that no release moves keys unnoticed.
 #[test]
 fn owners_stay_what_they_are_from_release_to_release() {
     let ring = Ring::new(["alpha", "beta", "gamma", "delta"]).expect("the ids are different");

@@ -1,3 +1,5 @@
+//! Tests server list validation, limits and tie-breaking in each format.
+
 use alloc::format;
 use alloc::vec;
 use alloc::vec::Vec;
@@ -63,7 +65,7 @@ fn points_are_bounded_before_they_are_drawn() {
         let refused = Continuum::new(format, equal(170_000)).map(|_| ());
         assert!(matches!(refused, Err(ContinuumError::TooManyPoints(_))), "{format}: {refused:?}");
     }
-    // Relative weights never take more than their share.
+    // Relative weights do not increase the total number of points.
     let relative = build(Format::LibmemcachedWeighted, &["a:1=4294967295", "b:1=4294967295"]);
     assert_eq!(relative.expect("80 digests").points().len(), 320);
 }
@@ -71,7 +73,7 @@ fn points_are_bounded_before_they_are_drawn() {
 #[test]
 fn twemproxy_refuses_what_it_would_hash_out_of_bounds_and_what_overflows() {
     let format = Format::TwemproxyMd5;
-    // Of one server the last number is 39: two digits and the hyphen.
+    // A single server's last suffix is "-39", which adds three bytes.
     let name = "n".repeat(82);
     let fits = Continuum::new(format, vec![Server::new("h:1").named(name.clone())]);
     assert!(fits.is_ok());
@@ -112,7 +114,7 @@ fn nginx_moves_nothing_between_servers_that_stay_and_relative_weights_do() {
     };
     assert_eq!(moved(Format::Nginx), 0);
     assert_eq!(moved(Format::Libmemcached), 0);
-    // The trap at 25 costs about 2 % of all keys.
+    // The float rounding at 25 servers moves about 2% of all keys.
     let relative = moved(Format::LibmemcachedWeighted);
     assert!((200..=800).contains(&relative), "{relative} of 20,000");
 }
@@ -141,7 +143,8 @@ fn ties_go_to_the_first_in_the_configuration_or_by_name_in_twemproxy() {
             own.dedup_by_key(|(point, _)| *point);
             own
         };
-        // 320,000 points meet about 12 times; whoever goes by the configuration turns with it.
+        // 320,000 points have about 12 collisions. Reversing the server list changes their owners
+        // in the formats that break ties by configuration order.
         let (forward, backward) = (owners(&forward), owners(&backward));
         let differing = forward.iter().zip(&backward).filter(|(a, b)| a != b).count();
         assert_eq!(forward.len(), backward.len());
@@ -158,9 +161,9 @@ fn of_servers_at_one_point_the_first_has_it() {
     let points: Vec<_> = continuum.points().collect();
     let rank = |at: usize| (names(at).len(), names(at));
     let ties: Vec<_> = points.windows(2).filter(|pair| pair[0].0 == pair[1].0).collect();
-    assert!(ties.len() > 5, "320,000 points meet about 12 times");
+    assert!(ties.len() > 5, "320,000 points have about 12 collisions");
     assert!(ties.iter().all(|pair| rank(pair[0].1) < rank(pair[1].1)), "{ties:?}");
-    // By the name alone some of them would be the other way round.
+    // Sorting by name alone would order some of these ties differently.
     assert!(ties.iter().any(|pair| names(pair[0].1) > names(pair[1].1)), "{ties:?}");
 
     let weighted = Continuum::new(Format::LibmemcachedWeighted, equal(2_000)).expect("servers");
@@ -168,8 +171,7 @@ fn of_servers_at_one_point_the_first_has_it() {
     assert!(points.windows(2).any(|pair| pair[0].0 == pair[1].0));
     assert!(points.is_sorted(), "by point, then by position");
 
-    // nginx drops what is there already, so that a walk past a server that is down does not meet
-    // it.
+    // nginx drops colliding points, so a walk past a failed server does not see them.
     let nginx = Continuum::new(Format::Nginx, equal(2_000)).expect("servers");
     let points: Vec<_> = nginx.points().collect();
     assert!((319_900..320_000).contains(&points.len()), "{}", points.len());
