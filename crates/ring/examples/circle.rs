@@ -10,12 +10,12 @@ fn main() -> Result<(), RingError> {
     let mut ring =
         Ring::new([node("A", [0, 120, 240]), node("B", [60, 180, 300]), node("C", [120, 240, 0])])?;
     println!("A has 0, 120, 240; B has 60, 180, 300; C has 120, 240, 0.");
-    tell(&ring);
+    print_owners(&ring);
 
     let before = ring.clone();
     ring.add(node("D", [90, 210, 330]))?;
     println!("\nAdding D with 90, 210, 330.");
-    tell(&ring);
+    print_owners(&ring);
 
     println!("\nMoved ranges, by the successor rule:");
     for moved in before.diff(&ring) {
@@ -27,10 +27,10 @@ fn main() -> Result<(), RingError> {
     Ok(())
 }
 
-fn tell(ring: &Ring<&str>) {
+fn print_owners(ring: &Ring<&str>) {
     let key = hash_of_u32(100);
-    let copies: Vec<&str> = ring.replicas_of(key, 4).into_iter().copied().collect();
-    println!("  successor rule, the next point from 100 on:    {}", copies.join(", then "));
+    let replicas: Vec<&str> = ring.replicas_of(key, 4).into_iter().copied().collect();
+    println!("  successor rule, the next point from 100 on:    {}", replicas.join(", then "));
     let behind = ring.circle().predecessor(key).and_then(|position| ring.points().nth(position));
     if let Some((point, id)) = behind {
         println!("  predecessor rule, the last point up to 100:    {id}, at {}", point >> 32);

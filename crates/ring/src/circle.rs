@@ -6,10 +6,10 @@
 use alloc::vec::Vec;
 use core::cmp::Ordering;
 
-use crate::cells::Cells;
+use crate::bucket_index::BucketIndex;
+use crate::direct_table::DirectTable;
 use crate::error::RingError;
-use crate::lines::Lines;
-use crate::word::{POINT_MASK, SLOTS_MAX, point_of, slot_of, word};
+use crate::point::{POSITION_MASK, SLOTS_MAX, pack, position_of, slot_of};
 
 /// A sorted list of points (virtual nodes). Each point has a position in the hash space and a
 /// *slot*: a caller-defined node number below [`Circle::SLOTS_MAX`].
@@ -32,9 +32,9 @@ use crate::word::{POINT_MASK, SLOTS_MAX, point_of, slot_of, word};
 /// **Invariant**: `entries` is sorted by position.
 #[derive(Clone, Debug, Default)]
 pub struct Circle {
-    words: Vec<u64>,
-    lines: Lines,
-    cells: Cells,
+    entries: Vec<u64>,
+    bucket_index: BucketIndex,
+    direct_table: DirectTable,
 }
 
 impl Circle {
@@ -77,39 +77,39 @@ impl Circle {
     /// # Errors
     /// Fails if a slot or the number of points exceeds its maximum.
     pub fn new(points: impl IntoIterator<Item = (u64, u32)>) -> Result<Self, RingError> {
-        let mut words = Vec::new();
+        let mut entries = Vec::new();
         for (point, slot) in points {
             if slot as usize >= SLOTS_MAX {
                 return Err(RingError::TooManyNodes { max: SLOTS_MAX });
             }
-            if words.len() >= Self::POINTS_MAX {
-                let needed = words.len() as u64 + 1;
+            if entries.len() >= Self::POINTS_MAX {
+                let needed = entries.len() as u64 + 1;
                 return Err(RingError::TooManyPoints { needed, max: Self::POINTS_MAX });
             }
-            words.push(word(point, slot));
+            entries.push(pack(point, slot));
         }
-        Ok(Self::from_words(words))
+        Ok(Self::from_entries(entries))
     }
 
     /// Drops the direct table to save memory, for callers that never use [`Self::owner`]. The next
     /// change rebuilds it.
-    pub(crate) fn without_cells(self) -> Self {
-        Self { cells: Cells::default(), ..self }
+    pub(crate) fn without_direct_table(self) -> Self {
+        Self { direct_table: DirectTable::default(), ..self }
     }
 
     /// Returns the capacity to allocate for `points` points. The headroom lets the next node be
     /// added without a reallocation.
-    pub(crate) fn room(points: usize) -> usize {
+    pub(crate) fn initial_capacity(points: usize) -> usize {
         points + points / 16
     }
 
     /// Creates a circle from unsorted entries. Entries with equal positions keep their order.
-    pub(crate) fn from_words(mut words: Vec<u64>) -> Self {
-        words.shrink_to(Self::room(words.len()));
-        let lines = Lines::sort(&mut words);
-        let mut cells = Cells::default();
-        cells.follow(&words);
-        Self { words, lines, cells }
+    pub(crate) fn from_entries(mut entries: Vec<u64>) -> Self {
+        entries.shrink_to(Self::initial_capacity(entries.len()));
+        let bucket_index = BucketIndex::sort(&mut entries);
+        let mut direct_table = DirectTable::default();
+        direct_table.rebuild(&entries);
+        Self { entries, bucket_index, direct_table }
     }
 
     /// Returns the number of points.
@@ -123,7 +123,7 @@ impl Circle {
     /// ```
     #[inline]
     pub fn len(&self) -> usize {
-        self.words.len()
+        self.entries.len()
     }
 
     /// Returns `true` if the circle has no points.
@@ -133,7 +133,7 @@ impl Circle {
     /// ```
     #[inline]
     pub fn is_empty(&self) -> bool {
-        self.words.is_empty()
+        self.entries.is_empty()
     }
 
     /// Returns the slot of the first point at or after `hash`, wrapping around at the end. Returns
@@ -151,36 +151,39 @@ impl Circle {
     /// ```
     #[inline]
     pub fn owner(&self, hash: u64) -> Option<u32> {
-        self.quick_owner(hash).or_else(|| self.search_owner(hash))
+        self.owner_fast(hash).or_else(|| self.owner_slow(hash))
     }
 
     /// Fast path of [`Self::owner`], which resolves almost all hashes. `None` means that
-    /// [`Self::search_owner`] is needed. Uses at most the upper 32 bits of `hash`.
+    /// [`Self::owner_slow`] is needed. Uses at most the upper 32 bits of `hash`.
     #[inline]
-    pub(crate) fn quick_owner(&self, hash: u64) -> Option<u32> {
-        if self.cells.is_empty() {
-            return self.lines.next(hash).map(|[slot]| slot);
+    pub(crate) fn owner_fast(&self, hash: u64) -> Option<u32> {
+        if self.direct_table.is_empty() {
+            return self.bucket_index.next_slots(hash).map(|[slot]| slot);
         }
-        self.cells.owner(hash)
+        self.direct_table.owner(hash)
     }
 
     /// Slow path of [`Self::owner`]: tries the bucket index, then the sorted entries.
     #[inline]
-    pub(crate) fn search_owner(&self, hash: u64) -> Option<u32> {
-        self.lines.next(hash).map(|[slot]| slot).or_else(|| self.seek_owner(hash))
+    pub(crate) fn owner_slow(&self, hash: u64) -> Option<u32> {
+        self.bucket_index
+            .next_slots(hash)
+            .map(|[slot]| slot)
+            .or_else(|| self.owner_from_entries(hash))
     }
 
     /// Looks up the owner in the sorted entries. About one hash in several thousand needs this.
     #[cold]
-    fn seek_owner(&self, hash: u64) -> Option<u32> {
-        self.successor(hash).map(|position| slot_of(self.words[position]))
+    fn owner_from_entries(&self, hash: u64) -> Option<u32> {
+        self.successor(hash).map(|index| slot_of(self.entries[index]))
     }
 
     /// Returns the slots of the next `COUNT` points at or after `hash`, or `None` if the bucket
     /// index cannot resolve them. Repeated slots may be omitted.
     #[inline]
-    pub(crate) fn quick_next<const COUNT: usize>(&self, hash: u64) -> Option<[u32; COUNT]> {
-        self.lines.next(hash)
+    pub(crate) fn next_slots<const COUNT: usize>(&self, hash: u64) -> Option<[u32; COUNT]> {
+        self.bucket_index.next_slots(hash)
     }
 
     /// Returns the index of the first point at or after `hash`, wrapping around at the end. Returns
@@ -196,8 +199,8 @@ impl Circle {
     /// ```
     #[inline]
     pub fn successor(&self, hash: u64) -> Option<usize> {
-        let position = self.lower_bound(point_of(hash));
-        (!self.is_empty()).then_some(if position == self.len() { 0 } else { position })
+        let index = self.lower_bound(position_of(hash));
+        (!self.is_empty()).then_some(if index == self.len() { 0 } else { index })
     }
 
     /// Returns the index of the last point at or before `hash`, wrapping around at the start. If
@@ -213,12 +216,12 @@ impl Circle {
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```
     pub fn predecessor(&self, hash: u64) -> Option<usize> {
-        let behind = match point_of(hash).checked_add(!POINT_MASK + 1) {
+        let end = match position_of(hash).checked_add(!POSITION_MASK + 1) {
             Some(next) => self.lower_bound(next),
             None => self.len(),
         };
-        let last = behind.checked_sub(1).or_else(|| self.len().checked_sub(1))?;
-        Some(self.lower_bound(point_of(self.words[last])))
+        let last = end.checked_sub(1).or_else(|| self.len().checked_sub(1))?;
+        Some(self.lower_bound(position_of(self.entries[last])))
     }
 
     /// Returns the position and slot of the point at `index`, or `None` if it is out of range.
@@ -232,8 +235,8 @@ impl Circle {
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```
     #[inline]
-    pub fn point(&self, position: usize) -> Option<(u64, u32)> {
-        self.words.get(position).map(|&word| (point_of(word), slot_of(word)))
+    pub fn point(&self, index: usize) -> Option<(u64, u32)> {
+        self.entries.get(index).map(|&entry| (position_of(entry), slot_of(entry)))
     }
 
     /// Returns the position and slot of every point, in ascending order of position.
@@ -246,7 +249,7 @@ impl Circle {
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```
     pub fn points(&self) -> impl ExactSizeIterator<Item = (u64, u32)> + '_ {
-        self.words.iter().map(|&word| (point_of(word), slot_of(word)))
+        self.entries.iter().map(|&entry| (position_of(entry), slot_of(entry)))
     }
 
     /// Returns the slots of all points, going once around the circle from the first point at or
@@ -261,8 +264,8 @@ impl Circle {
     /// ```
     #[inline]
     pub fn walk(&self, hash: u64) -> Walk<'_> {
-        let (before, after) = self.words.split_at(self.lower_bound(point_of(hash)));
-        Walk { now: after.iter(), later: before }
+        let (before, after) = self.entries.split_at(self.lower_bound(position_of(hash)));
+        Walk { current: after.iter(), wrapped: before }
     }
 
     /// Returns the heap memory used, in bytes.
@@ -275,13 +278,15 @@ impl Circle {
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```
     pub fn heap_bytes(&self) -> usize {
-        self.words.capacity() * size_of::<u64>() + self.lines.bytes() + self.cells.bytes()
+        self.entries.capacity() * size_of::<u64>()
+            + self.bucket_index.heap_bytes()
+            + self.direct_table.heap_bytes()
     }
 
     /// Returns the number of points with a position below `target`.
     #[inline]
     fn lower_bound(&self, target: u64) -> usize {
-        self.lines.position(target, &self.words)
+        self.bucket_index.lower_bound(target, &self.entries)
     }
 
     /// Merges the sorted entries `added` into the circle. `order` compares the slots of points at
@@ -290,67 +295,68 @@ impl Circle {
         if added.is_empty() {
             return;
         }
-        let positions: Vec<usize> = added
+        let indexes: Vec<usize> = added
             .iter()
-            .map(|&word| self.rank(word, |slot| order(slot, slot_of(word)).is_le()))
+            .map(|&entry| self.rank(entry, |slot| order(slot, slot_of(entry)).is_le()))
             .collect();
-        let mut end = self.words.len();
-        self.words.resize(end + added.len(), 0);
-        for (before, (&word, &position)) in added.iter().zip(&positions).enumerate().rev() {
-            self.words.copy_within(position..end, position + before + 1);
-            self.words[position + before] = word;
-            end = position;
+        let mut end = self.entries.len();
+        self.entries.resize(end + added.len(), 0);
+        for (before, (&entry, &index)) in added.iter().zip(&indexes).enumerate().rev() {
+            self.entries.copy_within(index..end, index + before + 1);
+            self.entries[index + before] = entry;
+            end = index;
         }
-        self.lines.update(&self.words, added);
-        self.cells.follow(&self.words);
+        self.bucket_index.update(&self.entries, added);
+        self.direct_table.rebuild(&self.entries);
     }
 
     /// Removes the entries `removed`, which must be sorted and present. `order` must be the one
     /// given to [`Self::insert`].
     pub(crate) fn remove(&mut self, removed: &[u64], order: impl Fn(u32, u32) -> Ordering) {
         let Some(&first) = removed.first() else { return };
-        let mut position = 0;
-        let mut positions = Vec::with_capacity(removed.len());
+        let mut index = 0;
+        let mut indexes = Vec::with_capacity(removed.len());
         let mut previous = !first;
-        for &word in removed {
-            position = if word == previous {
-                position + 1
+        for &entry in removed {
+            index = if entry == previous {
+                index + 1
             } else {
-                self.rank(word, |slot| order(slot, slot_of(word)).is_lt())
+                self.rank(entry, |slot| order(slot, slot_of(entry)).is_lt())
             };
-            assert_eq!(self.words[position], word, "a removed point must be present");
-            positions.push(position);
-            previous = word;
+            assert_eq!(self.entries[index], entry, "a removed point must be present");
+            indexes.push(index);
+            previous = entry;
         }
-        let mut to = positions[0];
-        for (number, &position) in positions.iter().enumerate() {
-            let end = positions.get(number + 1).copied().unwrap_or(self.words.len());
-            self.words.copy_within(position + 1..end, to);
-            to += end - position - 1;
+        let mut to = indexes[0];
+        for (number, &index) in indexes.iter().enumerate() {
+            let end = indexes.get(number + 1).copied().unwrap_or(self.entries.len());
+            self.entries.copy_within(index + 1..end, to);
+            to += end - index - 1;
         }
-        self.words.truncate(to);
-        self.lines.update(&self.words, removed);
-        self.cells.follow(&self.words);
+        self.entries.truncate(to);
+        self.bucket_index.update(&self.entries, removed);
+        self.direct_table.rebuild(&self.entries);
     }
 
     /// Returns the number of points that sort before `entry`: those at lower positions, and those
     /// at the same position whose slot satisfies `before`.
-    fn rank(&self, word: u64, before: impl Fn(u32) -> bool) -> usize {
-        let start = self.lower_bound(point_of(word));
-        let rest = &self.words[start..];
-        if rest.first().is_none_or(|&next| point_of(next) != point_of(word)) {
+    fn rank(&self, entry: u64, before: impl Fn(u32) -> bool) -> usize {
+        let start = self.lower_bound(position_of(entry));
+        let rest = &self.entries[start..];
+        if rest.first().is_none_or(|&next| position_of(next) != position_of(entry)) {
             return start;
         }
         start
-            + rest
-                .partition_point(|&next| point_of(next) == point_of(word) && before(slot_of(next)))
+            + rest.partition_point(|&next| {
+                position_of(next) == position_of(entry) && before(slot_of(next))
+            })
     }
 }
 
 /// Circles are equal if they have the same points.
 impl PartialEq for Circle {
     fn eq(&self, other: &Self) -> bool {
-        self.words == other.words
+        self.entries == other.entries
     }
 }
 
@@ -369,8 +375,8 @@ impl Eq for Circle {}
 /// ```
 #[derive(Clone, Debug)]
 pub struct Walk<'a> {
-    now: core::slice::Iter<'a, u64>,
-    later: &'a [u64],
+    current: core::slice::Iter<'a, u64>,
+    wrapped: &'a [u64],
 }
 
 impl Iterator for Walk<'_> {
@@ -378,15 +384,15 @@ impl Iterator for Walk<'_> {
 
     #[inline]
     fn next(&mut self) -> Option<u32> {
-        if let Some(&word) = self.now.next() {
-            return Some(slot_of(word));
+        if let Some(&entry) = self.current.next() {
+            return Some(slot_of(entry));
         }
-        self.now = core::mem::take(&mut self.later).iter();
-        self.now.next().map(|&word| slot_of(word))
+        self.current = core::mem::take(&mut self.wrapped).iter();
+        self.current.next().map(|&entry| slot_of(entry))
     }
 
     fn size_hint(&self) -> (usize, Option<usize>) {
-        let left = self.now.len() + self.later.len();
+        let left = self.current.len() + self.wrapped.len();
         (left, Some(left))
     }
 }

@@ -7,32 +7,33 @@ extern crate alloc;
 #[cfg(any(test, feature = "tower"))]
 extern crate std;
 
-mod cells;
+mod algorithms;
+mod bucket_index;
 mod circle;
+mod direct_table;
 mod domains;
 mod error;
 #[cfg(feature = "formats")]
 pub mod formats;
 mod hasher;
-mod lines;
 mod loads;
 mod name;
 mod node;
+mod node_table;
 mod placement;
+mod point;
 mod ranges;
 mod replicas;
 mod ring;
-mod roster;
 #[cfg(feature = "serde")]
-mod serial;
+mod serialization;
 mod settings;
-mod siblings;
 mod sort;
 #[cfg(feature = "tower")]
 pub mod tower;
 mod update;
-mod word;
 
+pub use algorithms::{Jump, Maglev, Memento, MultiProbe, Rendezvous, jump};
 pub use circle::{Circle, Walk, hash_of_u32};
 pub use error::RingError;
 pub use hasher::KeyHasher;
@@ -49,4 +50,3 @@ pub use placement::Placement;
 pub use ranges::{Move, Owned};
 pub use ring::{DefaultHash, Ring};
 pub use settings::{PointBits, Settings};
-pub use siblings::{Jump, Maglev, Memento, MultiProbe, Rendezvous, jump};

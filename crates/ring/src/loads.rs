@@ -47,8 +47,8 @@ pub struct Loads<Id: Ord> {
 /// ```
 /// use althing_ring::{Loads, LoadsError, Ring};
 ///
-/// let nobody = Ring::<u32>::default();
-/// assert_eq!(Loads::new(25).place(&nobody, "key"), Err(LoadsError::NoNodes));
+/// let empty = Ring::<u32>::default();
+/// assert_eq!(Loads::new(25).place(&empty, "key"), Err(LoadsError::NoNodes));
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]

@@ -66,7 +66,7 @@ macro_rules! name_is_text {
     ($($id:ty),*) => {$(
         impl NodeName for $id {
             fn write_name(&self, bytes: &mut Vec<u8>) {
-                write!(Text(bytes), "{self}").expect("writing to a Vec cannot fail");
+                write!(BytesWriter(bytes), "{self}").expect("writing to a Vec cannot fail");
             }
         }
     )*};
@@ -76,9 +76,9 @@ name_is_text!(u8, u16, u32, u64, u128, usize, i8, i16, i32, i64, i128, isize);
 name_is_text!(IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr, SocketAddrV4, SocketAddrV6);
 
 /// Adapts a byte vector to `fmt::Write`.
-struct Text<'a>(&'a mut Vec<u8>);
+struct BytesWriter<'a>(&'a mut Vec<u8>);
 
-impl fmt::Write for Text<'_> {
+impl fmt::Write for BytesWriter<'_> {
     fn write_str(&mut self, text: &str) -> fmt::Result {
         self.0.extend_from_slice(text.as_bytes());
         Ok(())

@@ -7,7 +7,7 @@ use core::ops::RangeInclusive;
 use crate::ring::Ring;
 
 /// Size of the hash space: 2^64.
-const HASHES: f64 = 18_446_744_073_709_551_616.0;
+const HASH_SPACE_SIZE: f64 = 18_446_744_073_709_551_616.0;
 
 /// A range of hashes and the node that owns it. Returned by [`Ring::ranges`].
 ///
@@ -34,9 +34,9 @@ pub struct Owned<'a, Id> {
 /// ```
 /// use althing_ring::{Move, Ring};
 ///
-/// let (nobody, ring) = (Ring::default(), Ring::new(["a"])?);
-/// assert_eq!(nobody.diff(&ring), [Move { range: 0..=u64::MAX, from: None, to: Some(&"a") }]);
-/// assert_eq!(ring.diff(&nobody), [Move { range: 0..=u64::MAX, from: Some(&"a"), to: None }]);
+/// let (empty, ring) = (Ring::default(), Ring::new(["a"])?);
+/// assert_eq!(empty.diff(&ring), [Move { range: 0..=u64::MAX, from: None, to: Some(&"a") }]);
+/// assert_eq!(ring.diff(&empty), [Move { range: 0..=u64::MAX, from: Some(&"a"), to: None }]);
 /// # Ok::<(), althing_ring::RingError>(())
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -104,10 +104,10 @@ impl<Id: Ord, H> Ring<Id, H> {
         while let (Some(&(old_last, from)), Some(&(new_last, to))) = (old.peek(), new.peek()) {
             let last = old_last.min(new_last);
             if from != to {
-                extend(&mut moves, Move { range: first..=last, from, to });
+                push_move(&mut moves, Move { range: first..=last, from, to });
             }
-            pass(&mut old, last);
-            pass(&mut new, last);
+            skip_arcs(&mut old, last);
+            skip_arcs(&mut new, last);
             first = last.wrapping_add(1);
         }
         moves
@@ -124,7 +124,7 @@ impl<Id: Ord, H> Ring<Id, H> {
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```
     pub fn shares(&self) -> impl ExactSizeIterator<Item = (&Id, f64)> + '_ {
-        let mut owned = alloc::vec![0_u128; self.roster.slots()];
+        let mut owned = alloc::vec![0_u128; self.node_table.slots()];
         let mut first = 0;
         for (last, slot) in self.slot_arcs() {
             if let Some(slot) = slot {
@@ -134,8 +134,8 @@ impl<Id: Ord, H> Ring<Id, H> {
             let Some(next) = last.checked_add(1) else { break };
             first = next;
         }
-        let slots = self.roster.slots_by_id().iter();
-        slots.map(move |&slot| (self.id(slot), owned[slot as usize] as f64 / HASHES))
+        let slots = self.node_table.slots_by_id().iter();
+        slots.map(move |&slot| (self.id(slot), owned[slot as usize] as f64 / HASH_SPACE_SIZE))
     }
 
     /// Returns the last hash and the owner of each arc, in ascending order from hash 0. The last
@@ -158,7 +158,7 @@ impl<Id: Ord, H> Ring<Id, H> {
 }
 
 /// Appends a move, merging it into the previous one if they are adjacent and have the same owners.
-fn extend<'a, Id: Eq>(moves: &mut Vec<Move<'a, Id>>, next: Move<'a, Id>) {
+fn push_move<'a, Id: Eq>(moves: &mut Vec<Move<'a, Id>>, next: Move<'a, Id>) {
     match moves.last_mut() {
         Some(last)
             if (last.from, last.to) == (next.from, next.to)
@@ -171,6 +171,6 @@ fn extend<'a, Id: Eq>(moves: &mut Vec<Move<'a, Id>>, next: Move<'a, Id>) {
 }
 
 /// Skips the arcs that end at `last`. Two arcs end at `u64::MAX` if a point lies there.
-fn pass<T>(arcs: &mut Peekable<impl Iterator<Item = (u64, T)>>, last: u64) {
+fn skip_arcs<T>(arcs: &mut Peekable<impl Iterator<Item = (u64, T)>>, last: u64) {
     while arcs.next_if(|&(end, _)| end == last).is_some() {}
 }

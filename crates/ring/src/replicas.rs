@@ -7,15 +7,15 @@ use crate::placement::Placement;
 use crate::ring::Ring;
 
 /// Maximum set size for which a linear scan is faster than a bitset.
-const FEW: usize = 16;
+const LINEAR_SCAN_MAX: usize = 16;
 
 impl<Id, H> Placement<Id> for Ring<Id, H> {
     // Without inlining, a lookup takes about 10% longer.
     #[inline(always)]
     fn owner_of(&self, hash: u64) -> Option<&Id> {
-        match self.circle.quick_owner(hash) {
-            Some(slot) => self.roster.get(slot),
-            None => self.search_owner(hash),
+        match self.circle.owner_fast(hash) {
+            Some(slot) => self.node_table.get(slot),
+            None => self.owner_slow(hash),
         }
     }
 
@@ -24,22 +24,22 @@ impl<Id, H> Placement<Id> for Ring<Id, H> {
     #[inline]
     fn replicas_into<'a>(&'a self, hash: u64, found: &mut [Option<&'a Id>]) -> usize {
         let wanted = found.len().min(self.live);
-        let mut few = [0; FEW];
+        let mut few = [0; LINEAR_SCAN_MAX];
         let mut many = Vec::new();
-        let slots = if wanted <= FEW {
+        let slots = if wanted <= LINEAR_SCAN_MAX {
             &mut few[..wanted]
         } else {
             many.resize(wanted, 0);
             &mut many[..]
         };
         let hash = hash & self.mask;
-        if wanted <= FEW && self.domains.is_flat() {
-            self.next_few(hash, slots);
+        if wanted <= LINEAR_SCAN_MAX && self.domains.is_flat() {
+            self.next_distinct(hash, slots);
         } else {
-            self.spread(hash, slots);
+            self.spread_over_domains(hash, slots);
         }
-        for (place, &mut slot) in found.iter_mut().zip(slots) {
-            *place = Some(self.id(slot));
+        for (replica, &mut slot) in found.iter_mut().zip(slots) {
+            *replica = Some(self.id(slot));
         }
         wanted
     }
@@ -52,22 +52,22 @@ impl<Id, H> Placement<Id> for Ring<Id, H> {
 impl<Id, H> Ring<Id, H> {
     /// Slow path of the owner lookup, kept out of line.
     #[cold]
-    fn search_owner(&self, hash: u64) -> Option<&Id> {
-        Some(self.id(self.circle.search_owner(hash & self.mask)?))
+    fn owner_slow(&self, hash: u64) -> Option<&Id> {
+        Some(self.id(self.circle.owner_slow(hash & self.mask)?))
     }
 
     /// Fast path of the replica lookup. Succeeds if the next `COUNT` points belong to distinct
     /// nodes and the ring has a single failure domain.
     #[inline]
-    pub(crate) fn quick_replicas<const COUNT: usize>(&self, hash: u64) -> Option<[u32; COUNT]> {
-        let slots = self.circle.quick_next::<COUNT>(hash)?;
-        let is_new = |place: usize| !slots[..place].contains(&slots[place]);
+    pub(crate) fn replicas_fast<const COUNT: usize>(&self, hash: u64) -> Option<[u32; COUNT]> {
+        let slots = self.circle.next_slots::<COUNT>(hash)?;
+        let is_new = |index: usize| !slots[..index].contains(&slots[index]);
         (self.domains.is_flat() && (1..COUNT).all(is_new)).then_some(slots)
     }
 
     /// Slow path of the replica lookup, kept out of line.
     #[inline(never)]
-    pub(crate) fn search_replicas<const COUNT: usize>(&self, hash: u64) -> [Option<&Id>; COUNT] {
+    pub(crate) fn replicas_slow<const COUNT: usize>(&self, hash: u64) -> [Option<&Id>; COUNT] {
         let mut found = [None; COUNT];
         self.replicas_into(hash, &mut found);
         found
@@ -81,27 +81,27 @@ impl<Id, H> Ring<Id, H> {
     /// use althing_ring::{Placement, Ring};
     ///
     /// let ring = Ring::new(["a", "b", "c"])?;
-    /// let copies = ring.replicas("user:42", 3);
-    /// let second = ring.first_that(ring.hash("user:42"), |node| node.id != *copies[0]);
-    /// assert_eq!(second, Some(copies[1]));
+    /// let replicas = ring.replicas("user:42", 3);
+    /// let second = ring.first_that(ring.hash("user:42"), |node| node.id != *replicas[0]);
+    /// assert_eq!(second, Some(replicas[1]));
     /// assert_eq!(ring.first_that(7, |_| false), None);
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```
     pub fn first_that(&self, hash: u64, mut accepts: impl FnMut(&Node<Id>) -> bool) -> Option<&Id> {
         let hash = hash & self.mask;
-        let owner = self.roster.node(self.circle.owner(hash)?);
+        let owner = self.node_table.node(self.circle.owner(hash)?);
         if accepts(owner) {
             return Some(&owner.id);
         }
-        let mut asked = Seen::new(self.live);
-        asked.insert(self.circle.owner(hash)?);
+        let mut tested = SmallSet::new(self.live);
+        tested.insert(self.circle.owner(hash)?);
         let mut left = self.live - 1;
         for slot in self.circle.walk(hash) {
             if left == 0 {
                 break;
             }
-            if asked.insert(slot) {
-                let node = self.roster.node(slot);
+            if tested.insert(slot) {
+                let node = self.node_table.node(slot);
                 if accepts(node) {
                     return Some(&node.id);
                 }
@@ -113,12 +113,12 @@ impl<Id, H> Ring<Id, H> {
 
     #[inline]
     pub(crate) fn id(&self, slot: u32) -> &Id {
-        self.roster.id(slot)
+        self.node_table.id(slot)
     }
 
     /// Fills `slots` with the next distinct nodes. At least `slots.len()` nodes must have points.
     #[inline]
-    fn next_few(&self, hash: u64, slots: &mut [u32]) {
+    fn next_distinct(&self, hash: u64, slots: &mut [u32]) {
         let mut count = 0;
         for slot in self.circle.walk(hash) {
             if count == slots.len() {
@@ -134,20 +134,20 @@ impl<Id, H> Ring<Id, H> {
     /// Fills `slots` with distinct nodes, preferring unused zones, then unused racks. At least
     /// `slots.len()` nodes must have points.
     #[inline(never)]
-    fn spread(&self, hash: u64, slots: &mut [u32]) {
+    fn spread_over_domains(&self, hash: u64, slots: &mut [u32]) {
         let mut count = 0;
         for (groups, group_of) in self.domains.levels() {
             if groups > 1 {
                 let group_of = |slot: u32| group_of[slot as usize];
-                self.choose(hash, slots, &mut count, groups, group_of);
+                self.choose_per_group(hash, slots, &mut count, groups, group_of);
             }
         }
-        self.choose(hash, slots, &mut count, self.live, |slot| slot);
+        self.choose_per_group(hash, slots, &mut count, self.live, |slot| slot);
     }
 
     /// Appends one node from each group that has no replica yet, until `slots` is full or all
     /// groups are used.
-    fn choose(
+    fn choose_per_group(
         &self,
         hash: u64,
         slots: &mut [u32],
@@ -155,7 +155,7 @@ impl<Id, H> Ring<Id, H> {
         groups: usize,
         group_of: impl Fn(u32) -> u32,
     ) {
-        let mut seen = Seen::new(slots.len());
+        let mut seen = SmallSet::new(slots.len());
         let mut left =
             groups - slots[..*count].iter().filter(|&&s| seen.insert(group_of(s))).count();
         for slot in self.circle.walk(hash) {
@@ -172,20 +172,24 @@ impl<Id, H> Ring<Id, H> {
 }
 
 /// A set of slot or domain numbers: an array for small sets, a bitset for large ones.
-enum Seen {
-    Few([u32; FEW], usize),
-    Many(Vec<u64>),
+enum SmallSet {
+    Array([u32; LINEAR_SCAN_MAX], usize),
+    Bits(Vec<u64>),
 }
 
-impl Seen {
+impl SmallSet {
     fn new(size: usize) -> Self {
-        if size <= FEW { Self::Few([0; FEW], 0) } else { Self::Many(Vec::new()) }
+        if size <= LINEAR_SCAN_MAX {
+            Self::Array([0; LINEAR_SCAN_MAX], 0)
+        } else {
+            Self::Bits(Vec::new())
+        }
     }
 
     /// Adds `number` and returns `true` if it was absent.
     fn insert(&mut self, number: u32) -> bool {
         match self {
-            Self::Few(numbers, count) => {
+            Self::Array(numbers, count) => {
                 let new = !numbers[..*count].contains(&number);
                 if new {
                     numbers[*count] = number;
@@ -193,13 +197,13 @@ impl Seen {
                 }
                 new
             }
-            Self::Many(bits) => {
-                let (place, bit) = (number as usize / 64, 1 << (number % 64));
-                if bits.len() <= place {
-                    bits.resize(place + 1, 0);
+            Self::Bits(bits) => {
+                let (index, bit) = (number as usize / 64, 1 << (number % 64));
+                if bits.len() <= index {
+                    bits.resize(index + 1, 0);
                 }
-                let new = bits[place] & bit == 0;
-                bits[place] |= bit;
+                let new = bits[index] & bit == 0;
+                bits[index] |= bit;
                 new
             }
         }

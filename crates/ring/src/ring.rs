@@ -10,8 +10,8 @@ use crate::error::RingError;
 use crate::hasher::KeyHasher;
 use crate::name::NodeName;
 use crate::node::{IntoNode, Node};
+use crate::node_table::NodeTable;
 use crate::placement::Placement;
-use crate::roster::Roster;
 use crate::settings::Settings;
 
 /// The hash of a ring that was not given one.
@@ -54,7 +54,7 @@ pub type DefaultHash = fn(&[u8]) -> u64;
 #[derive(Clone)]
 pub struct Ring<Id, H = DefaultHash> {
     pub(crate) circle: Circle,
-    pub(crate) roster: Roster<Id>,
+    pub(crate) node_table: NodeTable<Id>,
     pub(crate) domains: Domains,
     pub(crate) live: usize,
     pub(crate) weight: u64,
@@ -119,10 +119,10 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
         if nodes.len() > Circle::SLOTS_MAX {
             return Err(RingError::TooManyNodes { max: Circle::SLOTS_MAX });
         }
-        let roster = Roster::new(nodes).ok_or(RingError::DuplicateNode)?;
+        let node_table = NodeTable::new(nodes).ok_or(RingError::DuplicateNode)?;
         let mut ring = Self {
             circle: Circle::default(),
-            roster,
+            node_table,
             domains: Domains::default(),
             live: 0,
             weight: 0,
@@ -130,27 +130,27 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
             settings,
             hasher,
         };
-        ring.place_all()?;
+        ring.build_circle()?;
         Ok(ring)
     }
 
     /// Computes the points of all nodes. The circle must still be empty.
-    fn place_all(&mut self) -> Result<(), RingError> {
+    fn build_circle(&mut self) -> Result<(), RingError> {
         let mut needed = 0_u64;
-        for &slot in self.roster.slots_by_id() {
-            needed = needed.saturating_add(self.points_of(self.roster.node(slot)));
+        for &slot in self.node_table.slots_by_id() {
+            needed = needed.saturating_add(self.point_count(self.node_table.node(slot)));
         }
-        self.check_points(needed)?;
-        let mut words = Vec::with_capacity(Circle::room(needed as usize));
-        for slot in 0..self.roster.slots() as u32 {
-            let points = self.points_of(self.roster.node(slot));
-            self.make(slot, 0..points, &mut words);
+        self.check_point_limit(needed)?;
+        let mut entries = Vec::with_capacity(Circle::initial_capacity(needed as usize));
+        for slot in 0..self.node_table.slots() as u32 {
+            let points = self.point_count(self.node_table.node(slot));
+            self.append_entries(slot, 0..points, &mut entries);
             if points > 0 {
-                self.join(slot);
+                self.add_to_totals(slot);
             }
         }
         // Slots are in id order here, so the stable sort orders colliding points by id.
-        self.circle = Circle::from_words(words);
+        self.circle = Circle::from_entries(entries);
         Ok(())
     }
 
@@ -193,9 +193,9 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
     /// let node = |id, zone| Node::new(id).zone(zone);
     /// let east = [node(1_u32, "east"), node(2, "east")];
     /// let ring = Ring::new(east.into_iter().chain([node(3, "west"), node(4, "west")]))?;
-    /// let copies = ring.replicas("user:42", 2);
-    /// assert_eq!(copies[0], ring.owner("user:42").expect("there are nodes"));
-    /// assert_ne!(*copies[0] <= 2, *copies[1] <= 2, "one in the east and one in the west");
+    /// let replicas = ring.replicas("user:42", 2);
+    /// assert_eq!(replicas[0], ring.owner("user:42").expect("there are nodes"));
+    /// assert_ne!(*replicas[0] <= 2, *replicas[1] <= 2, "one in the east and one in the west");
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```
     pub fn replicas(&self, key: impl AsRef<[u8]>, count: usize) -> Vec<&Id> {
@@ -217,9 +217,9 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
     #[inline(always)]
     pub fn replica_array<const COUNT: usize>(&self, key: impl AsRef<[u8]>) -> [Option<&Id>; COUNT] {
         let hash = self.hash(key);
-        match self.quick_replicas(hash) {
+        match self.replicas_fast(hash) {
             Some(slots) => slots.map(|slot| Some(self.id(slot))),
-            None => self.search_replicas(hash),
+            None => self.replicas_slow(hash),
         }
     }
 }
@@ -235,7 +235,7 @@ impl<Id: Ord, H> Ring<Id, H> {
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```
     pub fn nodes(&self) -> impl ExactSizeIterator<Item = &Node<Id>> + '_ {
-        self.roster.slots_by_id().iter().map(|&slot| self.roster.node(slot))
+        self.node_table.slots_by_id().iter().map(|&slot| self.node_table.node(slot))
     }
 
     /// Returns the node with the given id.
@@ -252,7 +252,7 @@ impl<Id: Ord, H> Ring<Id, H> {
     where
         Id: Borrow<Q>,
     {
-        self.roster.find(id).map(|slot| self.roster.node(slot))
+        self.node_table.find(id).map(|slot| self.node_table.node(slot))
     }
 
     /// Returns the number of nodes, including those of weight 0.
@@ -265,7 +265,7 @@ impl<Id: Ord, H> Ring<Id, H> {
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```
     pub fn len(&self) -> usize {
-        self.roster.len()
+        self.node_table.len()
     }
 
     /// Returns `true` if the ring has no nodes.
@@ -288,7 +288,7 @@ impl<Id: Ord, H> Ring<Id, H> {
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```
     pub fn points(&self) -> impl ExactSizeIterator<Item = (u64, &Id)> + '_ {
-        self.circle.points().map(|(point, slot)| (point, &self.roster.node(slot).id))
+        self.circle.points().map(|(point, slot)| (point, &self.node_table.node(slot).id))
     }
 
     /// Returns the settings that the ring was created with.
@@ -319,7 +319,7 @@ impl<Id, H: Default> Default for Ring<Id, H> {
         let settings = Settings::default();
         Self {
             circle: Circle::default(),
-            roster: Roster::default(),
+            node_table: NodeTable::default(),
             domains: Domains::default(),
             live: 0,
             weight: 0,

@@ -60,7 +60,7 @@ impl PointBits {
     pub(crate) fn mask(self) -> u64 {
         match self {
             Self::ThirtyTwo => !0 << 32,
-            Self::SixtyFour => crate::word::POINT_MASK,
+            Self::SixtyFour => crate::point::POSITION_MASK,
         }
     }
 }

@@ -9,11 +9,11 @@ use crate::error::RingError;
 use crate::hasher::KeyHasher;
 use crate::name::NodeName;
 use crate::node::{IntoNode, Node};
+use crate::point::pack;
 use crate::ring::Ring;
-use crate::word::word;
 
 /// Number of point names prepared per batch before hashing.
-const NAMES: usize = 16;
+const NAME_BATCH: usize = 16;
 
 impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
     /// Adds a node. Keys move only to the new node.
@@ -31,18 +31,18 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
     /// Fails on a duplicate id, too many nodes, or too many points.
     pub fn add(&mut self, node: impl IntoNode<Id = Id>) -> Result<(), RingError> {
         let node = node.into_node();
-        if self.roster.find(&node.id).is_some() {
+        if self.node_table.find(&node.id).is_some() {
             return Err(RingError::DuplicateNode);
         }
-        if self.roster.len() == Circle::SLOTS_MAX {
+        if self.node_table.len() == Circle::SLOTS_MAX {
             return Err(RingError::TooManyNodes { max: Circle::SLOTS_MAX });
         }
-        let points = self.points_of(&node);
-        self.check_points((self.circle.len() as u64).saturating_add(points))?;
-        let slot = self.roster.insert(node).expect("the id is unused");
-        self.put(slot, 0..points);
+        let points = self.point_count(&node);
+        self.check_point_limit((self.circle.len() as u64).saturating_add(points))?;
+        let slot = self.node_table.insert(node).expect("the id is unused");
+        self.insert_points(slot, 0..points);
         if points > 0 {
-            self.join(slot);
+            self.add_to_totals(slot);
         }
         Ok(())
     }
@@ -64,14 +64,14 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
     where
         Id: Borrow<Q>,
     {
-        let slot = self.roster.find(id).ok_or(RingError::UnknownNode)?;
-        let points = self.points_of(self.roster.node(slot));
+        let slot = self.node_table.find(id).ok_or(RingError::UnknownNode)?;
+        let points = self.point_count(self.node_table.node(slot));
         if points > 0 {
-            self.leave(slot);
+            self.remove_from_totals(slot);
         }
-        self.take(slot, 0..points);
-        self.roster.remove(slot);
-        Ok(self.roster.node(slot).clone())
+        self.remove_points(slot, 0..points);
+        self.node_table.remove(slot);
+        Ok(self.node_table.node(slot).clone())
     }
 
     /// Changes the weight of a node. Keys move only to or from that node, and only as many as the
@@ -92,29 +92,29 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
     where
         Id: Borrow<Q>,
     {
-        let slot = self.roster.find(id).ok_or(RingError::UnknownNode)?;
-        let node = self.roster.node(slot);
-        let had = self.points_of(node);
+        let slot = self.node_table.find(id).ok_or(RingError::UnknownNode)?;
+        let node = self.node_table.node(slot);
+        let had = self.point_count(node);
         let has = match &node.points {
             Some(points) if weight > 0 => points.len() as u64,
             Some(_) => 0,
             None => u64::from(weight) * u64::from(self.settings.points_per_weight),
         };
-        self.check_points(self.circle.len() as u64 - had + has)?;
+        self.check_point_limit(self.circle.len() as u64 - had + has)?;
         if had > 0 {
-            self.leave(slot);
+            self.remove_from_totals(slot);
         }
-        self.take(slot, has.min(had)..had);
-        self.roster.node_mut(slot).weight = weight;
-        self.put(slot, had.min(has)..has);
+        self.remove_points(slot, has.min(had)..had);
+        self.node_table.node_mut(slot).weight = weight;
+        self.insert_points(slot, had.min(has)..has);
         if has > 0 {
-            self.join(slot);
+            self.add_to_totals(slot);
         }
         Ok(())
     }
 
     /// Fails if `needed` exceeds the ring's point limit.
-    pub(crate) fn check_points(&self, needed: u64) -> Result<(), RingError> {
+    pub(crate) fn check_point_limit(&self, needed: u64) -> Result<(), RingError> {
         let max = self.settings.points_max;
         if needed > max as u64 {
             return Err(RingError::TooManyPoints { needed, max });
@@ -123,7 +123,7 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
     }
 
     /// Returns the number of points of a node.
-    pub(crate) fn points_of(&self, node: &Node<Id>) -> u64 {
+    pub(crate) fn point_count(&self, node: &Node<Id>) -> u64 {
         match &node.points {
             _ if node.weight == 0 => 0,
             Some(points) => points.len() as u64,
@@ -132,12 +132,12 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
     }
 
     /// Appends the entries for a range of a node's point numbers, which must be below 2^31.
-    pub(crate) fn make(&self, slot: u32, points: Range<u64>, words: &mut Vec<u64>) {
-        let node = self.roster.node(slot);
+    pub(crate) fn append_entries(&self, slot: u32, points: Range<u64>, entries: &mut Vec<u64>) {
+        let node = self.node_table.node(slot);
         let (first, end) = (points.start as usize, points.end as usize);
-        if let Some(placed) = &node.points {
-            let masked = placed[first..end].iter().map(|&point| word(point & self.mask, slot));
-            words.extend(masked);
+        if let Some(explicit) = &node.points {
+            let masked = explicit[first..end].iter().map(|&point| pack(point & self.mask, slot));
+            entries.extend(masked);
             return;
         }
         let mut name = Vec::new();
@@ -146,45 +146,45 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
         name.extend([0; size_of::<u32>()]);
         // Reading bytes that were just written in two pieces stalls store forwarding, so write a
         // batch of names before hashing the first.
-        let mut names = name.repeat(NAMES);
-        for start in (first..end).step_by(NAMES) {
-            let count = NAMES.min(end - start);
+        let mut names = name.repeat(NAME_BATCH);
+        for start in (first..end).step_by(NAME_BATCH) {
+            let count = NAME_BATCH.min(end - start);
             let names = &mut names[..count * name.len()];
             for (point, name) in (start as u32..).zip(names.chunks_exact_mut(name.len())) {
                 name[number..].copy_from_slice(&point.to_le_bytes());
             }
             let hashes = names.chunks_exact(name.len()).map(|name| self.hasher.hash_bytes(name));
-            words.extend(hashes.map(|hash| word(hash & self.mask, slot)));
+            entries.extend(hashes.map(|hash| pack(hash & self.mask, slot)));
         }
     }
 
     /// Inserts a range of a node's points into the circle.
-    fn put(&mut self, slot: u32, points: Range<u64>) {
-        let mut words = Vec::new();
-        self.make(slot, points, &mut words);
-        words.sort_unstable();
-        self.circle.insert(&words, |one, other| self.roster.compare(one, other));
+    fn insert_points(&mut self, slot: u32, points: Range<u64>) {
+        let mut entries = Vec::new();
+        self.append_entries(slot, points, &mut entries);
+        entries.sort_unstable();
+        self.circle.insert(&entries, |one, other| self.node_table.compare(one, other));
     }
 
     /// Removes a range of a node's points from the circle.
-    fn take(&mut self, slot: u32, points: Range<u64>) {
-        let mut words = Vec::new();
-        self.make(slot, points, &mut words);
-        words.sort_unstable();
-        self.circle.remove(&words, |one, other| self.roster.compare(one, other));
+    fn remove_points(&mut self, slot: u32, points: Range<u64>) {
+        let mut entries = Vec::new();
+        self.append_entries(slot, points, &mut entries);
+        entries.sort_unstable();
+        self.circle.remove(&entries, |one, other| self.node_table.compare(one, other));
     }
 
     /// Adds a node that has points to the live count, total weight and failure domains.
-    pub(crate) fn join(&mut self, slot: u32) {
-        let Node { weight, zone, rack, .. } = self.roster.node(slot);
+    pub(crate) fn add_to_totals(&mut self, slot: u32) {
+        let Node { weight, zone, rack, .. } = self.node_table.node(slot);
         self.live += 1;
         self.weight += u64::from(*weight);
         self.domains.join(slot, zone.as_ref(), rack.as_ref());
     }
 
     /// Reverses [`Self::add_to_totals`].
-    fn leave(&mut self, slot: u32) {
-        let Node { weight, zone, rack, .. } = self.roster.node(slot);
+    fn remove_from_totals(&mut self, slot: u32) {
+        let Node { weight, zone, rack, .. } = self.node_table.node(slot);
         self.live -= 1;
         self.weight -= u64::from(*weight);
         self.domains.leave(zone.as_ref(), rack.as_ref());

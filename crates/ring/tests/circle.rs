@@ -45,7 +45,7 @@ fn answers(degree: u32) -> String {
 }
 
 #[test]
-fn both_rules_answer_as_the_table_says_for_every_hash() {
+fn both_rules_match_the_table_for_every_hash() {
     assert_eq!(TABLE.lines().count(), 361);
     for (degree, row) in TABLE.lines().skip(1).enumerate() {
         assert_eq!(answers(degree as u32), row);

@@ -7,7 +7,7 @@ fn servers(texts: &[&str]) -> Vec<Server> {
 }
 
 /// Checks CSV vectors with a header line and rows of `key,hash,server,position`.
-fn agrees(format: Format, texts: &[&str], vectors: &str) {
+fn assert_matches_vectors(format: Format, texts: &[&str], vectors: &str) {
     let continuum = Continuum::new(format, servers(texts)).expect("a real configuration");
     let mut rows = 0;
     for row in vectors.lines().skip(1) {
@@ -24,7 +24,7 @@ fn agrees(format: Format, texts: &[&str], vectors: &str) {
 
 /// Checks CSV vectors with a header line and rows of `key,server`. Keys are hex-encoded and contain
 /// non-ASCII bytes, which these programs treat as negative.
-fn agrees_in_bytes(format: Format, texts: &[&str], vectors: &str) {
+fn assert_matches_byte_vectors(format: Format, texts: &[&str], vectors: &str) {
     let continuum = Continuum::new(format, servers(texts)).expect("a real configuration");
     let mut rows = 0;
     for (digits, server) in vectors.lines().skip(1).filter_map(|row| row.split_once(',')) {
@@ -43,7 +43,7 @@ const NGINX: [&str; 5] =
 
 #[test]
 fn nginx_of_equal_weights() {
-    agrees(Format::Nginx, &NGINX, include_str!("vectors/nginx-equal.csv"));
+    assert_matches_vectors(Format::Nginx, &NGINX, include_str!("vectors/nginx-equal.csv"));
 }
 
 #[test]
@@ -54,7 +54,7 @@ fn nginx_of_unequal_weights() {
         .map(|(address, weight)| format!("{address}={weight}"))
         .collect();
     let weighted: Vec<&str> = weighted.iter().map(String::as_str).collect();
-    agrees(Format::Nginx, &weighted, include_str!("vectors/nginx-weighted.csv"));
+    assert_matches_vectors(Format::Nginx, &weighted, include_str!("vectors/nginx-weighted.csv"));
 }
 
 #[test]
@@ -70,7 +70,7 @@ fn libmemcached_weighted() {
         "10.0.1.8:11211=100",
     ];
     let vectors = include_str!("vectors/libmemcached-weighted-w8.csv");
-    agrees(Format::LibmemcachedWeighted, &servers, vectors);
+    assert_matches_vectors(Format::LibmemcachedWeighted, &servers, vectors);
 }
 
 #[test]
@@ -83,9 +83,9 @@ fn libmemcached_unweighted() {
         "127.0.0.1:19105",
     ];
     let vectors = include_str!("vectors/libmemcached-ketama-unweighted5.csv");
-    agrees(Format::Libmemcached, &servers, vectors);
+    assert_matches_vectors(Format::Libmemcached, &servers, vectors);
     let vectors = include_str!("vectors/libmemcached-bytes.csv");
-    agrees_in_bytes(Format::Libmemcached, &servers, vectors);
+    assert_matches_byte_vectors(Format::Libmemcached, &servers, vectors);
 }
 
 #[test]
@@ -98,9 +98,9 @@ fn twemproxy_with_names_and_fnv1a() {
         "srv4@127.0.0.1:19105",
     ];
     let vectors = include_str!("vectors/twemproxy-fnv1a_64_equal_named.csv");
-    agrees(Format::TwemproxyFnv1a64, &servers, vectors);
+    assert_matches_vectors(Format::TwemproxyFnv1a64, &servers, vectors);
     let vectors = include_str!("vectors/twemproxy-fnv1a_64-bytes.csv");
-    agrees_in_bytes(Format::TwemproxyFnv1a64, &servers, vectors);
+    assert_matches_byte_vectors(Format::TwemproxyFnv1a64, &servers, vectors);
 }
 
 #[test]
@@ -113,5 +113,5 @@ fn twemproxy_weighted_with_md5() {
         "127.0.0.1:19105=10",
     ];
     let vectors = include_str!("vectors/twemproxy-md5_weighted_plain.csv");
-    agrees(Format::TwemproxyMd5, &servers, vectors);
+    assert_matches_vectors(Format::TwemproxyMd5, &servers, vectors);
 }

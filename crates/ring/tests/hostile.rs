@@ -29,7 +29,7 @@ fn server() -> impl Strategy<Value = Server> {
 
 proptest! {
     #[test]
-    fn a_text_is_a_server_or_not(text in server_text()) {
+    fn parsed_servers_round_trip(text in server_text()) {
         if let Ok(server) = text.parse::<Server>() {
             prop_assert_eq!(server.to_string().parse::<Server>(), Ok(server.clone()));
             prop_assert!(!server.address().is_empty() && !server.label().contains(' '));
@@ -37,7 +37,7 @@ proptest! {
     }
 
     #[test]
-    fn servers_make_a_continuum_that_answers_for_every_key_or_an_error(
+    fn any_server_list_gives_owners_or_an_error(
         servers in proptest::collection::vec(server(), 0..8),
         keys in proptest::collection::vec(proptest::collection::vec(any::<u8>(), 0..300), 0..20),
     ) {
@@ -100,7 +100,7 @@ proptest! {
     }
 
     #[test]
-    fn memento_outlives_any_history(
+    fn memento_stays_consistent_after_any_changes(
         changes in proptest::collection::vec((any::<bool>(), 0..12_u32, 0..4_u32), 0..80),
         hashes in proptest::collection::vec(any::<u64>(), 8),
     ) {

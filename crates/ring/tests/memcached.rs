@@ -5,10 +5,10 @@ use std::path::PathBuf;
 
 #[path = "../examples/memcached/client.rs"]
 mod client;
+#[path = "../examples/memcached/scenario.rs"]
+mod scenario;
 #[path = "../examples/memcached/server.rs"]
 mod server;
-#[path = "../examples/memcached/story.rs"]
-mod story;
 
 /// Returns the path of memcached, or reports the test as skipped.
 fn memcached(test: &str) -> Option<PathBuf> {
@@ -30,15 +30,15 @@ fn memcached(test: &str) -> Option<PathBuf> {
 }
 
 #[test]
-fn a_server_that_dies_takes_its_own_keys_and_no_others() {
-    let test = "a_server_that_dies_takes_its_own_keys_and_no_others";
+fn killing_a_server_loses_only_its_keys() {
+    let test = "killing_a_server_loses_only_its_keys";
     let Some(program) = memcached(test) else { return };
-    let told = story::tell(&program, 5, 2_000).expect("five servers run");
-    assert_eq!(told.stored.len(), 5, "{:?}", told.stored);
-    assert!(told.stored.values().all(|keys| *keys > 200), "{:?}", told.stored);
-    assert_eq!(told.lost, told.stored[&told.killed]);
-    assert_eq!(told.kept, 2_000 - told.lost);
-    assert_eq!(told.moved, told.lost);
-    assert_eq!(told.moved_in_vain, 0);
-    assert_eq!(told.found_again, 2_000);
+    let report = scenario::run(&program, 5, 2_000).expect("five servers run");
+    assert_eq!(report.stored.len(), 5, "{:?}", report.stored);
+    assert!(report.stored.values().all(|keys| *keys > 200), "{:?}", report.stored);
+    assert_eq!(report.lost, report.stored[&report.killed]);
+    assert_eq!(report.kept, 2_000 - report.lost);
+    assert_eq!(report.moved, report.lost);
+    assert_eq!(report.moved_needlessly, 0);
+    assert_eq!(report.found_again, 2_000);
 }

@@ -9,7 +9,7 @@ fn ring() -> Ring<String> {
 }
 
 #[test]
-fn a_ring_that_is_read_is_the_one_that_was_written() {
+fn a_ring_round_trips() {
     let text = serde_json::to_string(&ring()).expect("a ring can be written");
     let read: Ring<String> = serde_json::from_str(&text).expect("the ring deserializes");
     assert_eq!(read, ring());
@@ -17,7 +17,7 @@ fn a_ring_that_is_read_is_the_one_that_was_written() {
 }
 
 #[test]
-fn the_text_is_small_and_says_what_the_ring_is() {
+fn json_format_is_stable() {
     let ring = Ring::new(["a"]).expect("one node");
     let check = althing_ring::RapidHash.hash_bytes(b"althing-ring");
     let expected = format!(
@@ -31,25 +31,25 @@ fn the_text_is_small_and_says_what_the_ring_is() {
 }
 
 #[test]
-fn what_is_wrong_is_refused_and_named() {
+fn invalid_data_gives_a_specific_error() {
     let good = serde_json::to_value(ring()).expect("a ring can be written");
-    let refusal = |change: &dyn Fn(&mut serde_json::Value)| {
+    let error_text = |change: &dyn Fn(&mut serde_json::Value)| {
         let mut value = good.clone();
         change(&mut value);
         serde_json::from_value::<Ring<String>>(value).expect_err("it is wrong").to_string()
     };
-    let twice = refusal(&|value| value["nodes"][1]["id"] = "a".into());
+    let twice = error_text(&|value| value["nodes"][1]["id"] = "a".into());
     assert_eq!(twice, "duplicate node id");
-    let heavy = refusal(&|value| value["nodes"][0]["weight"] = u32::MAX.into());
+    let heavy = error_text(&|value| value["nodes"][0]["weight"] = u32::MAX.into());
     assert!(heavy.ends_with("needed, the maximum is 16777216"), "{heavy}");
-    let none = refusal(&|value| value["settings"]["points_per_weight"] = 0.into());
+    let none = error_text(&|value| value["settings"]["points_per_weight"] = 0.into());
     assert_eq!(none, "points per weight must be at least 1");
     let other = serde_json::from_value::<Ring<String, Md5>>(good).expect_err("another hash");
     assert_eq!(other.to_string(), "the ring was serialized with a different hasher");
 }
 
 #[test]
-fn nobody_can_raise_the_limit_on_points_from_outside() {
+fn serialized_data_cannot_raise_the_point_limit() {
     let mut value = serde_json::to_value(ring()).expect("a ring can be written");
     value["settings"]["points_max"] = (1_u64 << 40).into();
     let read: Result<Ring<String>, _> = serde_json::from_value(value);

@@ -19,11 +19,11 @@ const NODES: [&str; 5] = ["a", "b", "c", "d", "e"];
 #[derive(Clone, Debug)]
 struct Server {
     name: &'static str,
-    set: Arc<Set>,
+    controls: Arc<Controls>,
 }
 
 #[derive(Debug, Default)]
-struct Set {
+struct Controls {
     is_full: AtomicBool,
     is_broken: AtomicBool,
     fails: AtomicBool,
@@ -33,20 +33,20 @@ struct Set {
 
 impl Server {
     fn new(name: &'static str) -> Self {
-        Self { name, set: Arc::default() }
+        Self { name, controls: Arc::default() }
     }
 
     fn full(&self, is_full: bool) {
-        self.set.is_full.store(is_full, Ordering::SeqCst);
-        self.set.waiting.lock().expect("no panic").drain(..).for_each(Waker::wake);
+        self.controls.is_full.store(is_full, Ordering::SeqCst);
+        self.controls.waiting.lock().expect("no panic").drain(..).for_each(Waker::wake);
     }
 
     fn fails(&self) {
-        self.set.fails.store(true, Ordering::SeqCst);
+        self.controls.fails.store(true, Ordering::SeqCst);
     }
 
     fn calls(&self) -> usize {
-        self.set.calls.load(Ordering::SeqCst)
+        self.controls.calls.load(Ordering::SeqCst)
     }
 }
 
@@ -56,19 +56,19 @@ impl Service<String> for Server {
     type Future = Ready<Result<&'static str, String>>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), String>> {
-        if self.set.is_broken.load(Ordering::SeqCst) {
+        if self.controls.is_broken.load(Ordering::SeqCst) {
             return Poll::Ready(Err(format!("{} is broken", self.name)));
         }
-        if self.set.is_full.load(Ordering::SeqCst) {
-            self.set.waiting.lock().expect("no panic").push(context.waker().clone());
+        if self.controls.is_full.load(Ordering::SeqCst) {
+            self.controls.waiting.lock().expect("no panic").push(context.waker().clone());
             return Poll::Pending;
         }
         Poll::Ready(Ok(()))
     }
 
     fn call(&mut self, _: String) -> Self::Future {
-        self.set.calls.fetch_add(1, Ordering::SeqCst);
-        let fails = self.set.fails.load(Ordering::SeqCst);
+        self.controls.calls.fetch_add(1, Ordering::SeqCst);
+        let fails = self.controls.fails.load(Ordering::SeqCst);
         ready(if fails { Err(format!("{} failed", self.name)) } else { Ok(self.name) })
     }
 }
@@ -90,9 +90,9 @@ fn keys(count: usize) -> impl Iterator<Item = String> {
 
 /// A waker that counts its wake-ups.
 #[derive(Default)]
-struct Alarm(AtomicUsize);
+struct WakeCounter(AtomicUsize);
 
-impl Wake for Alarm {
+impl Wake for WakeCounter {
     fn wake(self: Arc<Self>) {
         self.0.fetch_add(1, Ordering::SeqCst);
     }
@@ -109,7 +109,7 @@ fn is_ready<S: Service<String>>(service: &mut S, waker: &Waker) -> Option<Result
     }
 }
 
-async fn ask<S>(service: &mut S, key: &str) -> Result<S::Response, S::Error>
+async fn send<S>(service: &mut S, key: &str) -> Result<S::Response, S::Error>
 where
     S: Service<String>,
 {
@@ -122,27 +122,27 @@ async fn every_key_goes_to_its_owner() {
     let mut balance = balance(servers.clone());
     for key in keys(500) {
         let owner = *balance.ring().owner(&key).expect("there are nodes");
-        assert_eq!(ask(&mut balance, &key).await, Ok(owner));
+        assert_eq!(send(&mut balance, &key).await, Ok(owner));
     }
     assert_eq!(servers.values().map(Server::calls).sum::<usize>(), 500);
     assert!(servers.values().all(|server| server.calls() > 20));
 }
 
 #[tokio::test]
-async fn what_a_full_node_owns_goes_to_the_next_and_comes_back() {
+async fn requests_overflow_to_the_next_node_while_the_owner_is_full() {
     let servers = servers();
     let mut balance = balance(servers.clone());
     for key in keys(50) {
         let order: Vec<&str> = balance.ring().replicas(&key, 3).into_iter().copied().collect();
         // A node is polled again only after it has served the request it was ready for.
-        assert_eq!(ask(&mut balance, &key).await, Ok(order[0]));
+        assert_eq!(send(&mut balance, &key).await, Ok(order[0]));
         servers[order[0]].full(true);
-        assert_eq!(ask(&mut balance, &key).await, Ok(order[1]));
+        assert_eq!(send(&mut balance, &key).await, Ok(order[1]));
         servers[order[1]].full(true);
-        assert_eq!(ask(&mut balance, &key).await, Ok(order[2]));
+        assert_eq!(send(&mut balance, &key).await, Ok(order[2]));
         servers[order[0]].full(false);
         servers[order[1]].full(false);
-        assert_eq!(ask(&mut balance, &key).await, Ok(order[0]));
+        assert_eq!(send(&mut balance, &key).await, Ok(order[0]));
     }
 }
 
@@ -151,18 +151,18 @@ fn with_all_nodes_full_it_is_not_ready_and_is_woken_when_one_is() {
     let servers = servers();
     let mut balance = balance(servers.clone());
     servers.values().for_each(|server| server.full(true));
-    let alarm = Arc::new(Alarm::default());
-    let waker = Waker::from(Arc::clone(&alarm));
+    let wakes = Arc::new(WakeCounter::default());
+    let waker = Waker::from(Arc::clone(&wakes));
     assert_eq!(is_ready(&mut balance, &waker), None);
-    assert_eq!(alarm.0.load(Ordering::SeqCst), 0);
+    assert_eq!(wakes.0.load(Ordering::SeqCst), 0);
     servers["c"].full(false);
-    assert_eq!(alarm.0.load(Ordering::SeqCst), 1);
+    assert_eq!(wakes.0.load(Ordering::SeqCst), 1);
     // The balancer polls twice before it marks a node as busy.
     assert_eq!(is_ready(&mut balance, &waker), None);
     assert_eq!(is_ready(&mut balance, &waker), Some(Ok(())));
     // Only one node is ready, so it gets every key.
-    let answer = pin!(balance.call("user:1".to_owned()));
-    assert_eq!(poll(answer), Poll::Ready(Ok("c")));
+    let response = pin!(balance.call("user:1".to_owned()));
+    assert_eq!(poll(response), Poll::Ready(Ok("c")));
 }
 
 /// A service that responds once it gets a semaphore permit.
@@ -188,16 +188,16 @@ impl Service<String> for Slow {
 }
 
 #[test]
-fn one_key_that_everybody_asks_for_fills_no_node_beyond_its_bound() {
+fn a_hot_key_fills_no_node_beyond_its_bound() {
     const REQUESTS: usize = 200;
     let permits = Arc::new(Semaphore::new(0));
     let services = NODES.map(|name| (name, Slow(name, Arc::clone(&permits))));
     let mut balance = balance(BTreeMap::from(services)).slack_percent(25);
     let order: Vec<&str> = balance.ring().replicas("hot", 5).into_iter().copied().collect();
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for sent in 1..=REQUESTS {
         assert_eq!(is_ready(&mut balance, Waker::noop()), Some(Ok(())));
-        answers.push(balance.call("hot".to_owned()));
+        responses.push(balance.call("hot".to_owned()));
         let bound = (sent as f64 * 1.25 / 5.0).ceil() as u64;
         assert!(balance.loads().all(|(_, load)| load <= bound), "{sent}: {balance:?}");
     }
@@ -208,11 +208,11 @@ fn one_key_that_everybody_asks_for_fills_no_node_beyond_its_bound() {
 
     // Complete some requests and cancel the rest. All loads return to zero.
     permits.add_permits(20);
-    for answer in answers.iter_mut().take(20) {
-        assert!(poll(Pin::new(answer)).is_ready());
+    for response in responses.iter_mut().take(20) {
+        assert!(poll(Pin::new(response)).is_ready());
     }
     assert_eq!(balance.loads().map(|(_, load)| load).sum::<u64>(), 180);
-    drop(answers);
+    drop(responses);
     assert!(balance.loads().all(|(_, load)| load == 0));
 }
 
@@ -222,40 +222,40 @@ fn a_weight_of_three_takes_three_times_as_much() {
     let ring = Ring::new([Node::new("big").weight(3), Node::new("small")]).expect("two nodes");
     let services = ["big", "small"].map(|name| (name, Slow(name, Arc::clone(&permits))));
     let mut balance = Balance::new(ring, services, String::clone as Key).slack_percent(0);
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for _ in 0..400 {
         assert_eq!(is_ready(&mut balance, Waker::noop()), Some(Ok(())));
-        answers.push(balance.call("hot".to_owned()));
+        responses.push(balance.call("hot".to_owned()));
     }
     let loads: Vec<_> = balance.loads().map(|(id, load)| (*id, load)).collect();
     assert_eq!(loads, [("big", 300), ("small", 100)]);
 }
 
 #[test]
-fn limits_of_the_nodes_make_one_limit_and_an_end_wakes() {
+fn node_limits_add_up_and_a_completion_wakes_the_balancer() {
     let permits = Arc::new(Semaphore::new(0));
     let limited =
         NODES.map(|name| (name, ConcurrencyLimit::new(Slow(name, Arc::clone(&permits)), 2)));
     // With maximal slack, only the nodes' concurrency limits apply.
     let mut balance = balance(BTreeMap::from(limited)).slack_percent(u16::MAX);
-    let alarm = Arc::new(Alarm::default());
-    let waker = Waker::from(Arc::clone(&alarm));
-    let mut answers = Vec::new();
+    let wakes = Arc::new(WakeCounter::default());
+    let waker = Waker::from(Arc::clone(&wakes));
+    let mut responses = Vec::new();
     for _ in 0..10 {
         assert_eq!(is_ready(&mut balance, &waker), Some(Ok(())));
-        answers.push(balance.call("hot".to_owned()));
+        responses.push(balance.call("hot".to_owned()));
     }
     assert_eq!(is_ready(&mut balance, &waker), None, "{balance:?}");
-    let before = alarm.0.load(Ordering::SeqCst);
+    let before = wakes.0.load(Ordering::SeqCst);
     permits.add_permits(1);
-    assert!(poll(Pin::new(&mut answers[3])).is_ready());
-    answers.remove(3);
-    assert!(alarm.0.load(Ordering::SeqCst) > before);
+    assert!(poll(Pin::new(&mut responses[3])).is_ready());
+    responses.remove(3);
+    assert!(wakes.0.load(Ordering::SeqCst) > before);
     assert_eq!(is_ready(&mut balance, &waker), Some(Ok(())));
 }
 
 #[test]
-fn a_bound_alone_makes_it_wait_and_an_end_wakes_it() {
+fn load_bound_applies_backpressure_until_a_completion() {
     // Node a reaches its concurrency limit, and the load bound stops node b.
     let permits = Arc::new(Semaphore::new(0));
     let services = ["a", "b"].map(|name| {
@@ -263,22 +263,22 @@ fn a_bound_alone_makes_it_wait_and_an_end_wakes_it() {
         (name, ConcurrencyLimit::new(Slow(name, Arc::clone(&permits)), limit))
     });
     let mut balance = balance(BTreeMap::from(services)).slack_percent(0);
-    let alarm = Arc::new(Alarm::default());
-    let waker = Waker::from(Arc::clone(&alarm));
-    let mut answers = Vec::new();
+    let wakes = Arc::new(WakeCounter::default());
+    let waker = Waker::from(Arc::clone(&wakes));
+    let mut responses = Vec::new();
     while is_ready(&mut balance, &waker).is_some() {
-        answers.push(balance.call("hot".to_owned()));
-        assert!(answers.len() < 10, "{balance:?}");
+        responses.push(balance.call("hot".to_owned()));
+        assert!(responses.len() < 10, "{balance:?}");
     }
     assert_eq!(balance.loads().collect::<Vec<_>>(), [(&"a", 1), (&"b", 2)]);
-    drop(answers.pop());
-    assert_eq!(alarm.0.load(Ordering::SeqCst), 1);
+    drop(responses.pop());
+    assert_eq!(wakes.0.load(Ordering::SeqCst), 1);
     assert_eq!(is_ready(&mut balance, &waker), Some(Ok(())));
 }
 
 /// The balancer must release the permit that it reserved, or the retry would wait for it.
 #[test]
-fn a_retry_finds_the_place_that_was_kept() {
+fn a_retry_gets_the_permit_that_the_balancer_reserved() {
     let servers = BTreeMap::from(["a", "b"].map(|name| (name, Server::new(name))));
     let ring = Ring::new(["a", "b"]).expect("different nodes");
     let failing = *ring.owner("hot").expect("two nodes");
@@ -289,16 +289,16 @@ fn a_retry_finds_the_place_that_was_kept() {
     let mut balance = Balance::new(ring, limited, key).attempts(2);
     for _ in 0..3 {
         assert_eq!(is_ready(&mut balance, Waker::noop()), Some(Ok(())));
-        let mut answer = pin!(balance.call("hot".to_owned()));
-        let Poll::Ready(Ok(name)) = poll(answer.as_mut()) else {
-            panic!("the retry is blocked: {answer:?}")
+        let mut response = pin!(balance.call("hot".to_owned()));
+        let Poll::Ready(Ok(name)) = poll(response.as_mut()) else {
+            panic!("the retry is blocked: {response:?}")
         };
         assert_ne!(name, failing);
     }
 }
 
 #[test]
-fn a_retry_is_before_the_balancer_in_the_line_of_a_busy_node() {
+fn balancer_is_ready_again_after_busy_nodes_complete() {
     let ring = Ring::new(["a", "b"]).expect("different nodes");
     let permits = Arc::new(Semaphore::new(0));
     let services =
@@ -306,29 +306,29 @@ fn a_retry_is_before_the_balancer_in_the_line_of_a_busy_node() {
     let key: Key = String::clone;
     let mut balance = Balance::new(ring, services, key).attempts(2).slack_percent(1000);
     // Fill both nodes, so that the balancer queues for their permits.
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     while let Some(Ok(())) = is_ready(&mut balance, Waker::noop()) {
-        answers.push(Box::pin(balance.call("hot".to_owned())));
+        responses.push(Box::pin(balance.call("hot".to_owned())));
     }
-    assert_eq!(answers.len(), 2);
+    assert_eq!(responses.len(), 2);
     permits.add_permits(2);
-    assert!(answers.iter_mut().all(|answer| poll(answer.as_mut()).is_ready()));
-    drop(answers);
+    assert!(responses.iter_mut().all(|response| poll(response.as_mut()).is_ready()));
+    drop(responses);
     assert_eq!(is_ready(&mut balance, Waker::noop()), Some(Ok(())));
 }
 
 /// A service that consumes tokio's cooperative budget in `poll_ready`, as a channel does.
 #[derive(Clone)]
-struct Counted(Server);
+struct Budgeted(Server);
 
-impl Service<String> for Counted {
+impl Service<String> for Budgeted {
     type Response = &'static str;
     type Error = String;
     type Future = Ready<Result<&'static str, String>>;
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), String>> {
-        let answer = pin!(tokio::task::consume_budget()).poll(context);
-        if answer.is_ready() { self.0.poll_ready(context) } else { Poll::Pending }
+        let response = pin!(tokio::task::consume_budget()).poll(context);
+        if response.is_ready() { self.0.poll_ready(context) } else { Poll::Pending }
     }
 
     fn call(&mut self, key: String) -> Self::Future {
@@ -338,16 +338,16 @@ impl Service<String> for Counted {
 
 /// The cooperative budget runs out before all nodes are polled.
 #[tokio::test]
-async fn hundreds_of_nodes_get_what_is_theirs_with_retries_too() {
+async fn requests_reach_their_owner_despite_the_cooperative_budget() {
     let names: Vec<_> = (0..300).map(|number| &*format!("n{number:03}").leak()).collect();
     // A tokio task has a budget of 128 operations per poll.
     for (count, attempts) in [(300, 1), (300, 2), (257, 2), (129, 2), (128, 2)] {
-        let services = names[..count].iter().map(|name| (*name, Counted(Server::new(name))));
+        let services = names[..count].iter().map(|name| (*name, Budgeted(Server::new(name))));
         let mut balance = balance(services.collect()).attempts(attempts);
         for key in keys(1000) {
             let owner = *balance.ring().owner(&key).expect("there are nodes");
-            let answer = ask(&mut balance, &key).await;
-            assert_eq!(answer, Ok(owner), "{count} nodes, {attempts} attempts");
+            let response = send(&mut balance, &key).await;
+            assert_eq!(response, Ok(owner), "{count} nodes, {attempts} attempts");
             // Yield, as a network round trip would.
             tokio::task::yield_now().await;
         }
@@ -355,7 +355,7 @@ async fn hundreds_of_nodes_get_what_is_theirs_with_retries_too() {
 }
 
 #[test]
-fn who_is_not_reached_yet_has_no_share_to_carry() {
+fn a_node_that_was_never_ready_has_no_share() {
     let permits = Arc::new(Semaphore::new(0));
     let services = ["a", "b"].map(|name| {
         let limit = if name == "a" { 0 } else { 100 };
@@ -364,10 +364,10 @@ fn who_is_not_reached_yet_has_no_share_to_carry() {
     let mut balance = balance(BTreeMap::from(services));
     // The balancer polls twice before it marks a node as busy.
     assert_eq!(is_ready(&mut balance, Waker::noop()), None);
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for _ in 0..50 {
         assert_eq!(is_ready(&mut balance, Waker::noop()), Some(Ok(())), "{balance:?}");
-        answers.push(balance.call("hot".to_owned()));
+        responses.push(balance.call("hot".to_owned()));
     }
     // With no other node left, the balancer waits for the one that is not ready.
     balance.remove(&"b");
@@ -375,9 +375,9 @@ fn who_is_not_reached_yet_has_no_share_to_carry() {
 }
 
 #[test]
-fn those_that_work_share_what_the_others_cannot_take() {
+fn working_nodes_absorb_the_share_of_unusable_ones() {
     let servers = BTreeMap::from(["a", "b"].map(|name| (name, Server::new(name))));
-    servers["b"].set.is_broken.store(true, Ordering::SeqCst);
+    servers["b"].controls.is_broken.store(true, Ordering::SeqCst);
     // Node c has no points, and node d has no service.
     let nodes = ["a", "b", "c", "d"].map(|name| match name {
         "c" => Node::new(name).points([]),
@@ -388,16 +388,16 @@ fn those_that_work_share_what_the_others_cannot_take() {
     let mut services: BTreeMap<_, _> = servers.into_iter().collect();
     services.insert("c", Server::new("c"));
     let mut balance = Balance::new(ring, services, key);
-    let mut answers = Vec::new();
+    let mut responses = Vec::new();
     for _ in 0..50 {
         assert_eq!(is_ready(&mut balance, Waker::noop()), Some(Ok(())), "{balance:?}");
-        answers.push(balance.call("hot".to_owned()));
+        responses.push(balance.call("hot".to_owned()));
     }
     assert_eq!(balance.loads().next(), Some((&"a", 50)));
 }
 
 #[test]
-fn a_node_without_a_place_is_no_node() {
+fn a_node_without_points_is_ignored() {
     let ring = Ring::new([Node::new("a").points([])]).expect("one node");
     let key: Key = String::clone;
     let mut balance = Balance::new(ring, [("a", Server::new("a"))], key);
@@ -405,7 +405,7 @@ fn a_node_without_a_place_is_no_node() {
 }
 
 #[tokio::test]
-async fn what_fails_is_tried_on_the_next_replicas_as_often_as_allowed() {
+async fn failures_are_retried_on_the_next_replicas_up_to_the_limit() {
     for attempts in 1..=5 {
         let servers = servers();
         let mut balance = balance(servers.clone()).attempts(attempts);
@@ -413,12 +413,12 @@ async fn what_fails_is_tried_on_the_next_replicas_as_often_as_allowed() {
         // The first two replicas fail.
         servers[order[0]].fails();
         servers[order[1]].fails();
-        let answer = ask(&mut balance, "key").await;
+        let response = send(&mut balance, "key").await;
         let expected = match attempts {
             1 | 2 => Err(BalanceError::Node(format!("{} failed", order[attempts - 1]))),
             _ => Ok(order[2]),
         };
-        assert_eq!(answer, expected, "{attempts} attempts");
+        assert_eq!(response, expected, "{attempts} attempts");
         for (position, name) in order.iter().enumerate() {
             let called = usize::from(position < attempts.min(3));
             assert_eq!(servers[name].calls(), called, "{attempts} attempts, {name}");
@@ -428,7 +428,7 @@ async fn what_fails_is_tried_on_the_next_replicas_as_often_as_allowed() {
 }
 
 #[test]
-fn a_retry_does_not_depend_on_who_was_not_ready() {
+fn a_retry_skips_a_node_that_was_not_ready() {
     let servers = servers();
     let mut balance = balance(servers.clone()).attempts(2);
     let order: Vec<&str> = balance.ring().replicas("key", 3).into_iter().copied().collect();
@@ -436,44 +436,44 @@ fn a_retry_does_not_depend_on_who_was_not_ready() {
     servers[order[1]].full(true);
     assert_eq!(is_ready(&mut balance, Waker::noop()), None);
     assert_eq!(is_ready(&mut balance, Waker::noop()), Some(Ok(())));
-    let answer = pin!(balance.call("key".to_owned()));
-    assert_eq!(poll(answer), Poll::Ready(Ok(order[2])));
+    let response = pin!(balance.call("key".to_owned()));
+    assert_eq!(poll(response), Poll::Ready(Ok(order[2])));
 }
 
 #[tokio::test]
-async fn with_all_nodes_failing_the_last_reason_is_told_and_each_was_asked_once() {
+async fn if_all_nodes_fail_each_is_tried_once_and_the_last_error_is_returned() {
     let servers = servers();
     servers.values().for_each(Server::fails);
     let mut balance = balance(servers.clone()).attempts(100);
     let order: Vec<&str> = balance.ring().replicas("key", 5).into_iter().copied().collect();
     let reason = format!("{} failed", order[4]);
-    assert_eq!(ask(&mut balance, "key").await, Err(BalanceError::Node(reason)));
+    assert_eq!(send(&mut balance, "key").await, Err(BalanceError::Node(reason)));
     assert!(servers.values().all(|server| server.calls() == 1));
 }
 
 #[test]
-fn a_retry_passes_over_who_is_full_or_waits_if_all_are() {
+fn a_retry_skips_full_nodes_or_waits_if_all_are_full() {
     let servers = servers();
     let mut balance = balance(servers.clone()).attempts(3);
     let order: Vec<&str> = balance.ring().replicas("key", 5).into_iter().copied().collect();
     servers[order[0]].fails();
     assert_eq!(is_ready(&mut balance, Waker::noop()), Some(Ok(())));
     servers[order[1]].full(true);
-    let answer = pin!(balance.call("key".to_owned()));
-    assert_eq!(poll(answer), Poll::Ready(Ok(order[2])));
+    let response = pin!(balance.call("key".to_owned()));
+    assert_eq!(poll(response), Poll::Ready(Ok(order[2])));
 
     // The balancer polls twice before it marks a node as busy.
     assert_eq!(is_ready(&mut balance, Waker::noop()), None);
     assert_eq!(is_ready(&mut balance, Waker::noop()), Some(Ok(())));
     order[2..].iter().for_each(|name| servers[name].full(true));
-    let mut answer = pin!(balance.call("key".to_owned()));
-    let alarm = Arc::new(Alarm::default());
-    let waker = Waker::from(Arc::clone(&alarm));
-    let pending = answer.as_mut().poll(&mut Context::from_waker(&waker));
+    let mut response = pin!(balance.call("key".to_owned()));
+    let wakes = Arc::new(WakeCounter::default());
+    let waker = Waker::from(Arc::clone(&wakes));
+    let pending = response.as_mut().poll(&mut Context::from_waker(&waker));
     assert_eq!(pending, Poll::Pending);
     servers[order[1]].full(false);
-    assert_eq!(alarm.0.load(Ordering::SeqCst), 1);
-    assert_eq!(poll(answer), Poll::Ready(Ok(order[1])));
+    assert_eq!(wakes.0.load(Ordering::SeqCst), 1);
+    assert_eq!(poll(response), Poll::Ready(Ok(order[1])));
 }
 
 #[tokio::test]
@@ -481,32 +481,32 @@ async fn a_broken_node_is_passed_over_until_it_is_replaced() {
     let servers = servers();
     let mut balance = balance(servers.clone());
     let order: Vec<&str> = balance.ring().replicas("key", 2).into_iter().copied().collect();
-    servers[order[0]].set.is_broken.store(true, Ordering::SeqCst);
-    assert_eq!(ask(&mut balance, "key").await, Ok(order[1]));
+    servers[order[0]].controls.is_broken.store(true, Ordering::SeqCst);
+    assert_eq!(send(&mut balance, "key").await, Ok(order[1]));
     // A failed node is not polled again, even after it recovers.
-    servers[order[0]].set.is_broken.store(false, Ordering::SeqCst);
-    assert_eq!(ask(&mut balance, "key").await, Ok(order[1]));
+    servers[order[0]].controls.is_broken.store(false, Ordering::SeqCst);
+    assert_eq!(send(&mut balance, "key").await, Ok(order[1]));
     balance.insert(order[0], Server::new(order[0])).expect("it is in the ring");
-    assert_eq!(ask(&mut balance, "key").await, Ok(order[0]));
+    assert_eq!(send(&mut balance, "key").await, Ok(order[0]));
 }
 
 #[tokio::test]
 async fn without_a_node_that_works_there_is_an_error_and_no_waiting() {
     let mut empty = balance(BTreeMap::<&str, Server>::new());
-    assert_eq!(ask(&mut empty, "key").await, Err(BalanceError::NoNodes));
+    assert_eq!(send(&mut empty, "key").await, Err(BalanceError::NoNodes));
 
     let weightless = Ring::new([Node::new("a").weight(0)]).expect("one node");
     let services = [("a", Server::new("a"))];
     let mut balance = Balance::new(weightless, services, String::clone as Key);
-    assert_eq!(ask(&mut balance, "key").await, Err(BalanceError::NoNodes));
+    assert_eq!(send(&mut balance, "key").await, Err(BalanceError::NoNodes));
 
     let server = Server::new("a");
-    server.set.is_broken.store(true, Ordering::SeqCst);
+    server.controls.is_broken.store(true, Ordering::SeqCst);
     let ring = Ring::new(["a"]).expect("one node");
     let mut balance = Balance::new(ring, [("a", server)], String::clone as Key);
     let broken = Err(BalanceError::Node("a is broken".to_owned()));
-    assert_eq!(ask(&mut balance, "key").await, broken);
-    assert_eq!(ask(&mut balance, "key").await, Err(BalanceError::NoNodes));
+    assert_eq!(send(&mut balance, "key").await, broken);
+    assert_eq!(send(&mut balance, "key").await, Err(BalanceError::NoNodes));
 }
 
 #[tokio::test]
@@ -515,13 +515,13 @@ async fn nodes_come_and_go_and_move_only_what_they_must() {
     let mut balance = ServiceBuilder::new().layer(layer).service(servers());
     let mut before = BTreeMap::new();
     for key in keys(300) {
-        let owner = ask(&mut balance, &key).await.expect("it works");
+        let owner = send(&mut balance, &key).await.expect("it works");
         before.insert(key, owner);
     }
     balance.insert("f", Server::new("f")).expect("room for one more");
     let mut gained = 0;
     for (key, owner) in &before {
-        let now = ask(&mut balance, key).await.expect("it works");
+        let now = send(&mut balance, key).await.expect("it works");
         assert!(now == *owner || now == "f", "{key} from {owner} to {now}");
         gained += usize::from(now == "f");
     }
@@ -529,6 +529,6 @@ async fn nodes_come_and_go_and_move_only_what_they_must() {
     assert!(balance.remove(&"f").is_some());
     assert!(balance.remove(&"f").is_none());
     for (key, owner) in &before {
-        assert_eq!(ask(&mut balance, key).await, Ok(*owner));
+        assert_eq!(send(&mut balance, key).await, Ok(*owner));
     }
 }

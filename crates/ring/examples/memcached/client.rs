@@ -32,7 +32,7 @@ impl Client {
         let mut request = format!("set {key} 0 0 {}\r\n", value.len()).into_bytes();
         request.extend_from_slice(value);
         request.extend_from_slice(b"\r\n");
-        self.ask(key, &request, |connection| match &*line(connection)? {
+        self.send(key, &request, |connection| match &*line(connection)? {
             "STORED" => Ok(()),
             other => Err(io::Error::other(format!("not stored: {other}"))),
         })
@@ -40,7 +40,7 @@ impl Client {
 
     /// Returns the value of `key`, or `None` on a cache miss.
     pub(crate) fn get(&mut self, key: &str) -> io::Result<Option<Vec<u8>>> {
-        self.ask(key, format!("get {key}\r\n").as_bytes(), |connection| {
+        self.send(key, format!("get {key}\r\n").as_bytes(), |connection| {
             let head = line(connection)?;
             if head == "END" {
                 return Ok(None);
@@ -62,11 +62,11 @@ impl Client {
 
     /// Sends a request to the owner of `key` and parses the response. An error closes the
     /// connection, because unread bytes may remain on it.
-    fn ask<T>(
+    fn send<T>(
         &mut self,
         key: &str,
         request: &[u8],
-        answer: impl Fn(&mut BufReader<TcpStream>) -> io::Result<T>,
+        response: impl Fn(&mut BufReader<TcpStream>) -> io::Result<T>,
     ) -> io::Result<T> {
         let position = self.continuum.owner_position(key.as_bytes());
         let position = position.expect("every key has an owner");
@@ -75,9 +75,9 @@ impl Client {
             None => connect(self.continuum.servers()[position].address())?,
         };
         connection.get_mut().write_all(request)?;
-        let answer = answer(&mut connection)?;
+        let response = response(&mut connection)?;
         self.connections.insert(position, connection);
-        Ok(answer)
+        Ok(response)
     }
 }
 

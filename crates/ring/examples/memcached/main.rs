@@ -4,25 +4,25 @@
 //! Install memcached, then run `cargo run -p althing-ring --example memcached`.
 
 mod client;
+mod scenario;
 mod server;
-mod story;
 
 use std::error::Error;
 use std::path::Path;
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let told = story::tell(Path::new("memcached"), 5, 2_000)?;
-    for (server, keys) in &told.stored {
+    let report = scenario::run(Path::new("memcached"), 5, 2_000)?;
+    for (server, keys) in &report.stored {
         println!("{server} stores {keys} keys");
     }
-    println!("killed {}", told.killed);
-    println!("{} keys are still readable, {} are lost", told.kept, told.lost);
+    println!("killed {}", report.killed);
+    println!("{} keys are still readable, {} are lost", report.kept, report.lost);
     println!(
         "{} keys have a new owner among the remaining servers: {} lost keys, {} others",
-        told.moved + told.moved_in_vain,
-        told.moved,
-        told.moved_in_vain
+        report.moved + report.moved_needlessly,
+        report.moved,
+        report.moved_needlessly
     );
-    println!("after storing the lost keys again, {} keys are readable", told.found_again);
+    println!("after storing the lost keys again, {} keys are readable", report.found_again);
     Ok(())
 }

@@ -8,8 +8,8 @@ use std::thread;
 use std::time::Duration;
 
 /// Maximum number of readiness checks while a server starts.
-const ASKED_MAX: u32 = 1_000;
-const PAUSE: Duration = Duration::from_millis(20);
+const READY_CHECKS_MAX: u32 = 1_000;
+const READY_CHECK_INTERVAL: Duration = Duration::from_millis(20);
 
 /// A running memcached process. Dropping it kills the process.
 pub(crate) struct Memcached {
@@ -41,11 +41,11 @@ impl Memcached {
             .stderr(Stdio::null())
             .spawn()?;
         let mut server = Self { process, address: format!("127.0.0.1:{port}") };
-        for _ in 0..ASKED_MAX {
+        for _ in 0..READY_CHECKS_MAX {
             if server.process.try_wait()?.is_some() {
                 return Ok(None);
             }
-            if server.is_it().unwrap_or(false) {
+            if server.is_listening().unwrap_or(false) {
                 return Ok(Some(server));
             }
             pause();
@@ -54,7 +54,7 @@ impl Memcached {
     }
 
     /// Checks that the server at `address` reports the pid of the child process.
-    fn is_it(&self) -> io::Result<bool> {
+    fn is_listening(&self) -> io::Result<bool> {
         let mut stream = TcpStream::connect(&self.address)?;
         stream.write_all(b"stats\r\nquit\r\n")?;
         let pid = format!("STAT pid {}", self.process.id());
@@ -82,5 +82,5 @@ impl Drop for Memcached {
 
 #[expect(clippy::disallowed_methods, reason = "waits for a child process to start")]
 fn pause() {
-    thread::sleep(PAUSE);
+    thread::sleep(READY_CHECK_INTERVAL);
 }

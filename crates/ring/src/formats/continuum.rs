@@ -81,7 +81,7 @@ impl Continuum {
     /// assert_eq!(Continuum::new(Format::Nginx, vec![]).unwrap_err(), ContinuumError::NoServers);
     /// ```
     pub fn new(format: Format, servers: Vec<Server>) -> Result<Self, ContinuumError> {
-        check(&servers)?;
+        validate(&servers)?;
         let names = hashed_names(format, &servers)?;
         let mut points = match format {
             Format::Nginx => nginx_points(&servers, &names)?,
@@ -96,8 +96,8 @@ impl Continuum {
         if format == Format::Nginx {
             points.dedup_by_key(|(point, _)| *point);
         }
-        let places = points.into_iter().map(|(point, position)| (hash_of_u32(point), position));
-        let circle = Circle::new(places).expect("the limits were checked above");
+        let points = points.into_iter().map(|(point, position)| (hash_of_u32(point), position));
+        let circle = Circle::new(points).expect("the limits were checked above");
         Ok(Self { format, servers, circle })
     }
 
@@ -153,8 +153,8 @@ impl Continuum {
 
     /// Returns the hash of a key, or `None` for an empty key in the nginx format.
     fn hash(&self, key: &[u8]) -> Option<u64> {
-        let has_place = self.format != Format::Nginx || !key.is_empty();
-        has_place.then(|| hash_of_u32(self.format.hash(key)))
+        let has_hash = self.format != Format::Nginx || !key.is_empty();
+        has_hash.then(|| hash_of_u32(self.format.hash(key)))
     }
 
     /// Returns the format that this continuum reproduces.
@@ -192,7 +192,7 @@ impl Continuum {
     /// # Ok::<(), althing_ring::formats::ContinuumError>(())
     /// ```
     pub fn points(&self) -> impl ExactSizeIterator<Item = (u32, usize)> + '_ {
-        self.circle.points().map(|(place, slot)| ((place >> 32) as u32, slot as usize))
+        self.circle.points().map(|(hash, slot)| ((hash >> 32) as u32, slot as usize))
     }
 }
 
@@ -200,7 +200,7 @@ impl Continuum {
 type Points = Vec<(u32, u32)>;
 
 /// Rejects server lists that are invalid in every format.
-fn check(servers: &[Server]) -> Result<(), ContinuumError> {
+fn validate(servers: &[Server]) -> Result<(), ContinuumError> {
     if servers.is_empty() {
         return Err(ContinuumError::NoServers);
     }
@@ -217,7 +217,7 @@ fn check(servers: &[Server]) -> Result<(), ContinuumError> {
         }
     }
     // A longer list would exceed the point limit anyway, so reject it before sorting.
-    bounded(servers.len() as u64)?;
+    check_point_limit(servers.len() as u64)?;
     let mut labels: Vec<&str> = servers.iter().map(Server::label).collect();
     labels.sort_unstable();
     match labels.windows(2).find(|pair| pair[0] == pair[1]) {
@@ -226,7 +226,7 @@ fn check(servers: &[Server]) -> Result<(), ContinuumError> {
     }
 }
 
-fn bounded(points: u64) -> Result<(), ContinuumError> {
+fn check_point_limit(points: u64) -> Result<(), ContinuumError> {
     if points <= POINTS_MAX { Ok(()) } else { Err(ContinuumError::TooManyPoints(points)) }
 }
 
@@ -235,9 +235,9 @@ fn hashed_names(format: Format, servers: &[Server]) -> Result<Vec<String>, Conti
     let mut names = Vec::with_capacity(servers.len());
     for server in servers {
         let name = match format {
-            Format::Nginx => Some(nginx::base(server)),
-            Format::Libmemcached | Format::LibmemcachedWeighted => libmemcached::name(server),
-            Format::TwemproxyMd5 | Format::TwemproxyFnv1a64 => twemproxy::name(server),
+            Format::Nginx => Some(nginx::hash_input(server)),
+            Format::Libmemcached | Format::LibmemcachedWeighted => libmemcached::hash_input(server),
+            Format::TwemproxyMd5 | Format::TwemproxyFnv1a64 => twemproxy::hash_input(server),
         };
         names.push(name.ok_or_else(|| ContinuumError::Port(server.label().to_owned()))?);
     }
@@ -251,22 +251,25 @@ fn hashed_names(format: Format, servers: &[Server]) -> Result<Vec<String>, Conti
 
 fn nginx_points(servers: &[Server], names: &[String]) -> Result<Points, ContinuumError> {
     let weights = servers.iter().map(|server| u64::from(server.weight()));
-    bounded(weights.map(|weight| weight * nginx::POINTS_PER_WEIGHT).sum())?;
+    check_point_limit(weights.map(|weight| weight * nginx::POINTS_PER_WEIGHT).sum())?;
     let points = |position: usize| nginx::points(&names[position], servers[position].weight());
     Ok(collect(names.len(), points))
 }
 
 fn unweighted_points(names: &[String]) -> Result<Points, ContinuumError> {
-    bounded(libmemcached::POINTS_UNWEIGHTED * names.len() as u64)?;
+    check_point_limit(libmemcached::POINTS_UNWEIGHTED * names.len() as u64)?;
     Ok(collect(names.len(), |position| libmemcached::points_unweighted(&names[position])))
 }
 
 fn ketama_points(servers: &[Server], names: &[String]) -> Result<Points, ContinuumError> {
     let total = servers.iter().map(|server| u64::from(server.weight())).sum();
     let count = u32::try_from(names.len()).expect("there are at most POINTS_MAX servers");
-    let hashes = |position: usize| ketama::hashes(servers[position].weight(), total, count);
-    bounded((0..names.len()).map(|at| ketama::POINTS_PER_HASH * u64::from(hashes(at))).sum())?;
-    Ok(collect(names.len(), |position| ketama::points(&names[position], hashes(position))))
+    let digest_count =
+        |position: usize| ketama::digest_count(servers[position].weight(), total, count);
+    check_point_limit(
+        (0..names.len()).map(|at| ketama::POINTS_PER_DIGEST * u64::from(digest_count(at))).sum(),
+    )?;
+    Ok(collect(names.len(), |position| ketama::points(&names[position], digest_count(position))))
 }
 
 fn twemproxy_points(servers: &[Server], names: &[String]) -> Result<Points, ContinuumError> {
@@ -276,7 +279,7 @@ fn twemproxy_points(servers: &[Server], names: &[String]) -> Result<Points, Cont
     }
     let count = u32::try_from(names.len()).expect("there are at most POINTS_MAX servers");
     for (server, name) in servers.iter().zip(names) {
-        let last = ketama::hashes(server.weight(), total, count).saturating_sub(1);
+        let last = ketama::digest_count(server.weight(), total, count).saturating_sub(1);
         if name.len() + 1 + last.to_string().len() > twemproxy::HASHED_LENGTH_MAX {
             return Err(ContinuumError::TooLong(server.label().to_owned()));
         }

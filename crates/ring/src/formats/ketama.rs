@@ -7,7 +7,7 @@ use alloc::format;
 use md5::{Digest as _, Md5};
 
 /// Points per MD5 digest.
-pub(super) const POINTS_PER_HASH: u64 = 4;
+pub(super) const POINTS_PER_DIGEST: u64 = 4;
 
 /// Points of a server with the mean weight.
 pub(super) const POINTS_PER_SERVER: u64 = 160;
@@ -17,16 +17,16 @@ pub(super) const POINTS_PER_SERVER: u64 = 160;
 /// The arithmetic matches the C programs: every step uses `f32`, except for the addition. With 25,
 /// 47, 50 and many other counts of equal servers, a product that should be 40 falls just short and
 /// is truncated to 39. Matching their owners requires the same rounding.
-pub(super) fn hashes(weight: u32, weight_total: u64, servers: u32) -> u32 {
+pub(super) fn digest_count(weight: u32, weight_total: u64, servers: u32) -> u32 {
     let share = weight as f32 / weight_total as f32;
-    let product = share * POINTS_PER_SERVER as f32 / POINTS_PER_HASH as f32 * servers as f32;
+    let product = share * POINTS_PER_SERVER as f32 / POINTS_PER_DIGEST as f32 * servers as f32;
     // The cast truncates, which equals `floor` for positive numbers.
     (f64::from(product) + 1e-10) as f32 as u32
 }
 
 /// Returns the points of the server whose hash input is `name`.
-pub(super) fn points(name: &str, hashes: u32) -> impl Iterator<Item = u32> {
-    (0..hashes).flat_map(move |number| {
+pub(super) fn points(name: &str, digest_count: u32) -> impl Iterator<Item = u32> {
+    (0..digest_count).flat_map(move |number| {
         let digest: [u8; 16] = Md5::digest(format!("{name}-{number}").as_bytes()).into();
         [0, 1, 2, 3].map(|part| word(&digest, part))
     })
@@ -50,20 +50,21 @@ mod tests {
     use super::*;
 
     #[test]
-    fn equal_servers_lose_a_digest_where_32_bits_fall_short() {
-        let short: Vec<u32> =
-            (1..=3000).filter(|servers| hashes(1, u64::from(*servers), *servers) != 40).collect();
+    fn f32_rounding_drops_a_digest_for_some_server_counts() {
+        let short: Vec<u32> = (1..=3000)
+            .filter(|servers| digest_count(1, u64::from(*servers), *servers) != 40)
+            .collect();
         assert_eq!(short[..8], [25, 47, 50, 55, 61, 71, 94, 100]);
         assert_eq!(short.len(), 305);
-        assert!(short.iter().all(|servers| hashes(1, u64::from(*servers), *servers) == 39));
+        assert!(short.iter().all(|servers| digest_count(1, u64::from(*servers), *servers) == 39));
         // Scaling all weights by the same factor gives the same result.
-        assert_eq!(hashes(7, 7 * 25, 25), 39);
+        assert_eq!(digest_count(7, 7 * 25, 25), 39);
     }
 
     #[test]
     fn a_small_share_may_get_nothing() {
-        assert_eq!(hashes(1, 10_000, 10), 0);
-        assert_eq!(hashes(u32::MAX, u64::from(u32::MAX), 1), 40);
+        assert_eq!(digest_count(1, 10_000, 10), 0);
+        assert_eq!(digest_count(u32::MAX, u64::from(u32::MAX), 1), 40);
     }
 
     #[test]

@@ -14,7 +14,7 @@ const DEFAULT_PORT: u16 = 11_211;
 pub(super) const POINTS_UNWEIGHTED: u64 = 100;
 
 /// Returns the hash input for a server, or `None` if its port is not a number below 65,536.
-pub(super) fn name(server: &Server) -> Option<String> {
+pub(super) fn hash_input(server: &Server) -> Option<String> {
     if let Some(path) = server.unix_path() {
         // A socket from `memcached_server_add_unix_socket` or a server list has port 0. One from
         // `memcached_server_add`, as in PHP, has the default port and gets other points.
@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_usual_port_is_left_out() {
+    fn default_port_is_omitted() {
         for (address, name) in [
             ("10.0.0.1:11211", Some("10.0.0.1")),
             ("10.0.0.1", Some("10.0.0.1")),
@@ -51,7 +51,7 @@ mod tests {
             ("h:65536", None),
             ("h:", None),
         ] {
-            assert_eq!(super::name(&Server::new(address)).as_deref(), name, "{address}");
+            assert_eq!(super::hash_input(&Server::new(address)).as_deref(), name, "{address}");
         }
     }
 }

@@ -19,7 +19,7 @@ pub(super) fn hash(key: &[u8]) -> u32 {
 
 /// Returns the hash input for a server: host and port, separated by a zero byte. An IPv6 address
 /// keeps its brackets. A Unix socket is a host without a port.
-pub(super) fn base(server: &Server) -> String {
+pub(super) fn hash_input(server: &Server) -> String {
     // nginx treats a path without the `unix:` prefix as a host name.
     let path = server.unix_path().filter(|path| path.len() < server.address().len());
     let (host, port) = match path {
@@ -31,11 +31,11 @@ pub(super) fn base(server: &Server) -> String {
 
 /// Returns the points of a server. Each is the CRC-32 of `base` and the previous point.
 pub(super) fn points(base: &str, weight: u32) -> impl Iterator<Item = u32> {
-    let mut begun = Hasher::new();
-    begun.update(base.as_bytes());
+    let mut prefix = Hasher::new();
+    prefix.update(base.as_bytes());
     let mut previous = 0_u32;
     (0..POINTS_PER_WEIGHT * u64::from(weight)).map(move |_| {
-        let mut hasher = begun.clone();
+        let mut hasher = prefix.clone();
         hasher.update(&previous.to_le_bytes());
         previous = hasher.finalize();
         previous
@@ -61,13 +61,13 @@ mod tests {
             // nginx parses this as a host and a port.
             ("/run/a:1", "/run/a\x001"),
         ] {
-            assert_eq!(base(&Server::new(address)), expected, "{address}");
+            assert_eq!(hash_input(&Server::new(address)), expected, "{address}");
         }
     }
 
     #[test]
     fn a_weight_continues_the_same_chain() {
-        let base = base(&Server::new("10.0.0.1:80"));
+        let base = hash_input(&Server::new("10.0.0.1:80"));
         let one: Vec<u32> = points(&base, 1).collect();
         let three: Vec<u32> = points(&base, 3).collect();
         assert_eq!((one.len(), three.len()), (160, 480));

@@ -23,7 +23,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_the_published_function() {
+    fn matches_published_test_vectors() {
         // Published test vectors for ASCII input.
         assert_eq!(hash(b""), 0);
         assert_eq!(hash(b"a"), 0xca2e_9442);

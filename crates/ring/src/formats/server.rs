@@ -223,7 +223,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_becomes_a_server_and_text_again() {
+    fn text_round_trips() {
         for (text, name, address, weight) in [
             ("10.0.0.1:80=3", None, "10.0.0.1:80", 3),
             ("a@[::1]:80=1", Some("a"), "[::1]:80", 1),
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_server_says_why() {
+    fn invalid_text_gives_a_specific_error() {
         for (text, error) in [
             ("", ServerError::NoAddress),
             ("=1", ServerError::NoAddress),

@@ -17,7 +17,7 @@ pub(super) const HASHED_LENGTH_MAX: usize = 85;
 
 /// Returns the hash input for a server, or `None` if it has neither a name nor a valid port. The
 /// port is compared as a number but hashed as written.
-pub(super) fn name(server: &Server) -> Option<String> {
+pub(super) fn hash_input(server: &Server) -> Option<String> {
     if let Some(name) = server.name() {
         return Some(name.to_owned());
     }
@@ -64,7 +64,7 @@ mod tests {
             ("10.0.0.1:70000", None),
         ] {
             let server: Server = server.parse().expect(server);
-            assert_eq!(super::name(&server).as_deref(), name, "{server}");
+            assert_eq!(super::hash_input(&server).as_deref(), name, "{server}");
         }
     }
 }

@@ -9,8 +9,8 @@ use std::vec::Vec;
 
 use tower_service::Service;
 
-use super::flight::{Flight, Flying};
-use super::response::{Next, Response, Retry};
+use super::in_flight::{InFlight, InFlightGuard};
+use super::response::{Response, RetryState, RetryTarget};
 use crate::hasher::KeyHasher;
 use crate::name::NodeName;
 use crate::placement::Placement;
@@ -54,15 +54,15 @@ use crate::ring::Ring;
 /// ```
 pub struct Balance<Id, S, K, H = crate::ring::DefaultHash> {
     ring: Ring<Id, H>,
-    nodes: BTreeMap<Id, Served<S>>,
+    nodes: BTreeMap<Id, Endpoint<S>>,
     key: K,
     slack_percent: u16,
     attempts: usize,
-    flight: Arc<Flight>,
+    in_flight: Arc<InFlight>,
 }
 
 /// A node's service, with its readiness and number of requests in flight.
-struct Served<S> {
+struct Endpoint<S> {
     service: S,
     state: State,
     load: Arc<AtomicU64>,
@@ -72,7 +72,7 @@ struct Served<S> {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     /// Readiness is unknown: the service is new, or it gave up its reservation.
-    Unasked,
+    Unpolled,
     Waiting,
     Ready,
     Failed,
@@ -135,11 +135,11 @@ impl<Id: NodeName, S, K, H: KeyHasher> Balance<Id, S, K, H> {
             key,
             slack_percent: 25,
             attempts: 1,
-            flight: Arc::default(),
+            in_flight: Arc::default(),
         };
         for (id, service) in services {
             if balance.ring.node(&id).is_some() {
-                balance.nodes.insert(id, Served::new(service));
+                balance.nodes.insert(id, Endpoint::new(service));
             }
         }
         balance
@@ -193,7 +193,7 @@ impl<Id: NodeName, S, K, H: KeyHasher> Balance<Id, S, K, H> {
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```
     pub fn loads(&self) -> impl ExactSizeIterator<Item = (&Id, u64)> {
-        self.nodes.iter().map(|(id, served)| (id, served.load.load(Ordering::Acquire)))
+        self.nodes.iter().map(|(id, endpoint)| (id, endpoint.load.load(Ordering::Acquire)))
     }
 
     /// Adds a node and its service. If the node is already in the ring, only its service is
@@ -219,7 +219,7 @@ impl<Id: NodeName, S, K, H: KeyHasher> Balance<Id, S, K, H> {
         if self.ring.node(&id).is_none() {
             self.ring.add(node)?;
         }
-        self.nodes.insert(id, Served::new(service));
+        self.nodes.insert(id, Endpoint::new(service));
         Ok(())
     }
 
@@ -236,13 +236,13 @@ impl<Id: NodeName, S, K, H: KeyHasher> Balance<Id, S, K, H> {
     pub fn remove(&mut self, id: &Id) -> Option<S> {
         // Removing an unknown node is not an error here.
         let _ = self.ring.remove(id);
-        self.nodes.remove(id).map(|served| served.service)
+        self.nodes.remove(id).map(|endpoint| endpoint.service)
     }
 }
 
 impl<Id: Ord + fmt::Debug, S, K, H> fmt::Debug for Balance<Id, S, K, H> {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let nodes = self.nodes.iter().map(|(id, served)| (id, (served.state, &served.load)));
+        let nodes = self.nodes.iter().map(|(id, endpoint)| (id, (endpoint.state, &endpoint.load)));
         formatter
             .debug_struct("Balance")
             .field("nodes", &nodes.collect::<BTreeMap<_, _>>())
@@ -252,18 +252,18 @@ impl<Id: Ord + fmt::Debug, S, K, H> fmt::Debug for Balance<Id, S, K, H> {
     }
 }
 
-impl<S> Served<S> {
+impl<S> Endpoint<S> {
     fn new(service: S) -> Self {
-        Self { service, state: State::Unasked, load: Arc::default() }
+        Self { service, state: State::Unpolled, load: Arc::default() }
     }
 }
 
 impl<Id: NodeName, S, K, H: KeyHasher> Balance<Id, S, K, H> {
     /// Returns the weight of a node, or 0 if it cannot receive requests.
-    fn weight(&self, id: &Id, served: &Served<S>) -> u32 {
+    fn weight(&self, id: &Id, endpoint: &Endpoint<S>) -> u32 {
         let node = self.ring.node(id).filter(|node| {
             // No key maps to a node without points.
-            served.state != State::Failed && node.points.as_ref().is_none_or(|it| !it.is_empty())
+            endpoint.state != State::Failed && node.points.as_ref().is_none_or(|it| !it.is_empty())
         });
         node.map_or(0, |node| node.weight)
     }
@@ -271,55 +271,56 @@ impl<Id: NodeName, S, K, H: KeyHasher> Balance<Id, S, K, H> {
     /// Returns the total weight of the nodes that are ready or have requests in flight. Nodes that
     /// are still connecting may never become ready, so the others absorb their share.
     fn working_weight(&self) -> u64 {
-        let works = |served: &Served<S>| {
-            served.state == State::Ready || served.load.load(Ordering::Acquire) > 0
+        let works = |endpoint: &Endpoint<S>| {
+            endpoint.state == State::Ready || endpoint.load.load(Ordering::Acquire) > 0
         };
-        let working = self.nodes.iter().filter(|(_, served)| works(served));
-        working.map(|(id, served)| u64::from(self.weight(id, served))).sum()
+        let working = self.nodes.iter().filter(|(_, endpoint)| works(endpoint));
+        working.map(|(id, endpoint)| u64::from(self.weight(id, endpoint))).sum()
     }
 
     /// Returns `true` if a node is below its load bound, given the total `working_weight`. Loads
     /// can decrease concurrently.
-    fn has_room(&self, id: &Id, served: &Served<S>, working_weight: u64) -> bool {
-        let weight = self.weight(id, served);
+    fn has_capacity(&self, id: &Id, endpoint: &Endpoint<S>, working_weight: u64) -> bool {
+        let weight = self.weight(id, endpoint);
         // At most 2^17 * 2^64 * 2^32, which fits in a `u128`.
         let percent = u128::from(self.slack_percent) + 100;
-        let share = percent * (u128::from(self.flight.total()) + 1) * u128::from(weight);
+        let share = percent * (u128::from(self.in_flight.total()) + 1) * u128::from(weight);
         let bound = share.div_ceil(100 * u128::from(working_weight.max(1)));
-        u128::from(served.load.load(Ordering::Acquire)) < bound
+        u128::from(endpoint.load.load(Ordering::Acquire)) < bound
     }
 
     /// Returns the first node from `hash` that is ready and below its load bound.
     fn choose(&self, hash: u64) -> Option<&Id> {
         let working_weight = self.working_weight();
-        let ready = |id: &Id| self.nodes.get(id).filter(|served| served.state == State::Ready);
-        let has_room =
-            |id: &Id| ready(id).is_some_and(|served| self.has_room(id, served, working_weight));
+        let ready = |id: &Id| self.nodes.get(id).filter(|endpoint| endpoint.state == State::Ready);
+        let has_capacity = |id: &Id| {
+            ready(id).is_some_and(|endpoint| self.has_capacity(id, endpoint, working_weight))
+        };
         // Requests that ended since `poll_ready` lower the bounds, so fall back to any ready node.
-        let free = self.ring.first_that(hash, |node| has_room(&node.id));
+        let free = self.ring.first_that(hash, |node| has_capacity(&node.id));
         free.or_else(|| self.ring.first_that(hash, |node| ready(&node.id).is_some()))
     }
 
     /// Returns the nodes that can retry a request that fails on `first`, in replica order: one
     /// available node per remaining attempt, plus the busy nodes between them.
-    fn retries<R>(&self, hash: u64, first: &Id) -> Vec<Retry<S>>
+    fn retries<R>(&self, hash: u64, first: &Id) -> Vec<RetryTarget<S>>
     where
         S: Service<R> + Clone,
     {
         let mut retries = Vec::new();
         if self.attempts > 1 {
             // A node that was not ready may never become ready, so it does not count as available.
-            let is_at_hand =
-                |served: &&Served<S>| matches!(served.state, State::Ready | State::Unasked);
-            let at_hand = self.nodes.values().filter(is_at_hand).count();
-            let others = self.ring.len().saturating_sub(at_hand);
+            let is_available =
+                |endpoint: &&Endpoint<S>| matches!(endpoint.state, State::Ready | State::Unpolled);
+            let available = self.nodes.values().filter(is_available).count();
+            let others = self.ring.len().saturating_sub(available);
             let mut wanted = self.attempts - 1;
             for id in self.ring.replicas_of(hash, self.attempts.saturating_add(others)) {
-                let working = self.nodes.get(id).filter(|served| served.state != State::Failed);
-                let Some(served) = working.filter(|_| id != first) else { continue };
-                let (service, load) = (served.service.clone(), Arc::clone(&served.load));
-                retries.push(Retry { service, load });
-                wanted -= usize::from(is_at_hand(&served));
+                let working = self.nodes.get(id).filter(|endpoint| endpoint.state != State::Failed);
+                let Some(endpoint) = working.filter(|_| id != first) else { continue };
+                let (service, load) = (endpoint.service.clone(), Arc::clone(&endpoint.load));
+                retries.push(RetryTarget { service, load });
+                wanted -= usize::from(is_available(&endpoint));
                 if wanted == 0 {
                     break;
                 }
@@ -344,40 +345,42 @@ where
 
     fn poll_ready(&mut self, context: &mut Context<'_>) -> Poll<Result<(), Self::Error>> {
         // Register the waker before reading loads, so that no completion is missed.
-        self.flight.wake_when_one_ends(context.waker());
-        let (mut error, mut has_news) = (None, false);
-        for state in [State::Waiting, State::Unasked] {
-            for served in self.nodes.values_mut().filter(|served| served.state == state) {
-                match served.service.poll_ready(context) {
-                    Poll::Ready(Ok(())) => (served.state, has_news) = (State::Ready, true),
+        self.in_flight.wake_on_completion(context.waker());
+        let (mut error, mut any_became_ready) = (None, false);
+        for state in [State::Waiting, State::Unpolled] {
+            for endpoint in self.nodes.values_mut().filter(|endpoint| endpoint.state == state) {
+                match endpoint.service.poll_ready(context) {
+                    Poll::Ready(Ok(())) => {
+                        (endpoint.state, any_became_ready) = (State::Ready, true)
+                    }
                     Poll::Ready(Err(reason)) => {
-                        served.state = State::Failed;
+                        endpoint.state = State::Failed;
                         error = Some(reason);
                     }
                     Poll::Pending => {}
                 }
             }
         }
-        let is_any = |state| self.nodes.values().any(|served| served.state == state);
-        if is_any(State::Unasked) {
+        let is_any = |state| self.nodes.values().any(|endpoint| endpoint.state == state);
+        if is_any(State::Unpolled) {
             // The remaining nodes may be ready too: the runtime's cooperative budget makes services
             // return `Pending` once it is used up.
-            if has_news {
+            if any_became_ready {
                 context.waker().wake_by_ref();
                 return Poll::Pending;
             }
             if is_any(State::Ready) {
-                let silent = self.nodes.values_mut().filter(|it| it.state == State::Unasked);
-                silent.for_each(|served| served.state = State::Waiting);
+                let unpolled = self.nodes.values_mut().filter(|it| it.state == State::Unpolled);
+                unpolled.for_each(|endpoint| endpoint.state = State::Waiting);
             }
         }
         let working_weight = self.working_weight();
-        for (id, served) in &self.nodes {
-            if served.state == State::Ready && self.has_room(id, served, working_weight) {
+        for (id, endpoint) in &self.nodes {
+            if endpoint.state == State::Ready && self.has_capacity(id, endpoint, working_weight) {
                 return Poll::Ready(Ok(()));
             }
         }
-        if self.nodes.iter().any(|(id, served)| self.weight(id, served) > 0) {
+        if self.nodes.iter().any(|(id, endpoint)| self.weight(id, endpoint) > 0) {
             return Poll::Pending;
         }
         Poll::Ready(Err(error.map_or(BalanceError::NoNodes, BalanceError::Node)))
@@ -392,27 +395,27 @@ where
             .expect("`poll_ready` must return `Ready(Ok(()))` before `call`")
             .clone();
         let retries = self.retries::<R>(hash, &id);
-        let served = self.nodes.get_mut(&id).expect("`choose` returns a node with a service");
-        served.state = State::Waiting;
-        let again = (!retries.is_empty()).then(|| request.clone());
-        let flying = Flying::new(&self.flight, &served.load);
-        let answer = served.service.call(request);
+        let endpoint = self.nodes.get_mut(&id).expect("`choose` returns a node with a service");
+        endpoint.state = State::Waiting;
+        let retry_request = (!retries.is_empty()).then(|| request.clone());
+        let guard = InFlightGuard::new(&self.in_flight, &endpoint.load);
+        let response = endpoint.service.call(request);
         if self.attempts > 1 {
             // A ready service may hold a permit, and a busy one may be queued for one. Either would
             // block a retry, so replace each with a fresh clone to release it.
-            let may_keep = |served: &&mut Served<S>| match served.state {
+            let may_hold_permit = |endpoint: &&mut Endpoint<S>| match endpoint.state {
                 State::Ready => true,
-                State::Waiting => served.load.load(Ordering::Acquire) > 0,
-                State::Unasked | State::Failed => false,
+                State::Waiting => endpoint.load.load(Ordering::Acquire) > 0,
+                State::Unpolled | State::Failed => false,
             };
-            for served in self.nodes.values_mut().filter(may_keep) {
-                served.service = served.service.clone();
-                if served.state == State::Ready {
-                    served.state = State::Unasked;
+            for endpoint in self.nodes.values_mut().filter(may_hold_permit) {
+                endpoint.service = endpoint.service.clone();
+                if endpoint.state == State::Ready {
+                    endpoint.state = State::Unpolled;
                 }
             }
         }
-        let next = Next { again, retries, attempts: self.attempts - 1 };
-        Response::new(answer, flying, next, Arc::clone(&self.flight))
+        let next = RetryState { retry_request, retries, attempts: self.attempts - 1 };
+        Response::new(response, guard, next, Arc::clone(&self.in_flight))
     }
 }

@@ -28,7 +28,7 @@
 //! ```
 
 mod balance;
-mod flight;
+mod in_flight;
 mod layer;
 mod response;
 

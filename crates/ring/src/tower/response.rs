@@ -11,7 +11,7 @@ use std::vec::Vec;
 use tower_service::Service;
 
 use super::balance::BalanceError;
-use super::flight::{Flight, Flying};
+use super::in_flight::{InFlight, InFlightGuard};
 
 /// The response future of a [`Balance`](super::Balance). Retries on other nodes if the request
 /// fails and attempts remain.
@@ -27,38 +27,38 @@ use super::flight::{Flight, Flying};
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
 /// let stuck = service_fn(|_: ()| std::future::pending::<Result<(), std::io::Error>>());
 /// let mut balance = Balance::new(Ring::new(["a"])?, [("a", stuck)], |_: &()| "key");
-/// let answer: Response<_, ()> = balance.ready().await?.call(());
+/// let response: Response<_, ()> = balance.ready().await?.call(());
 /// assert_eq!(balance.loads().next(), Some((&"a", 1)));
-/// drop(answer);
+/// drop(response);
 /// assert_eq!(balance.loads().next(), Some((&"a", 0)));
 /// # Ok(())
 /// # }
 /// ```
 pub struct Response<S: Service<R>, R> {
     step: Step<S::Future, S::Error>,
-    next: Next<S, R>,
-    flight: Arc<Flight>,
+    next: RetryState<S, R>,
+    in_flight: Arc<InFlight>,
 }
 
 /// The data needed to retry a failed request.
-pub(super) struct Next<S, R> {
+pub(super) struct RetryState<S, R> {
     /// A copy of the request, kept while a retry is possible.
-    pub(super) again: Option<R>,
+    pub(super) retry_request: Option<R>,
     /// Candidate nodes, in replica order.
-    pub(super) retries: Vec<Retry<S>>,
+    pub(super) retries: Vec<RetryTarget<S>>,
     /// Number of attempts left.
     pub(super) attempts: usize,
 }
 
 /// A node that can take a retry.
-pub(super) struct Retry<S> {
+pub(super) struct RetryTarget<S> {
     pub(super) service: S,
     pub(super) load: Arc<AtomicU64>,
 }
 
 enum Step<F, E> {
     /// The request is in flight on a node.
-    Sent(Pin<Box<F>>, Flying),
+    Sent(Pin<Box<F>>, InFlightGuard),
     /// The last attempt failed, and no retry candidate is ready yet.
     Failed(E),
     /// The future has completed.
@@ -67,24 +67,24 @@ enum Step<F, E> {
 
 impl<S: Service<R>, R> Response<S, R> {
     pub(super) fn new(
-        answer: S::Future,
-        flying: Flying,
-        next: Next<S, R>,
-        flight: Arc<Flight>,
+        response: S::Future,
+        guard: InFlightGuard,
+        next: RetryState<S, R>,
+        in_flight: Arc<InFlight>,
     ) -> Self {
-        Self { step: Step::Sent(Box::pin(answer), flying), next, flight }
+        Self { step: Step::Sent(Box::pin(response), guard), next, in_flight }
     }
 }
 
 impl<S: Service<R> + Clone, R: Clone> Response<S, R> {
     /// Sends the request to the first candidate that is ready. A candidate whose `poll_ready` fails
     /// is dropped, and its error replaces `reason`.
-    fn send_again(
+    fn retry(
         &mut self,
         context: &mut Context<'_>,
         mut reason: S::Error,
     ) -> Step<S::Future, S::Error> {
-        let Next { again, retries, attempts } = &mut self.next;
+        let RetryState { retry_request, retries, attempts } = &mut self.next;
         let mut next = 0;
         while next < retries.len() {
             match retries[next].service.poll_ready(context) {
@@ -99,14 +99,18 @@ impl<S: Service<R> + Clone, R: Clone> Response<S, R> {
                     if *attempts == 0 {
                         retries.clear();
                     }
-                    let request = if retries.is_empty() { again.take() } else { again.clone() };
+                    let request = if retries.is_empty() {
+                        retry_request.take()
+                    } else {
+                        retry_request.clone()
+                    };
                     let request = request.expect("kept while retry candidates remain");
-                    let flying = Flying::new(&self.flight, &retry.load);
+                    let guard = InFlightGuard::new(&self.in_flight, &retry.load);
                     // Pending candidates may be queued for a permit. Fresh clones leave that queue.
                     for other in retries {
                         other.service = other.service.clone();
                     }
-                    return Step::Sent(Box::pin(retry.service.call(request)), flying);
+                    return Step::Sent(Box::pin(retry.service.call(request)), guard);
                 }
             }
         }
@@ -124,16 +128,16 @@ impl<S: Service<R> + Clone, R: Clone> Future for Response<S, R> {
         let this = self.get_mut();
         loop {
             match std::mem::replace(&mut this.step, Step::Done) {
-                Step::Sent(mut answer, flying) => match answer.as_mut().poll(context) {
+                Step::Sent(mut response, guard) => match response.as_mut().poll(context) {
                     Poll::Pending => {
-                        this.step = Step::Sent(answer, flying);
+                        this.step = Step::Sent(response, guard);
                         return Poll::Pending;
                     }
-                    Poll::Ready(Ok(answer)) => return Poll::Ready(Ok(answer)),
+                    Poll::Ready(Ok(response)) => return Poll::Ready(Ok(response)),
                     Poll::Ready(Err(error)) => this.step = Step::Failed(error),
                 },
                 Step::Failed(error) => {
-                    this.step = this.send_again(context, error);
+                    this.step = this.retry(context, error);
                     if let Step::Failed(_) = this.step {
                         if !this.next.retries.is_empty() {
                             return Poll::Pending;

@@ -10,14 +10,14 @@ use crate::{Hash, edges, hash, node, nodes, settings, spread};
 enum Change {
     Add(Node<u32>),
     Remove(u32),
-    Weigh(u32, u32),
+    SetWeight(u32, u32),
 }
 
 fn changes() -> impl Strategy<Value = Vec<Change>> {
     let change = prop_oneof![
         node().prop_map(Change::Add),
         (0_u32..20).prop_map(Change::Remove),
-        (0_u32..20, 0_u32..6).prop_map(|(id, weight)| Change::Weigh(id, weight)),
+        (0_u32..20, 0_u32..6).prop_map(|(id, weight)| Change::SetWeight(id, weight)),
     ];
     prop::collection::vec(change, 1..60)
 }
@@ -37,7 +37,7 @@ fn apply(ring: &mut Ring<u32, Hash>, nodes: &mut Vec<Node<u32>>, change: Change)
             Some(position) => assert_eq!(ring.remove(&id), Ok(nodes.swap_remove(position))),
             None => assert_eq!(ring.remove(&id), Err(RingError::UnknownNode)),
         },
-        Change::Weigh(id, weight) => match position(id) {
+        Change::SetWeight(id, weight) => match position(id) {
             Some(position) => {
                 assert_eq!(ring.set_weight(&id, weight), Ok(()));
                 nodes[position].weight = weight;
@@ -48,7 +48,12 @@ fn apply(ring: &mut Ring<u32, Hash>, nodes: &mut Vec<Node<u32>>, change: Change)
 }
 
 /// Compares the ring with the reference model at boundary and random hashes.
-fn agrees(ring: &Ring<u32, Hash>, settings: Settings, hash: Hash, nodes: &[Node<u32>]) {
+fn assert_matches_model(
+    ring: &Ring<u32, Hash>,
+    settings: Settings,
+    hash: Hash,
+    nodes: &[Node<u32>],
+) {
     let model = Model::new(settings, &hash, nodes);
     assert!(ring.points().map(|(point, id)| (point, *id)).eq(model.points()));
     let mut probes = edges(model.points().map(|(point, _)| point).step_by(7));
@@ -66,11 +71,11 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_ring_answers_as_the_plain_one_does(
+    fn ring_matches_the_reference_model(
         (settings, hash, nodes) in (settings(), hash(), nodes()),
     ) {
         let ring = Ring::with(settings, hash, nodes.iter().cloned()).expect("different ids");
-        agrees(&ring, settings, hash, &nodes);
+        assert_matches_model(&ring, settings, hash, &nodes);
     }
 
     #[test]
@@ -84,7 +89,7 @@ proptest! {
             prop_assert_eq!(&ring, &built);
             prop_assert!(ring.points().eq(built.points()));
         }
-        agrees(&ring, settings, hash, &nodes);
+        assert_matches_model(&ring, settings, hash, &nodes);
     }
 
     #[test]
@@ -131,7 +136,7 @@ proptest! {
     }
 
     #[test]
-    fn the_ranges_are_the_whole_circle_and_say_who_owns_it(
+    fn ranges_cover_the_hash_space_and_match_owners(
         (settings, hash, nodes) in (settings(), hash(), nodes()),
     ) {
         let ring = Ring::with(settings, hash, nodes).expect("different ids");
@@ -150,7 +155,7 @@ proptest! {
     }
 
     #[test]
-    fn copies_are_distinct_and_apart_for_as_long_as_that_goes(
+    fn replicas_are_distinct_and_spread_over_domains(
         (settings, hash, nodes, count) in (settings(), hash(), nodes(), 0_usize..25),
     ) {
         let ring = Ring::with(settings, hash, nodes).expect("different ids");

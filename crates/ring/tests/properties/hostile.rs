@@ -5,7 +5,7 @@ use althing_ring::{
 };
 
 #[test]
-fn an_empty_ring_has_no_owner_and_no_copies() {
+fn an_empty_ring_has_no_owner_and_no_replicas() {
     let ring = Ring::<u32>::default();
     assert_eq!(ring.owner("key"), None);
     assert!(ring.replicas("key", usize::MAX).is_empty());
@@ -45,17 +45,18 @@ fn two_nodes_of_one_name_are_refused_and_change_nothing() {
 }
 
 /// Returns a hasher that maps every input to `position`.
-fn constant(place: u64) -> impl KeyHasher + Copy {
-    move |_: &[u8]| place
+fn constant(position: u64) -> impl KeyHasher + Copy {
+    move |_: &[u8]| position
 }
 
 #[test]
 fn a_hash_that_is_constant_gives_everything_to_the_smallest_id() {
-    for place in [0, 1 << 20, 1 << 63, u64::MAX] {
+    for position in [0, 1 << 20, 1 << 63, u64::MAX] {
         let nodes = || (0_u32..1_000).rev();
-        let mut ring = Ring::with(Settings::default(), constant(place), nodes()).expect("a ring");
+        let mut ring =
+            Ring::with(Settings::default(), constant(position), nodes()).expect("a ring");
         assert_eq!(ring.owner("key"), Some(&0));
-        assert_eq!(ring.owner_of(!place), Some(&0));
+        assert_eq!(ring.owner_of(!position), Some(&0));
         assert_eq!(ring.replicas("key", 3), [&0, &1, &2]);
         assert_eq!(ring.replicas("key", 1_000).len(), 1_000);
         ring.remove(&0).expect("0 is there");
@@ -67,7 +68,7 @@ fn a_hash_that_is_constant_gives_everything_to_the_smallest_id() {
 }
 
 #[test]
-fn points_that_crowd_into_a_tiny_part_of_the_circle_are_still_told_apart() {
+fn clustered_points_stay_distinct() {
     let tiny = |bytes: &[u8]| RapidHash.hash_bytes(bytes) >> 20;
     let ring = Ring::with(Settings::default(), tiny, 0_u32..1_000).expect("a ring");
     let points: Vec<(u64, u32)> = ring.points().map(|(point, id)| (point, *id)).collect();

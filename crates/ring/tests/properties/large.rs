@@ -23,9 +23,9 @@ fn a_million_nodes_are_refused_with_many_points_and_served_with_few() {
     assert_eq!(refused, RingError::TooManyPoints { needed: 160_000_000, max: 1 << 24 });
     let few = Settings::default().points_per_weight(4);
     let mut ring = Ring::with(few, RapidHash, 0..nodes).expect("4,000,000 points");
-    let copies = ring.replicas("key", 3);
-    assert_eq!(copies[0], ring.owner("key").expect("there are nodes"));
-    let owner = *copies[0];
+    let replicas = ring.replicas("key", 3);
+    assert_eq!(replicas[0], ring.owner("key").expect("there are nodes"));
+    let owner = *replicas[0];
     ring.remove(&owner).expect("it is there");
     assert_ne!(ring.owner("key"), Some(&owner));
     assert_eq!(ring.replicas("key", usize::MAX).len(), 999_999);

@@ -3,7 +3,7 @@
 use althing_ring::{Loads, LoadsError, Node, Placement as _, Ring};
 
 #[test]
-fn one_key_asked_for_by_everybody_fills_no_node_above_its_bound() {
+fn a_hot_key_fills_no_node_above_its_bound() {
     for slack in [0, 10, 25, 100] {
         let ring = Ring::new((0_u32..50).map(|id| Node::new(id).weight(1 + id % 3))).expect("50");
         let mut loads = Loads::new(slack);
@@ -38,16 +38,16 @@ fn loads_outlive_a_change_of_the_ring_and_always_leave_room() {
 }
 
 #[test]
-fn every_node_is_asked_once_before_a_key_is_given_up() {
+fn find_node_tests_every_node_once() {
     for nodes in [1_u32, 5, 16, 17, 300] {
         let ring = Ring::new(0..nodes).expect("a ring");
-        let mut asked = Vec::new();
-        let nobody = ring.first_that(7, |node| {
-            asked.push(node.id);
+        let mut tested = Vec::new();
+        let found = ring.first_that(7, |node| {
+            tested.push(node.id);
             false
         });
-        assert_eq!(nobody, None);
+        assert_eq!(found, None);
         let all: Vec<u32> = ring.replicas_of(7, usize::MAX).into_iter().copied().collect();
-        assert_eq!(asked, all);
+        assert_eq!(tested, all);
     }
 }

@@ -30,7 +30,7 @@ impl KeyHasher for Hash {
         let hash = RapidHash.hash_bytes(bytes);
         match self {
             Self::Good => hash,
-            Self::Constant(place) => *place,
+            Self::Constant(position) => *position,
             Self::Crowded => hash & (0b111 << 61),
             Self::Low => hash >> 36,
             Self::Lopsided if hash & 1 == 0 => u64::MAX - (hash >> 30),

@@ -43,7 +43,7 @@ fn adding_a_node_moves_only_what_it_gains_which_is_about_its_share() {
 }
 
 #[test]
-fn adding_and_removing_at_once_moves_nothing_between_those_that_stay() {
+fn combined_changes_move_nothing_between_unchanged_nodes() {
     let before = ring(50);
     let mut after = before.clone();
     after.remove(&3).expect("3 is there");
@@ -83,7 +83,7 @@ fn weights_are_honoured_within_four_standard_deviations() {
 }
 
 #[test]
-fn keys_fall_as_the_shares_say() {
+fn key_counts_match_shares() {
     let ring = ring(100);
     let mut keys = [0_u64; 100];
     for hash in spread(KEYS) {

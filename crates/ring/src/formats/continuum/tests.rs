@@ -23,7 +23,7 @@ fn points_of(continuum: &Continuum, position: usize) -> usize {
 }
 
 #[test]
-fn what_cannot_be_is_refused_in_every_format() {
+fn invalid_server_lists_are_rejected_in_every_format() {
     for format in Format::ALL {
         for (texts, error) in [
             (&[][..], ContinuumError::NoServers),
@@ -57,7 +57,7 @@ fn servers_that_hash_alike_are_refused_under_any_label() {
 }
 
 #[test]
-fn points_are_bounded_before_they_are_drawn() {
+fn point_limit_is_checked_before_allocation() {
     let heavy = build(Format::Nginx, &["a:1=4294967295", "b:1=4294967295"]);
     let points = 2 * 160 * u64::from(u32::MAX);
     assert_eq!(heavy.map(|_| ()), Err(ContinuumError::TooManyPoints(points)));
@@ -85,7 +85,7 @@ fn twemproxy_refuses_what_it_would_hash_out_of_bounds_and_what_overflows() {
 }
 
 #[test]
-fn the_float_trap_is_in_the_formats_that_have_it_and_in_no_other() {
+fn float_rounding_affects_only_relative_weight_formats() {
     for count in [24, 25, 47, 50] {
         let short = if count == 24 { 160 } else { 156 };
         for (format, expected) in [
@@ -153,7 +153,7 @@ fn ties_go_to_the_first_in_the_configuration_or_by_name_in_twemproxy() {
 }
 
 #[test]
-fn of_servers_at_one_point_the_first_has_it() {
+fn colliding_points_are_ordered_by_format() {
     let names = |number: usize| format!("n{}", number * number);
     let servers: Vec<Server> =
         (0..2_000).map(|number| Server::new("h:1").named(names(number))).collect();
@@ -179,7 +179,7 @@ fn of_servers_at_one_point_the_first_has_it() {
 }
 
 #[test]
-fn twemproxy_gives_no_key_at_all_the_first_point() {
+fn twemproxy_maps_the_empty_key_to_the_first_point() {
     for format in [Format::TwemproxyMd5, Format::TwemproxyFnv1a64] {
         let continuum = Continuum::new(format, equal(20)).expect("servers");
         let first = continuum.points().next().map(|(_, position)| position);

@@ -11,7 +11,7 @@ use crate::node::Node;
 /// **Invariant**: `ids[n]` is the id of `nodes[n]`. `order` lists every occupied slot once, in
 /// ascending id order, and `free` lists the others.
 #[derive(Clone, Debug)]
-pub(crate) struct Roster<Id> {
+pub(crate) struct NodeTable<Id> {
     /// A compact copy of the ids, because lookups read nothing else.
     ids: Vec<Id>,
     nodes: Vec<Node<Id>>,
@@ -19,13 +19,13 @@ pub(crate) struct Roster<Id> {
     free: Vec<u32>,
 }
 
-impl<Id> Default for Roster<Id> {
+impl<Id> Default for NodeTable<Id> {
     fn default() -> Self {
         Self { ids: Vec::new(), nodes: Vec::new(), order: Vec::new(), free: Vec::new() }
     }
 }
 
-impl<Id> Roster<Id> {
+impl<Id> NodeTable<Id> {
     /// Returns the node in an occupied slot.
     #[inline]
     pub(crate) fn node(&self, slot: u32) -> &Node<Id> {
@@ -45,7 +45,7 @@ impl<Id> Roster<Id> {
     }
 }
 
-impl<Id: Ord> Roster<Id> {
+impl<Id: Ord> NodeTable<Id> {
     /// Assigns slots in ascending id order. Returns `None` on a duplicate id. The number of nodes
     /// must fit in a `u32`.
     pub(crate) fn new(mut nodes: Vec<Node<Id>>) -> Option<Self>

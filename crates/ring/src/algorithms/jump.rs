@@ -4,8 +4,8 @@
 
 use alloc::vec::Vec;
 
-use super::buckets::{BUCKETS_MAX, distinct};
-use super::for_keys;
+use super::buckets::{BUCKETS_MAX, distinct_owners};
+use super::impl_key_lookups;
 use super::members::collect;
 use crate::error::RingError;
 use crate::hasher::KeyHasher;
@@ -72,8 +72,8 @@ impl<Id: crate::NodeName> Jump<Id> {
     /// ```
     /// use althing_ring::Jump;
     ///
-    /// let (nodes, turned) = (Jump::new(["a", "b"])?, Jump::new(["b", "a"])?);
-    /// assert_ne!(nodes.owner("user:42"), turned.owner("user:42"));
+    /// let (nodes, reversed) = (Jump::new(["a", "b"])?, Jump::new(["b", "a"])?);
+    /// assert_ne!(nodes.owner("user:42"), reversed.owner("user:42"));
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```
     ///
@@ -160,11 +160,11 @@ impl<Id: crate::NodeName, H: KeyHasher> Jump<Id, H> {
     }
 }
 
-for_keys!(Jump);
+impl_key_lookups!(Jump);
 
 impl<Id, H> Jump<Id, H> {
     #[inline]
-    fn position_of(&self, hash: u64) -> Option<u32> {
+    fn owner_index(&self, hash: u64) -> Option<u32> {
         Some(self.buckets[jump(hash, self.buckets.len() as u32)? as usize])
     }
 }
@@ -172,16 +172,16 @@ impl<Id, H> Jump<Id, H> {
 impl<Id, H> Placement<Id> for Jump<Id, H> {
     #[inline]
     fn owner_of(&self, hash: u64) -> Option<&Id> {
-        Some(&self.nodes[self.position_of(hash)? as usize].id)
+        Some(&self.nodes[self.owner_index(hash)? as usize].id)
     }
 
     /// Selects the distinct owners of successive rehashes of `hash`.
     fn replicas_into<'a>(&'a self, hash: u64, found: &mut [Option<&'a Id>]) -> usize {
         let wanted = found.len().min(self.live);
         let all = self.buckets.iter().copied();
-        let positions = distinct(hash, wanted, |hash| self.position_of(hash), all);
-        for (place, position) in found.iter_mut().zip(positions) {
-            *place = Some(&self.nodes[position as usize].id);
+        let positions = distinct_owners(hash, wanted, |hash| self.owner_index(hash), all);
+        for (replica, position) in found.iter_mut().zip(positions) {
+            *replica = Some(&self.nodes[position as usize].id);
         }
         wanted
     }
@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_the_function_of_the_paper() {
+    fn matches_published_test_vectors() {
         // Test vectors that other implementations also use.
         for (hash, buckets, expected) in [
             (1, 1, 0),
@@ -210,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn it_ends_whatever_the_numbers() {
+    fn terminates_for_extreme_inputs() {
         for hash in [0, 1, u64::MAX, 1 << 63] {
             assert!(jump(hash, u32::MAX).expect("there are buckets") < u32::MAX);
         }

@@ -8,9 +8,9 @@ use alloc::vec;
 use alloc::vec::Vec;
 use core::cmp::Reverse;
 
-use super::buckets::{BUCKETS_MAX, first_of_each};
-use super::members::{Member, by_id};
-use super::{for_keys, mix};
+use super::buckets::{BUCKETS_MAX, first_distinct};
+use super::members::{Member, sorted_members};
+use super::{impl_key_lookups, mix};
 use crate::error::RingError;
 use crate::hasher::KeyHasher;
 use crate::node::IntoNode;
@@ -18,13 +18,13 @@ use crate::placement::Placement;
 use crate::ring::DefaultHash;
 
 /// Minimum table entries per unit of weight. The paper recommends this for shares within 1%.
-const PLACES_PER_WEIGHT: u64 = 100;
+const ENTRIES_PER_WEIGHT: u64 = 100;
 
 /// Marks a table entry that no node has claimed yet.
-const NOBODY: u32 = u32::MAX;
+const UNCLAIMED: u32 = u32::MAX;
 
 /// Minimum table size if the caller does not choose one.
-const PLACES_MIN: u64 = 1 << 16;
+const TABLE_SIZE_MIN: u64 = 1 << 16;
 
 /// Maglev hashing: nodes take turns to claim entries of a lookup table, each in its own order.
 ///
@@ -90,25 +90,26 @@ impl<Id: crate::NodeName, H: KeyHasher> Maglev<Id, H> {
     /// Fails on a duplicate id, too many nodes, or a table size above 16,777,216.
     pub fn with<N: IntoNode<Id = Id>>(
         hasher: H,
-        places_min: Option<u32>,
+        size_min: Option<u32>,
         nodes: impl IntoIterator<Item = N>,
     ) -> Result<Self, RingError> {
-        let members = by_id(&hasher, nodes)?;
+        let members = sorted_members(&hasher, nodes)?;
         let weight: u64 = members.iter().map(|member| u64::from(member.weight)).sum();
-        let places = weight.saturating_mul(PLACES_PER_WEIGHT).max(PLACES_MIN);
+        let size = weight.saturating_mul(ENTRIES_PER_WEIGHT).max(TABLE_SIZE_MIN);
         // On overflow, any value above the limit gives the error below.
-        let automatic = places.checked_next_power_of_two().unwrap_or(u64::MAX);
+        let automatic = size.checked_next_power_of_two().unwrap_or(u64::MAX);
         // Every node needs an entry, even if the requested size is smaller.
-        let needed = places_min.map_or(automatic, u64::from).max(members.len() as u64);
+        let needed = size_min.map_or(automatic, u64::from).max(members.len() as u64);
         if needed > BUCKETS_MAX as u64 {
             return Err(RingError::TooManyPoints { needed, max: BUCKETS_MAX });
         }
-        let table = if members.is_empty() { Vec::new() } else { fill(&members, prime(needed)) };
+        let table =
+            if members.is_empty() { Vec::new() } else { fill(&members, next_prime(needed)) };
         Ok(Self { members, table, hasher })
     }
 }
 
-for_keys!(Maglev);
+impl_key_lookups!(Maglev);
 
 impl<Id, H> Maglev<Id, H> {
     /// Returns the number of table entries. Each uses four bytes.
@@ -123,7 +124,7 @@ impl<Id, H> Maglev<Id, H> {
 
     /// Returns the table index of a hash by scaling its upper bits to the table size.
     #[inline]
-    fn place(&self, hash: u64) -> usize {
+    fn index_of(&self, hash: u64) -> usize {
         ((u128::from(hash) * self.table.len() as u128) >> 64) as usize
     }
 }
@@ -131,17 +132,17 @@ impl<Id, H> Maglev<Id, H> {
 impl<Id, H> Placement<Id> for Maglev<Id, H> {
     #[inline]
     fn owner_of(&self, hash: u64) -> Option<&Id> {
-        let slot = *self.table.get(self.place(hash))?;
+        let slot = *self.table.get(self.index_of(hash))?;
         Some(&self.members[slot as usize].id)
     }
 
     /// Scans the table from the owner's entry, wrapping around at the end.
     fn replicas_into<'a>(&'a self, hash: u64, found: &mut [Option<&'a Id>]) -> usize {
         let wanted = found.len().min(self.members.len());
-        let (before, after) = self.table.split_at(self.place(hash));
+        let (before, after) = self.table.split_at(self.index_of(hash));
         let around = after.iter().chain(before).copied();
-        for (place, slot) in found.iter_mut().zip(first_of_each(around, wanted)) {
-            *place = Some(&self.members[slot as usize].id);
+        for (replica, slot) in found.iter_mut().zip(first_distinct(around, wanted)) {
+            *replica = Some(&self.members[slot as usize].id);
         }
         wanted
     }
@@ -152,7 +153,7 @@ impl<Id, H> Placement<Id> for Maglev<Id, H> {
 }
 
 /// A node's preference order over the table. It visits every entry once because the size is prime.
-struct Way {
+struct Permutation {
     next: u64,
     skip: u64,
     turns: u64,
@@ -160,37 +161,37 @@ struct Way {
 
 /// Fills the table by letting nodes claim entries in rounds. The heaviest node has a turn in every
 /// round, and the others in proportion to their weight. Every node has a turn in the first round.
-fn fill<Id>(members: &[Member<Id>], places: u64) -> Vec<u32> {
+fn fill<Id>(members: &[Member<Id>], size: u64) -> Vec<u32> {
     let heaviest = members.iter().map(|member| u64::from(member.weight)).max().unwrap_or(1);
-    let mut ways: Vec<Way> = members
+    let mut permutations: Vec<Permutation> = members
         .iter()
-        .map(|member| Way {
-            next: member.seed % places,
-            skip: mix(member.seed) % (places - 1) + 1,
+        .map(|member| Permutation {
+            next: member.seed % size,
+            skip: mix(member.seed) % (size - 1) + 1,
             turns: 0,
         })
         .collect();
     // Min-heap of each node's next turn, as (round, slot).
     let mut turns: BinaryHeap<Reverse<(u64, u32)>> =
         (0..members.len() as u32).map(|slot| Reverse((0, slot))).collect();
-    let mut table = vec![NOBODY; places as usize];
-    for _ in 0..places {
+    let mut table = vec![UNCLAIMED; size as usize];
+    for _ in 0..size {
         let mut turn = turns.peek_mut().expect("every node has a next turn");
         let slot = turn.0.1;
-        let way = &mut ways[slot as usize];
-        while table[way.next as usize] != NOBODY {
-            way.next = (way.next + way.skip) % places;
+        let permutation = &mut permutations[slot as usize];
+        while table[permutation.next as usize] != UNCLAIMED {
+            permutation.next = (permutation.next + permutation.skip) % size;
         }
-        table[way.next as usize] = slot;
-        way.turns += 1;
+        table[permutation.next as usize] = slot;
+        permutation.turns += 1;
         // At most 2^25 turns times 2^32, which fits in a `u64`.
-        turn.0.0 = way.turns * heaviest / u64::from(members[slot as usize].weight);
+        turn.0.0 = permutation.turns * heaviest / u64::from(members[slot as usize].weight);
     }
     table
 }
 
 /// Returns the smallest prime that is at least `number` and at least 3.
-fn prime(number: u64) -> u64 {
+fn next_prime(number: u64) -> u64 {
     let is_prime = |candidate: u64| {
         let divisors = (3..).step_by(2).take_while(|divisor| divisor * divisor <= candidate);
         !divisors.into_iter().any(|divisor| candidate.is_multiple_of(divisor))
@@ -203,7 +204,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lightest_has_a_place_before_the_heaviest_has_two() {
+    fn every_node_gets_an_entry_before_any_gets_two() {
         let nodes =
             (0..11_u32).map(|id| crate::Node::new(id).weight(if id == 0 { 9_999 } else { 1 }));
         let hasher = |bytes: &[u8]| bytes.iter().fold(7, |hash, byte| mix(hash ^ u64::from(*byte)));
@@ -217,7 +218,7 @@ mod tests {
         for (number, expected) in
             [(0, 3), (3, 3), (4, 5), (100, 101), (65_536, 65_537), (1 << 24, 16_777_259)]
         {
-            assert_eq!(prime(number), expected);
+            assert_eq!(next_prime(number), expected);
         }
     }
 }

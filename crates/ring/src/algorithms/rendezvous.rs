@@ -7,8 +7,8 @@
 use alloc::vec::Vec;
 
 use super::logarithm::ln;
-use super::members::{Member, by_id};
-use super::{for_keys, mix};
+use super::members::{Member, sorted_members};
+use super::{impl_key_lookups, mix};
 use crate::error::RingError;
 use crate::hasher::KeyHasher;
 use crate::node::IntoNode;
@@ -77,24 +77,24 @@ impl<Id: crate::NodeName, H: KeyHasher> Rendezvous<Id, H> {
         hasher: H,
         nodes: impl IntoIterator<Item = N>,
     ) -> Result<Self, RingError> {
-        let members = by_id(&hasher, nodes)?;
+        let members = sorted_members(&hasher, nodes)?;
         let is_weighted = members.windows(2).any(|pair| pair[0].weight != pair[1].weight);
         Ok(Self { members, is_weighted, hasher })
     }
 }
 
-for_keys!(Rendezvous);
+impl_key_lookups!(Rendezvous);
 
 impl<Id, H> Rendezvous<Id, H> {
     /// Returns the member's score for `hash` if it exceeds `least`. Members are visited in id
     /// order, so the smaller id wins a tie.
     #[inline]
-    fn bid_above(&self, member: &Member<Id>, hash: u64, least: f64) -> Option<f64> {
+    fn score_above(&self, member: &Member<Id>, hash: u64, least: f64) -> Option<f64> {
         /// Safety factor, far larger than the rounding error, so that the shortcut below never
         /// skips a winning score.
         const MARGIN: f64 = 1.0 - 1e-12;
         let random = mix(hash ^ member.seed) >> 11;
-        let bid = if self.is_weighted {
+        let score = if self.is_weighted {
             // Use the midpoint of one of 2^53 intervals, to avoid exactly 0 and 1.
             let random = (random as f64 + 0.5) / (1_u64 << 53) as f64;
             let weight = f64::from(member.weight);
@@ -106,7 +106,7 @@ impl<Id, H> Rendezvous<Id, H> {
         } else {
             random as f64
         };
-        (bid > least).then_some(bid)
+        (score > least).then_some(score)
     }
 }
 
@@ -117,8 +117,8 @@ impl<Id, H> Placement<Id> for Rendezvous<Id, H> {
         // Lower than any score.
         let mut highest = -1.0;
         for member in &self.members {
-            if let Some(bid) = self.bid_above(member, hash, highest) {
-                (best, highest) = (Some(&member.id), bid);
+            if let Some(score) = self.score_above(member, hash, highest) {
+                (best, highest) = (Some(&member.id), score);
             }
         }
         best
@@ -127,25 +127,25 @@ impl<Id, H> Placement<Id> for Rendezvous<Id, H> {
     /// Scores every node once and selects the highest scores.
     fn replicas_into<'a>(&'a self, hash: u64, found: &mut [Option<&'a Id>]) -> usize {
         /// Above this number of replicas, a full sort is faster than sorted insertion.
-        const FEW: usize = 32;
+        const SORTED_INSERT_MAX: usize = 32;
         let wanted = found.len().min(self.members.len());
         let mut best: Vec<(f64, &'a Id)> = Vec::with_capacity(wanted + 1);
         for member in &self.members {
-            let is_full = best.len() == wanted && wanted <= FEW;
+            let is_full = best.len() == wanted && wanted <= SORTED_INSERT_MAX;
             let least = best.last().filter(|_| is_full).map_or(-1.0, |last| last.0);
-            let Some(bid) = self.bid_above(member, hash, least) else { continue };
-            if wanted > FEW {
-                best.push((bid, &member.id));
+            let Some(score) = self.score_above(member, hash, least) else { continue };
+            if wanted > SORTED_INSERT_MAX {
+                best.push((score, &member.id));
             } else {
-                let position = best.partition_point(|other| other.0 >= bid);
-                best.insert(position, (bid, &member.id));
+                let position = best.partition_point(|other| other.0 >= score);
+                best.insert(position, (score, &member.id));
                 best.truncate(wanted);
             }
         }
         // The sort is stable, so the smaller id still wins a tie.
         best.sort_by(|one, other| other.0.total_cmp(&one.0));
-        for (place, (_, id)) in found.iter_mut().zip(best).take(wanted) {
-            *place = Some(id);
+        for (replica, (_, id)) in found.iter_mut().zip(best).take(wanted) {
+            *replica = Some(id);
         }
         wanted
     }
@@ -161,20 +161,20 @@ mod tests {
     use crate::Node;
 
     #[test]
-    fn no_bid_is_passed_over_that_is_the_highest() {
+    fn shortcut_never_skips_a_winning_score() {
         let weighted = (0..60_u32).map(|id| Node::new(id).weight(1 + id * id % 23));
         let nodes = Rendezvous::new(weighted).expect("sixty nodes");
         for key in 0..5_000_u32 {
             let hash = nodes.hash(key.to_le_bytes());
-            let bid = |member: &Member<u32>| {
+            let score = |member: &Member<u32>| {
                 let random = (mix(hash ^ member.seed) >> 11) as f64 + 0.5;
                 f64::from(member.weight) / -ln(random / (1_u64 << 53) as f64)
             };
-            let mut bids: Vec<(f64, u32)> =
-                nodes.members.iter().map(|member| (bid(member), member.id)).collect();
-            bids.sort_by(|one, other| other.0.total_cmp(&one.0));
-            assert_eq!(nodes.owner_of(hash), Some(&bids[0].1));
-            let first: Vec<&u32> = bids.iter().map(|(_, id)| id).take(40).collect();
+            let mut scores: Vec<(f64, u32)> =
+                nodes.members.iter().map(|member| (score(member), member.id)).collect();
+            scores.sort_by(|one, other| other.0.total_cmp(&one.0));
+            assert_eq!(nodes.owner_of(hash), Some(&scores[0].1));
+            let first: Vec<&u32> = scores.iter().map(|(_, id)| id).take(40).collect();
             assert_eq!(nodes.replicas_of(hash, 5), first[..5]);
             assert_eq!(nodes.replicas_of(hash, 40), first);
         }

@@ -17,7 +17,7 @@ pub use rendezvous::Rendezvous;
 
 /// Implements `hash`, `owner` and `replicas`, the key-based forms of
 /// [`Placement`](crate::Placement), for an algorithm.
-macro_rules! for_keys {
+macro_rules! impl_key_lookups {
     ($type:ident) => {
         impl<Id, H: $crate::KeyHasher> $type<Id, H> {
             /// Returns the hash of `key`, for the methods of [`Placement`](crate::Placement).
@@ -61,7 +61,7 @@ macro_rules! for_keys {
         }
     };
 }
-use for_keys;
+use impl_key_lookups;
 
 /// Mixes 64 bits bijectively with the SplitMix64 finalizer (G. Steele, D. Lea, C. Flood: Fast
 /// Splittable Pseudorandom Number Generators, 2014).

@@ -12,18 +12,19 @@ use crate::ring::Ring;
 use crate::settings::Settings;
 
 /// A fixed input whose hash is stored with the ring, to detect a reader with a different hasher.
-const CHECKED: &[u8] = b"althing-ring";
+const HASH_CHECK_INPUT: &[u8] = b"althing-ring";
 
 #[derive(Serialize)]
-struct Written<'a, Id> {
+#[serde(rename = "Written")]
+struct RingRef<'a, Id> {
     settings: Settings,
     hash_check: u64,
     nodes: Vec<&'a Node<Id>>,
 }
 
 #[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Read<Id> {
+#[serde(rename = "Read", deny_unknown_fields)]
+struct RingData<Id> {
     settings: Settings,
     hash_check: u64,
     nodes: Vec<Node<Id>>,
@@ -33,9 +34,9 @@ struct Read<Id> {
 /// hasher.
 impl<Id: Serialize + NodeName, H: KeyHasher> Serialize for Ring<Id, H> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let written = Written {
+        let written = RingRef {
             settings: self.settings,
-            hash_check: self.hasher.hash_bytes(CHECKED),
+            hash_check: self.hasher.hash_bytes(HASH_CHECK_INPUT),
             nodes: self.nodes().collect(),
         };
         written.serialize(serializer)
@@ -50,9 +51,9 @@ where
     H: KeyHasher + Default,
 {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        let read = Read::<Id>::deserialize(deserializer)?;
+        let read = RingData::<Id>::deserialize(deserializer)?;
         let hasher = H::default();
-        if hasher.hash_bytes(CHECKED) != read.hash_check {
+        if hasher.hash_bytes(HASH_CHECK_INPUT) != read.hash_check {
             return Err(D::Error::custom("the ring was serialized with a different hasher"));
         }
         Self::with(read.settings, hasher, read.nodes).map_err(D::Error::custom)

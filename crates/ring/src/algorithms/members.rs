@@ -22,7 +22,7 @@ pub(super) struct Member<Id> {
 }
 
 /// Returns the nodes with a positive weight, sorted by id. Fails on duplicates or too many nodes.
-pub(super) fn by_id<N: IntoNode>(
+pub(super) fn sorted_members<N: IntoNode>(
     hasher: &impl KeyHasher,
     nodes: impl IntoIterator<Item = N>,
 ) -> Result<Vec<Member<N::Id>>, RingError> {
@@ -39,7 +39,7 @@ pub(super) fn by_id<N: IntoNode>(
         let seed = mix(hasher.hash_bytes(&name));
         members.push(Member { id: node.id, weight: node.weight, seed });
     }
-    separate(&mut members);
+    deduplicate_seeds(&mut members);
     Ok(members)
 }
 
@@ -57,7 +57,7 @@ pub(super) fn collect<N: IntoNode>(
 
 /// Gives distinct seeds, in id order, to members whose names have the same hash. Only a poor hasher
 /// causes this, but such members would otherwise collide on every key.
-fn separate<Id>(members: &mut [Member<Id>]) {
+fn deduplicate_seeds<Id>(members: &mut [Member<Id>]) {
     let mut order: Vec<(u64, usize)> =
         members.iter().enumerate().map(|(position, member)| (member.seed, position)).collect();
     order.sort_unstable();
@@ -73,14 +73,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_have_weight_and_stand_by_id() {
+    fn members_have_weight_and_are_sorted_by_id() {
         let hasher = |bytes: &[u8]| bytes.len() as u64;
         let nodes = [Node::new("c"), Node::new("a").weight(2), Node::new("b").weight(0)];
-        let members = by_id(&hasher, nodes).expect("three nodes");
+        let members = sorted_members(&hasher, nodes).expect("three nodes");
         let seen: Vec<_> = members.iter().map(|member| (member.id, member.weight)).collect();
         assert_eq!(seen, [("a", 2), ("c", 1)]);
         // This hasher returns the name's length, so both names have the same hash.
         assert_ne!(members[0].seed, members[1].seed);
-        assert_eq!(by_id(&hasher, ["a", "a"]), Err(RingError::DuplicateNode));
+        assert_eq!(sorted_members(&hasher, ["a", "a"]), Err(RingError::DuplicateNode));
     }
 }

@@ -170,7 +170,7 @@ fn weights_are_kept() {
 }
 
 #[test]
-fn the_order_of_nodes_counts_only_where_it_is_said_to() {
+fn node_order_matters_only_for_jump() {
     let forward = equal(50);
     let mut backward = equal(50);
     backward.reverse();
@@ -201,16 +201,16 @@ fn a_node_that_goes_moves_its_keys_and_others_only_in_maglev() {
 }
 
 #[test]
-fn maglev_moves_some_keys_in_vain_and_nearly_all_in_a_table_of_another_size() {
+fn maglev_moves_some_keys_needlessly_and_nearly_all_on_resize() {
     const KEYS: u64 = 100_000;
-    let needless = |places_before, places_after| {
-        let table = |places, nodes| {
-            let table = Maglev::with(RapidHash, Some(places), nodes);
+    let needless = |size_before, size_after| {
+        let table = |size, nodes| {
+            let table = Maglev::with(RapidHash, Some(size), nodes);
             owners(&table.expect("a hundred nodes"), KEYS)
         };
         let mut left = equal(100);
         left.remove(41);
-        moved_between_others(&table(places_before, equal(100)), &table(places_after, left), 41)
+        moved_between_others(&table(size_before, equal(100)), &table(size_after, left), 41)
     };
     // The necessary moves are 1% of the keys, or 1,000.
     let (small, large) = (needless(10_007, 10_007), needless(65_537, 65_537));
@@ -222,11 +222,8 @@ fn maglev_moves_some_keys_in_vain_and_nearly_all_in_a_table_of_another_size() {
     assert!((500..2_500).contains(&large), "{large}");
     assert!(resized > 90_000, "{resized}");
     // The automatic size changes only when the total weight doubles.
-    let places = |count| Maglev::new(equal(count)).expect("nodes").places();
-    assert_eq!(
-        [places(1), places(655), places(656), places(1_310)],
-        [65_537, 65_537, 131_101, 131_101]
-    );
+    let size = |count| Maglev::new(equal(count)).expect("nodes").places();
+    assert_eq!([size(1), size(655), size(656), size(1_310)], [65_537, 65_537, 131_101, 131_101]);
 }
 
 #[test]
@@ -289,7 +286,7 @@ fn jump_and_memento_grow_by_what_the_new_node_takes() {
 }
 
 #[test]
-fn what_is_pushed_and_popped_leaves_no_trace() {
+fn pop_undoes_push() {
     let mut jump = Jump::new(equal(10)).expect("ten nodes");
     let before = owners(&jump, 5_000);
     for weight in [3, 0, 7] {
@@ -303,7 +300,7 @@ fn what_is_pushed_and_popped_leaves_no_trace() {
 }
 
 #[test]
-fn memento_moves_nothing_in_vain_through_a_long_life() {
+fn memento_moves_no_keys_needlessly_over_many_changes() {
     const KEYS: u64 = 20_000;
     let mut memento = Memento::new(equal(60)).expect("sixty nodes");
     let mut present: Vec<u32> = (0..60).collect();
@@ -340,7 +337,7 @@ fn weight_of(id: u32) -> f64 {
 }
 
 #[test]
-fn a_hash_that_sees_nothing_gives_sound_answers() {
+fn a_constant_hasher_gives_valid_replicas() {
     let constant = |_: &[u8]| 7_u64;
     for kind in ALL {
         let placement = build_with(kind, constant, equal(2_000)).expect("two thousand nodes");

@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_the_logarithm() {
+    fn matches_std_ln() {
         for number in [1e-300, 1e-16, 0.1, 0.5, 0.707, 0.708, 0.999_999_999, 1.0, 1.5, 2.0, 1e300] {
             let (ours, theirs) = (ln(number), f64::ln(number));
             let error = (ours - theirs).abs();
@@ -38,7 +38,7 @@ mod tests {
     }
 
     #[test]
-    fn just_below_one_it_keeps_its_digits() {
+    fn is_accurate_just_below_one() {
         let least = 0.5 / (1_u64 << 53) as f64;
         let closest = 1.0 - 2.0 * least;
         assert!((ln(closest) / -(2.0 * least) - 1.0).abs() < 1e-9);

@@ -8,7 +8,7 @@ use super::client::Client;
 use super::server::Memcached;
 
 /// Key counts from one run of the scenario.
-pub(crate) struct Told {
+pub(crate) struct Report {
     /// Number of keys stored on each server, by address.
     pub(crate) stored: BTreeMap<String, usize>,
     /// Address of the killed server.
@@ -20,13 +20,13 @@ pub(crate) struct Told {
     /// Lost keys that have a new owner among the remaining servers.
     pub(crate) moved: usize,
     /// Keys that changed owner although their server is still running.
-    pub(crate) moved_in_vain: usize,
+    pub(crate) moved_needlessly: usize,
     /// Keys readable after the lost ones were stored again.
     pub(crate) found_again: usize,
 }
 
 /// Starts `servers` memcached processes, stores `keys` keys, and kills one process.
-pub(crate) fn tell(program: &Path, servers: usize, keys: usize) -> Result<Told, Box<dyn Error>> {
+pub(crate) fn run(program: &Path, servers: usize, keys: usize) -> Result<Report, Box<dyn Error>> {
     let mut servers =
         (0..servers).map(|_| Memcached::start(program)).collect::<Result<Vec<_>, _>>()?;
     let mut addresses: Vec<String> =
@@ -43,23 +43,23 @@ pub(crate) fn tell(program: &Path, servers: usize, keys: usize) -> Result<Told, 
     servers[1].kill()?;
     let killed = addresses.remove(1);
     let mut left = Client::new(&addresses)?;
-    let mut told =
-        Told { stored, killed, kept: 0, lost: 0, moved: 0, moved_in_vain: 0, found_again: 0 };
+    let mut report =
+        Report { stored, killed, kept: 0, lost: 0, moved: 0, moved_needlessly: 0, found_again: 0 };
     for key in &keys {
         let is_kept = client.get(key).is_ok_and(|read| is_value(read, key));
         let is_moved = client.owner(key) != left.owner(key);
-        told.kept += usize::from(is_kept);
-        told.lost += usize::from(!is_kept);
-        told.moved += usize::from(is_moved && !is_kept);
-        told.moved_in_vain += usize::from(is_moved && is_kept);
+        report.kept += usize::from(is_kept);
+        report.lost += usize::from(!is_kept);
+        report.moved += usize::from(is_moved && !is_kept);
+        report.moved_needlessly += usize::from(is_moved && is_kept);
         if !is_kept {
             left.set(key, value(key).as_bytes())?;
         }
     }
     for key in &keys {
-        told.found_again += usize::from(is_value(left.get(key)?, key));
+        report.found_again += usize::from(is_value(left.get(key)?, key));
     }
-    Ok(told)
+    Ok(report)
 }
 
 fn value(key: &str) -> String {

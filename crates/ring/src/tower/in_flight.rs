@@ -6,20 +6,20 @@ use std::task::Waker;
 
 /// State shared between a balancer and its response futures.
 #[derive(Debug, Default)]
-pub(super) struct Flight {
+pub(super) struct InFlight {
     total: AtomicU64,
     /// The task that waits for a node to have capacity.
     waiting: Mutex<Option<Waker>>,
 }
 
-impl Flight {
+impl InFlight {
     /// Returns the number of requests in flight on all nodes.
     pub(super) fn total(&self) -> u64 {
         self.total.load(Ordering::Acquire)
     }
 
     /// Registers `waker` to be woken when the next request ends.
-    pub(super) fn wake_when_one_ends(&self, waker: &Waker) {
+    pub(super) fn wake_on_completion(&self, waker: &Waker) {
         let mut waiting = self.waiting.lock().unwrap_or_else(PoisonError::into_inner);
         match &mut *waiting {
             Some(known) => known.clone_from(waker),
@@ -31,25 +31,25 @@ impl Flight {
 /// Counts one request as in flight on a node until it is dropped: on response, failure or
 /// cancellation.
 #[derive(Debug)]
-pub(super) struct Flying {
-    flight: Arc<Flight>,
+pub(super) struct InFlightGuard {
+    in_flight: Arc<InFlight>,
     load: Arc<AtomicU64>,
 }
 
-impl Flying {
+impl InFlightGuard {
     /// Increments the total and the node's `load`.
-    pub(super) fn new(flight: &Arc<Flight>, load: &Arc<AtomicU64>) -> Self {
-        flight.total.fetch_add(1, Ordering::AcqRel);
+    pub(super) fn new(in_flight: &Arc<InFlight>, load: &Arc<AtomicU64>) -> Self {
+        in_flight.total.fetch_add(1, Ordering::AcqRel);
         load.fetch_add(1, Ordering::AcqRel);
-        Self { flight: Arc::clone(flight), load: Arc::clone(load) }
+        Self { in_flight: Arc::clone(in_flight), load: Arc::clone(load) }
     }
 }
 
-impl Drop for Flying {
+impl Drop for InFlightGuard {
     fn drop(&mut self) {
         self.load.fetch_sub(1, Ordering::AcqRel);
-        self.flight.total.fetch_sub(1, Ordering::AcqRel);
-        let waiting = self.flight.waiting.lock().unwrap_or_else(PoisonError::into_inner).take();
+        self.in_flight.total.fetch_sub(1, Ordering::AcqRel);
+        let waiting = self.in_flight.waiting.lock().unwrap_or_else(PoisonError::into_inner).take();
         // Wake outside the lock, because a waker can run arbitrary code.
         if let Some(waker) = waiting {
             waker.wake();

@@ -10,7 +10,7 @@ pub(super) const BUCKETS_MAX: usize = 1 << 24;
 
 /// Returns the indexes of `wanted` distinct nodes: the owner of `hash`, then the owners of its
 /// rehashes. If those are too few, takes the rest from `all` in order.
-pub(super) fn distinct(
+pub(super) fn distinct_owners(
     hash: u64,
     wanted: usize,
     owner_of: impl Fn(u64) -> Option<u32>,
@@ -18,20 +18,24 @@ pub(super) fn distinct(
 ) -> Vec<u32> {
     // Twelve draws per replica are enough, except for the last few of very unequal nodes.
     let draws = (0..12 * wanted as u64).filter_map(|number| owner_of(rehash(hash, number)));
-    first_of_each(draws.chain(all), wanted)
+    first_distinct(draws.chain(all), wanted)
 }
 
 /// Returns the first `wanted` distinct values of `all`, in order.
-pub(super) fn first_of_each(all: impl Iterator<Item = u32>, wanted: usize) -> Vec<u32> {
+pub(super) fn first_distinct(all: impl Iterator<Item = u32>, wanted: usize) -> Vec<u32> {
     /// Maximum set size for which a linear scan is faster than a `BTreeSet`.
-    const FEW: usize = 16;
+    const LINEAR_SCAN_MAX: usize = 16;
     let mut found = Vec::with_capacity(wanted);
     let mut seen = BTreeSet::new();
     for position in all {
         if found.len() == wanted {
             break;
         }
-        let is_new = if wanted <= FEW { !found.contains(&position) } else { seen.insert(position) };
+        let is_new = if wanted <= LINEAR_SCAN_MAX {
+            !found.contains(&position)
+        } else {
+            seen.insert(position)
+        };
         if is_new {
             found.push(position);
         }
@@ -44,11 +48,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_chance_does_not_find_is_found_in_order() {
+    fn missing_replicas_are_filled_in_order() {
         let stuck = |_| Some(7);
-        assert_eq!(distinct(1, 3, stuck, [5, 7, 6].into_iter()), [7, 5, 6]);
-        assert_eq!(distinct(1, 3, |_| None, [5].into_iter()), [5]);
-        let many = distinct(1, 40, |hash| Some((hash % 50) as u32), 0..50);
+        assert_eq!(distinct_owners(1, 3, stuck, [5, 7, 6].into_iter()), [7, 5, 6]);
+        assert_eq!(distinct_owners(1, 3, |_| None, [5].into_iter()), [5]);
+        let many = distinct_owners(1, 40, |hash| Some((hash % 50) as u32), 0..50);
         let sorted: BTreeSet<u32> = many.iter().copied().collect();
         assert_eq!((many.len(), sorted.len()), (40, 40));
     }

@@ -4,9 +4,9 @@
 
 use alloc::vec::Vec;
 
-use super::buckets::first_of_each;
-use super::members::{Member, by_id};
-use super::{for_keys, rehash};
+use super::buckets::first_distinct;
+use super::members::{Member, sorted_members};
+use super::{impl_key_lookups, rehash};
 use crate::circle::Circle;
 use crate::error::RingError;
 use crate::hasher::KeyHasher;
@@ -22,7 +22,7 @@ const PROBES: u64 = 21;
 const POINTS_MAX: usize = 1 << 20;
 
 /// Maximum number of replicas selected by probing. Further replicas come from walking the circle.
-const PROBED_MAX: usize = 16;
+const PROBED_REPLICAS_MAX: usize = 16;
 
 /// Multi-probe hashing: a circle with one point per unit of weight. Each key is hashed to 21
 /// probes, and the point closest after any probe owns the key.
@@ -82,7 +82,7 @@ impl<Id: crate::NodeName, H: KeyHasher> MultiProbe<Id, H> {
         hasher: H,
         nodes: impl IntoIterator<Item = N>,
     ) -> Result<Self, RingError> {
-        let members = by_id(&hasher, nodes)?;
+        let members = sorted_members(&hasher, nodes)?;
         let needed = members.iter().map(|member| u64::from(member.weight)).sum();
         if needed > POINTS_MAX as u64 {
             return Err(RingError::TooManyPoints { needed, max: POINTS_MAX });
@@ -91,12 +91,12 @@ impl<Id: crate::NodeName, H: KeyHasher> MultiProbe<Id, H> {
         let points = (0_u32..).zip(&members).flat_map(|(slot, member)| {
             (0..u64::from(member.weight)).map(move |unit| (rehash(member.seed, unit), slot))
         });
-        let circle = Circle::new(points)?.without_cells();
+        let circle = Circle::new(points)?.without_direct_table();
         Ok(Self { members, circle, hasher })
     }
 }
 
-for_keys!(MultiProbe);
+impl_key_lookups!(MultiProbe);
 
 impl<Id, H> MultiProbe<Id, H> {
     /// Returns the slot of the point closest after any probe, and that probe. Skips the slots in
@@ -133,16 +133,16 @@ impl<Id, H> Placement<Id> for MultiProbe<Id, H> {
         let wanted = found.len().min(self.members.len());
         let mut slots: Vec<u32> = Vec::with_capacity(wanted);
         let mut last = hash;
-        while slots.len() < wanted.min(PROBED_MAX) {
+        while slots.len() < wanted.min(PROBED_REPLICAS_MAX) {
             let (slot, probe) = self.closest(hash, &slots).expect("not all nodes are excluded");
             slots.push(slot);
             last = probe;
         }
         if slots.len() < wanted {
-            slots = first_of_each(slots.into_iter().chain(self.circle.walk(last)), wanted);
+            slots = first_distinct(slots.into_iter().chain(self.circle.walk(last)), wanted);
         }
-        for (place, slot) in found.iter_mut().zip(slots) {
-            *place = Some(&self.members[slot as usize].id);
+        for (replica, slot) in found.iter_mut().zip(slots) {
+            *replica = Some(&self.members[slot as usize].id);
         }
         wanted
     }

@@ -6,9 +6,9 @@
 use alloc::collections::BTreeMap;
 use alloc::vec::Vec;
 
-use super::buckets::{BUCKETS_MAX, distinct};
+use super::buckets::{BUCKETS_MAX, distinct_owners};
 use super::members::collect;
-use super::{for_keys, jump, rehash};
+use super::{impl_key_lookups, jump, rehash};
 use crate::error::RingError;
 use crate::hasher::KeyHasher;
 use crate::node::{IntoNode, Node};
@@ -41,20 +41,20 @@ use crate::ring::DefaultHash;
 pub struct Memento<Id, H = DefaultHash> {
     /// Index into `ids` for each bucket.
     owners: Vec<u32>,
-    names: Vec<Option<Id>>,
+    ids: Vec<Option<Id>>,
     free: Vec<u32>,
-    nodes: BTreeMap<Id, Held>,
+    nodes: BTreeMap<Id, NodeBuckets>,
     live: usize,
     removed: BTreeMap<u32, Removed>,
     /// The most recently removed bucket, which is reused first.
-    last: u32,
+    last_removed: u32,
     hasher: H,
 }
 
 /// A node's index in `ids`, and its buckets.
 #[derive(Clone, Debug)]
-struct Held {
-    name: u32,
+struct NodeBuckets {
+    index: u32,
     buckets: Vec<u32>,
 }
 
@@ -62,7 +62,7 @@ struct Held {
 #[derive(Clone, Copy, Debug)]
 struct Removed {
     /// Number of working buckets after the removal, which is also the replacing bucket.
-    left: u32,
+    working: u32,
     /// The previously removed bucket.
     previous: u32,
 }
@@ -74,8 +74,8 @@ impl<Id: crate::NodeName> Memento<Id> {
     /// ```
     /// use althing_ring::Memento;
     ///
-    /// let (nodes, turned) = (Memento::new(["a", "b"])?, Memento::new(["b", "a"])?);
-    /// assert_eq!(nodes.owner("user:42"), turned.owner("user:42"));
+    /// let (nodes, reversed) = (Memento::new(["a", "b"])?, Memento::new(["b", "a"])?);
+    /// assert_eq!(nodes.owner("user:42"), reversed.owner("user:42"));
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```
     ///
@@ -108,12 +108,12 @@ impl<Id: crate::NodeName, H: KeyHasher> Memento<Id, H> {
         nodes.sort_by(|one, other| one.id.cmp(&other.id));
         let mut all = Self {
             owners: Vec::new(),
-            names: Vec::new(),
+            ids: Vec::new(),
             free: Vec::new(),
             nodes: BTreeMap::new(),
             live: 0,
             removed: BTreeMap::new(),
-            last: 0,
+            last_removed: 0,
             hasher,
         };
         for node in nodes {
@@ -142,14 +142,14 @@ impl<Id: crate::NodeName, H: KeyHasher> Memento<Id, H> {
         if needed > BUCKETS_MAX as u64 {
             return Err(RingError::TooManyPoints { needed, max: BUCKETS_MAX });
         }
-        let name = self.free.pop().unwrap_or(self.names.len() as u32);
-        if name as usize == self.names.len() {
-            self.names.push(None);
+        let index = self.free.pop().unwrap_or(self.ids.len() as u32);
+        if index as usize == self.ids.len() {
+            self.ids.push(None);
         }
-        self.names[name as usize] = Some(id.clone());
-        let buckets = (0..weight).map(|_| self.add_bucket(name)).collect();
+        self.ids[index as usize] = Some(id.clone());
+        let buckets = (0..weight).map(|_| self.add_bucket(index)).collect();
         self.live += usize::from(weight > 0);
-        self.nodes.insert(id, Held { name, buckets });
+        self.nodes.insert(id, NodeBuckets { index, buckets });
         Ok(())
     }
 
@@ -165,24 +165,24 @@ impl<Id: crate::NodeName, H: KeyHasher> Memento<Id, H> {
     /// # Errors
     /// Fails if no node has this id.
     pub fn remove(&mut self, id: &Id) -> Result<(), RingError> {
-        let Held { name, buckets } = self.nodes.remove(id).ok_or(RingError::UnknownNode)?;
+        let NodeBuckets { index, buckets } = self.nodes.remove(id).ok_or(RingError::UnknownNode)?;
         self.live -= usize::from(!buckets.is_empty());
         // Remove in reverse, so that removing the newest node leaves no entries in `removed`.
         buckets.into_iter().rev().for_each(|bucket| self.remove_bucket(bucket));
-        self.names[name as usize] = None;
-        self.free.push(name);
+        self.ids[index as usize] = None;
+        self.free.push(index);
         Ok(())
     }
 
     /// Restores the most recently removed bucket, or appends a new one (algorithm 3 of the paper).
-    fn add_bucket(&mut self, name: u32) -> u32 {
-        let Some(Removed { previous, .. }) = self.removed.remove(&self.last) else {
-            self.owners.push(name);
+    fn add_bucket(&mut self, index: u32) -> u32 {
+        let Some(Removed { previous, .. }) = self.removed.remove(&self.last_removed) else {
+            self.owners.push(index);
             return self.owners.len() as u32 - 1;
         };
-        let bucket = self.last;
-        self.owners[bucket as usize] = name;
-        self.last = previous;
+        let bucket = self.last_removed;
+        self.owners[bucket as usize] = index;
+        self.last_removed = previous;
         bucket
     }
 
@@ -193,15 +193,15 @@ impl<Id: crate::NodeName, H: KeyHasher> Memento<Id, H> {
             self.owners.pop();
             return;
         }
-        let left = self.working() as u32 - 1;
+        let working = self.working() as u32 - 1;
         // The first removed bucket has no predecessor and points to itself.
-        let previous = if self.removed.is_empty() { bucket } else { self.last };
-        self.removed.insert(bucket, Removed { left, previous });
-        self.last = bucket;
+        let previous = if self.removed.is_empty() { bucket } else { self.last_removed };
+        self.removed.insert(bucket, Removed { working, previous });
+        self.last_removed = bucket;
     }
 }
 
-for_keys!(Memento);
+impl_key_lookups!(Memento);
 
 impl<Id, H> Memento<Id, H> {
     /// Returns the number of buckets that are not removed.
@@ -211,43 +211,45 @@ impl<Id, H> Memento<Id, H> {
 
     /// Returns the owner's index in `ids` (algorithm 4 of the paper). A hash that hits a removed
     /// bucket is rehashed among the buckets that remained after that removal.
-    fn name_of(&self, hash: u64) -> Option<u32> {
+    fn owner_index(&self, hash: u64) -> Option<u32> {
         if self.working() == 0 {
             return None;
         }
         let mut bucket = jump(hash, self.owners.len() as u32)?;
         while let Some(removed) = self.removed.get(&bucket) {
             // Invert the hash to keep this independent of the rehashes that select replicas.
-            let thrown = rehash(!hash, u64::from(bucket) + 1);
-            let mut next = ((u128::from(thrown) * u128::from(removed.left)) >> 64) as u32;
+            let rehashed = rehash(!hash, u64::from(bucket) + 1);
+            let mut next = ((u128::from(rehashed) * u128::from(removed.working)) >> 64) as u32;
             // A bucket that had already been removed at that time stands for its replacement.
-            while let Some(earlier) = self.removed.get(&next).filter(|e| e.left >= removed.left) {
-                next = earlier.left;
+            while let Some(earlier) =
+                self.removed.get(&next).filter(|e| e.working >= removed.working)
+            {
+                next = earlier.working;
             }
             bucket = next;
         }
         Some(self.owners[bucket as usize])
     }
 
-    fn id(&self, name: u32) -> &Id {
-        self.names[name as usize].as_ref().expect("a bucket that is not removed has a node")
+    fn id(&self, index: u32) -> &Id {
+        self.ids[index as usize].as_ref().expect("a bucket that is not removed has a node")
     }
 }
 
 impl<Id, H> Placement<Id> for Memento<Id, H> {
     #[inline]
     fn owner_of(&self, hash: u64) -> Option<&Id> {
-        self.name_of(hash).map(|name| self.id(name))
+        self.owner_index(hash).map(|index| self.id(index))
     }
 
     /// Selects the distinct owners of successive rehashes of `hash`.
     fn replicas_into<'a>(&'a self, hash: u64, found: &mut [Option<&'a Id>]) -> usize {
         let wanted = found.len().min(self.live);
-        let all = self.nodes.values().filter(|held| !held.buckets.is_empty());
-        let all = all.map(|held| held.name);
-        let names = distinct(hash, wanted, |hash| self.name_of(hash), all);
-        for (place, name) in found.iter_mut().zip(names) {
-            *place = Some(self.id(name));
+        let all = self.nodes.values().filter(|node| !node.buckets.is_empty());
+        let all = all.map(|node| node.index);
+        let ids = distinct_owners(hash, wanted, |hash| self.owner_index(hash), all);
+        for (replica, index) in found.iter_mut().zip(ids) {
+            *replica = Some(self.id(index));
         }
         wanted
     }
