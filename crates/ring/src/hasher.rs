@@ -31,6 +31,21 @@ impl<F: Fn(&[u8]) -> u64> KeyHasher for F {
     }
 }
 
+/// A plain function as a hasher. The type is the same with every set of cargo features.
+///
+/// ```
+/// use althing_ring::{HashFn, Ring, Settings};
+///
+/// fn hash(bytes: &[u8]) -> u64 {
+///     const ODD: u64 = 0x9e37_79b9_7f4a_7c15;
+///     bytes.iter().fold(1, |hash, &byte| (hash ^ u64::from(byte)).wrapping_mul(ODD))
+/// }
+/// let ring = Ring::<&str, HashFn>::with_hasher(Settings::default(), hash, ["a", "b"])?;
+/// assert!(ring.owner("user:42").is_some());
+/// # Ok::<(), althing_ring::RingError>(())
+/// ```
+pub type HashFn = fn(&[u8]) -> u64;
+
 /// The default hasher: rapidhash v3 with its default seed. Like any unkeyed hash, it does not
 /// protect against an attacker who chooses keys to overload one node.
 ///

@@ -10,6 +10,7 @@ extern crate std;
 mod algorithms;
 mod bucket_index;
 mod circle;
+mod deprecated;
 mod direct_table;
 mod domains;
 mod error;
@@ -35,18 +36,20 @@ mod update;
 
 pub use algorithms::{Jump, Maglev, Memento, MultiProbe, Rendezvous, jump};
 pub use circle::{Circle, Walk, hash_of_u32};
+#[expect(deprecated, reason = "the old names stay exported")]
+pub use deprecated::{DefaultHash, Owned};
 pub use error::RingError;
-pub use hasher::KeyHasher;
 #[cfg(feature = "md5")]
 pub use hasher::Md5;
 #[cfg(feature = "rapidhash")]
 pub use hasher::RapidHash;
 #[cfg(feature = "sha1")]
 pub use hasher::Sha1;
+pub use hasher::{HashFn, KeyHasher};
 pub use loads::{Loads, LoadsError};
 pub use name::NodeName;
 pub use node::{IntoNode, Node};
 pub use placement::Placement;
-pub use ranges::{Move, Owned};
-pub use ring::{DefaultHash, Ring};
+pub use ranges::{Move, OwnedRange};
+pub use ring::Ring;
 pub use settings::{PointBits, Settings};

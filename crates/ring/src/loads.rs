@@ -24,9 +24,9 @@ use crate::ring::Ring;
 /// let ring = Ring::new(["a", "b", "c"])?;
 /// let mut loads = Loads::new(25);
 /// for _ in 0..300 {
-///     loads.place(&ring, "hot key")?;
+///     loads.assign(&ring, "hot key")?;
 /// }
-/// assert!(["a", "b", "c"].iter().all(|node| loads.of(node) <= 125));
+/// assert!(["a", "b", "c"].iter().all(|node| loads.load(node) <= 125));
 /// assert_eq!(loads.total(), 300);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
@@ -48,7 +48,7 @@ pub struct Loads<Id: Ord> {
 /// use althing_ring::{Loads, LoadsError, Ring};
 ///
 /// let empty = Ring::<u32>::default();
-/// assert_eq!(Loads::new(25).place(&empty, "key"), Err(LoadsError::NoNodes));
+/// assert_eq!(Loads::new(25).assign(&empty, "key"), Err(LoadsError::NoNodes));
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
@@ -73,9 +73,9 @@ impl<Id: Ord + Clone> Loads<Id> {
     /// Returns the number of items assigned to a node.
     ///
     /// ```
-    /// assert_eq!(althing_ring::Loads::<u32>::new(25).of(&7), 0);
+    /// assert_eq!(althing_ring::Loads::<u32>::new(25).load(&7), 0);
     /// ```
-    pub fn of(&self, id: &Id) -> u64 {
+    pub fn load(&self, id: &Id) -> u64 {
         self.loads.get(id).copied().unwrap_or(0)
     }
 
@@ -83,7 +83,7 @@ impl<Id: Ord + Clone> Loads<Id> {
     ///
     /// ```
     /// let mut loads = althing_ring::Loads::new(25);
-    /// loads.place(&althing_ring::Ring::new(["a"])?, "key")?;
+    /// loads.assign(&althing_ring::Ring::new(["a"])?, "key")?;
     /// assert_eq!(loads.total(), 1);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
@@ -99,7 +99,7 @@ impl<Id: Ord + Clone> Loads<Id> {
     ///
     /// let ring = Ring::new(["a", "b"])?;
     /// let mut loads = Loads::new(0);
-    /// let (first, second) = (loads.place(&ring, "key")?, loads.place(&ring, "key")?);
+    /// let (first, second) = (loads.assign(&ring, "key")?, loads.assign(&ring, "key")?);
     /// assert_ne!(first, second);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
@@ -107,7 +107,7 @@ impl<Id: Ord + Clone> Loads<Id> {
     /// # Errors
     /// Fails if no node has a positive weight. The nodes are never all full, because their bounds
     /// sum to more than the total load.
-    pub fn place<'a, H: KeyHasher>(
+    pub fn assign<'a, H: KeyHasher>(
         &mut self,
         ring: &'a Ring<Id, H>,
         key: impl AsRef<[u8]>,
@@ -115,7 +115,7 @@ impl<Id: Ord + Clone> Loads<Id> {
     where
         Id: NodeName,
     {
-        self.place_hash(ring, ring.hash(key))
+        self.assign_hash(ring, ring.hash(key))
     }
 
     /// Like [`Self::assign`], but takes the hash of a key.
@@ -124,21 +124,21 @@ impl<Id: Ord + Clone> Loads<Id> {
     /// use althing_ring::{Loads, Placement, Ring};
     ///
     /// let ring = Ring::new(["a", "b"])?;
-    /// assert_eq!(Loads::new(25).place_hash(&ring, 7).ok(), ring.owner_of(7));
+    /// assert_eq!(Loads::new(25).assign_hash(&ring, 7).ok(), ring.owner_of(7));
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```
     ///
     /// # Errors
     /// Same as [`Self::assign`].
-    pub fn place_hash<'a, H>(
+    pub fn assign_hash<'a, H>(
         &mut self,
         ring: &'a Ring<Id, H>,
         hash: u64,
     ) -> Result<&'a Id, LoadsError> {
         let has_room =
-            |node: &Node<Id>| self.of(&node.id) < self.bound_of_weight(ring, node.weight);
+            |node: &Node<Id>| self.load(&node.id) < self.bound_of_weight(ring, node.weight);
         // The bounds sum to more than the total load, so some node has capacity.
-        let id = ring.first_that(hash, has_room).ok_or(LoadsError::NoNodes)?;
+        let id = ring.find_node(hash, has_room).ok_or(LoadsError::NoNodes)?;
         // A counter that grows by one per call cannot reach 2^64.
         self.total += 1;
         *self.loads.entry(id.clone()).or_insert(0) += 1;
@@ -152,7 +152,7 @@ impl<Id: Ord + Clone> Loads<Id> {
     ///
     /// let ring = Ring::new(["a"])?;
     /// let mut loads = Loads::new(25);
-    /// let node = *loads.place(&ring, "key")?;
+    /// let node = *loads.assign(&ring, "key")?;
     /// loads.release(&node)?;
     /// assert_eq!(loads.release(&node), Err(LoadsError::NothingToRelease));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -177,7 +177,7 @@ impl<Id: Ord + Clone> Loads<Id> {
     ///
     /// let ring = Ring::new(["a"])?;
     /// let mut loads = Loads::new(25);
-    /// loads.place(&ring, "key")?;
+    /// loads.assign(&ring, "key")?;
     /// assert_eq!((loads.forget(&"a"), loads.total()), (1, 0));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
@@ -196,7 +196,7 @@ impl<Id: Ord + Clone> Loads<Id> {
     /// let ring = Ring::new([Node::new("a"), Node::new("b").weight(3)])?;
     /// let mut loads = Loads::new(50);
     /// for key in 0_u8..99 {
-    ///     loads.place(&ring, [key])?;
+    ///     loads.assign(&ring, [key])?;
     /// }
     /// assert_eq!((loads.bound(&ring, &"a"), loads.bound(&ring, &"b")), (38, 113));
     /// # Ok::<(), Box<dyn std::error::Error>>(())

@@ -12,17 +12,17 @@ const HASH_SPACE_SIZE: f64 = 18_446_744_073_709_551_616.0;
 /// A range of hashes and the node that owns it. Returned by [`Ring::ranges`].
 ///
 /// ```
-/// use althing_ring::{Owned, Placement, Ring};
+/// use althing_ring::{OwnedRange, Placement, Ring};
 ///
 /// let ring = Ring::new(["a", "b"])?;
-/// for Owned { range, owner } in ring.ranges() {
+/// for OwnedRange { range, owner } in ring.ranges() {
 ///     assert_eq!(ring.owner_of(*range.start()), Some(owner));
 ///     assert_eq!(ring.owner_of(*range.end()), Some(owner));
 /// }
 /// # Ok::<(), althing_ring::RingError>(())
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Owned<'a, Id> {
+pub struct OwnedRange<'a, Id> {
     /// The hashes, with both ends included.
     pub range: RangeInclusive<u64>,
     /// The node that owns the range.
@@ -55,7 +55,7 @@ impl<Id: Ord, H> Ring<Id, H> {
     /// Returns nothing if the ring has no points.
     ///
     /// ```
-    /// use althing_ring::{Node, Owned, Ring, hash_of_u32};
+    /// use althing_ring::{Node, OwnedRange, Ring, hash_of_u32};
     ///
     /// let half = hash_of_u32(1 << 31);
     /// let ring = Ring::new([Node::new("a").points([0]), Node::new("b").points([half])])?;
@@ -67,7 +67,7 @@ impl<Id: Ord, H> Ring<Id, H> {
     /// ]));
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```
-    pub fn ranges(&self) -> impl Iterator<Item = Owned<'_, Id>> + '_ {
+    pub fn ranges(&self) -> impl Iterator<Item = OwnedRange<'_, Id>> + '_ {
         let mut arcs = self.arcs().peekable();
         let mut first = Some(0);
         core::iter::from_fn(move || {
@@ -77,7 +77,7 @@ impl<Id: Ord, H> Ring<Id, H> {
                 end = last;
             }
             first = end.checked_add(1);
-            Some(Owned { range: start..=end, owner })
+            Some(OwnedRange { range: start..=end, owner })
         })
     }
 

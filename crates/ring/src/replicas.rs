@@ -82,12 +82,12 @@ impl<Id, H> Ring<Id, H> {
     ///
     /// let ring = Ring::new(["a", "b", "c"])?;
     /// let replicas = ring.replicas("user:42", 3);
-    /// let second = ring.first_that(ring.hash("user:42"), |node| node.id != *replicas[0]);
+    /// let second = ring.find_node(ring.hash("user:42"), |node| node.id != *replicas[0]);
     /// assert_eq!(second, Some(replicas[1]));
-    /// assert_eq!(ring.first_that(7, |_| false), None);
+    /// assert_eq!(ring.find_node(7, |_| false), None);
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```
-    pub fn first_that(&self, hash: u64, mut accepts: impl FnMut(&Node<Id>) -> bool) -> Option<&Id> {
+    pub fn find_node(&self, hash: u64, mut accepts: impl FnMut(&Node<Id>) -> bool) -> Option<&Id> {
         let hash = hash & self.mask;
         let owner = self.node_table.node(self.circle.owner(hash)?);
         if accepts(owner) {

@@ -14,21 +14,12 @@ use crate::node_table::NodeTable;
 use crate::placement::Placement;
 use crate::settings::Settings;
 
-/// The hash of a ring that was not given one.
-///
-/// ```
-/// use althing_ring::{DefaultHash, KeyHasher, Ring};
-///
-/// let ring = Ring::new(["a", "b"])?;
-/// assert_eq!(DefaultHash::default().hash_bytes(b"user:42"), ring.hash("user:42"));
-/// # Ok::<(), althing_ring::RingError>(())
-/// ```
+/// The hasher type if `H` is omitted. It depends on a feature only because existing programs rely
+/// on both meanings of `Ring<Id>`.
 #[cfg(feature = "rapidhash")]
-pub type DefaultHash = crate::hasher::RapidHash;
-/// The hash of a ring that was not given one. Without the feature `rapidhash` there is none, so it
-/// is whatever function the caller has.
+pub(crate) type ImplicitHasher = crate::hasher::RapidHash;
 #[cfg(not(feature = "rapidhash"))]
-pub type DefaultHash = fn(&[u8]) -> u64;
+pub(crate) type ImplicitHasher = crate::hasher::HashFn;
 
 /// A consistent hash ring with virtual nodes (*points*). A key belongs to the node of the first
 /// point at or after its hash.
@@ -49,10 +40,14 @@ pub type DefaultHash = fn(&[u8]) -> u64;
 /// per unit of weight, regardless of other nodes. A change to one node therefore never moves keys
 /// between other nodes. Colliding points are all kept, and the smallest id comes first.
 ///
+/// **Hasher type.** With the default feature `rapidhash`, `H` defaults to `RapidHash`. Without the
+/// feature, always name `H`, as in `Ring<Id, HashFn>`. An omitted `H` then means
+/// [`HashFn`](crate::HashFn), but changes if another crate in the build enables the feature.
+///
 /// **Invariant**: `circle` holds exactly the points of the nodes in `node_table`, ordered by
 /// position, then id. `live`, `weight` and `domains` count only nodes that have points.
 #[derive(Clone)]
-pub struct Ring<Id, H = DefaultHash> {
+pub struct Ring<Id, H = ImplicitHasher> {
     pub(crate) circle: Circle,
     pub(crate) node_table: NodeTable<Id>,
     pub(crate) domains: Domains,
@@ -81,7 +76,7 @@ impl<Id: NodeName> Ring<Id> {
     pub fn new<N: IntoNode<Id = Id>>(
         nodes: impl IntoIterator<Item = N>,
     ) -> Result<Self, RingError> {
-        Self::with(Settings::default(), DefaultHash::default(), nodes)
+        Self::with_hasher(Settings::default(), crate::RapidHash, nodes)
     }
 }
 
@@ -98,14 +93,14 @@ impl<Id: NodeName, H: KeyHasher> Ring<Id, H> {
     ///     bytes.iter().fold(0xcbf2_9ce4_8422_2325, step).wrapping_mul(0x9e37_79b9_7f4a_7c15)
     /// };
     /// let nodes = [Node::new(1_u32), Node::new(2).weight(3)];
-    /// let ring = Ring::with(Settings::default(), fnv, nodes)?;
+    /// let ring = Ring::with_hasher(Settings::default(), fnv, nodes)?;
     /// assert!(ring.owner("user:42").is_some());
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```
     ///
     /// # Errors
     /// Fails on a duplicate id, too many nodes, too many points, or a `points_per_weight` of 0.
-    pub fn with<N: IntoNode<Id = Id>>(
+    pub fn with_hasher<N: IntoNode<Id = Id>>(
         settings: Settings,
         hasher: H,
         nodes: impl IntoIterator<Item = N>,

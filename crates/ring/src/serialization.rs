@@ -56,6 +56,6 @@ where
         if hasher.hash_bytes(HASH_CHECK_INPUT) != read.hash_check {
             return Err(D::Error::custom("the ring was serialized with a different hasher"));
         }
-        Self::with(read.settings, hasher, read.nodes).map_err(D::Error::custom)
+        Self::with_hasher(read.settings, hasher, read.nodes).map_err(D::Error::custom)
     }
 }

@@ -9,7 +9,7 @@ use crate::circle::Circle;
 /// use althing_ring::{PointBits, RapidHash, Ring, Settings};
 ///
 /// let settings = Settings::default().points_per_weight(40).point_bits(PointBits::ThirtyTwo);
-/// let ring = Ring::with(settings, RapidHash, ["a", "b"])?;
+/// let ring = Ring::with_hasher(settings, RapidHash, ["a", "b"])?;
 /// assert_eq!(ring.points().len(), 80);
 /// # Ok::<(), althing_ring::RingError>(())
 /// ```
@@ -34,7 +34,7 @@ pub struct Settings {
 /// use althing_ring::{Placement, PointBits, RapidHash, Ring, Settings};
 ///
 /// let settings = Settings::default().point_bits(PointBits::ThirtyTwo);
-/// let ring = Ring::with(settings, RapidHash, ["a", "b"])?;
+/// let ring = Ring::with_hasher(settings, RapidHash, ["a", "b"])?;
 /// for (point, id) in ring.points() {
 ///     assert_eq!(ring.owner_of(point | 0xffff_ffff), Some(id));
 /// }
@@ -51,10 +51,26 @@ pub enum PointBits {
     /// [`PointBits::FortyFour`] is the same value under an accurate name. The variant keeps this
     /// name because serialized rings and `use` declarations contain it.
     #[default]
+    #[cfg_attr(feature = "serde", serde(alias = "FortyFour"))]
     SixtyFour,
 }
 
 impl PointBits {
+    /// The upper 44 bits, which is the default. Works in expressions and exhaustive patterns like
+    /// the variant [`SixtyFour`](Self::SixtyFour), which it equals.
+    ///
+    /// ```
+    /// use althing_ring::PointBits;
+    ///
+    /// let bits = match PointBits::default() {
+    ///     PointBits::ThirtyTwo => 32,
+    ///     PointBits::FortyFour => 44,
+    /// };
+    /// assert_eq!(bits, 44);
+    /// ```
+    #[expect(non_upper_case_globals, reason = "an alias of a variant")]
+    pub const FortyFour: Self = Self::SixtyFour;
+
     /// Returns the mask of the significant hash bits.
     #[inline]
     pub(crate) fn mask(self) -> u64 {
@@ -84,9 +100,10 @@ impl Settings {
     /// use althing_ring::{RapidHash, Ring, RingError, Settings};
     ///
     /// let settings = |points| Settings::default().points_per_weight(points);
-    /// assert_eq!(Ring::with(settings(1_000), RapidHash, ["a", "b"])?.points().len(), 2_000);
+    /// let ring = Ring::with_hasher(settings(1_000), RapidHash, ["a", "b"])?;
+    /// assert_eq!(ring.points().len(), 2_000);
     /// let refused = Err(RingError::NoPointsPerWeight);
-    /// assert_eq!(Ring::with(settings(0), RapidHash, ["a", "b"]), refused);
+    /// assert_eq!(Ring::with_hasher(settings(0), RapidHash, ["a", "b"]), refused);
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```
     #[must_use]
@@ -100,7 +117,7 @@ impl Settings {
     /// use althing_ring::{PointBits, RapidHash, Ring, Settings};
     ///
     /// let settings = Settings::default().point_bits(PointBits::ThirtyTwo);
-    /// let ring = Ring::with(settings, RapidHash, ["a", "b"])?;
+    /// let ring = Ring::with_hasher(settings, RapidHash, ["a", "b"])?;
     /// assert!(ring.points().all(|(point, _)| point << 32 == 0));
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```
@@ -114,7 +131,7 @@ impl Settings {
     /// ```
     /// use althing_ring::{RapidHash, Ring, RingError, Settings};
     ///
-    /// let ring = Ring::with(Settings::default().points_max(319), RapidHash, ["a", "b"]);
+    /// let ring = Ring::with_hasher(Settings::default().points_max(319), RapidHash, ["a", "b"]);
     /// assert_eq!(ring, Err(RingError::TooManyPoints { needed: 320, max: 319 }));
     /// ```
     #[must_use]

@@ -34,12 +34,12 @@ fn build_with(
     nodes: Vec<Node<u32>>,
 ) -> Result<Any, RingError> {
     Ok(match kind {
-        C => Box::new(Ring::with(althing_ring::Settings::default(), hasher, nodes)?),
-        R => Box::new(Rendezvous::with(hasher, nodes)?),
-        J => Box::new(Jump::with(hasher, nodes)?),
-        P => Box::new(MultiProbe::with(hasher, nodes)?),
-        M => Box::new(Maglev::with(hasher, None, nodes)?),
-        E => Box::new(Memento::with(hasher, nodes)?),
+        C => Box::new(Ring::with_hasher(althing_ring::Settings::default(), hasher, nodes)?),
+        R => Box::new(Rendezvous::with_hasher(hasher, nodes)?),
+        J => Box::new(Jump::with_hasher(hasher, nodes)?),
+        P => Box::new(MultiProbe::with_hasher(hasher, nodes)?),
+        M => Box::new(Maglev::with_hasher(hasher, None, nodes)?),
+        E => Box::new(Memento::with_hasher(hasher, nodes)?),
     })
 }
 
@@ -205,7 +205,7 @@ fn maglev_moves_some_keys_needlessly_and_nearly_all_on_resize() {
     const KEYS: u64 = 100_000;
     let needless = |size_before, size_after| {
         let table = |size, nodes| {
-            let table = Maglev::with(RapidHash, Some(size), nodes);
+            let table = Maglev::with_hasher(RapidHash, Some(size), nodes);
             owners(&table.expect("a hundred nodes"), KEYS)
         };
         let mut left = equal(100);
@@ -222,7 +222,7 @@ fn maglev_moves_some_keys_needlessly_and_nearly_all_on_resize() {
     assert!((500..2_500).contains(&large), "{large}");
     assert!(resized > 90_000, "{resized}");
     // The automatic size changes only when the total weight doubles.
-    let size = |count| Maglev::new(equal(count)).expect("nodes").places();
+    let size = |count| Maglev::new(equal(count)).expect("nodes").table_size();
     assert_eq!([size(1), size(655), size(656), size(1_310)], [65_537, 65_537, 131_101, 131_101]);
 }
 
@@ -357,6 +357,7 @@ fn a_million_nodes_are_held_or_refused() {
     }
     let refused = build(M, equal(1_000_000)).err();
     assert!(matches!(refused, Some(RingError::TooManyPoints { .. })), "{refused:?}");
-    let small = Maglev::with(RapidHash, Some(2_000_003), equal(1_000_000)).expect("two each");
-    assert_eq!((small.places(), small.live_nodes()), (2_000_003, 1_000_000));
+    let small =
+        Maglev::with_hasher(RapidHash, Some(2_000_003), equal(1_000_000)).expect("two each");
+    assert_eq!((small.table_size(), small.live_nodes()), (2_000_003, 1_000_000));
 }

@@ -77,11 +77,11 @@ proptest! {
             (0..).zip(&weights).map(|(id, weight)| Node::new(id).weight(*weight)).collect();
         let live = weights.iter().filter(|weight| **weight > 0).count();
         let all: [Box<dyn Placement<u32>>; 5] = [
-            Box::new(Rendezvous::with(hasher, nodes.clone()).expect("few nodes")),
-            Box::new(Jump::with(hasher, nodes.clone()).expect("few nodes")),
-            Box::new(Maglev::with(hasher, Some(500), nodes.clone()).expect("few nodes")),
-            Box::new(MultiProbe::with(hasher, nodes.clone()).expect("few nodes")),
-            Box::new(Memento::with(hasher, nodes).expect("few nodes")),
+            Box::new(Rendezvous::with_hasher(hasher, nodes.clone()).expect("few nodes")),
+            Box::new(Jump::with_hasher(hasher, nodes.clone()).expect("few nodes")),
+            Box::new(Maglev::with_hasher(hasher, Some(500), nodes.clone()).expect("few nodes")),
+            Box::new(MultiProbe::with_hasher(hasher, nodes.clone()).expect("few nodes")),
+            Box::new(Memento::with_hasher(hasher, nodes).expect("few nodes")),
         ];
         for placement in &all {
             prop_assert_eq!(placement.live_nodes(), live);

@@ -1,6 +1,6 @@
 //! Tests serde round trips and the rejection of invalid data.
 
-use althing_ring::{KeyHasher, Md5, Node, Ring, Settings};
+use althing_ring::{KeyHasher, Md5, Node, PointBits, Ring, Settings};
 
 fn ring() -> Ring<String> {
     let node = |id: &str| Node::new(id.to_owned());
@@ -55,4 +55,11 @@ fn serialized_data_cannot_raise_the_point_limit() {
     let read: Result<Ring<String>, _> = serde_json::from_value(value);
     let settings = read.map_or_else(|_| Settings::default(), |ring| ring.settings());
     assert_eq!(settings.points_max, Settings::default().points_max);
+}
+
+#[test]
+fn point_bits_are_read_under_both_names() {
+    for text in [r#""SixtyFour""#, r#""FortyFour""#] {
+        assert_eq!(serde_json::from_str(text).ok(), Some(PointBits::FortyFour));
+    }
 }

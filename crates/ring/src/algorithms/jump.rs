@@ -11,7 +11,7 @@ use crate::error::RingError;
 use crate::hasher::KeyHasher;
 use crate::node::IntoNode;
 use crate::placement::Placement;
-use crate::ring::DefaultHash;
+use crate::ring::ImplicitHasher;
 
 /// Returns the bucket of `hash` in `0..buckets`, or `None` if `buckets` is 0. When a bucket is
 /// added, a hash either stays in its bucket or moves to the new one.
@@ -57,7 +57,7 @@ pub fn jump(hash: u64, buckets: u32) -> Option<u32> {
 /// # Ok::<(), althing_ring::RingError>(())
 /// ```
 #[derive(Clone, Debug)]
-pub struct Jump<Id, H = DefaultHash> {
+pub struct Jump<Id, H = ImplicitHasher> {
     nodes: Vec<crate::Node<Id>>,
     /// Index into `nodes` for each bucket.
     buckets: Vec<u32>,
@@ -82,7 +82,7 @@ impl<Id: crate::NodeName> Jump<Id> {
     pub fn new<N: IntoNode<Id = Id>>(
         nodes: impl IntoIterator<Item = N>,
     ) -> Result<Self, RingError> {
-        Self::with(DefaultHash::default(), nodes)
+        Self::with_hasher(crate::RapidHash, nodes)
     }
 }
 
@@ -92,13 +92,13 @@ impl<Id: crate::NodeName, H: KeyHasher> Jump<Id, H> {
     /// ```
     /// use althing_ring::{Jump, RapidHash};
     ///
-    /// assert!(Jump::with(RapidHash, ["a", "b"])?.owner("user:42").is_some());
+    /// assert!(Jump::with_hasher(RapidHash, ["a", "b"])?.owner("user:42").is_some());
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```
     ///
     /// # Errors
     /// Fails on a duplicate id, too many nodes, or a total weight above 16,777,216.
-    pub fn with<N: IntoNode<Id = Id>>(
+    pub fn with_hasher<N: IntoNode<Id = Id>>(
         hasher: H,
         nodes: impl IntoIterator<Item = N>,
     ) -> Result<Self, RingError> {

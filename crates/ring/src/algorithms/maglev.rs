@@ -15,7 +15,7 @@ use crate::error::RingError;
 use crate::hasher::KeyHasher;
 use crate::node::IntoNode;
 use crate::placement::Placement;
-use crate::ring::DefaultHash;
+use crate::ring::ImplicitHasher;
 
 /// Minimum table entries per unit of weight. The paper recommends this for shares within 1%.
 const ENTRIES_PER_WEIGHT: u64 = 100;
@@ -39,11 +39,11 @@ const TABLE_SIZE_MIN: u64 = 1 << 16;
 /// let nodes = Maglev::new(["a", "b", "c"])?;
 /// let replicas = nodes.replicas("user:42", 2);
 /// assert_eq!(replicas[0], nodes.owner("user:42").expect("there are nodes"));
-/// assert_eq!(nodes.places(), 65_537);
+/// assert_eq!(nodes.table_size(), 65_537);
 /// # Ok::<(), althing_ring::RingError>(())
 /// ```
 #[derive(Clone, Debug)]
-pub struct Maglev<Id, H = DefaultHash> {
+pub struct Maglev<Id, H = ImplicitHasher> {
     members: Vec<Member<Id>>,
     /// Index into `members` for each table entry.
     table: Vec<u32>,
@@ -60,8 +60,8 @@ impl<Id: crate::NodeName> Maglev<Id> {
     /// use althing_ring::{Maglev, Node};
     ///
     /// let nodes = |weight| Maglev::new([Node::new("a").weight(weight)]);
-    /// assert_eq!((nodes(1)?.places(), nodes(655)?.places()), (65_537, 65_537));
-    /// assert_eq!(nodes(656)?.places(), 131_101);
+    /// assert_eq!((nodes(1)?.table_size(), nodes(655)?.table_size()), (65_537, 65_537));
+    /// assert_eq!(nodes(656)?.table_size(), 131_101);
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```
     ///
@@ -70,7 +70,7 @@ impl<Id: crate::NodeName> Maglev<Id> {
     pub fn new<N: IntoNode<Id = Id>>(
         nodes: impl IntoIterator<Item = N>,
     ) -> Result<Self, RingError> {
-        Self::with(DefaultHash::default(), None, nodes)
+        Self::with_hasher(crate::RapidHash, None, nodes)
     }
 }
 
@@ -81,14 +81,14 @@ impl<Id: crate::NodeName, H: KeyHasher> Maglev<Id, H> {
     /// ```
     /// use althing_ring::{Maglev, RapidHash};
     ///
-    /// let nodes = Maglev::with(RapidHash, Some(1_000_000), ["a", "b"])?;
-    /// assert_eq!(nodes.places(), 1_000_003);
+    /// let nodes = Maglev::with_hasher(RapidHash, Some(1_000_000), ["a", "b"])?;
+    /// assert_eq!(nodes.table_size(), 1_000_003);
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```
     ///
     /// # Errors
     /// Fails on a duplicate id, too many nodes, or a table size above 16,777,216.
-    pub fn with<N: IntoNode<Id = Id>>(
+    pub fn with_hasher<N: IntoNode<Id = Id>>(
         hasher: H,
         size_min: Option<u32>,
         nodes: impl IntoIterator<Item = N>,
@@ -115,10 +115,10 @@ impl<Id, H> Maglev<Id, H> {
     /// Returns the number of table entries. Each uses four bytes.
     ///
     /// ```
-    /// assert_eq!(althing_ring::Maglev::new(["a"])?.places(), 65_537);
+    /// assert_eq!(althing_ring::Maglev::new(["a"])?.table_size(), 65_537);
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```
-    pub fn places(&self) -> usize {
+    pub fn table_size(&self) -> usize {
         self.table.len()
     }
 
@@ -208,8 +208,8 @@ mod tests {
         let nodes =
             (0..11_u32).map(|id| crate::Node::new(id).weight(if id == 0 { 9_999 } else { 1 }));
         let hasher = |bytes: &[u8]| bytes.iter().fold(7, |hash, byte| mix(hash ^ u64::from(*byte)));
-        let tight = Maglev::with(hasher, Some(11), nodes).expect("eleven nodes");
-        assert_eq!(tight.places(), 11);
+        let tight = Maglev::with_hasher(hasher, Some(11), nodes).expect("eleven nodes");
+        assert_eq!(tight.table_size(), 11);
         assert_eq!(tight.replicas_of(0, 11).len(), 11);
     }
 

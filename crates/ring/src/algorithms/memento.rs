@@ -13,7 +13,7 @@ use crate::error::RingError;
 use crate::hasher::KeyHasher;
 use crate::node::{IntoNode, Node};
 use crate::placement::Placement;
-use crate::ring::DefaultHash;
+use crate::ring::ImplicitHasher;
 
 /// MementoHash: supports adding and removing nodes in any order, with shares as even as random
 /// assignment. It stores only the node of each bucket and one entry per removed bucket.
@@ -38,7 +38,7 @@ use crate::ring::DefaultHash;
 /// **Invariant**: every bucket below `owners.len()` is either in `removed`, and its entry in
 /// `owners` is stale, or belongs to exactly one of `nodes`.
 #[derive(Clone, Debug)]
-pub struct Memento<Id, H = DefaultHash> {
+pub struct Memento<Id, H = ImplicitHasher> {
     /// Index into `ids` for each bucket.
     owners: Vec<u32>,
     ids: Vec<Option<Id>>,
@@ -84,7 +84,7 @@ impl<Id: crate::NodeName> Memento<Id> {
     pub fn new<N: IntoNode<Id = Id>>(
         nodes: impl IntoIterator<Item = N>,
     ) -> Result<Self, RingError> {
-        Self::with(DefaultHash::default(), nodes)
+        Self::with_hasher(crate::RapidHash, nodes)
     }
 }
 
@@ -94,13 +94,13 @@ impl<Id: crate::NodeName, H: KeyHasher> Memento<Id, H> {
     /// ```
     /// use althing_ring::{Memento, RapidHash};
     ///
-    /// assert!(Memento::with(RapidHash, ["a", "b"])?.owner("user:42").is_some());
+    /// assert!(Memento::with_hasher(RapidHash, ["a", "b"])?.owner("user:42").is_some());
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```
     ///
     /// # Errors
     /// Fails on a duplicate id, too many nodes, or a total weight above 16,777,216.
-    pub fn with<N: IntoNode<Id = Id>>(
+    pub fn with_hasher<N: IntoNode<Id = Id>>(
         hasher: H,
         nodes: impl IntoIterator<Item = N>,
     ) -> Result<Self, RingError> {

@@ -12,7 +12,7 @@ use crate::error::RingError;
 use crate::hasher::KeyHasher;
 use crate::node::IntoNode;
 use crate::placement::Placement;
-use crate::ring::DefaultHash;
+use crate::ring::ImplicitHasher;
 
 /// Probes per key. `1 + 1 / e` probes give a peak load of `1 + e` times the mean; here `e` is 0.05.
 const PROBES: u64 = 21;
@@ -40,7 +40,7 @@ const PROBED_REPLICAS_MAX: usize = 16;
 /// # Ok::<(), althing_ring::RingError>(())
 /// ```
 #[derive(Clone, Debug)]
-pub struct MultiProbe<Id, H = DefaultHash> {
+pub struct MultiProbe<Id, H = ImplicitHasher> {
     members: Vec<Member<Id>>,
     circle: Circle,
     hasher: H,
@@ -62,7 +62,7 @@ impl<Id: crate::NodeName> MultiProbe<Id> {
     pub fn new<N: IntoNode<Id = Id>>(
         nodes: impl IntoIterator<Item = N>,
     ) -> Result<Self, RingError> {
-        Self::with(DefaultHash::default(), nodes)
+        Self::with_hasher(crate::RapidHash, nodes)
     }
 }
 
@@ -72,13 +72,13 @@ impl<Id: crate::NodeName, H: KeyHasher> MultiProbe<Id, H> {
     /// ```
     /// use althing_ring::{MultiProbe, RapidHash};
     ///
-    /// assert!(MultiProbe::with(RapidHash, ["a", "b"])?.owner("user:42").is_some());
+    /// assert!(MultiProbe::with_hasher(RapidHash, ["a", "b"])?.owner("user:42").is_some());
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```
     ///
     /// # Errors
     /// Fails on a duplicate id, too many nodes, or a total weight above 1,048,576.
-    pub fn with<N: IntoNode<Id = Id>>(
+    pub fn with_hasher<N: IntoNode<Id = Id>>(
         hasher: H,
         nodes: impl IntoIterator<Item = N>,
     ) -> Result<Self, RingError> {

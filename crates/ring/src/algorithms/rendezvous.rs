@@ -13,7 +13,7 @@ use crate::error::RingError;
 use crate::hasher::KeyHasher;
 use crate::node::IntoNode;
 use crate::placement::Placement;
-use crate::ring::DefaultHash;
+use crate::ring::ImplicitHasher;
 
 /// Rendezvous hashing: shares are as even as random assignment, and a lookup takes time linear in
 /// the number of nodes.
@@ -31,7 +31,7 @@ use crate::ring::DefaultHash;
 /// # Ok::<(), althing_ring::RingError>(())
 /// ```
 #[derive(Clone, Debug)]
-pub struct Rendezvous<Id, H = DefaultHash> {
+pub struct Rendezvous<Id, H = ImplicitHasher> {
     members: Vec<Member<Id>>,
     /// `false` if all weights are equal, in which case scores need no logarithm.
     is_weighted: bool,
@@ -57,7 +57,7 @@ impl<Id: crate::NodeName> Rendezvous<Id> {
     pub fn new<N: IntoNode<Id = Id>>(
         nodes: impl IntoIterator<Item = N>,
     ) -> Result<Self, RingError> {
-        Self::with(DefaultHash::default(), nodes)
+        Self::with_hasher(crate::RapidHash, nodes)
     }
 }
 
@@ -67,13 +67,13 @@ impl<Id: crate::NodeName, H: KeyHasher> Rendezvous<Id, H> {
     /// ```
     /// use althing_ring::{RapidHash, Rendezvous};
     ///
-    /// assert!(Rendezvous::with(RapidHash, ["a", "b"])?.owner("user:42").is_some());
+    /// assert!(Rendezvous::with_hasher(RapidHash, ["a", "b"])?.owner("user:42").is_some());
     /// # Ok::<(), althing_ring::RingError>(())
     /// ```
     ///
     /// # Errors
     /// Fails on a duplicate id or too many nodes.
-    pub fn with<N: IntoNode<Id = Id>>(
+    pub fn with_hasher<N: IntoNode<Id = Id>>(
         hasher: H,
         nodes: impl IntoIterator<Item = N>,
     ) -> Result<Self, RingError> {

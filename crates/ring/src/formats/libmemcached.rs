@@ -51,7 +51,7 @@ mod tests {
             ("h:65536", None),
             ("h:", None),
         ] {
-            assert_eq!(super::hash_input(&Server::new(address)).as_deref(), name, "{address}");
+            assert_eq!(hash_input(&Server::new(address)).as_deref(), name, "{address}");
         }
     }
 }

@@ -64,7 +64,7 @@ mod tests {
             ("10.0.0.1:70000", None),
         ] {
             let server: Server = server.parse().expect(server);
-            assert_eq!(super::hash_input(&server).as_deref(), name, "{server}");
+            assert_eq!(hash_input(&server).as_deref(), name, "{server}");
         }
     }
 }

@@ -52,7 +52,7 @@ use crate::ring::Ring;
 /// # Ok(())
 /// # }
 /// ```
-pub struct Balance<Id, S, K, H = crate::ring::DefaultHash> {
+pub struct Balance<Id, S, K, H = crate::ring::ImplicitHasher> {
     ring: Ring<Id, H>,
     nodes: BTreeMap<Id, Endpoint<S>>,
     key: K,
@@ -297,8 +297,8 @@ impl<Id: NodeName, S, K, H: KeyHasher> Balance<Id, S, K, H> {
             ready(id).is_some_and(|endpoint| self.has_capacity(id, endpoint, working_weight))
         };
         // Requests that ended since `poll_ready` lower the bounds, so fall back to any ready node.
-        let free = self.ring.first_that(hash, |node| has_capacity(&node.id));
-        free.or_else(|| self.ring.first_that(hash, |node| ready(&node.id).is_some()))
+        let free = self.ring.find_node(hash, |node| has_capacity(&node.id));
+        free.or_else(|| self.ring.find_node(hash, |node| ready(&node.id).is_some()))
     }
 
     /// Returns the nodes that can retry a request that fails on `first`, in replica order: one

@@ -7,7 +7,7 @@ use tower_layer::Layer;
 use super::balance::Balance;
 use crate::hasher::KeyHasher;
 use crate::name::NodeName;
-use crate::ring::{DefaultHash, Ring};
+use crate::ring::{ImplicitHasher, Ring};
 
 /// A layer that turns a map from node ids to services into a [`Balance`].
 ///
@@ -26,7 +26,7 @@ use crate::ring::{DefaultHash, Ring};
 /// # Ok::<(), althing_ring::RingError>(())
 /// ```
 #[derive(Clone, Debug)]
-pub struct BalanceLayer<Id: Ord, K, H = DefaultHash> {
+pub struct BalanceLayer<Id: Ord, K, H = ImplicitHasher> {
     ring: Ring<Id, H>,
     key: K,
     slack_percent: u16,

@@ -74,7 +74,7 @@ proptest! {
     fn ring_matches_the_reference_model(
         (settings, hash, nodes) in (settings(), hash(), nodes()),
     ) {
-        let ring = Ring::with(settings, hash, nodes.iter().cloned()).expect("different ids");
+        let ring = Ring::with_hasher(settings, hash, nodes.clone()).expect("unique ids");
         assert_matches_model(&ring, settings, hash, &nodes);
     }
 
@@ -82,10 +82,10 @@ proptest! {
     fn changing_equals_building_bit_for_bit(
         (settings, hash, mut nodes, changes) in (settings(), hash(), nodes(), changes()),
     ) {
-        let mut ring = Ring::with(settings, hash, nodes.iter().cloned()).expect("different ids");
+        let mut ring = Ring::with_hasher(settings, hash, nodes.clone()).expect("unique ids");
         for change in changes {
             apply(&mut ring, &mut nodes, change);
-            let built = Ring::with(settings, hash, nodes.iter().cloned()).expect("different ids");
+            let built = Ring::with_hasher(settings, hash, nodes.clone()).expect("unique ids");
             prop_assert_eq!(&ring, &built);
             prop_assert!(ring.points().eq(built.points()));
         }
@@ -98,10 +98,11 @@ proptest! {
     ) {
         let mut shuffled = nodes.clone();
         shuffled.sort_by_key(|node| u64::from(node.id).wrapping_mul(order | 1));
-        let built = Ring::with(settings, hash, nodes).expect("different ids");
-        let mut grown = Ring::<u32, _>::with::<u32>(settings, hash, []).expect("an empty ring is valid");
+        let built = Ring::with_hasher(settings, hash, nodes).expect("unique ids");
+        let mut grown =
+            Ring::<u32, _>::with_hasher::<u32>(settings, hash, []).expect("an empty ring is valid");
         for node in shuffled {
-            grown.add(node).expect("different ids");
+            grown.add(node).expect("unique ids");
         }
         prop_assert!(grown.points().eq(built.points()));
         for probe in spread(50) {
@@ -113,7 +114,7 @@ proptest! {
     fn the_difference_names_every_hash_that_moves_and_no_other(
         (settings, hash, nodes, changes) in (settings(), hash(), nodes(), changes()),
     ) {
-        let before = Ring::with(settings, hash, nodes.iter().cloned()).expect("different ids");
+        let before = Ring::with_hasher(settings, hash, nodes.clone()).expect("unique ids");
         let (mut after, mut list) = (before.clone(), nodes);
         for change in changes {
             apply(&mut after, &mut list, change);
@@ -139,7 +140,7 @@ proptest! {
     fn ranges_cover_the_hash_space_and_match_owners(
         (settings, hash, nodes) in (settings(), hash(), nodes()),
     ) {
-        let ring = Ring::with(settings, hash, nodes).expect("different ids");
+        let ring = Ring::with_hasher(settings, hash, nodes).expect("unique ids");
         let mut next = Some(0);
         let mut previous = None;
         for owned in ring.ranges() {
@@ -158,7 +159,7 @@ proptest! {
     fn replicas_are_distinct_and_spread_over_domains(
         (settings, hash, nodes, count) in (settings(), hash(), nodes(), 0_usize..25),
     ) {
-        let ring = Ring::with(settings, hash, nodes).expect("different ids");
+        let ring = Ring::with_hasher(settings, hash, nodes).expect("unique ids");
         let live: Vec<_> = ring.nodes().filter(|node| node.weight > 0).collect();
         let kinds = |mut names: Vec<String>| { names.sort(); names.dedup(); names.len() };
         let zones = |of: &[&Node<u32>]| {

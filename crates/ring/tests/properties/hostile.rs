@@ -29,7 +29,7 @@ fn the_last_node_can_go_and_come_back() {
 fn a_node_without_weight_owns_nothing() {
     let ring = Ring::new([Node::new("a").weight(0), Node::new("b").weight(0)]).expect("two");
     assert_eq!((ring.len(), ring.live_nodes(), ring.owner("key")), (2, 0, None));
-    assert_eq!(Loads::new(25).place(&ring, "key"), Err(LoadsError::NoNodes));
+    assert_eq!(Loads::new(25).assign(&ring, "key"), Err(LoadsError::NoNodes));
     let ring = Ring::new([Node::new("a").weight(0), Node::new("b")]).expect("two");
     assert_eq!(ring.replicas("key", 2), [&"b"]);
     assert_eq!(ring.shares().map(|(_, share)| share).collect::<Vec<_>>(), [0.0, 1.0]);
@@ -54,7 +54,7 @@ fn a_hash_that_is_constant_gives_everything_to_the_smallest_id() {
     for position in [0, 1 << 20, 1 << 63, u64::MAX] {
         let nodes = || (0_u32..1_000).rev();
         let mut ring =
-            Ring::with(Settings::default(), constant(position), nodes()).expect("a ring");
+            Ring::with_hasher(Settings::default(), constant(position), nodes()).expect("a ring");
         assert_eq!(ring.owner("key"), Some(&0));
         assert_eq!(ring.owner_of(!position), Some(&0));
         assert_eq!(ring.replicas("key", 3), [&0, &1, &2]);
@@ -70,7 +70,7 @@ fn a_hash_that_is_constant_gives_everything_to_the_smallest_id() {
 #[test]
 fn clustered_points_stay_distinct() {
     let tiny = |bytes: &[u8]| RapidHash.hash_bytes(bytes) >> 20;
-    let ring = Ring::with(Settings::default(), tiny, 0_u32..1_000).expect("a ring");
+    let ring = Ring::with_hasher(Settings::default(), tiny, 0_u32..1_000).expect("a ring");
     let points: Vec<(u64, u32)> = ring.points().map(|(point, id)| (point, *id)).collect();
     for (key, &(point, id)) in points.iter().enumerate().filter(|(key, _)| key % 997 == 0) {
         let first = points.partition_point(|&(other, _)| other < point);

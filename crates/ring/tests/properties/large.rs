@@ -22,7 +22,7 @@ fn a_million_nodes_are_refused_with_many_points_and_served_with_few() {
     let refused = Ring::new(0..nodes).expect_err("160,000,000 points");
     assert_eq!(refused, RingError::TooManyPoints { needed: 160_000_000, max: 1 << 24 });
     let few = Settings::default().points_per_weight(4);
-    let mut ring = Ring::with(few, RapidHash, 0..nodes).expect("4,000,000 points");
+    let mut ring = Ring::with_hasher(few, RapidHash, 0..nodes).expect("4,000,000 points");
     let replicas = ring.replicas("key", 3);
     assert_eq!(replicas[0], ring.owner("key").expect("there are nodes"));
     let owner = *replicas[0];
@@ -36,8 +36,8 @@ fn more_nodes_than_there_are_slots_are_refused() {
     let one = Settings::default().points_per_weight(1);
     let max = Circle::SLOTS_MAX;
     let error = RingError::TooManyNodes { max };
-    assert_eq!(Ring::with(one, RapidHash, 0_u32..).expect_err("an endless iterator"), error);
-    let mut ring = Ring::with(one, RapidHash, 0..max as u32).expect("exactly the maximum");
+    assert_eq!(Ring::with_hasher(one, RapidHash, 0_u32..).expect_err("an endless iterator"), error);
+    let mut ring = Ring::with_hasher(one, RapidHash, 0..max as u32).expect("exactly the maximum");
     assert_eq!(ring.add(max as u32), Err(error));
     assert!(Circle::new([(0, max as u32)]).is_err());
 }

@@ -8,14 +8,14 @@ fn a_hot_key_fills_no_node_above_its_bound() {
         let ring = Ring::new((0_u32..50).map(|id| Node::new(id).weight(1 + id % 3))).expect("50");
         let mut loads = Loads::new(slack);
         for _ in 0..20_000 {
-            let node = *loads.place(&ring, "hot").expect("the bounds leave room for all");
-            assert!(loads.of(&node) <= loads.bound(&ring, &node));
+            let node = *loads.assign(&ring, "hot").expect("the bounds leave room for all");
+            assert!(loads.load(&node) <= loads.bound(&ring, &node));
         }
         for node in ring.nodes() {
             let share = 20_000.0 * f64::from(node.weight)
                 / f64::from((0..50).map(|id| 1 + id % 3).sum::<u32>());
             let bound = (share * (1.0 + f64::from(slack) / 100.0)).ceil() as u64;
-            assert!(loads.of(&node.id) <= bound, "{} > {bound}", loads.of(&node.id));
+            assert!(loads.load(&node.id) <= bound, "{} > {bound}", loads.load(&node.id));
         }
     }
 }
@@ -25,13 +25,13 @@ fn loads_outlive_a_change_of_the_ring_and_always_leave_room() {
     let mut ring = Ring::new(["a", "b", "c"]).expect("three");
     let mut loads = Loads::new(0);
     for _ in 0..30 {
-        loads.place(&ring, "hot").expect("there is room");
+        loads.assign(&ring, "hot").expect("there is room");
     }
-    assert!(["a", "b", "c"].iter().all(|node| loads.of(node) == 10));
+    assert!(["a", "b", "c"].iter().all(|node| loads.load(node) == 10));
     ring.remove("a").expect("it is there");
     ring.remove("b").expect("it is there");
     for _ in 0..30 {
-        assert_eq!(loads.place(&ring, "hot"), Ok(&"c"));
+        assert_eq!(loads.assign(&ring, "hot"), Ok(&"c"));
     }
     assert_eq!((loads.forget(&"a"), loads.total()), (10, 50));
     assert_eq!(loads.release(&"a"), Err(LoadsError::NothingToRelease));
@@ -42,7 +42,7 @@ fn find_node_tests_every_node_once() {
     for nodes in [1_u32, 5, 16, 17, 300] {
         let ring = Ring::new(0..nodes).expect("a ring");
         let mut tested = Vec::new();
-        let found = ring.first_that(7, |node| {
+        let found = ring.find_node(7, |node| {
             tested.push(node.id);
             false
         });

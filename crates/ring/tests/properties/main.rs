@@ -50,7 +50,7 @@ pub(crate) fn hash() -> impl Strategy<Value = Hash> {
 }
 
 pub(crate) fn settings() -> impl Strategy<Value = Settings> {
-    let bits = prop_oneof![Just(PointBits::ThirtyTwo), Just(PointBits::SixtyFour)];
+    let bits = prop_oneof![Just(PointBits::ThirtyTwo), Just(PointBits::FortyFour)];
     (1_u32..60, bits)
         .prop_map(|(points, bits)| Settings::default().points_per_weight(points).point_bits(bits))
 }

@@ -13,7 +13,7 @@ impl Model {
     pub(crate) fn new(settings: Settings, hasher: &impl KeyHasher, nodes: &[Node<u32>]) -> Self {
         let mask = match settings.point_bits {
             PointBits::ThirtyTwo => 0xffff_ffff_0000_0000,
-            PointBits::SixtyFour => 0xffff_ffff_fff0_0000,
+            PointBits::FortyFour => 0xffff_ffff_fff0_0000,
         };
         let mut nodes = nodes.to_vec();
         nodes.sort_by_key(|node| node.id);

@@ -99,7 +99,8 @@ fn key_counts_match_shares() {
 fn more_points_share_more_evenly() {
     let peak = |points: u32| {
         let settings = althing_ring::Settings::default().points_per_weight(points);
-        let ring = Ring::with(settings, althing_ring::RapidHash, 0_u32..100).expect("a ring");
+        let ring =
+            Ring::with_hasher(settings, althing_ring::RapidHash, 0_u32..100).expect("a ring");
         ring.shares().map(|(_, share)| share * 100.0).fold(0.0, f64::max)
     };
     let peaks = [10, 160, 2_560].map(peak);
