@@ -158,9 +158,9 @@ impl Setup {
             Postgres::connect("two", &self.servers[1].url()).await?,
         ];
         let log = self.folder.path().join(format!("{:x}", rand::random::<u64>()));
-        let opening = Transactions::with_log(format!("file:{}", log.display()));
-        let opening = opening.database(&databases[0]).database(&databases[1]);
-        Ok(Ours { transactions: opening.open().await?, databases })
+        let builder = Transactions::with_log(format!("file:{}", log.display()));
+        let builder = builder.database(&databases[0]).database(&databases[1]);
+        Ok(Ours { transactions: builder.open().await?, databases })
     }
 
     /// Runs transfers for `seconds`. Returns the results and the total number of transfers.
@@ -200,7 +200,7 @@ impl Setup {
         }
         let elapsed = start.elapsed();
         // Finish this run's background commits, so that they do not slow down the next run.
-        ours.transactions.settle(TEST_TIMEOUT).await;
+        ours.transactions.wait_idle(TEST_TIMEOUT).await;
         drop(ours);
         tokio::time::sleep(Duration::from_millis(300)).await;
         Ok((Figures::new(times, elapsed), count))
@@ -306,7 +306,7 @@ async fn atomic(ours: Ours, method: Method) -> Result<()> {
     .await?;
     let committed = transaction.commit().await?;
     if method == Method::WaitForAll {
-        committed.everywhere().await?;
+        committed.wait_for_all().await?;
     }
     Ok(())
 }

@@ -5,7 +5,9 @@ mod coordinator;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use althing::transaction::{Findings, MySql, Opening, Postgres, Protocol, Transactions};
+use althing::transaction::{
+    MySql, Postgres, Protocol, SweepReport, Transactions, TransactionsBuilder,
+};
 use mysql_async::prelude::Queryable as _;
 use tempfile::TempDir;
 use tokio_postgres::NoTls;
@@ -70,22 +72,22 @@ impl Bank {
     /// Opens a coordinator for both databases on the decision log `log`.
     pub async fn transactions(&self, log: &str) -> Transactions {
         let (postgres, mysql) = self.databases().await;
-        opening(log, &postgres, &mysql).open().await.unwrap_or_else(|error| panic!("{error}"))
+        builder(log, &postgres, &mysql).open().await.unwrap_or_else(|error| panic!("{error}"))
     }
 
     /// Sweeps until no branch is prepared or in doubt. Returns the last report.
     ///
     /// # Panics
     /// Panics if a branch is still prepared after [`TEST_TIMEOUT`].
-    pub async fn settle(&self, transactions: &Transactions) -> Findings {
+    pub async fn settle(&self, transactions: &Transactions) -> SweepReport {
         let began = Instant::now();
         loop {
-            let findings = transactions.sweep().await.unwrap_or_else(|error| panic!("{error}"));
+            let report = transactions.sweep().await.unwrap_or_else(|error| panic!("{error}"));
             let prepared = self.prepared().await;
-            if findings.doubts.is_empty() && prepared.is_empty() {
-                return findings;
+            if report.doubts.is_empty() && prepared.is_empty() {
+                return report;
             }
-            assert!(began.elapsed() < TEST_TIMEOUT, "{prepared:?} stay prepared: {findings:?}");
+            assert!(began.elapsed() < TEST_TIMEOUT, "{prepared:?} stay prepared: {report:?}");
             tokio::time::sleep(Duration::from_millis(50)).await;
         }
     }
@@ -164,11 +166,11 @@ impl Bank {
     }
 }
 
-fn opening(log: &str, postgres: &Postgres, mysql: &MySql) -> Opening {
+fn builder(log: &str, postgres: &Postgres, mysql: &MySql) -> TransactionsBuilder {
     Transactions::with_log(log)
         .database(postgres)
         .database(mysql)
-        .sweeps_every(Duration::from_millis(500))
+        .sweep_interval(Duration::from_millis(500))
 }
 
 /// Retries `work` until it succeeds, for example while a server starts.

@@ -30,8 +30,8 @@ async fn a_malformed_url_does_not_reveal_its_password() {
         }
     }
     refusal("host=db password=SECRET:1").await;
-    let opening = Transactions::with_log("etcd://app:SECRET@127.0.0.1:1/log");
-    assert!(!format!("{opening:?}").contains("SECRET"));
+    let builder = Transactions::with_log("etcd://app:SECRET@127.0.0.1:1/log");
+    assert!(!format!("{builder:?}").contains("SECRET"));
 }
 
 #[tokio::test]

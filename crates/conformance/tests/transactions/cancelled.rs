@@ -28,7 +28,7 @@ pub(crate) async fn a_cancelled_statement_affects_no_other_transaction(bank: Ban
     check(&bank, &pooled, &mut blocker, go_on).await;
 
     let pool = sqlx::MySqlPool::connect_lazy(&bank.mysql_url).expect("a URL");
-    let database = Database::of_pool("sqlx-mysql", &pool).await.expect("a database");
+    let database = Database::from_pool("sqlx-mysql", &pool).await.expect("a database");
     check(&bank, &database, &mut blocker, select).await;
 
     let mut own = Conn::from_url(&bank.mysql_url).await.expect("a server");
@@ -49,7 +49,7 @@ pub(crate) async fn a_cancelled_statement_affects_no_other_transaction(bank: Ban
     tokio::spawn(connection);
     check(&bank, &postgres, &mut blocker, select).await;
     let pool = sqlx::PgPool::connect_lazy(&bank.postgres_url).expect("a URL");
-    let database = Database::of_pool("sqlx-postgres", &pool).await.expect("a database");
+    let database = Database::from_pool("sqlx-postgres", &pool).await.expect("a database");
     check(&bank, &database, &mut blocker, select).await;
 }
 
@@ -61,8 +61,8 @@ async fn check<C: Connection>(
     blocker: &mut impl Connection,
     go_on: impl AsyncFn(&mut C),
 ) {
-    let opening = Transactions::with_log(bank.log(database.name())).database(database);
-    let transactions = opening.open().await.expect("a new log");
+    let builder = Transactions::with_log(bank.log(database.name())).database(database);
+    let transactions = builder.open().await.expect("a new log");
     for (goes_on, commits) in [(false, false), (false, true), (true, false), (true, true)] {
         let case = format!("{database:?}, goes on: {goes_on}, commits: {commits}");
         blocker.run("UPDATE accounts SET sum = id WHERE id < 3").await.expect("a reset");
@@ -90,7 +90,7 @@ async fn check<C: Connection>(
             let read = format!("SELECT sum FROM accounts WHERE id = {account} FOR UPDATE");
             assert_eq!(next[part].run(&read).await.expect(&case), [[balance]], "{case}");
         }
-        next.commit().await.expect(&case).everywhere().await.expect(&case);
+        next.commit().await.expect(&case).wait_for_all().await.expect(&case);
     }
 }
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use althing::transaction::{
-    Keys, Keyspace, Opening, Postgres, Protocol, Sqlite, Transaction, Transactions,
+    Keys, Keyspace, Postgres, Protocol, Sqlite, Transaction, Transactions, TransactionsBuilder,
 };
 use althing::{Error, ErrorKind};
 use althing_conformance::bank::{Bank, retry};
@@ -21,7 +21,7 @@ pub(crate) async fn a_file_decides_for_a_server(bank: Bank) {
     let file = &Sqlite::connect("notes", &url).await.unwrap_or_else(|error| panic!("{error}"));
     let own = &rusqlite::Connection::open(url.trim_start_matches("sqlite:")).expect("it exists");
     own.execute_batch("CREATE TABLE notes (id TEXT)").expect("the write succeeds");
-    let opening = Transactions::with_log(bank.log("file")).database(file);
+    let builder = Transactions::with_log(bank.log("file")).database(file);
     let write = async |transaction: &mut Transaction| {
         let id = transaction.id().to_string();
         let part = transaction.on(file).await?;
@@ -34,7 +34,7 @@ pub(crate) async fn a_file_decides_for_a_server(bank: Bank) {
             own.query_one("SELECT count(*) FROM notes WHERE id = ?", [id], |row| row.get(0));
         count == Ok(1)
     };
-    decides_for_a_server(&bank, opening, write, has).await;
+    decides_for_a_server(&bank, builder, write, has).await;
 
     // A manual COMMIT is detected and reported as an error.
     let transactions = Transactions::with_log(bank.log("by hand")).database(file);
@@ -49,7 +49,7 @@ pub(crate) async fn a_file_decides_for_a_server(bank: Bank) {
     );
     // A read-only branch cannot write, and the next branch can.
     let mut transaction = transactions.begin(Protocol::TwoPhase);
-    let part = transaction.reading(file).await.expect("the branch begins");
+    let part = transaction.on_read_only(file).await.expect("the branch begins");
     transaction[part].file().execute_batch("DELETE FROM notes").expect_err("it only reads");
     transaction.rollback().await;
     let mut transaction = transactions.begin(Protocol::TwoPhase);
@@ -61,7 +61,7 @@ pub(crate) async fn a_file_decides_for_a_server(bank: Bank) {
 pub(crate) async fn a_cluster_decides_for_a_server(bank: Bank) {
     let cluster = servers::althing("raft");
     let keyspace = &retry(async || Keyspace::connect("notes", &cluster.url()).await).await;
-    let opening = Transactions::with_log(bank.log("cluster")).keyspace(keyspace);
+    let builder = Transactions::with_log(bank.log("cluster")).keyspace(keyspace);
     let write = async |transaction: &mut Transaction| {
         let id = transaction.id().to_string();
         let part = transaction.on_keys(keyspace)?;
@@ -76,7 +76,7 @@ pub(crate) async fn a_cluster_decides_for_a_server(bank: Bank) {
         let found = transaction[part].get(id).await.unwrap_or_else(|error| panic!("{error}"));
         found.is_some()
     };
-    decides_for_a_server(&bank, opening, write, has).await;
+    decides_for_a_server(&bank, builder, write, has).await;
 
     // A commit fails if a key that it read has changed.
     for reads_only in [false, true] {
@@ -113,8 +113,8 @@ async fn a_write_between_read_and_decision_aborts(bank: &Bank, keyspace: &Keyspa
     tokio::spawn(connection);
     holder.batch_execute("SELECT pg_advisory_lock(7)").await.expect("the lock is free");
     let server = &retry(async || Postgres::connect("server", &bank.postgres.url()).await).await;
-    let opening = Transactions::with_log(bank.log("between")).keyspace(keyspace).database(server);
-    let transactions = opening.open().await.expect("a new log");
+    let builder = Transactions::with_log(bank.log("between")).keyspace(keyspace).database(server);
+    let transactions = builder.open().await.expect("a new log");
     let mut transaction = transactions.begin(Protocol::LastAgent);
     let id = transaction.id().to_string();
     let keys = transaction.on_keys(keyspace).expect("the keyspace is registered");
@@ -194,15 +194,15 @@ async fn commit_markers_expire_by_the_cluster_clock(
 /// message in turn. Both must end with the same writes.
 async fn decides_for_a_server(
     bank: &Bank,
-    opening: Opening,
+    builder: TransactionsBuilder,
     write: impl AsyncFn(&mut Transaction) -> Result<(), Error>,
     has: impl AsyncFn(&str) -> bool,
 ) {
     let proxy = Proxy::open(&bank.postgres.addresses()[0]).await;
     let url = bank.postgres.url_through(&[proxy.address().to_string()]);
     let server = &retry(async || Postgres::connect("server", &url).await).await;
-    let opening = opening.database(server).sweeps_every(Duration::from_millis(500));
-    let transactions = &opening.open().await.expect("a new log");
+    let builder = builder.database(server).sweep_interval(Duration::from_millis(500));
+    let transactions = &builder.open().await.expect("a new log");
     let work = async || {
         let mut transaction = transactions.begin(Protocol::TwoPhase);
         let id = transaction.id().to_string();

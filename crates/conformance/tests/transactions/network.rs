@@ -109,7 +109,7 @@ pub(crate) async fn at_each_message<T>(
         };
         tokio::select! {
             () = proxy.wait_until_cut() => {}
-            _ = transactions.settle(TEST_TIMEOUT) => {}
+            _ = transactions.wait_idle(TEST_TIMEOUT) => {}
         }
         let is_over = proxy.is_cut_pending();
         proxy.heal();
@@ -150,7 +150,7 @@ pub(crate) async fn a_paused_coordinator_decides_nothing_after_another_took_over
     let (postgres, mysql) = bank.databases().await;
     let moved = transfer(&second, (&postgres, &mysql), Decider::Log).await;
     moved.unwrap_or_else(|error| panic!("{error}"));
-    assert!(second.settle(TEST_TIMEOUT).await);
+    assert!(second.wait_idle(TEST_TIMEOUT).await);
     assert_eq!(bank.audit().await, 1);
 
     // The reverse case: the successor completes a decision that its predecessor has logged.

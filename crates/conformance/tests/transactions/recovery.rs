@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use althing::transaction::{
-    Connection, Database, Dialect, Outcome, Protocol, Refusal, Transactions,
+    Connection, Database, Dialect, Outcome, Protocol, StatementError, Transactions,
 };
 use althing_conformance::TEST_TIMEOUT;
 use althing_conformance::bank::{Bank, CoordinatorProcess, Decider, retry};
@@ -31,7 +31,7 @@ pub(crate) async fn outcomes_are_known_without_autocommit(bank: Bank) {
     let setting = transaction[part].run("SELECT @@autocommit + 0").await.expect("a response");
     assert_eq!(setting, [["0"]], "the session keeps its setting");
     let id = transaction.id();
-    transaction.commit().await.expect("a commit").everywhere().await.expect("a commit");
+    transaction.commit().await.expect("a commit").wait_for_all().await.expect("a commit");
     assert_eq!(transactions.outcome(id).await.expect("a response"), Outcome::Committed);
 }
 
@@ -66,8 +66,8 @@ pub(crate) async fn a_sweep_skips_a_transaction_that_began_during_it(bank: &Bank
         }) as _
     };
     let database = Database::open("gated", 4, dial).await.expect("a database");
-    let opening = Transactions::with_log(bank.log("gated")).database(&database);
-    let transactions = opening.sweeps_every(100 * TEST_TIMEOUT).open().await.expect("a new log");
+    let builder = Transactions::with_log(bank.log("gated")).database(&database);
+    let transactions = builder.sweep_interval(100 * TEST_TIMEOUT).open().await.expect("a new log");
     let pause = || tokio::time::sleep(Duration::from_millis(1));
     // Opening the database lists once, and so does the first background sweep.
     while gate.lists.load(Ordering::SeqCst) < 2 {
@@ -85,10 +85,10 @@ pub(crate) async fn a_sweep_skips_a_transaction_that_began_during_it(bank: &Bank
     while gate.commits.load(Ordering::SeqCst) < 2 {
         pause().await;
     }
-    let findings = sweep.await.expect("the log is readable");
+    let report = sweep.await.expect("the log is readable");
     gate.open.set(()).expect("it opens once");
-    assert_eq!(findings.committed, 0, "the sweep committed parts of a live transaction");
-    committed.everywhere().await.expect("both parts are committed");
+    assert_eq!(report.committed, 0, "the sweep committed parts of a live transaction");
+    committed.wait_for_all().await.expect("both parts are committed");
 }
 
 /// Counts lists of prepared transactions, and delays the first two commits until it opens.
@@ -105,7 +105,7 @@ struct Gated(Client, Arc<Gate>);
 impl Connection for Gated {
     const DIALECT: Dialect = Dialect::Postgres;
 
-    async fn run(&mut self, statements: &str) -> Result<Vec<Vec<String>>, Refusal> {
+    async fn run(&mut self, statements: &str) -> Result<Vec<Vec<String>>, StatementError> {
         let Self(client, gate) = self;
         if statements.starts_with("COMMIT") && gate.commits.fetch_add(1, Ordering::SeqCst) < 2 {
             gate.open.wait().await;

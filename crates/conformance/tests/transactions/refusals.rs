@@ -18,8 +18,8 @@ pub(crate) async fn exhausted_max_prepared_transactions_is_reported(bank: &Bank)
             async |name| retry(async || Postgres::connect(name, &server.url()).await).await;
         let (one, two) = (connect("one").await, connect("two").await);
         let (_, mysql) = bank.databases().await;
-        let opening = Transactions::with_log(bank.log(&setting)).database(&one).database(&two);
-        let transactions = opening.database(&mysql).open().await.expect("a new log");
+        let builder = Transactions::with_log(bank.log(&setting)).database(&one).database(&two);
+        let transactions = builder.database(&mysql).open().await.expect("a new log");
         let mut transaction = transactions.begin(Protocol::TwoPhase);
         for (database, table) in [(&one, "first"), (&two, "second")] {
             let part = transaction.on(database).await.expect("the branch begins");
@@ -41,7 +41,7 @@ pub(crate) async fn exhausted_max_prepared_transactions_is_reported(bank: &Bank)
         let insert = format!("INSERT INTO journal VALUES ('{id}', 0)");
         transaction[west].query_drop(&insert).await.expect("the write succeeds");
         let committed = transaction.commit().await.unwrap_or_else(|error| panic!("{error}"));
-        committed.everywhere().await.unwrap_or_else(|error| panic!("{error}"));
+        committed.wait_for_all().await.unwrap_or_else(|error| panic!("{error}"));
         // Keep the journals equal for the tests that share this bank.
         bank.in_postgres(&insert).await;
     }
@@ -84,14 +84,17 @@ pub(crate) async fn a_terminated_session_is_not_a_statement_error(bank: &Bank) {
 
 pub(crate) async fn non_durable_settings_are_reported(bank: &Bank) {
     let (postgres, mysql) = bank.databases().await;
-    assert_eq!([postgres.forgetful_settings(), mysql.forgetful_settings()], [&[] as &[String]; 2]);
+    assert_eq!(
+        [postgres.non_durable_settings(), mysql.non_durable_settings()],
+        [&[] as &[String]; 2]
+    );
     let server = servers::postgres_with(&["fsync=off"]).expect("the server is installed");
     let opened = retry(async || Postgres::connect("east", &server.url()).await).await;
-    assert_eq!(opened.forgetful_settings(), ["fsync"]);
+    assert_eq!(opened.non_durable_settings(), ["fsync"]);
     let options = ["--innodb-flush-log-at-trx-commit=2", "--log-bin", "--sync-binlog=0"];
     let server = servers::mysql_with(&options).expect("the server is installed");
     let opened = retry(async || MySql::connect("west", &server.url()).await).await;
-    assert_eq!(opened.forgetful_settings(), ["innodb_flush_log_at_trx_commit", "sync_binlog"]);
+    assert_eq!(opened.non_durable_settings(), ["innodb_flush_log_at_trx_commit", "sync_binlog"]);
 }
 
 pub(crate) async fn database_names_and_logs_are_validated(bank: &Bank) {

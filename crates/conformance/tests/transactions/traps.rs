@@ -6,8 +6,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use althing::transaction::{
-    Barrier, Connection, Database, DoubtKind, Findings, MySql, Outcome, Pooled, Postgres, Protocol,
-    SqliteConnection, Transaction, Transactions,
+    Barrier, Connection, Database, InDoubtReason, MySql, Outcome, Pooled, Postgres, Protocol,
+    SqliteConnection, SweepReport, Transaction, Transactions,
 };
 use althing::{Error, ErrorKind};
 use althing_conformance::TEST_TIMEOUT;
@@ -36,7 +36,7 @@ pub(crate) async fn money_is_moved_and_outcomes_are_known(bank: &Bank) {
         transaction[east].execute(&statement, &[]).await.expect("the write succeeds");
         transaction[west].query_drop(&statement).await.expect("the write succeeds");
         let committed = transaction.commit().await.unwrap_or_else(|error| panic!("{error}"));
-        committed.everywhere().await.unwrap_or_else(|error| panic!("{error}"));
+        committed.wait_for_all().await.unwrap_or_else(|error| panic!("{error}"));
         assert!(bank.has_transfer(&id.to_string()).await);
         assert_eq!(transactions.outcome(id).await.expect("a response"), Outcome::Committed);
     }
@@ -165,13 +165,13 @@ pub(crate) async fn a_branch_with_an_open_connection_stays_in_doubt(bank: &Bank)
     ] {
         owner.query_drop(statement).await.expect("the statement succeeds");
     }
-    let findings = transactions.sweep().await.expect("the sweep succeeds");
+    let report = transactions.sweep().await.expect("the sweep succeeds");
     let is_ours = |name: &str| name.contains(&id.to_string());
-    let doubt = findings.doubts.iter().find(|doubt| is_ours(&doubt.branch));
-    let doubt = doubt.unwrap_or_else(|| panic!("the branch was treated as resolved: {findings:?}"));
-    assert!(matches!(doubt.kind, DoubtKind::Unreachable(_)), "{doubt:?}");
+    let doubt = report.doubts.iter().find(|doubt| is_ours(&doubt.branch));
+    let doubt = doubt.unwrap_or_else(|| panic!("the branch was treated as resolved: {report:?}"));
+    assert!(matches!(doubt.kind, InDoubtReason::Unreachable(_)), "{doubt:?}");
     owner.disconnect().await.expect("it closes");
-    settled(&transactions, |findings| !findings.doubts.iter().any(|it| is_ours(&it.branch))).await;
+    settled(&transactions, |report| !report.doubts.iter().any(|it| is_ours(&it.branch))).await;
     assert!(!bank.prepared().await.iter().any(|name| is_ours(name)));
 }
 
@@ -183,8 +183,8 @@ pub(crate) async fn databases_on_one_server_are_distinguished(bank: &Bank) {
     let shop = MySql::connect("shop", &format!("{server}/shop")).await.expect("it exists");
     let (_, west) = bank.databases().await;
     let log = bank.log("one-server");
-    let opening = Transactions::with_log(log).database(&west).database(&shop);
-    let transactions = opening.open().await.expect("the test owns it");
+    let builder = Transactions::with_log(log).database(&west).database(&shop);
+    let transactions = builder.open().await.expect("the test owns it");
     let id = transactions.begin(Protocol::LastAgent).id();
     // Simulate a coordinator crash after the last agent has committed.
     let mut owner = mysql_async::Conn::from_url(bank.mysql.url()).await.expect("it exists");
@@ -247,8 +247,8 @@ pub(crate) async fn readers_leave_without_being_prepared(bank: &Bank) {
     let (postgres, mysql) = bank.databases().await;
     let mut transaction = transactions.begin(Protocol::TwoPhase);
     let (id, statement) = (transaction.id(), insert(&transaction));
-    let reader = transaction.reading(&mysql).await.expect("the branch begins");
-    let other = transaction.reading(&postgres).await.expect("the branch begins");
+    let reader = transaction.on_read_only(&mysql).await.expect("the branch begins");
+    let other = transaction.on_read_only(&postgres).await.expect("the branch begins");
     let writer = transaction.on(&postgres).await.expect("the branch begins");
     let sum: Option<i64> =
         transaction[reader].query_first("SELECT COUNT(*) FROM accounts").await.expect("it reads");
@@ -258,7 +258,7 @@ pub(crate) async fn readers_leave_without_being_prepared(bank: &Bank) {
     transaction[other].execute("SELECT 1", &[]).await.expect("it reads");
     transaction[writer].execute(&statement, &[]).await.expect("the write succeeds");
     let committed = transaction.commit().await.unwrap_or_else(|error| panic!("{error}"));
-    committed.everywhere().await.unwrap_or_else(|error| panic!("{error}"));
+    committed.wait_for_all().await.unwrap_or_else(|error| panic!("{error}"));
     assert!(bank.has_transfer(&id.to_string()).await);
 }
 
@@ -273,18 +273,18 @@ pub(crate) async fn a_lost_branch_is_reported_until_resolved(bank: &Bank) {
     bank.in_postgres(&format!("ROLLBACK PREPARED 'althing:{id}:1'")).await;
     let transactions = bank.transactions(&log).await;
     for _ in 0..2 {
-        let findings = transactions.sweep().await.expect("the sweep succeeds");
+        let report = transactions.sweep().await.expect("the sweep succeeds");
         let lost: Vec<_> =
-            findings.doubts.iter().filter(|doubt| doubt.kind == DoubtKind::Lost).collect();
-        assert_eq!(lost.len(), 1, "{findings:?}");
+            report.doubts.iter().filter(|doubt| doubt.kind == InDoubtReason::Lost).collect();
+        assert_eq!(lost.len(), 1, "{report:?}");
         assert_eq!((&*lost[0].database, &*lost[0].branch), ("east", &*format!("althing:{id}:1")));
     }
     // An operator repairs the data and marks the transaction as resolved.
     let row = bank.in_mysql(&format!("SELECT amount FROM journal WHERE id = '{id}'")).await;
     bank.in_postgres(&format!("INSERT INTO journal VALUES ('{id}', {})", row[0])).await;
     transactions.forget(id.parse().expect("a name"));
-    settled(&transactions, |findings| {
-        findings.doubts.iter().all(|doubt| doubt.kind != DoubtKind::Lost)
+    settled(&transactions, |report| {
+        report.doubts.iter().all(|doubt| doubt.kind != InDoubtReason::Lost)
     })
     .await;
 }
@@ -313,8 +313,8 @@ pub(crate) async fn sweeps_leave_live_transactions_alone(bank: &Bank) {
     }
     let mut sweeps = 0;
     while !tasks.is_empty() {
-        let findings = transactions.sweep().await.expect("the sweep succeeds");
-        assert_eq!(findings.rolled_back, 0, "{findings:?}");
+        let report = transactions.sweep().await.expect("the sweep succeeds");
+        assert_eq!(report.rolled_back, 0, "{report:?}");
         sweeps += 1;
         while let Some(done) = tasks.try_join_next() {
             done.expect("no panic").unwrap_or_else(|error| panic!("{error}"));
@@ -352,10 +352,10 @@ pub(crate) async fn a_log_resolves_nothing_but_its_own(bank: &Bank) {
     let id = coordinator.wait_until_halted().await;
     coordinator.kill();
     let other = bank.transactions(&bank.log("not-own")).await;
-    let findings = other.sweep().await.expect("the sweep succeeds");
-    let ours = findings.doubts.iter().filter(|doubt| doubt.branch.contains(&id));
-    let kinds: Vec<&DoubtKind> = ours.map(|doubt| &doubt.kind).collect();
-    assert_eq!(kinds, [&DoubtKind::Foreign; 2], "{findings:?}");
+    let report = other.sweep().await.expect("the sweep succeeds");
+    let ours = report.doubts.iter().filter(|doubt| doubt.branch.contains(&id));
+    let kinds: Vec<&InDoubtReason> = ours.map(|doubt| &doubt.kind).collect();
+    assert_eq!(kinds, [&InDoubtReason::Foreign; 2], "{report:?}");
     let transactions = bank.transactions(&log).await;
     settled(&transactions, |_| true).await;
     let began = std::time::Instant::now();
@@ -374,7 +374,7 @@ pub(crate) async fn a_hole_in_the_log_stops_everything(bank: &Bank) {
         let moved = transfer(&transactions, (&postgres, &mysql), Decider::Log).await;
         moved.unwrap_or_else(|error| panic!("{error}"));
     }
-    assert!(transactions.settle(TEST_TIMEOUT).await);
+    assert!(transactions.wait_idle(TEST_TIMEOUT).await);
     drop(transactions);
     let segment = newest_segment(&log);
     let file = std::fs::OpenOptions::new().write(true).open(segment).expect("it can be written");
@@ -415,8 +415,8 @@ pub(crate) async fn connections_of_other_pools_take_part(bank: &Bank) {
     let pooled: Database<Pooled<Lent>> =
         Database::open("pooled", 0, dial).await.expect("it exists");
     let own = Postgres::connect("own", &bank.postgres.url()).await.expect("it exists");
-    let opening = Transactions::with_log(bank.log("pooled")).database(&pooled).database(&own);
-    let transactions = opening.open().await.expect("a new log");
+    let builder = Transactions::with_log(bank.log("pooled")).database(&pooled).database(&own);
+    let transactions = builder.open().await.expect("a new log");
     let mut transaction = transactions.begin(Protocol::TwoPhase);
     let id = transaction.id();
     let (one, two) = (
@@ -428,7 +428,7 @@ pub(crate) async fn connections_of_other_pools_take_part(bank: &Bank) {
     let other = format!("INSERT INTO journal VALUES ('{id}-2', 0)");
     transaction[two].execute(&other, &[]).await.expect("the write succeeds");
     let committed = transaction.commit().await.unwrap_or_else(|error| panic!("{error}"));
-    committed.everywhere().await.unwrap_or_else(|error| panic!("{error}"));
+    committed.wait_for_all().await.unwrap_or_else(|error| panic!("{error}"));
     assert!(bank.has_transfer(&format!("{id}-2")).await);
 
     // A dropped transaction returns its connection to the pool with no transaction open.
@@ -450,10 +450,10 @@ pub(crate) async fn connections_of_other_pools_take_part(bank: &Bank) {
 pub(crate) async fn databases_of_sqlx_take_part(bank: &Bank) {
     let east = sqlx::PgPool::connect_lazy(&bank.postgres.url()).expect("a URL");
     let west = sqlx::MySqlPool::connect_lazy(&bank.mysql.url()).expect("a URL");
-    let east = Database::of_pool("east", &east).await.unwrap_or_else(|error| panic!("{error}"));
-    let west = Database::of_pool("west", &west).await.unwrap_or_else(|error| panic!("{error}"));
-    let opening = Transactions::with_log(bank.log("sqlx")).database(&east).database(&west);
-    let transactions = opening.open().await.expect("a new log");
+    let east = Database::from_pool("east", &east).await.unwrap_or_else(|error| panic!("{error}"));
+    let west = Database::from_pool("west", &west).await.unwrap_or_else(|error| panic!("{error}"));
+    let builder = Transactions::with_log(bank.log("sqlx")).database(&east).database(&west);
+    let transactions = builder.open().await.expect("a new log");
     for is_whole in [true, false] {
         let mut transaction = transactions.begin(Protocol::TwoPhase);
         let (id, statement) = (transaction.id(), insert(&transaction));
@@ -466,7 +466,7 @@ pub(crate) async fn databases_of_sqlx_take_part(bank: &Bank) {
             twice.expect_err("it is there already");
         }
         match transaction.commit().await {
-            Ok(committed) => committed.everywhere().await.expect("both are there"),
+            Ok(committed) => committed.wait_for_all().await.expect("both are there"),
             Err(error) => assert!(!is_whole && error.kind() == ErrorKind::Aborted, "{error}"),
         }
         assert_eq!(bank.has_transfer(&id.to_string()).await, is_whole);
@@ -534,14 +534,14 @@ async fn enter_in_any_order<C: Connection>(connection: &mut C) {
 }
 
 /// Sweeps until the report satisfies `is_so`.
-async fn settled(transactions: &Transactions, is_so: impl Fn(&Findings) -> bool) {
+async fn settled(transactions: &Transactions, is_so: impl Fn(&SweepReport) -> bool) {
     let began = std::time::Instant::now();
     loop {
-        let findings = transactions.sweep().await.expect("the sweep succeeds");
-        if is_so(&findings) {
+        let report = transactions.sweep().await.expect("the sweep succeeds");
+        if is_so(&report) {
             return;
         }
-        assert!(began.elapsed() < TEST_TIMEOUT, "timed out sweeping: {findings:?}");
+        assert!(began.elapsed() < TEST_TIMEOUT, "timed out sweeping: {report:?}");
         tokio::time::sleep(Duration::from_millis(50)).await;
     }
 }
