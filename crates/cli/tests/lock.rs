@@ -28,7 +28,7 @@ struct Holder {
 
 impl Holder {
     fn start(system: &System, ttl: &str, script: &str) -> Self {
-        let lock = system.start(&["lock", "job", "--ttl", ttl, "--", "sh", "-c", script]);
+        let lock = system.start(&["lock", "job", "--lease", ttl, "--", "sh", "-c", script]);
         let command = lock.line().parse().ok().and_then(Pid::from_raw).expect("a number");
         let token = lock.line().parse().expect("a number");
         let lease = lock.line();
