@@ -32,7 +32,7 @@ fn step(points: u32) -> Step {
     let build = |set: u32| {
         let settings = Settings::default().points_per_weight(points);
         let nodes = (0..NODES).map(|node| set * 1_000_000 + node);
-        Ring::with(settings, RapidHash, nodes).expect("the node numbers are distinct")
+        Ring::with_hasher(settings, RapidHash, nodes).expect("the node numbers are distinct")
     };
     let (mut peak, mut deviation) = (0.0, 0.0);
     for set in 1..=SETS {
