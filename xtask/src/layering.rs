@@ -33,7 +33,8 @@ const ORDER: &[(&[&str], &[&str])] = &[
         &["althing-sim", "althing-node"],
     ),
     (&["althing-etcd-api"], &["althing-node", "althing-etcd-client"]),
-    (&["althing-node", "althing-etcd-client"], &["althing"]),
+    (&["althing-node", "althing-etcd-client", "althing-engine-api"], &["althing-engines"]),
+    (&["althing-engines"], &["althing"]),
     (&["althing-node", "althing", "althing-sim"], &["althing-cli"]),
     (&["althing", "althing-ring", "althing-testbed"], &["althing-conformance"]),
     // The command's tests and examples use the conformance crate's servers.

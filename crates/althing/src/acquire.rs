@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use althing_engine_api::boxed;
 use futures_util::future::{BoxFuture, FutureExt as _};
 use tokio::time::timeout;
 use tracing::Instrument as _;
@@ -15,7 +16,7 @@ use crate::engine::{Access, Claim, Resource};
 use crate::guard::Guard;
 use crate::last_error::{LastError, warn_if_persistent};
 use crate::session::{LeaseSettings, Session};
-use crate::{Error, ErrorKind, boxed, clock, observe, owner};
+use crate::{Error, ErrorKind, clock, observe, owner};
 
 /// A request for a lock, permit, leadership or group membership. Await it to get a [`Guard`].
 ///

@@ -3,10 +3,10 @@
 use std::num::NonZeroU32;
 use std::sync::Arc;
 
+use crate::EngineUrl;
 use crate::client::Client;
 use crate::engine::{Engine, Guarantees, Kind, Member, Resource, Weakness};
-use crate::url::EngineUrl;
-use crate::{Barrier, Election, Error, ErrorKind, Group, Kv, Lock, RwLock, Semaphore, engines};
+use crate::{Barrier, Election, Error, ErrorKind, Group, Kv, Lock, RwLock, Semaphore};
 
 /// A connection to an engine, from which all primitives are created. Clones share the connection.
 ///
@@ -49,7 +49,7 @@ impl Althing {
     /// If called outside a tokio runtime.
     pub async fn connect_with(mut url: EngineUrl) -> Result<Self, Error> {
         let accepted = url.take("accept").unwrap_or_default();
-        let engine = engines::open(&mut url).await?;
+        let engine = althing_engines::open(&mut url).await?;
         check_weaknesses(engine.guarantees(), &accepted)?;
         Ok(Self::with_engine(engine))
     }

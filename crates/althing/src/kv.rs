@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::stream::{self, BoxStream};
 
@@ -99,47 +98,6 @@ impl Kv {
     /// Returns a watch on the entries whose keys start with `prefix`.
     pub fn watch(&self, prefix: &str) -> KvWatch {
         KvWatch { client: self.client.clone(), prefix: prefix.to_owned(), known: None }
-    }
-}
-
-impl Write {
-    /// Creates an unconditional put.
-    pub fn put(key: impl Into<String>, value: impl AsRef<[u8]>) -> Self {
-        let value = Some(value.as_ref().to_vec());
-        Self { key: key.into(), value, condition: Condition::Any, ttl: None }
-    }
-
-    /// Creates an unconditional delete.
-    pub fn delete(key: impl Into<String>) -> Self {
-        Self { key: key.into(), value: None, condition: Condition::Any, ttl: None }
-    }
-
-    /// Applies the write only if the key does not exist.
-    #[must_use]
-    pub fn if_absent(mut self) -> Self {
-        self.condition = Condition::Absent;
-        self
-    }
-
-    /// Applies the write only if the entry has this revision.
-    #[must_use]
-    pub fn if_revision(mut self, revision: u64) -> Self {
-        self.condition = Condition::Revision(revision);
-        self
-    }
-
-    /// Makes the entry expire after `ttl`.
-    #[must_use]
-    pub fn ttl(mut self, ttl: Duration) -> Self {
-        self.ttl = Some(ttl);
-        self
-    }
-
-    /// Former name of [`Self::ttl`].
-    #[deprecated(since = "0.1.0", note = "use `ttl`")]
-    #[must_use]
-    pub fn for_only(self, ttl: Duration) -> Self {
-        self.ttl(ttl)
     }
 }
 

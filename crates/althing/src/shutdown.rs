@@ -3,11 +3,11 @@
 //! A dropped guard is released by a background task. At the end of `main` the runtime cancels that
 //! task, and other clients would have to wait for the lease to expire.
 
-use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use althing_engine_api::shutdown::IS_COMPLETING;
 use futures_util::future::join_all;
 use tokio::runtime::{Builder, Handle};
 use tokio::task::AbortHandle;
@@ -17,12 +17,6 @@ use crate::engine::{Claim, ClaimId, Engine};
 
 /// Maximum time that the releases of one lease delay a shutdown.
 const DELAY_MAX: Duration = Duration::from_secs(2);
-
-thread_local! {
-    /// Whether this thread completes releases during a shutdown. The runtime that waits for the
-    /// thread drives no connections.
-    pub(crate) static IS_COMPLETING: Cell<bool> = const { Cell::new(false) };
-}
 
 /// The background releases of one lease that have not finished.
 #[derive(Debug)]

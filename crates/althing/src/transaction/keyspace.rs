@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use althing_engines::etcd::optimistic::{self, Changes};
 use async_trait::async_trait;
 
 use super::branch::{BranchResult, Participant};
@@ -13,7 +14,6 @@ use super::connection::StatementError;
 use super::database::{Decider, Prepared, Resolver, check_name};
 use super::dialect::ONE_UNPREPARED_WRITER_HINT;
 use super::id::{BranchId, TransactionId};
-use crate::engines::etcd::optimistic::{self, Changes};
 use crate::{Error, ErrorKind};
 
 /// The keyspace of an Althing or etcd cluster. Clones share its connections.

@@ -1,11 +1,8 @@
 //! Built-in connection factories for PostgreSQL and MySQL. Other drivers and pools use
 //! [`Database::open`].
 
-use std::sync::Arc;
-
 use super::database::Database;
 use crate::Error;
-use crate::url::EngineUrl;
 
 /// Maximum idle connections per database.
 const IDLE_MAX: usize = 128;
@@ -22,13 +19,7 @@ impl Postgres {
     /// # Errors
     /// The URL is invalid, or [`Database::open`] fails.
     pub async fn connect(name: &str, url: &str) -> Result<Self, Error> {
-        let mut url: EngineUrl = url.parse()?;
-        let (server, _) = crate::engines::postgres::server(&mut url)?;
-        let server = Arc::new(server);
-        let dial = move || {
-            let server = server.clone();
-            Box::pin(async move { server.connect_for_transactions().await }) as _
-        };
+        let dial = althing_engines::postgres::connector(&mut url.parse()?)?;
         Self::open(name, IDLE_MAX, dial).await
     }
 }
@@ -45,13 +36,7 @@ impl MySql {
     /// # Errors
     /// The URL is invalid, or [`Database::open`] fails.
     pub async fn connect(name: &str, url: &str) -> Result<Self, Error> {
-        use crate::engines::sql::Driver as _;
-
-        let server = Arc::new(crate::engines::mysql::MySql::new(&mut url.parse()?)?.plain());
-        let dial = move || {
-            let server = server.clone();
-            Box::pin(async move { server.connect().await }) as _
-        };
+        let dial = althing_engines::mysql::connector(&mut url.parse()?)?;
         Self::open(name, IDLE_MAX, dial).await
     }
 }

@@ -2,6 +2,7 @@
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use althing_engines::sqlite::path_of;
 use async_trait::async_trait;
 use rusqlite::fallible_iterator::FallibleIterator as _;
 use rusqlite::types::ValueRef;
@@ -10,8 +11,7 @@ use rusqlite::{Batch, Connection as File, ErrorCode, Statement};
 use super::connection::{Connection, StatementError};
 use super::database::Database;
 use super::dialect::Dialect;
-use crate::engines::sqlite::path_of;
-use crate::url::EngineUrl;
+use crate::EngineUrl;
 use crate::{Error, ErrorKind};
 
 /// A SQLite database file.

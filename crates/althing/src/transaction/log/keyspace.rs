@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use althing_engines::etcd::fenced_range::{FencedRange, WRITES_MAX};
 use async_trait::async_trait;
 use tokio::sync::{mpsc, oneshot};
 
 use super::{BranchDatabases, DecisionLog, await_flush};
-use crate::engines::etcd::fenced_range::{FencedRange, WRITES_MAX};
+use crate::EngineUrl;
 use crate::transaction::id::TransactionId;
-use crate::url::EngineUrl;
 use crate::{Error, ErrorKind};
 
 /// Maximum requests queued for the writer task.

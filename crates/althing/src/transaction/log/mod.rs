@@ -16,7 +16,7 @@ use tokio::time::timeout;
 
 use super::database::REQUEST_TIMEOUT;
 use super::id::TransactionId;
-use crate::url::EngineUrl;
+use crate::EngineUrl;
 use crate::{Error, ErrorKind};
 
 /// Maps each branch number of a transaction to the name of its database.

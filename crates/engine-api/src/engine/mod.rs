@@ -1,0 +1,165 @@
+//! The interface that an engine implements to support every primitive.
+//!
+//! An engine keeps a **wait queue** for each [`Resource`]. A [`Claim`] joins the end of the queue
+//! as a [`Member`] and gets a [`Token`] greater than that of every earlier member. Each member is
+//! attached to a [`Lease`]. It is removed when it leaves, or when the lease expires without
+//! renewal.
+//!
+//! All primitives follow from that. The first member holds the lock or leads the election, the
+//! first three hold a semaphore with three permits, and all members form a group. [`Access`] alone
+//! decides which members block a claim. A member's token is its fencing token.
+//!
+//! An engine also stores [`Entries`]: keys with a value and a revision.
+//!
+//! An engine only answers requests and does not track which claims are admitted. The crate retries
+//! requests, renews leases and cleans up after cancelled callers, for all engines.
+
+mod access;
+mod claim;
+mod entry;
+mod guarantees;
+mod resource;
+
+pub use access::{Access, QueuePosition};
+pub use claim::{Claim, ClaimId, Lease};
+pub use entry::{Condition, Entry, Write, Written};
+pub use guarantees::{Durability, Guarantees, Reach, Wakes, Weakness};
+#[doc(hidden)]
+pub use resource::check_name;
+pub use resource::{Kind, Member, Resource, Token};
+
+use std::fmt;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use futures_util::future::BoxFuture;
+
+use crate::Error;
+
+// A trait has no alias that can be deprecated, so its former name is only hidden.
+#[doc(hidden)]
+pub use WaitQueues as Lines;
+
+/// Former name of [`Resource`].
+#[deprecated(since = "0.1.0", note = "use `Resource`")]
+pub type Line = Resource;
+
+/// Former name of [`Member`].
+#[deprecated(since = "0.1.0", note = "use `Member`")]
+pub type Place = Member;
+
+/// Former name of [`QueuePosition`].
+#[deprecated(since = "0.1.0", note = "use `QueuePosition`")]
+pub type Standing = QueuePosition;
+
+/// A backend that stores wait queues and key-value entries: a server, a file or memory.
+///
+/// The `althing-conformance` suite tests an implementation.
+pub trait Engine: WaitQueues + Entries + fmt::Debug + Send + Sync + 'static {
+    /// Returns the engine's guarantees, including the weaknesses found when connecting.
+    fn guarantees(&self) -> &Guarantees;
+
+    /// Returns how often a connection has broken. After a break, the engine may reach a failover
+    /// server that lacks the latest writes.
+    fn breaks(&self) -> u64 {
+        0
+    }
+
+    /// Waits, at most a few seconds, until the engine's in-process server has stopped. That server
+    /// stops when the last reference to the engine is dropped.
+    fn stopped(&self) -> BoxFuture<'static, ()> {
+        Box::pin(std::future::ready(()))
+    }
+}
+
+/// Leases and the wait queues of resources.
+///
+/// Each call is one request and one response. It fails with
+/// [`ErrorKind::Unknown`](crate::ErrorKind::Unknown) if no response arrives in reasonable time.
+/// Only [`gone`](Self::gone) and [`changed`](Self::changed) may wait indefinitely. Any call may be
+/// cancelled at any point and repeated.
+#[async_trait]
+pub trait WaitQueues: Send + Sync {
+    /// Grants a lease. The engine may adjust `ttl`; the result has the actual duration.
+    async fn grant(&self, ttl: Duration) -> Result<Lease, Error>;
+
+    /// Restarts the lease's TTL, from no earlier than this call. Returns `false` if the lease has
+    /// expired or was revoked, which is final.
+    async fn renew(&self, lease: &Lease) -> Result<bool, Error>;
+
+    /// Revokes a lease and removes its members. Succeeds if the lease no longer exists.
+    async fn revoke(&self, lease: &Lease) -> Result<(), Error>;
+
+    /// Appends the claim to its wait queue. A repeated call returns the same member. Returns
+    /// `None`, and leaves no member, if the claim is blocked and does not wait.
+    ///
+    /// # Errors
+    /// [`ErrorKind::Lost`](crate::ErrorKind::Lost) if the lease no longer exists.
+    async fn enter(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error>;
+
+    /// Returns the claim's queue position, or `None` if it is not in the queue.
+    async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error>;
+
+    /// Waits until one of these members is removed, for any reason. Returns immediately if one is
+    /// already missing. May return spuriously, but not in a tight loop.
+    async fn gone(&self, resource: &Resource, members: &[Token]) -> Result<(), Error>;
+
+    /// Returns whether members of this resource are removed when their connection closes. If so, no
+    /// other server knows them, and [`is_gone`](Self::is_gone) reports their removal.
+    fn ends_with_connection(&self, _line: &Resource) -> bool {
+        false
+    }
+
+    /// Returns whether the claim is known to be removed, without a request to the server.
+    fn is_gone(&self, _claim: &Claim) -> bool {
+        false
+    }
+
+    /// Removes the claim from its queue. Returns `false` if it was not there.
+    async fn leave(&self, claim: &Claim) -> Result<bool, Error>;
+
+    /// Returns whether the server retains every claim ID and slows down as they accumulate. If so,
+    /// new claims reuse the IDs of finished ones.
+    fn remembers_names(&self) -> bool {
+        false
+    }
+
+    /// Replaces the claim's payload. Returns `false` if the claim is not in the queue.
+    async fn say(&self, claim: &Claim, payload: &[u8]) -> Result<bool, Error>;
+
+    /// Returns the claim's key or node path on the server, if it has one, for inspection or
+    /// conditional writes.
+    ///
+    /// If the engine [remembers IDs](Self::remembers_names), a later member may have the same key,
+    /// so a condition must also compare the token.
+    fn key(&self, _claim: &Claim) -> Option<String> {
+        None
+    }
+
+    /// Returns all members of a resource, in queue order.
+    async fn places(&self, resource: &Resource) -> Result<Vec<Member>, Error>;
+
+    /// Waits until the members or their payloads differ from `known`. May return spuriously, like
+    /// [`WaitQueues::gone`].
+    async fn changed(&self, resource: &Resource, known: &[Member]) -> Result<(), Error>;
+
+    /// Returns all resources that have a member, sorted by kind and name.
+    async fn lines(&self) -> Result<Vec<Resource>, Error>;
+}
+
+/// An engine's key-value store.
+#[async_trait]
+pub trait Entries: Send + Sync {
+    /// Returns the entry of `key`, or `None` if it does not exist.
+    async fn read(&self, key: &str) -> Result<Option<Entry>, Error>;
+
+    /// Returns the entries whose keys start with `prefix`, sorted by key bytes.
+    async fn list(&self, prefix: &str) -> Result<Vec<Entry>, Error>;
+
+    /// Writes or deletes an entry, if its condition holds.
+    async fn write(&self, write: &Write) -> Result<Written, Error>;
+
+    /// Waits until the entries under `prefix` differ from `known`. May return spuriously, like
+    /// [`WaitQueues::gone`].
+    async fn altered(&self, prefix: &str, known: &[Entry]) -> Result<(), Error>;
+}

@@ -1,0 +1,160 @@
+//! The crate's error type.
+
+use std::error::Error as StdError;
+use std::fmt;
+use std::sync::Arc;
+
+/// An error with a kind, a message, an optional hint and an optional source.
+///
+/// It has the size of a pointer, which keeps results small.
+#[derive(Clone)]
+pub struct Error(Box<Report>);
+
+#[derive(Clone)]
+struct Report {
+    kind: ErrorKind,
+    message: String,
+    hint: Option<String>,
+    source: Option<Arc<dyn StdError + Send + Sync>>,
+}
+
+/// The category of an error, which shows whether the operation took effect and whether to retry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[non_exhaustive]
+pub enum ErrorKind {
+    /// The URL, a name or an option is invalid. Nothing was attempted.
+    Input,
+    /// The engine does not support the operation, or this build lacks the engine. Nothing was
+    /// attempted.
+    Unsupported,
+    /// A server setting would break the engine's guarantees. Nothing was done.
+    Unsafe,
+    /// Authentication failed or permission was denied. Nothing was done.
+    Denied,
+    /// No server could be reached. Nothing was done.
+    Unreachable,
+    /// No response arrived, so the operation may or may not have taken effect.
+    Unknown,
+    /// Another client held the resource for the whole wait. Nothing was acquired.
+    Busy,
+    /// The lock or other claim was lost.
+    Lost,
+    /// The transaction was rolled back or never ran. It had no effect.
+    Aborted,
+    /// The server failed, for example with a full disk, a missing table or an incompatible version.
+    Server,
+}
+
+impl Error {
+    /// Creates an error. `message` is one sentence without a final period.
+    pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
+        Self(Box::new(Report { kind, message: message.into(), hint: None, source: None }))
+    }
+
+    /// Adds advice on what to do next. [`Error::next_step`] returns it.
+    #[must_use]
+    pub fn with_hint(mut self, hint: impl Into<String>) -> Self {
+        self.0.hint = Some(hint.into());
+        self
+    }
+
+    /// Former name of [`Self::with_hint`].
+    #[deprecated(since = "0.1.0", note = "use `with_hint`")]
+    #[must_use]
+    pub fn hint(self, hint: impl Into<String>) -> Self {
+        self.with_hint(hint)
+    }
+
+    /// Adds the underlying error. [`StdError::source`] returns it.
+    #[must_use]
+    pub fn with_source(mut self, source: impl StdError + Send + Sync + 'static) -> Self {
+        self.0.source = Some(Arc::new(source));
+        self
+    }
+
+    /// Former name of [`Self::with_source`].
+    #[deprecated(since = "0.1.0", note = "use `with_source`")]
+    #[must_use]
+    pub fn caused_by(self, source: impl StdError + Send + Sync + 'static) -> Self {
+        self.with_source(source)
+    }
+
+    /// Replaces the kind.
+    #[doc(hidden)]
+    pub fn with_kind(mut self, kind: ErrorKind) -> Self {
+        self.0.kind = kind;
+        self
+    }
+
+    /// Returns the category of the error.
+    pub const fn kind(&self) -> ErrorKind {
+        self.0.kind
+    }
+
+    /// Returns the message, without the hint.
+    pub fn message(&self) -> &str {
+        &self.0.message
+    }
+
+    /// Returns the hint on what to do next, if there is one.
+    pub fn next_step(&self) -> Option<&str> {
+        self.0.hint.as_deref()
+    }
+
+    /// Returns whether a retry may succeed: the kind is [`ErrorKind::Unreachable`] or
+    /// [`ErrorKind::Unknown`].
+    pub const fn is_transient(&self) -> bool {
+        matches!(self.0.kind, ErrorKind::Unreachable | ErrorKind::Unknown)
+    }
+
+    /// Returns whether another client holds the resource ([`ErrorKind::Busy`]).
+    pub const fn is_busy(&self) -> bool {
+        matches!(self.0.kind, ErrorKind::Busy)
+    }
+
+    /// Returns whether the lock or other claim was lost ([`ErrorKind::Lost`]).
+    pub const fn is_lost(&self) -> bool {
+        matches!(self.0.kind, ErrorKind::Lost)
+    }
+}
+
+/// Prints the message and the hint in parentheses. The cause is left to [`StdError::source`].
+impl fmt::Display for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.0.message)?;
+        self.0.hint.as_ref().map_or(Ok(()), |hint| write!(f, " ({hint})"))
+    }
+}
+
+/// Prints the message, a `cause:` line for each underlying error, and the hint in a `try:` line.
+/// This is the output when `main` returns the error. The alternate form `{:#?}` prints all fields.
+impl fmt::Debug for Error {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Report { kind, message, hint, source } = &*self.0;
+        if f.alternate() {
+            return f
+                .debug_struct("Error")
+                .field("kind", kind)
+                .field("message", message)
+                .field("hint", hint)
+                .field("source", source)
+                .finish();
+        }
+        let mut text = message.clone();
+        for cause in std::iter::successors(self.source(), |&cause| cause.source()) {
+            // Many errors already quote their source in their own message.
+            let cause = cause.to_string();
+            if !text.contains(&cause) {
+                text = format!("{text}\ncause: {cause}");
+            }
+        }
+        f.write_str(&text)?;
+        hint.as_ref().map_or(Ok(()), |hint| write!(f, "\ntry:   {hint}"))
+    }
+}
+
+impl StdError for Error {
+    fn source(&self) -> Option<&(dyn StdError + 'static)> {
+        self.0.source.as_ref().map(|source| &**source as &(dyn StdError + 'static))
+    }
+}

@@ -1,0 +1,14 @@
+//! The contract between the `althing` crate and its engines: the [`engine`] traits, errors and
+//! URLs.
+//!
+//! Programs depend on `althing`, which re-exports these items.
+
+pub mod boxed;
+pub mod clock;
+pub mod engine;
+mod error;
+pub mod shutdown;
+mod url;
+
+pub use error::{Error, ErrorKind};
+pub use url::{EngineUrl, Host};

@@ -1,0 +1,251 @@
+//! The engine `althing://embedded`: an Althing node that runs inside this process.
+//!
+//! `althing://embedded?data=FOLDER` is a durable single-node cluster that needs no other program.
+//! With `name` and `members`, each process of an application is one member. While a majority is
+//! running, these processes can lock, elect and read, and no acknowledged write is lost.
+//!
+//! Options:
+//! - `data`: the folder for the log and snapshots. Required, because a member that loses its state
+//!   endangers the others.
+//! - `members`: the initial members, `a=10.0.0.1:2380,b=10.0.0.2:2380,c=10.0.0.3:2380`, identical
+//!   in all processes.
+//! - `name`: the name of this member.
+//! - `clients`: the address on which to serve etcd's API, such as `127.0.0.1:2379`. The default is
+//!   a random loopback port.
+//! - `consensus`: `raft` or `paxos`, identical in all processes.
+//! - `cert`, `key`, `ca`: the files for TLS between members. Without them all members must be on
+//!   this machine, unless `insecure=true` declares the network trusted.
+
+use std::error::Error as _;
+use std::io;
+use std::net::{IpAddr, TcpListener};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use althing_engine_api::engine::Engine;
+use althing_engine_api::{EngineUrl, Host};
+use althing_engine_api::{Error, ErrorKind, clock};
+use althing_node::{Listeners, MemberAddress, Node, NodeError, OpenError, Settings, TlsFiles};
+use futures_util::future::{BoxFuture, FutureExt as _};
+use tokio::sync::watch;
+use tokio::time::timeout;
+
+use super::etcd;
+
+/// Maximum wait for a quorum at startup.
+const QUORUM_TIMEOUT: Duration = Duration::from_secs(60);
+/// Maximum wait for a node of this process to stop. A stopping node gives its clients five seconds.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// The polling interval while waiting for a quorum, a port or the data folder.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Starts the node that a URL describes, and connects to the cluster through it.
+pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
+    if !matches!(url.hosts(), [host] if host.name == "embedded" && host.port.is_none()) {
+        let message = "the only engine of `althing:` is `althing://embedded`";
+        let hint = "for a remote cluster use `etcd://HOST:PORT`";
+        return Err(Error::new(ErrorKind::Input, message).with_hint(hint));
+    }
+    let mut member = start(url).await?;
+    member.wait_for_quorum().await?;
+    let host: Host = member.node().client_address().to_string().parse()?;
+    etcd::open_embedded(&mut EngineUrl::new("etcd", vec![host]), member).await
+}
+
+/// A node in this process. Dropping it stops the node.
+pub(super) struct EmbeddedNode {
+    node: Option<Node>,
+    /// Dropped when the node has stopped.
+    running: watch::Sender<()>,
+}
+
+/// The number of embedded nodes in this process that are running or stopping.
+static RUNNING_NODES: AtomicUsize = AtomicUsize::new(0);
+
+impl EmbeddedNode {
+    fn new(node: Node) -> Self {
+        RUNNING_NODES.fetch_add(1, Ordering::Relaxed);
+        Self { node: Some(node), running: watch::Sender::default() }
+    }
+
+    fn node(&mut self) -> &mut Node {
+        self.node.as_mut().expect("only `drop` takes the node")
+    }
+
+    /// Waits until a linearizable read succeeds, which requires a quorum.
+    async fn wait_for_quorum(&mut self) -> Result<(), Error> {
+        let handle = self.node().handle().clone();
+        let found = async {
+            while handle.linearizable().await.is_err() {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            ended = self.node().ended() => {
+                let failed = Error::new(ErrorKind::Server, "the embedded member has stopped");
+                Err(match ended {
+                    Ok(()) => failed,
+                    Err(error) => failed.with_source(error),
+                })
+            }
+            found = timeout(QUORUM_TIMEOUT, found) => found.map_err(|_| {
+                let message = "timed out waiting for a majority of the members";
+                let hint = "start the other members, and check that they can reach each other";
+                Error::new(ErrorKind::Unreachable, message).with_hint(hint)
+            }),
+        }
+    }
+
+    /// Returns a future that completes when the node has stopped, or after [`STOP_TIMEOUT`].
+    pub(super) fn stopped(&self) -> BoxFuture<'static, ()> {
+        let mut running = self.running.subscribe();
+        // No value is ever sent, so `changed` returns when the sender is dropped.
+        async move { drop(timeout(STOP_TIMEOUT, running.changed()).await) }.boxed()
+    }
+}
+
+impl Drop for EmbeddedNode {
+    /// Stops the node on another thread. The node waits for its clients to disconnect, and they may
+    /// run on this thread.
+    fn drop(&mut self) {
+        let (node, running) = (self.node.take(), std::mem::take(&mut self.running));
+        let stop = move || {
+            drop(node);
+            RUNNING_NODES.fetch_sub(1, Ordering::Relaxed);
+            drop(running);
+        };
+        // If spawning fails, the closure and its node are dropped on this thread.
+        let _ = std::thread::Builder::new().name("althing-stop".to_owned()).spawn(stop);
+    }
+}
+
+/// Starts the node. Retries while a node that this process has just closed still holds the data
+/// folder or the ports.
+async fn start(url: &mut EngineUrl) -> Result<EmbeddedNode, Error> {
+    let start = clock::now();
+    let may_wait = || clock::since(start) < STOP_TIMEOUT;
+    loop {
+        let mut options = url.clone();
+        let (settings, listeners) = match configure(&mut options) {
+            Err(error)
+                if is_in_use(&error) && RUNNING_NODES.load(Ordering::Relaxed) > 0 && may_wait() =>
+            {
+                tokio::time::sleep(POLL_INTERVAL).await;
+                continue;
+            }
+            configured => configured?,
+        };
+        options.finish()?;
+        // Recovery does blocking I/O, and takes long with a large log.
+        let starting = tokio::task::spawn_blocking(|| Node::start(settings, listeners));
+        match starting.await.expect("`Node::start` does not panic") {
+            Ok(node) => return Ok(EmbeddedNode::new(node)),
+            Err(NodeError::Open(OpenError::InUse { process, .. }))
+                if process == Some(std::process::id()) && may_wait() =>
+            {
+                tokio::time::sleep(POLL_INTERVAL).await;
+            }
+            Err(error) => {
+                let message = "the embedded member cannot start";
+                return Err(Error::new(ErrorKind::Server, message).with_source(error));
+            }
+        }
+    }
+}
+
+fn configure(url: &mut EngineUrl) -> Result<(Settings, Listeners), Error> {
+    let invalid = |message: String| Error::new(ErrorKind::Input, message);
+    let Some(data) = url.take("data").filter(|data| !data.is_empty()) else {
+        let hint = "for example `althing://embedded?data=/var/lib/app/althing`";
+        return Err(invalid(
+            "the option `data` is missing: an embedded member needs a data folder".to_owned(),
+        )
+        .with_hint(hint));
+    };
+    let client = listen(url.take("clients").as_deref().unwrap_or("127.0.0.1:0"))?;
+    let (members, name, peer) = match url.take("members") {
+        Some(members) => {
+            let members = members.split(',').filter(|member| !member.trim().is_empty());
+            let members = members.map(parse_member).collect::<Result<Vec<_>, _>>()?;
+            let name = url.take("name").unwrap_or_default();
+            let Some(own) = members.iter().find(|member| member.name == name) else {
+                return Err(invalid(format!(
+                    "`{name}` is not in `members`; set `name` to one of them"
+                )));
+            };
+            let peer = listen(&own.peer)?;
+            (members, name, peer)
+        }
+        None => {
+            let peer = listen("127.0.0.1:0")?;
+            let address = peer.local_addr().map_err(cannot_listen)?.to_string();
+            let name = url.take("name").unwrap_or_else(|| "n1".to_owned());
+            (vec![MemberAddress { name: name.clone(), peer: address }], name, peer)
+        }
+    };
+    let tls = tls(url)?;
+    let is_trusted = url.take_parsed("insecure")?.unwrap_or(false);
+    if let Some(remote) = members.iter().find(|member| !is_loopback(&member.peer))
+        && tls.is_none()
+        && !is_trusted
+    {
+        let message = format!("the connection to the member at {} would not use TLS", remote.peer);
+        let hint = "set `cert`, `key` and `ca`, or trust the network with `insecure=true`";
+        return Err(Error::new(ErrorKind::Unsafe, message).with_hint(hint));
+    }
+    let mut settings = Settings::new(name, data, members);
+    settings.peer_tls = tls;
+    if let Some(consensus) = url.take_parsed("consensus")? {
+        settings.consensus = consensus;
+    }
+    let address = client.local_addr().map_err(cannot_listen)?;
+    settings.advertise_client = vec![format!("http://{address}")];
+    Ok((settings, Listeners { client, peer }))
+}
+
+fn tls(url: &mut EngineUrl) -> Result<Option<TlsFiles>, Error> {
+    match ["cert", "key", "ca"].map(|option| url.take(option)) {
+        [None, None, None] => Ok(None),
+        [Some(certificate), Some(key), Some(authorities)] => Ok(Some(TlsFiles {
+            certificate: certificate.into(),
+            key: key.into(),
+            authorities: Some(authorities.into()),
+            revoked: None,
+        })),
+        _ => Err(Error::new(ErrorKind::Input, "`cert`, `key` and `ca` must be set together")),
+    }
+}
+
+fn parse_member(text: &str) -> Result<MemberAddress, Error> {
+    let parts = text.split_once('=').filter(|(name, peer)| !name.is_empty() && peer.contains(':'));
+    let Some((name, peer)) = parts else {
+        let message = format!("invalid member `{text}`; write `name=host:port`");
+        return Err(Error::new(ErrorKind::Input, message));
+    };
+    Ok(MemberAddress { name: name.trim().to_owned(), peer: peer.trim().to_owned() })
+}
+
+fn listen(address: &str) -> Result<TcpListener, Error> {
+    TcpListener::bind(address).map_err(|error| {
+        let message = format!("the embedded member cannot listen on {address}");
+        Error::new(ErrorKind::Server, message).with_source(error)
+    })
+}
+
+/// Returns whether binding failed because the address is in use.
+fn is_in_use(error: &Error) -> bool {
+    let cause = error.source().and_then(|cause| cause.downcast_ref::<io::Error>());
+    cause.is_some_and(|cause| cause.kind() == io::ErrorKind::AddrInUse)
+}
+
+fn cannot_listen(error: io::Error) -> Error {
+    Error::new(ErrorKind::Server, "the embedded member cannot listen").with_source(error)
+}
+
+/// Returns whether an address is `localhost` or a loopback IP address. Does not resolve names.
+fn is_loopback(address: &str) -> bool {
+    let host = address.parse::<Host>().map(|host| host.name).unwrap_or_default();
+    host == "localhost" || host.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+}

@@ -1,0 +1,82 @@
+//! Configures `althing_etcd_client` from an engine URL, and converts the errors of its calls.
+
+use std::time::Duration;
+
+use althing_engine_api::EngineUrl;
+use althing_engine_api::{Error, ErrorKind};
+use althing_etcd_client::{Channel, Client, Connector, Retry, RuntimeCheck, Tls, User};
+use tonic::{Response, Status};
+
+use super::errors;
+use crate::pem;
+use crate::runtime_probe::RuntimeProbe;
+
+/// etcd's default client port.
+const DEFAULT_PORT: u16 = 2379;
+/// The default of the URL option `timeout_ms`.
+const DEFAULT_TIMEOUT_MS: u64 = 5000;
+
+/// A connection with failover, whose errors are those of this library.
+#[derive(Debug)]
+pub(super) struct Connection(althing_etcd_client::Connection);
+
+impl Connection {
+    /// Starts at the endpoint with the index `first`. Does not connect.
+    pub(super) fn new(client: &Client, first: usize) -> Self {
+        Self(althing_etcd_client::Connection::new(client, first, watch_runtime))
+    }
+
+    /// Sends a request, and fails over as `retry` allows until the timeout expires.
+    pub(super) async fn call<T, F>(
+        &self,
+        retry: Retry,
+        request: impl Fn(Channel) -> F,
+    ) -> Result<T, Error>
+    where
+        F: Future<Output = Result<Response<T>, Status>>,
+    {
+        self.0.call(retry, request).await.map_err(errors::convert)
+    }
+}
+
+fn watch_runtime() -> RuntimeCheck {
+    let probe = RuntimeProbe::here();
+    Box::new(move || !probe.is_gone())
+}
+
+/// Builds the client for a URL. Consumes the timeout and TLS options, and rejects any that remain.
+pub(super) fn client_from_url(url: &mut EngineUrl) -> Result<Client, Error> {
+    let timeout = url.take_parsed("timeout_ms")?.unwrap_or(DEFAULT_TIMEOUT_MS);
+    let mut endpoints: Vec<_> =
+        url.hosts().iter().map(|host| host.with_port(DEFAULT_PORT)).collect();
+    if endpoints.is_empty() {
+        endpoints.push(format!("localhost:{DEFAULT_PORT}"));
+    }
+    let tls = if url.scheme() == "etcds" { Some(tls_from_url(url)?) } else { None };
+    let user = url.user().map(|name| User {
+        name: name.to_owned(),
+        password: url.password().unwrap_or_default().to_owned().into(),
+    });
+    url.finish()?;
+    Ok(Client::new(endpoints, Connector::new(tls, user), Duration::from_millis(timeout.max(1))))
+}
+
+fn tls_from_url(url: &mut EngineUrl) -> Result<Tls, Error> {
+    let [ca, certificate, key] = ["cacert", "cert", "key"].map(|option| url.take(option));
+    let read =
+        |path: String, option, label| pem::read(&path, option, label).map(String::into_bytes);
+    let ca = ca.map(|path| read(path, "cacert", "CERTIFICATE")).transpose()?;
+    let identity = match (certificate, key) {
+        (None, None) => None,
+        (Some(certificate), Some(key)) => {
+            Some((read(certificate, "cert", "CERTIFICATE")?, read(key, "key", "PRIVATE KEY")?))
+        }
+        (certificate, _) => {
+            let missing = if certificate.is_some() { "key" } else { "cert" };
+            let message = format!("the option `{missing}` of the URL is missing");
+            let hint = "a client certificate needs both `cert` and `key`";
+            return Err(Error::new(ErrorKind::Input, message).with_hint(hint));
+        }
+    };
+    Ok(Tls { ca, identity })
+}

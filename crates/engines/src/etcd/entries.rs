@@ -1,0 +1,148 @@
+//! Implements [`Entries`] with plain etcd keys, which other etcd clients can read and write.
+
+use std::time::Duration;
+
+use althing_engine_api::Error;
+use althing_engine_api::engine::{Condition, Entries, Entry, Write, Written};
+use althing_etcd_api::etcdserverpb::request_op::Request as Operation;
+use althing_etcd_api::etcdserverpb::{RangeRequest, WatchCreateRequest};
+use althing_etcd_api::mvccpb::KeyValue;
+use althing_etcd_client::Retry;
+use async_trait::async_trait;
+
+use super::Etcd;
+use super::keys::{self, prefix_end, prefix_start};
+use super::leases::lease_id;
+use super::store::{created_at, delete, get_key_only, get_prefix, modified_at, put};
+
+#[async_trait]
+impl Entries for Etcd {
+    async fn read(&self, key: &str) -> Result<Option<Entry>, Error> {
+        let key = format!("{}{key}", self.prefix);
+        let range = RangeRequest { keys_only: false, ..get_key_only(&key) };
+        let range = self.store.range(range).await?;
+        Ok(range.kvs.first().and_then(|pair| self.entry(pair)))
+    }
+
+    async fn list(&self, prefix: &str) -> Result<Vec<Entry>, Error> {
+        let range = self.store.range(get_prefix(&format!("{}{prefix}", self.prefix))).await?;
+        Ok(range.kvs.iter().filter_map(|pair| self.entry(pair)).collect())
+    }
+
+    async fn write(&self, write: &Write) -> Result<Written, Error> {
+        let key = format!("{}{}", self.prefix, write.key);
+        let condition = match write.condition {
+            Condition::Any => None,
+            Condition::Absent => Some(created_at(&key, 0)),
+            Condition::Revision(revision) => {
+                Some(modified_at(&key, i64::try_from(revision).unwrap_or(i64::MAX)))
+            }
+        };
+        let lease = match write.ttl.filter(|_| write.value.is_some()) {
+            Some(ttl) => self.grant_entry_lease(&key, ttl).await?,
+            None => 0,
+        };
+        let change = match &write.value {
+            Some(value) => put(&key, value, lease),
+            None => delete(&key),
+        };
+        let before = Operation::RequestRange(get_key_only(&key));
+        let written =
+            self.store.transact(Retry::Never, condition, vec![before, change], Vec::new()).await?;
+        if !written.succeeded {
+            self.revoke_unused(lease).await;
+            return Ok(Written::Refused);
+        }
+        let before = written.ranges.first().and_then(|range| range.kvs.first());
+        let old = before.map_or(0, |pair| pair.lease);
+        if old != lease && is_lease_of(old, &key) {
+            self.revoke_unused(old).await;
+        }
+        Ok(Written::Done(u64::try_from(written.revision).unwrap_or(0)))
+    }
+
+    async fn altered(&self, prefix: &str, known: &[Entry]) -> Result<(), Error> {
+        let prefix = format!("{}{prefix}", self.prefix);
+        let watched = WatchCreateRequest {
+            key: prefix_start(&prefix).into(),
+            range_end: prefix_end(&prefix).into(),
+            ..Default::default()
+        };
+        let subscription = self.store.watches.subscribe(&[watched]).await?;
+        let range =
+            self.store.range(RangeRequest { keys_only: true, ..get_prefix(&prefix) }).await?;
+        let now = range.kvs.iter().filter_map(|pair| self.entry(pair));
+        let now = now.map(|entry| (entry.key, entry.revision));
+        if !now.eq(known.iter().map(|entry| (entry.key.clone(), entry.revision))) {
+            return Ok(());
+        }
+        let is_entry = |pair: &KeyValue| self.entry(pair).is_some();
+        subscription.wait_for(|event| event.kv.as_ref().is_some_and(is_entry)).await;
+        Ok(())
+    }
+}
+
+impl Etcd {
+    /// Converts a key-value pair to an entry. Returns `None` if it is a member of a wait queue, or
+    /// if its key is invalid for an entry.
+    fn entry(&self, pair: &KeyValue) -> Option<Entry> {
+        let key = std::str::from_utf8(&pair.key).ok()?.strip_prefix(&*self.prefix)?;
+        let revision = u64::try_from(pair.mod_revision).ok()?;
+        let is_member = keys::resource_of(&self.prefix, &pair.key, pair.lease).is_some();
+        let is_entry = !is_member && !key.chars().any(char::is_control);
+        is_entry.then(|| Entry { key: key.to_owned(), value: pair.value.to_vec(), revision })
+    }
+
+    /// Grants a lease for a single entry. The lease ID contains the hash of the key.
+    async fn grant_entry_lease(&self, key: &str, ttl: Duration) -> Result<i64, Error> {
+        loop {
+            let id = i64::from(rand::random::<u32>() >> 12) << HASH_BITS | hash(key);
+            match self.leases.grant(ttl, id).await {
+                // With a chance of one in a million, the ID is that of the entry's previous lease.
+                Err(error) if error.message().contains("lease already exists") => {}
+                granted => return lease_id(&granted?),
+            }
+        }
+    }
+
+    /// Revokes a lease that has no keys left. A failure is harmless, because the lease expires
+    /// later.
+    async fn revoke_unused(&self, lease: i64) {
+        if lease != 0
+            && let Err(error) = self.leases.revoke(lease).await
+        {
+            tracing::debug!(%error, "cannot revoke an unused lease; it will expire");
+        }
+    }
+}
+
+/// The number of low bits of a lease ID that hold the hash of its entry's key.
+const HASH_BITS: u32 = 43;
+
+/// Returns whether a lease was granted for this entry. Such a lease has no other keys and can be
+/// revoked when the entry gets a new one. Otherwise each rewrite would leak a lease until its TTL
+/// expires.
+fn is_lease_of(lease: i64, key: &str) -> bool {
+    lease > 0 && lease & ((1 << HASH_BITS) - 1) == hash(key)
+}
+
+/// Returns the low bits of FNV-1a. Every process that writes the key must agree, so this must never
+/// change.
+fn hash(key: &str) -> i64 {
+    let mix = |hash: u64, byte: &u8| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3);
+    let hash = key.as_bytes().iter().fold(0xcbf2_9ce4_8422_2325, mix);
+    (hash & ((1 << HASH_BITS) - 1)) as i64
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_lease_id_identifies_its_entry() {
+        let lease = 5 << HASH_BITS | hash("a");
+        assert!(is_lease_of(lease, "a"));
+        assert!(!is_lease_of(lease, "b"));
+        assert!(!is_lease_of(0, "a"));
+    }
+}

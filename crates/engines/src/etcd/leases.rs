@@ -1,0 +1,112 @@
+//! Grants, renews and revokes etcd leases.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+
+use althing_engine_api::engine::Lease;
+use althing_engine_api::{Error, ErrorKind};
+use althing_etcd_api::etcdserverpb::lease_client::LeaseClient;
+use althing_etcd_api::etcdserverpb::{LeaseGrantRequest, LeaseRevokeRequest};
+use althing_etcd_client::{Client, Retry, keep_alive};
+
+use super::connection::Connection;
+
+/// etcd's maximum lease TTL, in seconds.
+pub(super) const TTL_SECONDS_MAX: u64 = 9_000_000_000;
+
+/// The connections for lease requests.
+#[derive(Debug)]
+pub(super) struct Leases {
+    connection: Connection,
+    /// One keep-alive connection per endpoint. They are dedicated so that renewals are not delayed
+    /// by large responses. Concurrent renewals use different connections, so that one hung server
+    /// does not block them all.
+    renewals: Vec<Connection>,
+    in_flight: AtomicUsize,
+    /// The index of the renewal connection that responded last.
+    last_good: AtomicUsize,
+}
+
+impl Leases {
+    pub(super) fn new(client: &Client) -> Self {
+        let starting_at = |first| Connection::new(client, first);
+        Self {
+            connection: starting_at(0),
+            renewals: (0..client.endpoints().len()).map(starting_at).collect(),
+            in_flight: AtomicUsize::new(0),
+            last_good: AtomicUsize::new(0),
+        }
+    }
+
+    /// Calls [`grant`] on the shared lease connection.
+    pub(super) async fn grant(&self, ttl: Duration, id: i64) -> Result<Lease, Error> {
+        grant(&self.connection, ttl, id).await
+    }
+
+    /// Restarts the TTL of a lease. Returns `false` if the lease no longer exists.
+    pub(super) async fn renew(&self, id: i64) -> Result<bool, Error> {
+        let in_flight = InFlight::start(&self.in_flight);
+        let position =
+            (self.last_good.load(Ordering::Relaxed) + in_flight.before) % self.renewals.len();
+        let send = |channel| keep_alive(channel, id);
+        let renewed = self.renewals[position].call(Retry::Safe, send).await;
+        match renewed {
+            Ok(response) => {
+                self.last_good.store(position, Ordering::Relaxed);
+                Ok(response.ttl > 0)
+            }
+            Err(error) if error.is_lost() => Ok(false),
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Revokes a lease, which deletes its keys. Succeeds if the lease no longer exists.
+    pub(super) async fn revoke(&self, id: i64) -> Result<(), Error> {
+        let request = LeaseRevokeRequest { id };
+        let send = async |channel| LeaseClient::new(channel).lease_revoke(request).await;
+        match self.connection.call(Retry::Safe, send).await {
+            Err(error) if !error.is_lost() => Err(error),
+            _ => Ok(()),
+        }
+    }
+}
+
+/// Counts a renewal as in flight until it is dropped.
+struct InFlight<'a> {
+    count: &'a AtomicUsize,
+    /// The number of renewals that were already in flight.
+    before: usize,
+}
+
+impl<'a> InFlight<'a> {
+    fn start(count: &'a AtomicUsize) -> Self {
+        Self { count, before: count.fetch_add(1, Ordering::Relaxed) }
+    }
+}
+
+impl Drop for InFlight<'_> {
+    fn drop(&mut self) {
+        self.count.fetch_sub(1, Ordering::Relaxed);
+    }
+}
+
+/// Grants a lease, with `ttl` rounded up to whole seconds. The server chooses the ID if `id` is
+/// zero.
+pub(super) async fn grant(connection: &Connection, ttl: Duration, id: i64) -> Result<Lease, Error> {
+    let seconds = ttl.as_secs().saturating_add(u64::from(ttl.subsec_nanos() > 0));
+    let seconds = i64::try_from(seconds.clamp(1, TTL_SECONDS_MAX)).unwrap_or(i64::MAX);
+    let request = LeaseGrantRequest { ttl: seconds, id };
+    // A duplicate with a server-chosen ID is never renewed, and expires.
+    let retry = if id == 0 { Retry::Safe } else { Retry::Never };
+    let send = async |channel| LeaseClient::new(channel).lease_grant(request).await;
+    let granted = connection.call(retry, send).await?;
+    let ttl = Duration::from_secs(granted.ttl.unsigned_abs());
+    Ok(Lease { id: format!("{:x}", granted.id).into(), ttl })
+}
+
+/// Parses the ID of a lease. It is hexadecimal, as in `etcdctl`.
+pub(super) fn lease_id(lease: &Lease) -> Result<i64, Error> {
+    let invalid =
+        |_| Error::new(ErrorKind::Input, format!("`{}` is not an etcd lease ID", lease.id));
+    i64::from_str_radix(&lease.id, 16).map_err(invalid)
+}

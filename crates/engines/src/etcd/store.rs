@@ -1,0 +1,207 @@
+//! Builds and sends the KV requests for wait queues and entries.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicI64, Ordering};
+
+use althing_engine_api::Error;
+use althing_etcd_api::etcdserverpb::compare::{CompareResult, CompareTarget, TargetUnion};
+use althing_etcd_api::etcdserverpb::kv_client::KvClient;
+use althing_etcd_api::etcdserverpb::range_request::{SortOrder, SortTarget};
+use althing_etcd_api::etcdserverpb::request_op::Request as Operation;
+use althing_etcd_api::etcdserverpb::response_op::Response as OperationResponse;
+use althing_etcd_api::etcdserverpb::{
+    Compare, DeleteRangeRequest, PutRequest, RangeRequest, RangeResponse, RequestOp,
+    ResponseHeader, TxnRequest,
+};
+use althing_etcd_client::{Channel, Client, RESPONSE_BYTES_MAX, Retry};
+
+use super::connection::Connection;
+use super::keys::{prefix_end, prefix_start};
+use super::watches::Watches;
+
+/// A client for the KV and Watch services.
+#[derive(Debug)]
+pub(super) struct Store {
+    pub(super) connection: Connection,
+    pub(super) watches: Watches,
+    latest: Arc<LatestRevision>,
+}
+
+/// The highest revision in any response so far.
+#[derive(Debug, Default)]
+pub(super) struct LatestRevision(AtomicI64);
+
+impl LatestRevision {
+    pub(super) fn observe(&self, header: Option<&ResponseHeader>) {
+        self.0.fetch_max(revision(header), Ordering::Relaxed);
+    }
+
+    fn revision(&self) -> i64 {
+        self.0.load(Ordering::Relaxed)
+    }
+}
+
+/// The result of a transaction.
+#[derive(Debug)]
+pub(super) struct TxnResult {
+    /// Whether all conditions held.
+    pub(super) succeeded: bool,
+    /// The revision of the store, which is that of the transaction's writes if it had any.
+    pub(super) revision: i64,
+    /// The responses to the range operations, in order.
+    pub(super) ranges: Vec<RangeResponse>,
+}
+
+impl Store {
+    pub(super) fn new(client: &Client) -> Self {
+        let (connection, latest) = (Connection::new(client, 0), Arc::default());
+        Self { connection, watches: Watches::new(client, &latest), latest }
+    }
+
+    pub(super) async fn range(&self, range: RangeRequest) -> Result<RangeResponse, Error> {
+        let send = |channel| {
+            let range = range.clone();
+            async move { stub(channel).range(range).await }
+        };
+        let response = self.connection.call(Retry::Safe, send).await?;
+        self.latest.observe(response.header.as_ref());
+        Ok(response)
+    }
+
+    /// Reads from one server's local state, which needs no quorum. Falls back to a linearizable
+    /// read if that state is older than a revision already seen.
+    pub(super) async fn range_local(&self, range: RangeRequest) -> Result<RangeResponse, Error> {
+        let latest = self.latest.revision();
+        let local = self.range(RangeRequest { serializable: true, ..range.clone() }).await?;
+        if revision(local.header.as_ref()) >= latest {
+            return Ok(local);
+        }
+        self.range(range).await
+    }
+
+    /// Raises the latest seen revision to the cluster's with a linearizable read. The user must be
+    /// permitted to read under `prefix`.
+    pub(super) async fn catch_up(&self, prefix: &str) -> Result<(), Error> {
+        self.range(get_key_only(&format!("{prefix}\0"))).await.map(|_| ())
+    }
+
+    /// Deletes a key. Returns whether it existed.
+    pub(super) async fn delete(&self, key: &str) -> Result<bool, Error> {
+        let request =
+            DeleteRangeRequest { key: key.as_bytes().to_vec().into(), ..Default::default() };
+        let send = |channel| {
+            let request = request.clone();
+            async move { stub(channel).delete_range(request).await }
+        };
+        Ok(self.connection.call(Retry::Never, send).await?.deleted > 0)
+    }
+
+    /// Atomically executes `then` if all conditions hold, and `otherwise` if not.
+    pub(super) async fn transact(
+        &self,
+        retry: Retry,
+        conditions: impl IntoIterator<Item = Compare>,
+        then: Vec<Operation>,
+        otherwise: Vec<Operation>,
+    ) -> Result<TxnResult, Error> {
+        let operations = |operations: Vec<Operation>| {
+            operations.into_iter().map(|operation| RequestOp { request: Some(operation) }).collect()
+        };
+        let request = TxnRequest {
+            compare: conditions.into_iter().collect(),
+            success: operations(then),
+            failure: operations(otherwise),
+        };
+        let send = |channel| {
+            let request = request.clone();
+            async move { stub(channel).txn(request).await }
+        };
+        let response = self.connection.call(retry, send).await?;
+        self.latest.observe(response.header.as_ref());
+        let found = response.responses.into_iter().filter_map(|one| match one.response {
+            Some(OperationResponse::ResponseRange(range)) => Some(range),
+            _ => None,
+        });
+        Ok(TxnResult {
+            succeeded: response.succeeded,
+            revision: revision(response.header.as_ref()),
+            ranges: found.collect(),
+        })
+    }
+}
+
+fn stub(channel: Channel) -> KvClient<Channel> {
+    KvClient::new(channel).max_decoding_message_size(RESPONSE_BYTES_MAX)
+}
+
+pub(super) fn revision(header: Option<&ResponseHeader>) -> i64 {
+    header.map_or(0, |header| header.revision)
+}
+
+/// Returns a request for one key.
+pub(super) fn get_key(key: &str) -> RangeRequest {
+    RangeRequest { key: key.as_bytes().to_vec().into(), ..Default::default() }
+}
+
+/// Returns a request for one key, without its value.
+pub(super) fn get_key_only(key: &str) -> RangeRequest {
+    RangeRequest { keys_only: true, ..get_key(key) }
+}
+
+/// Returns a request for all keys that start with `prefix`.
+pub(super) fn get_prefix(prefix: &str) -> RangeRequest {
+    let (key, range_end) = (prefix_start(prefix).into(), prefix_end(prefix).into());
+    RangeRequest { key, range_end, ..Default::default() }
+}
+
+/// Sorts a range request by create revision.
+pub(super) fn sort_by_creation(order: SortOrder, range: RangeRequest) -> RangeRequest {
+    let (sort_order, sort_target) = (order.into(), SortTarget::Create.into());
+    RangeRequest { sort_order, sort_target, ..range }
+}
+
+/// Returns a put that attaches the key to `lease`, or to no lease if that is zero.
+pub(super) fn put(key: &str, value: &[u8], lease: i64) -> Operation {
+    let (key, value) = (key.as_bytes().to_vec().into(), value.to_vec().into());
+    Operation::RequestPut(PutRequest { key, value, lease, ..Default::default() })
+}
+
+pub(super) fn delete(key: &str) -> Operation {
+    let key = key.as_bytes().to_vec().into();
+    Operation::RequestDeleteRange(DeleteRangeRequest { key, ..Default::default() })
+}
+
+/// Returns the condition that a key has this create revision. Zero means that it is absent.
+pub(super) fn created_at(key: &str, revision: i64) -> Compare {
+    let target = TargetUnion::CreateRevision(revision);
+    compare(CompareTarget::Create, CompareResult::Equal, key.as_bytes().to_vec(), target)
+}
+
+/// Returns the condition that a key has this mod revision.
+pub(super) fn modified_at(key: &str, revision: i64) -> Compare {
+    let target = TargetUnion::ModRevision(revision);
+    compare(CompareTarget::Mod, CompareResult::Equal, key.as_bytes().to_vec(), target)
+}
+
+/// Returns the condition that no key under `prefix` was created after `revision`.
+pub(super) fn none_created_since(prefix: &str, revision: i64) -> Compare {
+    let target = TargetUnion::CreateRevision(revision + 1);
+    let range_end = prefix_end(prefix).into();
+    let less = compare(CompareTarget::Create, CompareResult::Less, prefix_start(prefix), target);
+    Compare { range_end, ..less }
+}
+
+fn compare(
+    target: CompareTarget,
+    result: CompareResult,
+    key: Vec<u8>,
+    operand: TargetUnion,
+) -> Compare {
+    Compare {
+        result: result.into(),
+        target: target.into(),
+        key: key.into(),
+        target_union: Some(operand),
+        ..Default::default()
+    }
+}

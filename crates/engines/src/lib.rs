@@ -1,0 +1,100 @@
+//! The engines behind the `althing` crate. Each has a cargo feature, except the in-memory engine.
+//!
+//! This crate is an implementation detail: programs depend on `althing`. [`open`] returns an engine
+//! for a URL. The public modules hold the connections and stores that transactions use.
+
+#[cfg(feature = "embedded")]
+mod embedded;
+#[cfg(feature = "etcd")]
+pub mod etcd;
+mod memory;
+#[cfg(feature = "mysql")]
+pub mod mysql;
+#[cfg(any(feature = "etcd", feature = "zookeeper"))]
+mod names;
+#[cfg(any(feature = "etcd", feature = "mysql", feature = "postgres", feature = "redis"))]
+mod pem;
+#[cfg(feature = "postgres")]
+pub mod postgres;
+#[cfg(feature = "redis")]
+mod redis;
+#[cfg(any(
+    feature = "etcd",
+    feature = "mysql",
+    feature = "postgres",
+    feature = "redis",
+    feature = "sqlite",
+    feature = "zookeeper"
+))]
+mod runtime_probe;
+#[cfg(any(feature = "mysql", feature = "postgres", feature = "sqlite"))]
+#[cfg_attr(
+    not(all(feature = "mysql", feature = "postgres", feature = "sqlite")),
+    allow(dead_code, unused_imports, reason = "each SQL engine uses only a part of this module")
+)]
+mod sql;
+#[cfg(feature = "sqlite")]
+pub mod sqlite;
+#[cfg(feature = "zookeeper")]
+mod zookeeper;
+
+use std::sync::Arc;
+
+use althing_engine_api::EngineUrl;
+use althing_engine_api::engine::Engine;
+use althing_engine_api::{Error, ErrorKind};
+
+/// Connects to the engine that the URL's scheme selects.
+pub async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
+    match url.scheme() {
+        "mem" => url.finish().map(|()| memory::open(url)),
+        #[cfg(feature = "embedded")]
+        "althing" => embedded::open(url).await,
+        #[cfg(feature = "etcd")]
+        "etcd" | "etcds" => etcd::open(url).await,
+        #[cfg(feature = "zookeeper")]
+        "zookeeper" => zookeeper::open(url).await,
+        #[cfg(feature = "redis")]
+        "redis" | "rediss" => redis::open(url).await,
+        #[cfg(feature = "mysql")]
+        "mysql" => mysql::open(url).await,
+        #[cfg(feature = "postgres")]
+        "postgres" | "postgresql" => postgres::open(url).await,
+        #[cfg(feature = "sqlite")]
+        "sqlite" => sqlite::open(url).await,
+        other => Err(unknown_scheme(other)),
+    }
+}
+
+/// Every URL scheme with its cargo feature.
+const SCHEMES: [(&str, Option<&str>); 11] = [
+    ("mem", None),
+    ("althing", Some("embedded")),
+    ("sqlite", Some("sqlite")),
+    ("etcd", Some("etcd")),
+    ("etcds", Some("etcd")),
+    ("zookeeper", Some("zookeeper")),
+    ("redis", Some("redis")),
+    ("rediss", Some("redis")),
+    ("postgres", Some("postgres")),
+    ("postgresql", Some("postgres")),
+    ("mysql", Some("mysql")),
+];
+
+fn unknown_scheme(scheme: &str) -> Error {
+    if scheme == "redis+quorum" {
+        let message =
+            "Redlock is not supported: independent Redis servers cannot order waiters or tokens";
+        let hint =
+            "use one Redis server, or a replicated store: `etcd://a,b,c` or `zookeeper://a,b,c`";
+        return Error::new(ErrorKind::Unsupported, message).with_hint(hint);
+    }
+    if let Some((_, Some(feature))) = SCHEMES.iter().find(|(known, _)| *known == scheme) {
+        let message = format!("this build does not include the `{scheme}:` engine");
+        return Error::new(ErrorKind::Unsupported, message)
+            .with_hint(format!("enable the feature `{feature}` of the crate `althing`"));
+    }
+    let known: Vec<&str> = SCHEMES.iter().map(|(known, _)| *known).collect();
+    Error::new(ErrorKind::Input, format!("unknown engine `{scheme}:`"))
+        .with_hint(format!("use one of {}", known.join(", ")))
+}

@@ -1,0 +1,181 @@
+//! The `mem:` engine, which coordinates the tasks of one process. It suits tests and first steps.
+//!
+//! `mem:` and each `mem:NAME` is a separate store. Connections to the same URL share the store,
+//! which is dropped with the last of them.
+
+mod state;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use althing_engine_api::EngineUrl;
+use althing_engine_api::Error;
+use althing_engine_api::clock;
+use althing_engine_api::engine::{
+    Claim, Durability, Engine, Entries, Entry, Guarantees, Lease, Member, QueuePosition, Reach,
+    Resource, Token, WaitQueues, Wakes, Write, Written,
+};
+use async_trait::async_trait;
+use futures_util::future::select_all;
+use tokio::sync::watch;
+use tokio::task::coop;
+
+use state::State;
+
+/// The open stores of this process, by name.
+static OPEN_STORES: Mutex<BTreeMap<String, Weak<Memory>>> = Mutex::new(BTreeMap::new());
+
+/// One named in-memory store.
+#[derive(Debug)]
+struct Memory {
+    state: Mutex<State>,
+    guarantees: Guarantees,
+}
+
+/// Returns the store that the URL names, creating it if necessary.
+pub(crate) fn open(url: &EngineUrl) -> Arc<dyn Engine> {
+    let name = url.path();
+    let mut open = OPEN_STORES.lock().unwrap_or_else(PoisonError::into_inner);
+    open.retain(|_, state| state.strong_count() > 0);
+    if let Some(memory) = open.get(name).and_then(Weak::upgrade) {
+        return memory;
+    }
+    let memory = Arc::new(Memory { state: Mutex::default(), guarantees: guarantees(name) });
+    open.insert(name.to_owned(), Arc::downgrade(&memory));
+    memory
+}
+
+fn guarantees(name: &str) -> Guarantees {
+    Guarantees {
+        engine: format!(
+            "the memory of this process{}{name}",
+            if name.is_empty() { "" } else { ", " }
+        ),
+        reach: Reach::Process,
+        durability: Durability::Process,
+        is_fair: true,
+        wakes: Wakes::Told,
+        lease: (Duration::from_millis(1), Duration::MAX),
+        has_expiring_entries: true,
+        ends_with_connection: false,
+        refused: Vec::new(),
+        weaknesses: Vec::new(),
+    }
+}
+
+impl Memory {
+    /// Locks the state after removing expired leases and entries.
+    ///
+    /// This engine never blocks, so a busy task could starve its thread. Consuming tokio's
+    /// cooperative budget makes the task yield periodically.
+    async fn lock_state(&self) -> MutexGuard<'_, State> {
+        coop::consume_budget().await;
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        state.advance(clock::now());
+        state
+    }
+
+    /// Waits for a change, or until the next lease or entry can expire.
+    async fn wait(&self, changes: &mut watch::Receiver<()>) {
+        let next_expiry = self.lock_state().await.next_expiry();
+        tokio::select! {
+            // An error means that the watched member was removed, which is a change too.
+            _ = changes.changed() => {}
+            () = clock::wait_until(next_expiry) => drop(self.lock_state().await),
+        }
+    }
+}
+
+impl Engine for Memory {
+    fn guarantees(&self) -> &Guarantees {
+        &self.guarantees
+    }
+}
+
+#[async_trait]
+impl WaitQueues for Memory {
+    async fn grant(&self, ttl: Duration) -> Result<Lease, Error> {
+        Ok(self.lock_state().await.grant(ttl))
+    }
+
+    async fn renew(&self, lease: &Lease) -> Result<bool, Error> {
+        Ok(self.lock_state().await.renew(lease))
+    }
+
+    async fn revoke(&self, lease: &Lease) -> Result<(), Error> {
+        self.lock_state().await.revoke(lease);
+        Ok(())
+    }
+
+    async fn enter(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
+        self.lock_state().await.enter(claim)
+    }
+
+    async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
+        Ok(self.lock_state().await.look(claim))
+    }
+
+    async fn gone(&self, resource: &Resource, members: &[Token]) -> Result<(), Error> {
+        let removals = self.lock_state().await.subscribe_to_removals(resource, members);
+        if removals.len() < members.len() || members.is_empty() {
+            return Ok(());
+        }
+        let removals = removals.into_iter().map(|mut removal| {
+            Box::pin(async move {
+                while removal.has_changed().is_ok() {
+                    self.wait(&mut removal).await;
+                }
+            })
+        });
+        select_all(removals).await;
+        Ok(())
+    }
+
+    async fn leave(&self, claim: &Claim) -> Result<bool, Error> {
+        Ok(self.lock_state().await.leave(claim))
+    }
+
+    async fn say(&self, claim: &Claim, payload: &[u8]) -> Result<bool, Error> {
+        Ok(self.lock_state().await.say(claim, payload))
+    }
+
+    async fn places(&self, resource: &Resource) -> Result<Vec<Member>, Error> {
+        Ok(self.lock_state().await.places(resource))
+    }
+
+    async fn changed(&self, resource: &Resource, known: &[Member]) -> Result<(), Error> {
+        let mut changes = self.lock_state().await.subscribe_to_resource(resource);
+        while Member::are_as_known(&self.lock_state().await.places(resource), known) {
+            self.wait(&mut changes).await;
+        }
+        Ok(())
+    }
+
+    async fn lines(&self) -> Result<Vec<Resource>, Error> {
+        Ok(self.lock_state().await.lines())
+    }
+}
+
+#[async_trait]
+impl Entries for Memory {
+    async fn read(&self, key: &str) -> Result<Option<Entry>, Error> {
+        Ok(self.lock_state().await.read(key))
+    }
+
+    async fn list(&self, prefix: &str) -> Result<Vec<Entry>, Error> {
+        Ok(self.lock_state().await.list(prefix))
+    }
+
+    async fn write(&self, write: &Write) -> Result<Written, Error> {
+        Ok(self.lock_state().await.write(write))
+    }
+
+    async fn altered(&self, prefix: &str, known: &[Entry]) -> Result<(), Error> {
+        let mut changes = self.lock_state().await.subscribe_to_entries();
+        while self.lock_state().await.list(prefix) == known {
+            self.wait(&mut changes).await;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,158 @@
+//! Checks the server's version and settings, and installs the schema.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use althing_engine_api::engine::{Durability, Guarantees, Reach, Wakes, Weakness};
+use althing_engine_api::{Error, ErrorKind};
+
+use super::driver::{MySql, is_read_only};
+use super::failure;
+use crate::sql::{LEASE_RANGE, Pool, Row};
+
+const SCHEMA: &str = include_str!("schema.sql");
+
+const SETTINGS: &str = "SHOW GLOBAL VARIABLES WHERE Variable_name IN (
+  'version', 'read_only', 'innodb_flush_log_at_trx_commit', 'log_bin', 'sync_binlog',
+  'binlog_format', 'wsrep_on')";
+
+/// Semi-synchronous replication falls back to asynchronous after a timeout. Only the status shows
+/// that; the setting stays on.
+const SEMI_SYNC: &str = "SHOW GLOBAL STATUS LIKE 'Rpl_semi_sync_%'";
+
+/// Reads the server's settings and derives its guarantees. Fails on an unusable server.
+pub(super) async fn check_server(pool: &Arc<Pool<MySql>>) -> Result<Guarantees, Error> {
+    let settings = variables(pool, SETTINGS).await?;
+    let is = |name: &str, value: &str| settings.get(name).is_some_and(|found| found == value);
+    let version = settings.get("version").map_or("", String::as_str);
+    let is_mariadb = version.contains("MariaDB");
+    let product = if is_mariadb { "MariaDB" } else { "MySQL" };
+    let number = version.split('-').next().unwrap_or_default();
+    let name = format!("{product} {number} at {}", pool.driver().address());
+    let mut parts = number.split('.').map(|part| part.parse::<u32>().unwrap_or(0));
+    let found = (parts.next().unwrap_or(0), parts.next().unwrap_or(0));
+    if found < if is_mariadb { (10, 5) } else { (8, 0) } {
+        let message = format!("{name} is too old");
+        let hint = "upgrade to MySQL 8.0, MariaDB 10.5 or newer";
+        return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
+    }
+    if settings.get("read_only").is_some_and(|setting| is_read_only(setting)) {
+        let message = format!("{name} is read-only: it is a replica, or `read_only` is set");
+        return Err(Error::new(ErrorKind::Server, message).with_hint("name the primary in the URL"));
+    }
+    if is("log_bin", "ON") && is("binlog_format", "STATEMENT") {
+        let message =
+            format!("{name} uses statement-based binary logging, which replicas cannot replay");
+        let hint = "set `binlog_format` to `ROW` or `MIXED`";
+        return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
+    }
+    let is_synchronous = is("wsrep_on", "ON") || is_semi_synchronous(pool).await?;
+    let replicas = if is_synchronous { 0 } else { replicas(pool).await? };
+    // MariaDB's value 3 syncs at prepare and at commit.
+    let flushes = ["1", "3"].iter().any(|value| is("innodb_flush_log_at_trx_commit", value));
+    let is_unsynced = !flushes || is("log_bin", "ON") && !is("sync_binlog", "1");
+    Ok(Guarantees {
+        engine: name,
+        reach: Reach::Network,
+        durability: Durability::Restart,
+        is_fair: true,
+        wakes: Wakes::Asks(super::POLL_INTERVAL.1),
+        lease: LEASE_RANGE,
+        has_expiring_entries: true,
+        ends_with_connection: false,
+        refused: Vec::new(),
+        weaknesses: weaknesses(is_unsynced, replicas),
+    })
+}
+
+async fn variables(pool: &Arc<Pool<MySql>>, show: &str) -> Result<BTreeMap<String, String>, Error> {
+    pool.run(show).await?.iter().map(|row| Ok((row.text(0)?, row.text(1)?))).collect()
+}
+
+async fn is_semi_synchronous(pool: &Arc<Pool<MySql>>) -> Result<bool, Error> {
+    let status = variables(pool, SEMI_SYNC).await?;
+    Ok(["master", "source"].iter().any(|role| {
+        let value = |name| status.get(&format!("Rpl_semi_sync_{role}_{name}")).map(String::as_str);
+        value("status") == Some("ON") && value("clients") != Some("0")
+    }))
+}
+
+/// Counts the readers of the binary log. A user without the PROCESS privilege sees none.
+async fn replicas(pool: &Arc<Pool<MySql>>) -> Result<usize, Error> {
+    const COMMAND: usize = 4;
+    let is_replica = |row: &&Row| row.text(COMMAND).is_ok_and(|it| it.starts_with("Binlog Dump"));
+    Ok(pool.run("SHOW PROCESSLIST").await?.iter().filter(is_replica).count())
+}
+
+fn weaknesses(is_unsynced: bool, replicas: usize) -> Vec<Weakness> {
+    let unsynced = is_unsynced.then(|| Weakness {
+        word: "fsync",
+        found: "commits are not synced to disk, so a machine crash can lose locks and reissue \
+             fencing tokens"
+            .to_owned(),
+        remedy: "set `innodb_flush_log_at_trx_commit` and, with a binary log, `sync_binlog` to 1"
+            .to_owned(),
+        is_grave: true,
+    });
+    let asynchronous = (replicas > 0).then(|| Weakness {
+        word: "async-replica",
+        found: format!(
+            "{replicas} replicas are asynchronous: after a failover, two clients can hold one \
+             lock and fencing tokens can be reissued"
+        ),
+        remedy: "enable semi-synchronous replication on the primary and the replicas".to_owned(),
+        is_grave: false,
+    });
+    unsynced.into_iter().chain(asynchronous).collect()
+}
+
+/// Creates the tables and procedures if they are missing or outdated.
+pub(super) async fn install(pool: &Arc<Pool<MySql>>, prefix: &str) -> Result<(), Error> {
+    /// Error codes for a procedure or column that a concurrent client has already created.
+    const EXISTS: [u16; 2] = [1304, 1060];
+    const DENIED: [u16; 4] = [1044, 1142, 1227, 1370];
+    if has_schema(pool, prefix, 2).await? {
+        return Ok(());
+    }
+    // Procedures of version 1 are replaced. Clients of that version work with the new ones.
+    let is_older = has_schema(pool, prefix, 1).await?;
+    let schema = SCHEMA.replace("{prefix}", prefix);
+    let statements = schema.split("$$").map(str::trim).filter(|statement| !statement.is_empty());
+    for statement in statements {
+        if let Some(procedure) = procedure(statement).filter(|_| is_older) {
+            pool.run(format!("DROP PROCEDURE IF EXISTS {procedure}")).await?;
+        }
+        let Err(error) = pool.run(statement).await else { continue };
+        match failure::code(&error) {
+            Some(code) if EXISTS.contains(&code) => {}
+            Some(code) if DENIED.contains(&code) => {
+                let message =
+                    "permission denied: the user cannot create Althing's tables and procedures";
+                let hint = format!(
+                    "have an administrator run this script, and grant the user SELECT, INSERT, \
+                     UPDATE, DELETE and EXECUTE on the database:\nDELIMITER \
+                     $$\n{schema}DELIMITER ;"
+                );
+                return Err(Error::new(ErrorKind::Denied, message)
+                    .with_hint(hint)
+                    .with_source(error));
+            }
+            _ => return Err(error),
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether this version of the schema is fully installed.
+async fn has_schema(pool: &Arc<Pool<MySql>>, prefix: &str, version: u32) -> Result<bool, Error> {
+    match pool.run(format!("CALL {prefix}_schema_{version}()")).await {
+        Err(error) if matches!(failure::code(&error), Some(1305 | 1146)) => Ok(false),
+        response => response.map(|_| true),
+    }
+}
+
+/// Returns the name of the procedure that a statement creates.
+fn procedure(statement: &str) -> Option<&str> {
+    let (_, rest) = statement.split_once("CREATE PROCEDURE ")?;
+    rest.split('(').next()
+}

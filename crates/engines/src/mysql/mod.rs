@@ -1,0 +1,93 @@
+//! The `mysql://` engine, for MySQL 8.0 and MariaDB 10.5 or newer.
+//!
+//! Every operation is one procedure call, such as `CALL althing_enter(...)`: one round trip and one
+//! transaction. Connecting installs the procedures from `schema.sql` if they are missing. Each
+//! resource name maps to a row of a small table, which serializes changes to the queue and stores
+//! the last token. Only rows decide, so the engine also works on Galera, where a transaction that
+//! loses a conflict is retried.
+//!
+//! MySQL has no notifications, so waiters poll. The interval starts at a few milliseconds and
+//! grows. It shrinks again when the queue advances and few members are ahead, and a waiter also
+//! polls when its blocker's lease would expire. Of a process's waiters in one queue, only the first
+//! polls.
+//!
+//! The engine opens dedicated connections and uses no session-level locks.
+
+mod checks;
+mod driver;
+mod failure;
+mod tls;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use althing_engine_api::EngineUrl;
+use althing_engine_api::Error;
+use althing_engine_api::engine::{Engine, Guarantees};
+use async_trait::async_trait;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use mysql_async::Conn;
+
+use super::sql::{
+    Backoff, Database, Pool, Row, Server, Subscription, Subscriptions, Topic, Value, prefix,
+};
+use crate::sql::Driver as _;
+use driver::MySql;
+
+/// The initial and maximum polling interval of a waiter.
+const POLL_INTERVAL: (Duration, Duration) = (Duration::from_millis(2), Duration::from_millis(200));
+
+/// The stored procedures with one prefix in one database.
+#[derive(Debug)]
+struct Procedures {
+    pool: Arc<Pool<MySql>>,
+    prefix: String,
+    guarantees: Guarantees,
+    subscriptions: Arc<Subscriptions>,
+}
+
+/// Connects to the database and installs the schema if necessary.
+pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
+    let prefix = prefix(url)?;
+    let pool = Pool::new(MySql::new(url)?);
+    let guarantees = checks::check_server(&pool).await?;
+    checks::install(&pool, &prefix).await?;
+    let subscriptions = Arc::default();
+    Ok(Arc::new(Database(Procedures { pool, prefix, guarantees, subscriptions })))
+}
+
+/// Returns a function that opens a connection with the server's default session settings, for
+/// distributed transactions. Does not connect.
+pub fn connector(
+    url: &mut EngineUrl,
+) -> Result<impl Fn() -> BoxFuture<'static, Result<Conn, Error>> + use<>, Error> {
+    let server = Arc::new(MySql::new(url)?.plain());
+    Ok(move || {
+        let server = server.clone();
+        async move { server.connect().await }.boxed()
+    })
+}
+
+#[async_trait]
+impl Server for Procedures {
+    type ChangeWaiter = Subscription;
+
+    fn guarantees(&self) -> &Guarantees {
+        &self.guarantees
+    }
+
+    fn breaks(&self) -> u64 {
+        self.pool.breaks()
+    }
+
+    async fn call(&self, routine: &'static str, arguments: &[Value]) -> Result<Vec<Row>, Error> {
+        let placeholders = vec!["?"; arguments.len()].join(",");
+        let query = format!("CALL {}_{routine}({placeholders})", self.prefix);
+        self.pool.query(query, arguments.to_vec(), routine == "renew").await
+    }
+
+    fn listen(&self, topic: Topic) -> Subscription {
+        self.subscriptions.subscribe(topic, Backoff::new(POLL_INTERVAL.0, POLL_INTERVAL.1))
+    }
+}

@@ -1,0 +1,77 @@
+//! The URL options `ssl-mode` and `ssl-ca`, with the same meaning as in MySQL's client programs.
+
+use althing_engine_api::EngineUrl;
+use althing_engine_api::{Error, ErrorKind};
+use mysql_async::{Conn, DriverError, Opts, OptsBuilder, SslOpts};
+
+use crate::pem;
+
+/// The TLS settings of a URL.
+pub(super) enum Tls {
+    Disabled,
+    /// TLS if the server offers it.
+    Preferred(SslOpts),
+    Required(SslOpts),
+}
+
+impl Tls {
+    /// Removes and parses the URL's TLS options.
+    pub(super) fn read(url: &mut EngineUrl) -> Result<Self, Error> {
+        let file = url.take("ssl-ca");
+        let default = if file.is_some() { "VERIFY_CA" } else { "PREFERRED" };
+        let mode = url.take("ssl-mode").unwrap_or_else(|| default.to_owned());
+        let unverified = SslOpts::default().with_danger_accept_invalid_certs(true);
+        let verified = || file.as_deref().map_or_else(|| Ok(SslOpts::default()), trusting_only);
+        Ok(match &*mode.trim().to_ascii_uppercase() {
+            "DISABLED" => Self::Disabled,
+            "PREFERRED" => Self::Preferred(unverified),
+            "REQUIRED" => Self::Required(unverified),
+            // Public authorities sign for any host, so without a file the name is verified too.
+            "VERIFY_CA" => {
+                Self::Required(verified()?.with_danger_skip_domain_validation(file.is_some()))
+            }
+            "VERIFY_IDENTITY" => Self::Required(verified()?),
+            _ => {
+                let message = format!("invalid value `{mode}` for the URL option `ssl-mode`");
+                let hint = "use DISABLED, PREFERRED, REQUIRED, VERIFY_CA or VERIFY_IDENTITY";
+                return Err(Error::new(ErrorKind::Input, message).with_hint(hint));
+            }
+        })
+    }
+
+    /// Connects to a server. A Unix socket never uses TLS.
+    pub(super) async fn connect(&self, server: &Opts) -> Result<Conn, mysql_async::Error> {
+        let connect = |tls| Conn::new(OptsBuilder::from_opts(server.clone()).ssl_opts(tls));
+        let tls = match self {
+            Self::Preferred(tls) | Self::Required(tls) if server.socket().is_none() => tls,
+            _ => return connect(None).await,
+        };
+        match connect(Some(tls.clone())).await {
+            Err(mysql_async::Error::Driver(DriverError::NoClientSslFlagFromServer))
+                if matches!(self, Self::Preferred(_)) =>
+            {
+                connect(None).await
+            }
+            // mysql_async 0.37 skips a name mismatch only if the error's text has this word. rustls
+            // no longer prints the word, but prints the expected name. It verifies the chain first.
+            Err(error) if tls.skip_domain_validation() && is_name_mismatch(&error) => {
+                let tls = tls.clone().with_danger_tls_hostname_override(Some("NotValidForName"));
+                connect(Some(tls)).await
+            }
+            connected => connected,
+        }
+    }
+}
+
+fn trusting_only(file: &str) -> Result<SslOpts, Error> {
+    // The driver also reads one certificate in DER, which starts with a long sequence.
+    let roots = match std::fs::read(file) {
+        Ok(der) if der.starts_with(&[0x30, 0x82]) => der,
+        _ => pem::read(file, "ssl-ca", "CERTIFICATE")?.into_bytes(),
+    };
+    Ok(SslOpts::default().with_root_certs(vec![roots.into()]).with_disable_built_in_roots(true))
+}
+
+fn is_name_mismatch(error: &mysql_async::Error) -> bool {
+    error.to_string().contains("certificate not valid for name")
+}

@@ -1,0 +1,28 @@
+//! A cache from fencing tokens to server-side key or node names.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+
+use althing_engine_api::engine::Token;
+
+/// Maximum number of cached names.
+const COUNT_MAX: usize = 4096;
+
+/// The server-side names of recently seen members, by token. It lets a waiter watch one member
+/// without listing the queue. Entries may be evicted at any time.
+#[derive(Debug, Default)]
+pub(crate) struct MemberNames(Mutex<BTreeMap<Token, String>>);
+
+impl MemberNames {
+    pub(crate) fn note(&self, token: Token, name: &str) {
+        let mut names = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        names.insert(token, name.to_owned());
+        if names.len() > COUNT_MAX {
+            names.pop_first();
+        }
+    }
+
+    pub(crate) fn of(&self, token: Token) -> Option<String> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).get(&token).cloned()
+    }
+}

@@ -1,0 +1,392 @@
+//! `mode=advisory`: locks and read-write locks as PostgreSQL session-level advisory locks.
+//!
+//! Advisory locks exist only in the server's memory, so no operation waits for the disk. The server
+//! queues the waiters and hands the lock over. Semaphores, elections, groups, barriers and keys
+//! still use tables.
+//!
+//! Each holder, and each waiter on the server, needs a session. Only one claim per process waits
+//! on the server for a given lock; the others wait in a [local queue](queue::LocalQueue). A
+//! thousand local waiters therefore use one connection, and processes take turns. Read-write locks
+//! bypass the local queue, so that readers can hold the lock together.
+//!
+//! A claim first tries the lock without waiting, unless the lock was recently contended. The
+//! fencing token is drawn after the grant, so tokens increase in the order of holders. Until then
+//! a *waiter ID* identifies the claim, which the [`poller`] assigns if the wait is long.
+//!
+//! # States of a claim
+//!
+//! [`state`] has the transitions, [`acquire`] and [`release`] do the I/O, and `model.rs` tests the
+//! transitions in every interleaving.
+//!
+//! ```text
+//!               new
+//!  + Acquiring --|--------------------------------------------------+
+//!  |             v         poller sees it                           |
+//!  | LocalQueue <-> Response -------------> ServerQueue             |
+//!  |                 ^    |                      |                  |
+//!  |                 +----+----------------------+                  |
+//!  |             busy (reuse session) or error (close session)      |
+//!  |                                                                |
+//!  | begin_release sets is_cancelled: no new request is sent, and   |
+//!  | pg_cancel_backend is repeated until the acquisition ends       |
+//!  +------+-----------------------+------------------------+--------+
+//!         | granted               | fail                   |
+//!         v                       v                        |
+//!       Held                    Failed                     | abort: close the session
+//!         |     begin_release     |                        | (also from Held and Failed)
+//!         +-----> Releasing <-----+                        |
+//!                     | session closed:   report the loss  |
+//!                     | cancel in flight: close it         |
+//!                     | otherwise:        unlock, reuse it |
+//!                     v                                    |
+//!                  Released <------------------------------+
+//! ```
+//!
+//! A `Held` claim whose session has closed is *lost*.
+//!
+//! # Limits
+//!
+//! - A lock ends with its connection. If that breaks, the server frees the lock immediately, and
+//!   the holder notices slightly later.
+//! - The server closes a session that is idle for the lease duration. Each lease renewal therefore
+//!   pings every session that holds a lock.
+//! - Locks are identified by a 64-bit hash of their names.
+//! - A waiter keeps a transaction open, which prevents VACUUM from removing newer dead rows.
+//! - Clients that use the same names without `mode=advisory` get independent locks.
+
+mod acquire;
+mod claim;
+mod key;
+#[cfg(test)]
+mod model;
+mod poller;
+mod queue;
+mod registry;
+mod release;
+mod session;
+mod state;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use althing_engine_api::engine::{
+    Claim, Durability, Engine, Entries, Entry, Guarantees, Kind, Lease, Member, QueuePosition,
+    Resource, Token, WaitQueues, Wakes, Write, Written,
+};
+use althing_engine_api::{Error, ErrorKind, clock};
+use async_trait::async_trait;
+use futures_util::future::{FutureExt as _, join, join_all, select_all};
+
+use super::StoredFunctions;
+use super::driver::Postgres;
+use super::listener::POLL_INTERVALS;
+use crate::sql::{Backoff, ChangeWaiter as _, Database, Pool, Row, Server as _, lease_expired};
+use acquire::{LockWait, request_lock};
+use claim::LockClaim;
+use key::Key;
+use queue::QueuePermit;
+use registry::{ClaimRegistry, Registration};
+use session::{LockMode, SessionPool};
+
+/// Maximum lease duration, which is the largest `idle_session_timeout`.
+const LEASE_MAX: Duration = Duration::from_millis(i32::MAX as u64);
+
+/// The engine for `mode=advisory`. Delegates everything except locks to the table-based engine.
+#[derive(Debug)]
+pub(super) struct Advisory {
+    rows: Database<StoredFunctions>,
+    pool: Arc<Pool<Postgres>>,
+    sessions: Arc<SessionPool>,
+    claims: Arc<ClaimRegistry>,
+    /// The expiry time of each lease, by the local clock.
+    leases: Mutex<BTreeMap<Arc<str>, Duration>>,
+    guarantees: Guarantees,
+}
+
+impl Advisory {
+    /// Wraps the table-based engine.
+    ///
+    /// # Errors
+    /// The server is behind a connection pooler.
+    pub(super) fn new(rows: StoredFunctions) -> Result<Self, Error> {
+        let guarantees = rows.guarantees.clone();
+        if guarantees.wakes != Wakes::Told {
+            let message = "`mode=advisory` does not work behind a connection pooler";
+            let hint = "connect directly to PostgreSQL, or remove `mode=advisory` from the URL";
+            return Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint));
+        }
+        let lease = (guarantees.lease.0, LEASE_MAX);
+        let durability = Durability::Process;
+        let guarantees = Guarantees { durability, lease, ends_with_connection: true, ..guarantees };
+        let pool = rows.pool.clone();
+        let sessions = Arc::new(SessionPool::new(pool.clone(), rows.schema.clone()));
+        let (claims, leases) = (Arc::default(), Mutex::default());
+        Ok(Self { rows: Database(rows), pool, sessions, claims, leases, guarantees })
+    }
+
+    fn leases(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Duration>> {
+        self.leases.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn is_lease_valid(&self, lease: &Lease) -> bool {
+        self.leases().get(&lease.id).is_some_and(|end| clock::now() < *end)
+    }
+
+    /// Takes the lock if it is free. This is the fast path.
+    async fn try_lock(&self, claim: &Arc<LockClaim>) -> Result<Option<Token>, Error> {
+        let guard = AbortOnDrop { engine: self, claim: Some(claim) };
+        let token = request_lock(claim, &self.sessions, LockMode::Try).await?;
+        guard.disarm();
+        Ok(token)
+    }
+
+    /// Starts waiting for the lock. Returns when the acquisition ends or has a waiter ID.
+    async fn wait(&self, claim: &Arc<LockClaim>, permit: Option<QueuePermit>) {
+        self.claims.ensure_poller(|| {
+            let (pool, claims) = (self.pool.clone(), Arc::downgrade(&self.claims));
+            tokio::spawn(poller::run(pool, self.rows.0.schema.clone(), claims)).abort_handle()
+        });
+        LockWait::new(claim, permit, &self.sessions).await;
+    }
+
+    /// Returns the queue position of a claim. An error aborts the claim, so that a retry starts
+    /// from the beginning.
+    async fn position(&self, claim: &Arc<LockClaim>) -> Result<Option<QueuePosition>, Error> {
+        claim.position().await.inspect_err(|_| self.abort(claim))
+    }
+
+    /// Lists the holders and then the waiters of a lock. The local queues of other processes are
+    /// not visible.
+    async fn members(&self, resource: &Resource) -> Result<Vec<Member>, Error> {
+        let key = Key::new(self.rows.0.schema.prefix(), resource).text();
+        let rows = self.rows.0.call("sessions", &[key.into()]).await?;
+        let member = |row: &Row| {
+            let payload = row.text(2)?.into_bytes();
+            Ok(Member { token: row.token(0)?, is_shared: row.flag(1)?, payload, age: None })
+        };
+        let mut places = rows.iter().map(member).collect::<Result<Vec<_>, Error>>()?;
+        places.extend(self.claims.local_members(resource));
+        Ok(places)
+    }
+}
+
+/// Aborts a claim if its try-lock fails or is dropped, so that it leaves nothing behind.
+struct AbortOnDrop<'a> {
+    engine: &'a Advisory,
+    claim: Option<&'a Arc<LockClaim>>,
+}
+
+impl AbortOnDrop<'_> {
+    /// Keeps the claim.
+    fn disarm(mut self) {
+        self.claim = None;
+    }
+}
+
+impl Drop for AbortOnDrop<'_> {
+    fn drop(&mut self) {
+        self.claim.iter().for_each(|claim| self.engine.abort(claim));
+    }
+}
+
+/// Returns whether the resource is implemented as an advisory lock.
+fn is_advisory(resource: &Resource) -> bool {
+    matches!(resource.kind(), Kind::Lock | Kind::ReadWriteLock)
+}
+
+impl Engine for Advisory {
+    fn guarantees(&self) -> &Guarantees {
+        &self.guarantees
+    }
+
+    fn breaks(&self) -> u64 {
+        self.rows.breaks()
+    }
+}
+
+#[async_trait]
+impl WaitQueues for Advisory {
+    async fn grant(&self, ttl: Duration) -> Result<Lease, Error> {
+        let sent = clock::now();
+        let lease = self.rows.grant(ttl.min(LEASE_MAX)).await?;
+        let mut leases = self.leases();
+        leases.retain(|_, end| sent < *end);
+        leases.insert(lease.id.clone(), sent + lease.ttl);
+        Ok(lease)
+    }
+
+    /// Also pings every session that holds a lock. A session that does not respond is closed, and
+    /// only its lock is lost.
+    async fn renew(&self, lease: &Lease) -> Result<bool, Error> {
+        let sent = clock::now();
+        self.sessions.prune();
+        self.claims.prune();
+        let claims = self.claims.with_lease(lease);
+        let held: Vec<_> =
+            claims.iter().filter_map(|lock_claim| lock_claim.holding_session()).collect();
+        let pings = join_all(held.iter().map(|session| session.ping()));
+        let (renewed, _) = join(self.rows.renew(lease), pings).await;
+        if renewed? {
+            self.leases().insert(lease.id.clone(), sent + lease.ttl);
+            return Ok(true);
+        }
+        self.leases().remove(&lease.id);
+        Ok(false)
+    }
+
+    async fn revoke(&self, lease: &Lease) -> Result<(), Error> {
+        self.leases().remove(&lease.id);
+        let claims = self.claims.with_lease(lease);
+        // Errors are ignored, because a failed release closes the session.
+        join_all(claims.iter().map(|lock_claim| self.release(lock_claim))).await;
+        self.rows.revoke(lease).await
+    }
+
+    async fn enter(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
+        if !is_advisory(&claim.line) {
+            return self.rows.enter(claim).await;
+        }
+        let (lock_claim, registration) = self.claims.register(claim);
+        if registration == Registration::Existing {
+            return self.position(&lock_claim).await;
+        }
+        // Checked after registering, so that a concurrent `revoke` finds the claim.
+        if !self.is_lease_valid(&claim.lease) {
+            self.finish_release(&lock_claim);
+            return Err(lease_expired());
+        }
+        let mut permit = None;
+        if registration == Registration::Uncontended || !claim.waits {
+            // Taken first, so that this claim heads the local queue if the lock is busy.
+            permit = lock_claim.queue().try_acquire();
+            // Boxed to keep this future small for claims that skip the try.
+            if let Some(token) = self.try_lock(&lock_claim).boxed().await? {
+                return Ok(Some(QueuePosition { token, ahead: Vec::new() }));
+            }
+            if !claim.waits {
+                self.finish_release(&lock_claim);
+                return Ok(None);
+            }
+            self.claims.record_contention(&claim.line);
+        }
+        self.wait(&lock_claim, permit).await;
+        self.position(&lock_claim).await
+    }
+
+    async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
+        if !is_advisory(&claim.line) {
+            return self.rows.look(claim).await;
+        }
+        let lock_claim = self.claims.get(claim).filter(|lock_claim| !lock_claim.is_lost());
+        let Some(lock_claim) = lock_claim.filter(|_| self.is_lease_valid(&claim.lease)) else {
+            return Ok(None);
+        };
+        self.position(&lock_claim).await
+    }
+
+    async fn gone(&self, resource: &Resource, places: &[Token]) -> Result<(), Error> {
+        if !is_advisory(resource) {
+            return self.rows.gone(resource, places).await;
+        }
+        let own =
+            places.iter().map(|member| Some((self.claims.find_by_id(resource, *member)?, *member)));
+        let own: Option<Vec<_>> = own.collect();
+        match own {
+            Some(own) if own.is_empty() => {}
+            Some(own) => {
+                let gone =
+                    own.iter().map(|(lock_claim, member)| Box::pin(lock_claim.gone(*member)));
+                select_all(gone).await;
+            }
+            None => {
+                let mut backoff = Backoff::new(POLL_INTERVALS.0, POLL_INTERVALS.1);
+                loop {
+                    let members = self.members(resource).await?;
+                    if !places.iter().all(|member| members.iter().any(|it| it.token == *member)) {
+                        break;
+                    }
+                    backoff.next(Duration::MAX).await;
+                }
+            }
+        }
+        Ok(())
+    }
+
+    async fn leave(&self, claim: &Claim) -> Result<bool, Error> {
+        if !is_advisory(&claim.line) {
+            return self.rows.leave(claim).await;
+        }
+        match self.claims.get(claim) {
+            Some(lock_claim) => self.release(&lock_claim).await,
+            None => Ok(false),
+        }
+    }
+
+    fn ends_with_connection(&self, resource: &Resource) -> bool {
+        is_advisory(resource)
+    }
+
+    fn is_gone(&self, claim: &Claim) -> bool {
+        is_advisory(&claim.line)
+            && self.claims.get(claim).is_none_or(|lock_claim| lock_claim.is_lost())
+    }
+
+    async fn say(&self, claim: &Claim, payload: &[u8]) -> Result<bool, Error> {
+        if !is_advisory(&claim.line) {
+            return self.rows.say(claim, payload).await;
+        }
+        let session = self.claims.get(claim).and_then(|lock_claim| lock_claim.session());
+        let Some(session) = session.filter(|session| !session.is_closed()) else {
+            return Ok(false);
+        };
+        match session.set_payload(payload) {
+            Some(update) => update.await.map(|()| true),
+            None => Ok(true),
+        }
+    }
+
+    async fn places(&self, resource: &Resource) -> Result<Vec<Member>, Error> {
+        if is_advisory(resource) {
+            self.members(resource).await
+        } else {
+            self.rows.places(resource).await
+        }
+    }
+
+    async fn changed(&self, resource: &Resource, known: &[Member]) -> Result<(), Error> {
+        if !is_advisory(resource) {
+            return self.rows.changed(resource, known).await;
+        }
+        let mut backoff = Backoff::new(POLL_INTERVALS.0, POLL_INTERVALS.1);
+        while Member::are_as_known(&self.members(resource).await?, known) {
+            backoff.next(Duration::MAX).await;
+        }
+        Ok(())
+    }
+
+    async fn lines(&self) -> Result<Vec<Resource>, Error> {
+        let message = "cannot list advisory locks: PostgreSQL stores only a hash of each name";
+        let hint = "query a lock by its name, or remove `mode=advisory` from the URL";
+        Err(Error::new(ErrorKind::Unsupported, message).with_hint(hint))
+    }
+}
+
+#[async_trait]
+impl Entries for Advisory {
+    async fn read(&self, key: &str) -> Result<Option<Entry>, Error> {
+        self.rows.read(key).await
+    }
+
+    async fn list(&self, prefix: &str) -> Result<Vec<Entry>, Error> {
+        self.rows.list(prefix).await
+    }
+
+    async fn write(&self, write: &Write) -> Result<Written, Error> {
+        self.rows.write(write).await
+    }
+
+    async fn altered(&self, prefix: &str, known: &[Entry]) -> Result<(), Error> {
+        self.rows.altered(prefix, known).await
+    }
+}

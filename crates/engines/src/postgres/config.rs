@@ -1,0 +1,101 @@
+//! Parses a URL into connection settings. Accepts libpq's URL parameters.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use althing_engine_api::EngineUrl;
+use althing_engine_api::{Error, ErrorKind};
+use percent_encoding::percent_decode_str;
+use tokio_postgres::Config;
+use tokio_postgres::config::Host;
+
+use crate::sql::REQUEST_TIMEOUT;
+
+const DEFAULT_PORT: u16 = 5432;
+
+/// The parameters that the driver parses. As in libpq, they override the other parts of the URL.
+const PARAMETERS: [&str; 18] = [
+    "application_name",
+    "channel_binding",
+    "connect_timeout",
+    "dbname",
+    "host",
+    "hostaddr",
+    "keepalives",
+    "keepalives_idle",
+    "keepalives_interval",
+    "keepalives_retries",
+    "load_balance_hosts",
+    "options",
+    "password",
+    "port",
+    "sslnegotiation",
+    "target_session_attrs",
+    "tcp_user_timeout",
+    "user",
+];
+
+const DEFAULTS: [(&str, &str); 5] = [
+    ("application_name", "althing"),
+    ("keepalives_idle", "10"),
+    ("keepalives_interval", "5"),
+    ("keepalives_retries", "3"),
+    ("tcp_user_timeout", "20000"),
+];
+
+type Settings = BTreeMap<&'static str, String>;
+
+/// Removes the connection parameters from a URL, except the TLS options, and parses them.
+pub(super) fn read(url: &mut EngineUrl) -> Result<Config, Error> {
+    let mut settings = Settings::from(DEFAULTS.map(|(name, value)| (name, value.to_owned())));
+    settings.extend(url_settings(url));
+    settings.extend(url.take("keepalives_count").map(|count| ("keepalives_retries", count)));
+    settings.extend(PARAMETERS.into_iter().filter_map(|name| Some((name, url.take(name)?))));
+    let local = settings.get("hostaddr").map_or("localhost", String::as_str).to_owned();
+    let hosts = settings.entry("host").or_insert(local).split(',').count();
+    if hosts > 1 {
+        settings.entry("target_session_attrs").or_insert_with(|| "read-write".to_owned());
+    }
+    let quote = |value: &str| value.replace('\\', "\\\\").replace('\'', "\\'");
+    let pairs = settings.iter().map(|(name, value)| format!("{name}='{}' ", quote(value)));
+    // The driver's error names the parameter and not its value.
+    let mut config: Config = pairs.collect::<String>().parse().map_err(|error| {
+        Error::new(ErrorKind::Input, "an option of the URL has an invalid value").with_source(error)
+    })?;
+    // Splits the timeout among the hosts, so that an unresponsive one leaves time for the next.
+    let timeout_per_host = REQUEST_TIMEOUT / u32::try_from(hosts).unwrap_or(u32::MAX);
+    let wanted = config.get_connect_timeout().copied().unwrap_or(Duration::from_secs(3));
+    config.connect_timeout(wanted.min(timeout_per_host));
+    Ok(config)
+}
+
+/// Returns the settings given in the URL's authority and path.
+fn url_settings(url: &EngineUrl) -> Settings {
+    let hosts = url.hosts().iter();
+    // A percent-encoded host is the folder of a Unix socket.
+    let names = hosts.clone().map(|host| percent_decode_str(&host.name).decode_utf8_lossy());
+    let ports = hosts.map(|host| host.port.unwrap_or(DEFAULT_PORT).to_string());
+    let password = url.password().map(str::to_owned).or_else(|| std::env::var("PGPASSWORD").ok());
+    let mut settings = Settings::from([
+        ("host", names.collect::<Vec<_>>().join(",")),
+        ("port", ports.collect::<Vec<_>>().join(",")),
+        ("user", url.user().unwrap_or_default().to_owned()),
+        ("dbname", url.path().trim_start_matches('/').to_owned()),
+    ]);
+    settings.retain(|_, value| !value.is_empty());
+    settings.extend(password.map(|password| ("password", password)));
+    settings
+}
+
+/// Formats the configured hosts and ports for error messages.
+pub(super) fn servers(config: &Config) -> String {
+    let mut ports = config.get_ports().iter().copied().cycle();
+    let servers = config.get_hosts().iter().map(|host| {
+        let name = match host {
+            Host::Tcp(name) => name.clone(),
+            Host::Unix(folder) => folder.display().to_string(),
+        };
+        althing_engine_api::Host { name, port: ports.next() }.to_string()
+    });
+    servers.collect::<Vec<_>>().join(",")
+}

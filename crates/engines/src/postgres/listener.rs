@@ -1,0 +1,142 @@
+//! One shared `LISTEN` connection that wakes the waiters of this process.
+
+use std::future::poll_fn;
+use std::pin::pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use althing_engine_api::Error;
+use tokio::task::AbortHandle;
+use tokio_postgres::AsyncMessage;
+
+use super::driver::Postgres;
+use super::errors;
+use crate::sql::{Backoff, Pool, Subscription, Subscriptions, Topic};
+
+/// Initial and maximum polling interval if notifications are unavailable.
+pub(super) const POLL_INTERVALS: (Duration, Duration) =
+    (Duration::from_millis(5), Duration::from_millis(250));
+
+/// Keeps a `LISTEN` connection open while there are subscribers.
+#[derive(Debug)]
+pub(super) struct Listener {
+    pool: Arc<Pool<Postgres>>,
+    /// The notification channel. `None` behind a connection pooler.
+    channel: Option<Arc<str>>,
+    subscriptions: Arc<Subscriptions>,
+    task: Mutex<Option<AbortHandle>>,
+}
+
+impl Listener {
+    pub(super) fn new(pool: Arc<Pool<Postgres>>, channel: Option<&str>) -> Self {
+        let (channel, subscriptions) = (channel.map(Arc::from), Arc::default());
+        Self { pool, channel, subscriptions, task: Mutex::default() }
+    }
+
+    pub(super) fn subscribe(&self, topic: Topic) -> Subscription {
+        let subscription =
+            self.subscriptions.subscribe(topic, Backoff::new(POLL_INTERVALS.0, POLL_INTERVALS.1));
+        if let Some(channel) = &self.channel {
+            let mut task = self.task.lock().unwrap_or_else(PoisonError::into_inner);
+            if task.as_ref().is_none_or(AbortHandle::is_finished) {
+                let (pool, channel) = (self.pool.clone(), channel.clone());
+                let listening = listen(pool, channel, self.subscriptions.clone());
+                *task = Some(tokio::spawn(listening).abort_handle());
+            }
+        }
+        subscription
+    }
+}
+
+impl Drop for Listener {
+    fn drop(&mut self) {
+        if let Some(task) = self.task.get_mut().unwrap_or_else(PoisonError::into_inner) {
+            task.abort();
+        }
+    }
+}
+
+/// Listens until there have been no subscribers for a while. Reconnects after errors.
+async fn listen(pool: Arc<Pool<Postgres>>, channel: Arc<str>, subscriptions: Arc<Subscriptions>) {
+    loop {
+        let received = receive_notifications(&pool, &channel, &subscriptions).await;
+        subscriptions.set_push_enabled(false);
+        let Err(error) = received else { return };
+        tracing::debug!(%error, "cannot receive notifications from PostgreSQL; reconnecting");
+        tokio::time::sleep(Duration::from_millis(rand::random_range(200..1000))).await;
+    }
+}
+
+/// Dispatches the notifications of one connection until it fails or is no longer needed.
+async fn receive_notifications(
+    pool: &Pool<Postgres>,
+    channel: &str,
+    subscriptions: &Subscriptions,
+) -> Result<(), Error> {
+    const IDLE_MAX: Duration = Duration::from_secs(60);
+    let (client, mut connection) = pool.driver().connect_unpooled().await?;
+    let listen = format!("LISTEN {channel}");
+    let mut listening = pin!(client.batch_execute(&listen));
+    let (mut is_listening, mut was_needed) = (false, true);
+    let mut idle_checks = tokio::time::interval(IDLE_MAX);
+    loop {
+        tokio::select! {
+            received = poll_fn(|context| connection.poll_message(context)) => match received {
+                Some(Ok(AsyncMessage::Notification(notification))) => {
+                    subscriptions.wake(|topic| matches_topic(notification.payload(), topic));
+                }
+                Some(Ok(_)) => {}
+                Some(Err(error)) => return Err(errors::query_error(error)),
+                None => return Err(pool.unreachable()),
+            },
+            result = &mut listening, if !is_listening => {
+                result.map_err(errors::query_error)?;
+                is_listening = true;
+                subscriptions.set_push_enabled(true);
+            }
+            _ = idle_checks.tick() => {
+                let is_needed = !subscriptions.is_empty();
+                if !is_needed && !was_needed {
+                    return Ok(());
+                }
+                was_needed = is_needed;
+            }
+        }
+    }
+}
+
+/// Returns whether a notification matches a topic. The payload is the token of a removed member (or
+/// 0), a space, and the resource or key that changed.
+fn matches_topic(payload: &str, topic: &Topic) -> bool {
+    let Some((token, subject)) = payload.split_once(' ') else { return false };
+    match topic {
+        Topic::Removal(_, places) => places.iter().any(|place| token == place.to_string()),
+        Topic::Resource(line) => subject
+            .split_once('/')
+            .is_some_and(|(kind, name)| kind == line.kind().word() && name == line.name()),
+        Topic::Keys(prefix) => {
+            subject.strip_prefix("key/").is_some_and(|key| key.starts_with(&**prefix))
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use althing_engine_api::engine::{Kind, Resource, Token};
+
+    #[test]
+    fn a_notification_matches_only_its_topics() {
+        let lock = Resource::new(Kind::Lock, "x").expect("a valid name");
+        let tokens = [9, 7].map(|token| Token::new(token).expect("a nonzero token"));
+        let places = Topic::Removal(lock, tokens.into());
+        let line = Topic::Resource(Resource::new(Kind::Group, "a/b c").expect("a valid name"));
+        let keys = Topic::Keys("dir/".to_owned());
+        let matches = |payload| [&places, &line, &keys].map(|topic| matches_topic(payload, topic));
+        assert_eq!(matches("7 lock/x"), [true, false, false]);
+        assert_eq!(matches("9 group/a/b c"), [true, true, false]);
+        assert_eq!(matches("70 group/a/b"), [false, false, false]);
+        assert_eq!(matches("0 key/dir/a"), [false, false, true]);
+        assert_eq!(matches("0 lock/dir/a"), [false, false, false]);
+    }
+}

@@ -1,0 +1,129 @@
+//! The `postgres://` engine, for PostgreSQL 12 or newer.
+//!
+//! Every operation is one call of a function in `schema.sql`, such as `SELECT * FROM
+//! althing_enter(...)`, so it takes one round trip and one transaction. Opening the engine creates
+//! missing tables and functions. A transaction-level advisory lock serializes changes to a wait
+//! queue. Fencing tokens come from one sequence, so empty queues need no rows.
+//!
+//! `NOTIFY` wakes waiters through one shared connection, which is open only while there are
+//! waiters. PostgreSQL serializes commits that notify, so a lock release notifies only if the lock
+//! has a waiter. `LISTEN` does not work behind a connection pooler; waiters poll there.
+//!
+//! Acquiring a lock waits for the disk. Releasing does not: [`release_batch`] explains why that is
+//! safe. [`advisory`] provides faster locks that exist only in the server's memory.
+//!
+//! The engine uses separate connections and depends on no session settings.
+
+mod advisory;
+mod checks;
+mod config;
+mod driver;
+mod errors;
+mod listener;
+mod release_batch;
+mod schema;
+mod tls;
+
+use std::sync::Arc;
+
+use althing_engine_api::EngineUrl;
+use althing_engine_api::engine::{Engine, Guarantees, Wakes};
+use althing_engine_api::{Error, ErrorKind};
+use async_trait::async_trait;
+use futures_util::FutureExt as _;
+use futures_util::future::BoxFuture;
+use tokio_postgres::Client;
+
+use super::sql::{Database, Pool, Row, Server, Subscription, Topic, Value, prefix};
+use advisory::Advisory;
+use listener::Listener;
+use release_batch::ReleaseBatch;
+use schema::Schema;
+
+/// Calls the stored functions of one table prefix in one database.
+#[derive(Debug)]
+struct StoredFunctions {
+    pool: Arc<Pool<driver::Postgres>>,
+    schema: Arc<Schema>,
+    listener: Listener,
+    releases: ReleaseBatch,
+    guarantees: Guarantees,
+}
+
+/// Connects to the database of a URL and creates missing tables and functions.
+pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
+    let prefix = prefix(url)?;
+    let is_advisory = is_advisory(url)?;
+    let (server, address) = server(url)?;
+    let pool = Pool::new(server);
+    let guarantees = checks::check_server(&pool, &address, is_advisory).await?;
+    let schema = Arc::new(Schema::open(pool.clone(), prefix).await?);
+    let channel = (guarantees.wakes == Wakes::Told).then_some(schema.prefix());
+    let listener = Listener::new(pool.clone(), channel);
+    let releases = ReleaseBatch::new(schema.clone());
+    let functions = StoredFunctions { pool, schema, listener, releases, guarantees };
+    if is_advisory {
+        return Ok(Arc::new(Advisory::new(functions)?));
+    }
+    Ok(Arc::new(Database(functions)))
+}
+
+/// Returns a function that opens a session for distributed transactions. Does not connect.
+pub fn connector(
+    url: &mut EngineUrl,
+) -> Result<impl Fn() -> BoxFuture<'static, Result<Client, Error>> + use<>, Error> {
+    let server = Arc::new(server(url)?.0);
+    Ok(move || {
+        let server = server.clone();
+        async move { server.connect_for_transactions().await }.boxed()
+    })
+}
+
+/// Parses a URL into a connection factory and its address for messages. Does not connect.
+fn server(url: &mut EngineUrl) -> Result<(driver::Postgres, String), Error> {
+    let config = config::read(url)?;
+    let tls = tls::Tls::read(url, &config)?;
+    url.finish()?;
+    let address = config::servers(&config);
+    Ok((driver::Postgres::new(config, tls, &address), address))
+}
+
+/// Returns whether the URL has `mode=advisory`.
+fn is_advisory(url: &mut EngineUrl) -> Result<bool, Error> {
+    match url.take("mode").as_deref() {
+        None => Ok(false),
+        Some("advisory") => Ok(true),
+        Some(other) => {
+            let message = format!("invalid value `{other}` for the URL option `mode`");
+            Err(Error::new(ErrorKind::Input, message)
+                .with_hint("use `mode=advisory`, or omit the option"))
+        }
+    }
+}
+
+#[async_trait]
+impl Server for StoredFunctions {
+    type ChangeWaiter = Subscription;
+
+    fn guarantees(&self) -> &Guarantees {
+        &self.guarantees
+    }
+
+    fn breaks(&self) -> u64 {
+        self.pool.breaks()
+    }
+
+    async fn call(&self, routine: &'static str, arguments: &[Value]) -> Result<Vec<Row>, Error> {
+        let rows = self.schema.call(routine, arguments).await?;
+        if let ("leave", [_, _, Value::Text(claim)]) = (routine, arguments)
+            && !rows.is_empty()
+        {
+            self.releases.push(claim.clone());
+        }
+        Ok(rows)
+    }
+
+    fn listen(&self, topic: Topic) -> Subscription {
+        self.listener.subscribe(topic)
+    }
+}

@@ -1,0 +1,150 @@
+//! Finds or creates the tables and functions of a prefix, and calls the functions.
+//!
+//! A database has one set of tables per prefix. The schema that holds it is looked up in the
+//! catalog, because `search_path` differs between roles and would give each role separate locks.
+
+use std::sync::Arc;
+
+use althing_engine_api::{Error, ErrorKind};
+
+use super::driver::Postgres;
+use super::errors;
+use crate::sql::{Pool, Row, Value};
+
+const DEFINITIONS: &str = include_str!("schema.sql");
+
+/// The tables and functions of one prefix.
+#[derive(Debug)]
+pub(super) struct Schema {
+    pool: Arc<Pool<Postgres>>,
+    prefix: String,
+    /// The name of the PostgreSQL schema, quoted as an identifier.
+    name: String,
+}
+
+/// A schema that holds the lease table.
+struct Location {
+    name: String,
+    is_complete: bool,
+}
+
+impl Schema {
+    /// Finds the tables. If there are none, creates them in the role's current schema.
+    pub(super) async fn open(pool: Arc<Pool<Postgres>>, prefix: String) -> Result<Self, Error> {
+        if let Some(Location { name, is_complete: true }) = locate(&pool, &prefix).await? {
+            return Ok(Self { pool, prefix, name });
+        }
+        let installed = install(&pool, &prefix).await;
+        // The installation fails harmlessly if another role has just created the tables.
+        if let Some(Location { name, is_complete: true }) = locate(&pool, &prefix).await? {
+            return Ok(Self { pool, prefix, name });
+        }
+        installed?;
+        Err(Error::new(ErrorKind::Server, "Althing's tables were dropped after their creation"))
+    }
+
+    pub(super) fn prefix(&self) -> &str {
+        &self.prefix
+    }
+
+    /// Returns the `search_path` under which the functions find their tables.
+    pub(super) fn search_path(&self) -> String {
+        format!("{}, pg_temp", self.name)
+    }
+
+    /// Calls a function in one round trip.
+    pub(super) async fn call(&self, routine: &str, arguments: &[Value]) -> Result<Vec<Row>, Error> {
+        let Self { pool, prefix, name } = self;
+        let last = arguments.len() + 1;
+        let parameters: Vec<String> = (1..last).map(|number| format!("${number}")).collect();
+        // Uncorrelated subqueries run once, before the function. The setting lasts for this
+        // statement only, so it also works behind a pooler.
+        let mut query = format!(
+            "SELECT * FROM {name}.{prefix}_{routine}({})
+              WHERE (SELECT set_config('search_path', ${last}, true)) IS NOT NULL",
+            parameters.join(",")
+        );
+        // An older client can create a second set at any time. No lease is valid after that.
+        if matches!(routine, "grant" | "renew") {
+            query += &format!(" AND (SELECT count(*) FROM {}) <= 1", lease_tables(prefix));
+        }
+        let arguments = [arguments, &[self.search_path().into()]].concat();
+        let rows = pool.query(query, arguments, routine == "renew").await?;
+        if routine == "grant" && rows.is_empty() {
+            locate(pool, prefix).await?;
+        }
+        Ok(rows)
+    }
+}
+
+/// Returns a SQL fragment that selects a prefix's lease tables in all schemas from the catalog,
+/// which every role may read. It skips copies and unrelated tables of the same name, because their
+/// schemas lack the functions.
+fn lease_tables(prefix: &str) -> String {
+    format!(
+        "pg_class leases
+          WHERE relname = '{prefix}_leases' AND relkind = 'r' AND relpersistence <> 't'
+            AND EXISTS (SELECT FROM pg_proc
+                         WHERE pronamespace = relnamespace AND proname = '{prefix}_grant')"
+    )
+}
+
+/// Finds the schema that holds the tables. Fails if there are several, or if the role may not use
+/// it.
+async fn locate(pool: &Arc<Pool<Postgres>>, prefix: &str) -> Result<Option<Location>, Error> {
+    let query = format!(
+        "SELECT relnamespace::regnamespace::text, has_schema_privilege(relnamespace, 'USAGE'),
+                (SELECT count(*) FROM pg_class WHERE relnamespace = leases.relnamespace
+                    AND relname IN ('{prefix}_numbers', '{prefix}_places', '{prefix}_entries')) = 3
+                AND EXISTS (SELECT FROM pg_proc WHERE pronamespace = leases.relnamespace
+                               AND proname = '{prefix}_schema_5')
+           FROM {} ORDER BY 1",
+        lease_tables(prefix)
+    );
+    let rows = pool.run(query).await?;
+    let names = rows.iter().map(|row| row.text(0)).collect::<Result<Vec<_>, _>>()?.join(" and ");
+    match &rows[..] {
+        [] => Ok(None),
+        [row] if row.flag(1)? => Ok(Some(Location { name: names, is_complete: row.flag(2)? })),
+        [_] => {
+            let message = format!(
+                "permission denied: the role may not use the schema {names}, which holds the locks"
+            );
+            let hint = "grant it USAGE on the schema, or separate the applications with `prefix`";
+            Err(Error::new(ErrorKind::Denied, message).with_hint(hint))
+        }
+        _ => {
+            let message = format!(
+                "the tables {prefix}_* exist in the schemas {names}, so two clients can hold one \
+                 lock"
+            );
+            let hint = "stop the clients and drop all sets but one; separate applications with \
+                        the option `prefix`";
+            Err(Error::new(ErrorKind::Unsafe, message).with_hint(hint))
+        }
+    }
+}
+
+/// Creates missing tables and functions, in the schema of the existing ones if there are any.
+async fn install(pool: &Arc<Pool<Postgres>>, prefix: &str) -> Result<(), Error> {
+    let definitions = DEFINITIONS.replace("{prefix}", prefix);
+    // The lock lets concurrent clients see the schema that the first one chose.
+    let statements = format!(
+        "SELECT pg_advisory_xact_lock(hashtextextended('{prefix} schema', 0));
+         SELECT set_config('search_path', relnamespace::regnamespace::text, true) FROM {};
+         {definitions}",
+        lease_tables(prefix)
+    );
+    pool.run(statements).await.map(|_| ()).map_err(|error| {
+        if !matches!(errors::code(&error), Some("42501" | "3F000")) {
+            return error;
+        }
+        let message =
+            "permission denied: the role may not create Althing's tables in this database";
+        let hint = format!(
+            "run this as the schema's owner, and grant the role all privileges on what it \
+             creates:\n{definitions}"
+        );
+        Error::new(ErrorKind::Denied, message).with_hint(hint).with_source(error)
+    })
+}

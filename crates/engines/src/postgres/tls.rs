@@ -1,0 +1,241 @@
+//! TLS for PostgreSQL: `sslmode` and `sslrootcert`, with libpq's semantics.
+
+use std::path::Path;
+use std::sync::Arc;
+
+use althing_engine_api::EngineUrl;
+use althing_engine_api::{Error, ErrorKind};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::client::{verify_server_cert_signed_by_trust_anchor, verify_server_name};
+use rustls::crypto::{
+    WebPkiSupportedAlgorithms, ring, verify_tls12_signature, verify_tls13_signature,
+};
+use rustls::pki_types::pem::PemObject as _;
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::server::ParsedCertificate;
+use rustls::{
+    CertificateError, ClientConfig, DigitallySignedStruct, RootCertStore, SignatureScheme,
+};
+use tokio_postgres::config::{Host, SslMode};
+use tokio_postgres::error::SqlState;
+use tokio_postgres::tls::MakeTlsConnect;
+use tokio_postgres::{Client, Config, Connection, Socket};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use super::errors;
+use crate::pem;
+
+/// Usual paths of the system's CA bundle.
+const SYSTEM_CA_BUNDLES: [&str; 3] =
+    ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/cert.pem"];
+
+pub(super) type Stream = <MakeRustlsConnect as MakeTlsConnect<Socket>>::Stream;
+
+/// The TLS settings of a URL.
+pub(super) struct Tls {
+    mode: Mode,
+    connector: MakeRustlsConnect,
+}
+
+/// The values of `sslmode`.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Mode {
+    Disable,
+    Allow,
+    Prefer,
+    Require,
+    VerifyCa,
+    VerifyFull,
+}
+
+impl Tls {
+    /// Removes the TLS options from a URL and parses them. libpq's environment variables supply the
+    /// defaults.
+    pub(super) fn read(url: &mut EngineUrl, config: &Config) -> Result<Self, Error> {
+        let mut setting = |option, variable| {
+            let value = url.take(option).or_else(|| std::env::var(variable).ok())?;
+            Some(value.trim().to_owned()).filter(|value| !value.is_empty())
+        };
+        let file = setting("sslrootcert", "PGSSLROOTCERT");
+        let is_system = file.as_deref() == Some("system");
+        let default = if is_system { Mode::VerifyFull } else { Mode::Prefer };
+        let mut mode =
+            setting("sslmode", "PGSSLMODE").as_deref().map_or(Ok(default), Mode::parse)?;
+        if is_system && mode != Mode::VerifyFull {
+            let message = "`sslrootcert=system` needs `sslmode=verify-full`";
+            let hint = "public authorities sign for any host, so the host name must be verified";
+            return Err(Error::new(ErrorKind::Input, message).with_hint(hint));
+        }
+        let is_socket = |host: &Host| matches!(host, Host::Unix(_));
+        if config.get_hostaddrs().is_empty() && config.get_hosts().iter().all(is_socket) {
+            mode = Mode::Disable;
+        }
+        let provider = ring::default_provider();
+        let verifier = Verifier {
+            roots: root_file(mode, file)?.as_deref().map(Roots::read).transpose()?,
+            checks_name: mode == Mode::VerifyFull,
+            algorithms: provider.signature_verification_algorithms,
+        };
+        let mut client = ClientConfig::builder_with_provider(Arc::new(provider))
+            .with_safe_default_protocol_versions()
+            .expect("the provider supports the default TLS versions")
+            .dangerous()
+            .with_custom_certificate_verifier(Arc::new(verifier))
+            .with_no_client_auth();
+        // The server requires this with `sslnegotiation=direct`.
+        client.alpn_protocols = vec![b"postgresql".to_vec()];
+        Ok(Self { mode, connector: MakeRustlsConnect::new(client) })
+    }
+
+    /// Connects. `allow` and `prefer` try the other transport if the first one is rejected.
+    pub(super) async fn connect(
+        &self,
+        mut config: Config,
+    ) -> Result<(Client, Connection<Socket, Stream>), tokio_postgres::Error> {
+        let (first, second) = match self.mode {
+            Mode::Disable => (SslMode::Disable, None),
+            Mode::Allow => (SslMode::Disable, Some(SslMode::Require)),
+            Mode::Prefer => (SslMode::Prefer, Some(SslMode::Disable)),
+            Mode::Require | Mode::VerifyCa | Mode::VerifyFull => (SslMode::Require, None),
+        };
+        let error = match config.ssl_mode(first).connect(self.connector.clone()).await {
+            Ok(connected) => return Ok(connected),
+            Err(error) => error,
+        };
+        // rustls rejects certificates that libpq accepts. Those must not cause a downgrade.
+        let is_untrusted =
+            errors::certificate_error(&error) == Some(&CertificateError::UnknownIssuer);
+        let Some(second) = second.filter(|_| is_rejected(&error) || is_untrusted) else {
+            return Err(error);
+        };
+        if is_untrusted {
+            tracing::warn!("PostgreSQL's certificate is not trusted; `sslmode=prefer` omits TLS");
+        }
+        let connected = config.ssl_mode(second).connect(self.connector.clone()).await;
+        // If the server accepts the second transport, its error there is the cause.
+        connected
+            .map_err(|last| if last.code().is_none() || is_rejected(&last) { error } else { last })
+    }
+}
+
+/// Returns whether `pg_hba.conf` rejected the connection.
+fn is_rejected(error: &tokio_postgres::Error) -> bool {
+    error.code() == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION)
+}
+
+impl Mode {
+    fn parse(text: &str) -> Result<Self, Error> {
+        Ok(match &*text.to_ascii_lowercase() {
+            "disable" => Self::Disable,
+            "allow" => Self::Allow,
+            "prefer" => Self::Prefer,
+            "require" => Self::Require,
+            "verify-ca" => Self::VerifyCa,
+            "verify-full" => Self::VerifyFull,
+            _ => {
+                let message = format!("invalid value `{text}` for the URL option `sslmode`");
+                let hint = "use disable, allow, prefer, require, verify-ca or verify-full";
+                return Err(Error::new(ErrorKind::Input, message).with_hint(hint));
+            }
+        })
+    }
+}
+
+/// Returns the root certificate file. If there is one, every mode that uses TLS verifies against
+/// it.
+fn root_file(mode: Mode, named: Option<String>) -> Result<Option<String>, Error> {
+    let exists = |file: &String| Path::new(file).is_file();
+    let personal = std::env::var("HOME").ok().map(|home| format!("{home}/.postgresql/root.crt"));
+    let file = named.or_else(|| personal.filter(exists)).filter(|file| file != "system");
+    let mut system =
+        std::env::var("SSL_CERT_FILE").into_iter().chain(SYSTEM_CA_BUNDLES.map(str::to_owned));
+    let required = match mode {
+        Mode::Disable => return Ok(None),
+        Mode::Allow | Mode::Prefer | Mode::Require => return Ok(file),
+        Mode::VerifyCa => file,
+        Mode::VerifyFull => file.or_else(|| system.find(exists)),
+    };
+    required.map(Some).ok_or_else(|| {
+        let message = "there is no root certificate to verify the server against";
+        Error::new(ErrorKind::Input, message)
+            .with_hint("set `sslrootcert` to the CA certificate file")
+    })
+}
+
+#[derive(Debug)]
+struct Roots {
+    certificates: Vec<CertificateDer<'static>>,
+    store: RootCertStore,
+}
+
+impl Roots {
+    fn read(file: &str) -> Result<Self, Error> {
+        let text = pem::read(file, "sslrootcert", "CERTIFICATE")?;
+        let parsed = CertificateDer::pem_slice_iter(text.as_bytes()).collect::<Result<Vec<_>, _>>();
+        let certificates = parsed.unwrap_or_default();
+        let mut store = RootCertStore::empty();
+        store.add_parsable_certificates(certificates.iter().cloned());
+        if store.is_empty() {
+            let message = format!("the certificates in `{file}` cannot be read");
+            return Err(Error::new(ErrorKind::Input, message));
+        }
+        Ok(Self { certificates, store })
+    }
+}
+
+/// Verifies a server certificate as strictly as `sslmode` requires.
+#[derive(Debug)]
+struct Verifier {
+    roots: Option<Roots>,
+    checks_name: bool,
+    algorithms: WebPkiSupportedAlgorithms,
+}
+
+impl ServerCertVerifier for Verifier {
+    fn verify_server_cert(
+        &self,
+        certificate: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
+        name: &ServerName<'_>,
+        _: &[u8],
+        now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        let Some(Roots { certificates, store }) = &self.roots else {
+            return Ok(ServerCertVerified::assertion());
+        };
+        let (parsed, all) = (ParsedCertificate::try_from(certificate)?, self.algorithms.all);
+        match verify_server_cert_signed_by_trust_anchor(&parsed, store, intermediates, now, all) {
+            // `openssl req -x509` marks a self-signed certificate as a CA. libpq accepts it as its
+            // own root. rustls rejects it with this error, after checking the validity period.
+            Err(rustls::Error::InvalidCertificate(CertificateError::Other(_)))
+                if certificates.iter().any(|root| root == certificate) => {}
+            verified => verified?,
+        }
+        if self.checks_name {
+            verify_server_name(&parsed, name)?;
+        }
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls12_signature(message, certificate, signed, &self.algorithms)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signed: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls13_signature(message, certificate, signed, &self.algorithms)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.algorithms.supported_schemes()
+    }
+}

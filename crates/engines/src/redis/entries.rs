@@ -1,0 +1,56 @@
+//! The key-value store on Redis.
+
+use althing_engine_api::Error;
+use althing_engine_api::engine::{Condition, Entries, Entry, Write, Written};
+use async_trait::async_trait;
+
+use super::Redis;
+use super::queues::microseconds;
+
+#[async_trait]
+impl Entries for Redis {
+    async fn read(&self, key: &str) -> Result<Option<Entry>, Error> {
+        let found: Vec<RawEntry> = self.server.run("read", key).await?;
+        Ok(found.into_iter().next().map(entry))
+    }
+
+    async fn list(&self, prefix: &str) -> Result<Vec<Entry>, Error> {
+        let found: Vec<RawEntry> = self.server.run("list", prefix).await?;
+        Ok(found.into_iter().map(entry).collect())
+    }
+
+    async fn write(&self, write: &Write) -> Result<Written, Error> {
+        let expected = match write.condition {
+            Condition::Any => "any".to_owned(),
+            Condition::Absent => "0".to_owned(),
+            Condition::Revision(revision) => revision.to_string(),
+        };
+        let length_us = write.ttl.map_or(0, |ttl| microseconds(ttl).max(1));
+        let arguments = (&*write.key, expected, length_us, write.value.as_deref());
+        Ok(match self.server.run("write", arguments).await? {
+            0 => Written::Refused,
+            revision => Written::Done(revision),
+        })
+    }
+
+    async fn altered(&self, prefix: &str, known: &[Entry]) -> Result<(), Error> {
+        let listener = self.server.listen(["entries".to_owned()], prefix);
+        loop {
+            self.server.subscribe(&listener).await?;
+            let found: Vec<RawEntry> = self.server.run("list", prefix).await?;
+            let last_us = found.iter().filter_map(|found| u64::try_from(found.3).ok()).min();
+            let is_as_known = found.into_iter().map(entry).eq(known.iter().cloned());
+            if !is_as_known || self.wait(&listener, last_us).await {
+                return Ok(());
+            }
+        }
+    }
+}
+
+/// An entry as the script returns it: key, value, revision, and remaining TTL in microseconds or
+/// -1.
+type RawEntry = (String, Vec<u8>, u64, i64);
+
+fn entry((key, value, revision, _): RawEntry) -> Entry {
+    Entry { key, value, revision }
+}

@@ -1,0 +1,86 @@
+//! The `redis://` engine, for a single Redis or Valkey server.
+//!
+//! Every operation is one atomic call of the script `state.lua`, which also documents the key
+//! layout. A claim gets its token in the same step in which it joins the queue. An uncontended lock
+//! costs one request to acquire and one to release.
+//!
+//! **Tokens** are `max(previous token + 1, server time in microseconds)`. They increase even across
+//! a restart that loses all data, unless the clock also goes back.
+//!
+//! **Leases** expire by the server's clock. One list holds all expiry times, and every call first
+//! removes expired leases and entries. Crashed holders and waiters therefore disappear before any
+//! position is reported, and an expired lease cannot be renewed. If the clock goes back, the script
+//! continues from its last time. If the clock jumps forward, leases expire early: two clients may
+//! briefly believe that they hold one lock, and only the token distinguishes them.
+//!
+//! **Waiters** subscribe to a channel of the member that blocks them. They also check when that
+//! member's lease would expire, because a crash publishes nothing, and periodically as a fallback.
+//!
+//! A lock that the server loses can be acquired again. Connecting determines what survives a
+//! restart or a failover, and reports it in the [`Guarantees`].
+//!
+//! **Redlock**, a majority of independent servers, is not supported. Such servers cannot agree on
+//! queue order, on the last permit of a semaphore or on a conditional write, and one that restarts
+//! empty breaks the majority. Use `etcd:` for replication.
+
+mod entries;
+mod failure;
+mod inspection;
+mod pubsub;
+mod queues;
+mod server;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use althing_engine_api::EngineUrl;
+use althing_engine_api::Error;
+use althing_engine_api::engine::{Engine, Guarantees};
+use tokio::time::timeout;
+
+use pubsub::Listener;
+use server::Server;
+
+/// The engine on one Redis server.
+#[derive(Debug)]
+struct Redis {
+    server: Server,
+    guarantees: Guarantees,
+}
+
+/// Connects to `redis://user:password@host:port/database`, or `rediss://` for TLS.
+///
+/// The option `prefix` separates applications that share a server. `ca` names a CA certificate
+/// file. `socket` names a Unix socket in place of the host.
+pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
+    let server = Server::new(url)?;
+    url.finish()?;
+    let guarantees = inspection::inspect(&server).await?;
+    // Detect missing permissions now instead of during the first wait.
+    server.subscribe(&server.listen(["greeting".to_owned()], "")).await?;
+    server.run::<u64>("greet", None::<&str>).await?;
+    Ok(Arc::new(Redis { server, guarantees }))
+}
+
+impl Engine for Redis {
+    fn guarantees(&self) -> &Guarantees {
+        &self.guarantees
+    }
+
+    fn breaks(&self) -> u64 {
+        self.server.breaks()
+    }
+}
+
+impl Redis {
+    /// Waits for a wakeup and returns `true`. Returns `false` after `remaining_us` microseconds,
+    /// when a lease or entry may have expired, or after 15 to 30 seconds.
+    async fn wait(&self, listener: &Listener, remaining_us: Option<u64>) -> bool {
+        /// Maximum jitter in microseconds, so that waiters do not all poll at the same moment.
+        const JITTER_US: u64 = 20_000;
+        let end = remaining_us
+            .map(|lasts| Duration::from_micros(lasts + rand::random_range(0..JITTER_US)));
+        let look = Duration::from_secs(rand::random_range(15..30));
+        timeout(end.map_or(look, |end| end.min(look)), listener.notified()).await.is_ok()
+    }
+}

@@ -1,0 +1,437 @@
+//! The logic shared by the SQL engines.
+//!
+//! Each database stores leases, members, entries and the last token. It has one routine per engine
+//! operation, installed when connecting. Every change is one transaction that completes without
+//! further input from the client, so a paused client blocks no other. Correctness rests on three
+//! rules:
+//!
+//! - Changes to one queue are serialized, and tokens are assigned within them. Token order is
+//!   therefore arrival order.
+//! - A lease and its members exist as long as the lease's row does. A routine that finds an expired
+//!   lease deletes it, which waits for a concurrent renewal.
+//! - Only the database's clock is used. A lease with a start time in the future predates a backward
+//!   clock step, and restarts from now.
+
+mod backoff;
+mod pool;
+mod prefix;
+mod subscriptions;
+mod value;
+
+use std::cmp::Reverse;
+use std::fmt;
+use std::future::Future;
+use std::time::Duration;
+
+use althing_engine_api::engine::{
+    Access, Claim, Condition, Engine, Entries, Entry, Guarantees, Kind, Lease, Member,
+    QueuePosition, Resource, Token, WaitQueues, Write, Written,
+};
+use althing_engine_api::{Error, ErrorKind};
+use async_trait::async_trait;
+
+pub(super) use backoff::Backoff;
+pub(super) use pool::REQUEST_TIMEOUT;
+pub(crate) use pool::{Driver, Pool};
+pub(super) use prefix::prefix;
+pub(super) use subscriptions::{Subscription, Subscriptions};
+pub(super) use value::{Row, Value};
+
+/// A database on which the engine's routines are installed.
+#[async_trait]
+pub(super) trait Server: fmt::Debug + Send + Sync + 'static {
+    /// The type that wakes a waiter when it should query again.
+    type ChangeWaiter: ChangeWaiter;
+
+    fn guarantees(&self) -> &Guarantees;
+
+    /// Returns the number of connections that have broken.
+    fn breaks(&self) -> u64 {
+        0
+    }
+
+    /// Calls a routine, in one round trip and one transaction.
+    async fn call(&self, routine: &'static str, arguments: &[Value]) -> Result<Vec<Row>, Error>;
+
+    /// Subscribes to changes of `topic` from now on.
+    fn listen(&self, topic: Topic) -> Self::ChangeWaiter;
+}
+
+/// The change that a waiter waits for.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Topic {
+    /// The removal of one of these members, listed by descending token.
+    Removal(Resource, Vec<Token>),
+    /// Any change to the members of a resource.
+    Resource(Resource),
+    /// Any change to an entry under this prefix.
+    Keys(String),
+}
+
+/// Decides when a waiter queries the database again.
+pub(super) trait ChangeWaiter: Send {
+    /// Waits for a notification or the polling interval, but no longer than `at_most`.
+    fn next(&mut self, at_most: Duration) -> impl Future<Output = ()> + Send;
+
+    /// Passes on the number of members ahead of the waiter, if the server reports it.
+    fn set_members_ahead(&mut self, _count: u32) {}
+
+    /// Records that the awaited change has happened.
+    fn complete(&mut self) {}
+}
+
+/// Implements [`Engine`] with the routines of a [`Server`].
+#[derive(Debug)]
+pub(super) struct Database<S>(pub(super) S);
+
+/// The minimum and maximum lease duration.
+pub(super) const LEASE_RANGE: (Duration, Duration) =
+    (Duration::from_millis(100), Duration::from_secs(366 * 24 * 3600));
+
+/// Clamps `ttl` to the supported lease range.
+pub(super) fn clamp_lease(ttl: Duration) -> Duration {
+    ttl.clamp(LEASE_RANGE.0, LEASE_RANGE.1)
+}
+
+/// Returns a random lease ID, so that IDs do not repeat even if the database loses data.
+pub(super) fn new_lease_id() -> i64 {
+    rand::random_range(1..=i64::MAX)
+}
+
+/// Parses a lease's ID.
+pub(super) fn parse_lease_id(lease: &Lease) -> Result<i64, Error> {
+    let foreign = |_| Error::new(ErrorKind::Input, format!("invalid lease ID `{}`", lease.id));
+    lease.id.parse().map_err(foreign)
+}
+
+/// Returns the number of blockers at which a claim must wait, or 0 if it never waits.
+pub(super) fn permits(access: Access) -> i64 {
+    access.permits().map_or(0, |permits| i64::from(permits.get()))
+}
+
+/// Returns the error for a claim whose lease no longer exists.
+pub(super) fn lease_expired() -> Error {
+    Error::new(ErrorKind::Lost, "the lease has expired")
+}
+
+/// Converts a duration to the database's unit, capped so that adding a timestamp cannot overflow.
+pub(super) fn microseconds(time: Duration) -> i64 {
+    i64::try_from(time.as_micros()).unwrap_or(i64::MAX / 2).min(i64::MAX / 2)
+}
+
+/// Returns an inclusive upper bound of all keys with this prefix. Keys have at most 512 bytes, and
+/// U+10FFFF has the greatest UTF-8 encoding.
+pub(super) fn prefix_upper_bound(prefix: &str) -> String {
+    format!("{prefix}{}", "\u{10ffff}".repeat(Resource::NAME_BYTES_MAX / 4))
+}
+
+/// Encodes a write's condition for the routines: -1 for none, 0 for absent, else the revision.
+pub(super) fn encode_condition(condition: Condition) -> i64 {
+    match condition {
+        Condition::Any => -1,
+        Condition::Absent => 0,
+        // No entry has revision 0 or one above `i64::MAX`, so these conditions must fail.
+        Condition::Revision(0) => i64::MAX,
+        Condition::Revision(revision) => i64::try_from(revision).unwrap_or(i64::MAX),
+    }
+}
+
+impl<S: Server> Database<S> {
+    /// Calls a routine whose first arguments are a resource's kind and name.
+    async fn call_on_resource(
+        &self,
+        routine: &'static str,
+        resource: &Resource,
+        more: impl IntoIterator<Item = Value>,
+    ) -> Result<Vec<Row>, Error> {
+        let resource = [resource.kind().word().into(), resource.name().into()];
+        self.0.call(routine, &resource.into_iter().chain(more).collect::<Vec<_>>()).await
+    }
+
+    /// Returns a resource's members, and the time until the first of their leases expires.
+    async fn read_members(&self, resource: &Resource) -> Result<(Vec<Member>, Duration), Error> {
+        let mut rest = Duration::MAX;
+        let rows = self.call_on_resource("line", resource, []).await?;
+        let member = |row: Row| {
+            rest = rest.min(row.time(4)?);
+            Ok(Member {
+                token: row.token(0)?,
+                is_shared: row.number(1)? != 0,
+                payload: row.bytes(2)?,
+                age: Some(row.time(3)?),
+            })
+        };
+        let members = rows.into_iter().map(member).collect::<Result<_, Error>>()?;
+        Ok((members, rest))
+    }
+
+    /// Returns the entries from `first` to `last` inclusive, and the time until the first expires.
+    async fn entries(
+        &self,
+        first: &str,
+        last: &str,
+        with_values: bool,
+    ) -> Result<(Vec<Entry>, Duration), Error> {
+        let mut rest = Duration::MAX;
+        let arguments = [first.into(), last.into(), Value::Flag(with_values)];
+        let rows = self.0.call("list", &arguments).await?;
+        let entry = |row: Row| {
+            if !row.is_null(2) {
+                rest = rest.min(row.time(2)?);
+            }
+            let value = if with_values { row.bytes(3)? } else { Vec::new() };
+            Ok(Entry { key: row.text(0)?, value, revision: row.token(1)?.number() })
+        };
+        let entries = rows.into_iter().map(entry).collect::<Result<_, Error>>()?;
+        Ok((entries, rest))
+    }
+}
+
+/// Parses a routine's result: the claim's token, then the tokens of its blockers.
+fn parse_position(rows: &[Row]) -> Result<Option<QueuePosition>, Error> {
+    let Some((own, ahead)) = rows.split_first() else { return Ok(None) };
+    let ahead = ahead.iter().map(|row| row.token(0)).collect::<Result<_, _>>()?;
+    Ok(Some(QueuePosition { token: own.token(0)?, ahead }))
+}
+
+impl<S: Server> Engine for Database<S> {
+    fn guarantees(&self) -> &Guarantees {
+        self.0.guarantees()
+    }
+
+    fn breaks(&self) -> u64 {
+        self.0.breaks()
+    }
+}
+
+#[async_trait]
+impl<S: Server> WaitQueues for Database<S> {
+    async fn grant(&self, ttl: Duration) -> Result<Lease, Error> {
+        let (id, ttl) = (new_lease_id(), clamp_lease(ttl));
+        self.0.call("grant", &[id.into(), microseconds(ttl).into()]).await?;
+        Ok(Lease { id: id.to_string().into(), ttl })
+    }
+
+    async fn renew(&self, lease: &Lease) -> Result<bool, Error> {
+        let arguments = [parse_lease_id(lease)?.into(), microseconds(lease.ttl).into()];
+        Ok(!self.0.call("renew", &arguments).await?.is_empty())
+    }
+
+    async fn revoke(&self, lease: &Lease) -> Result<(), Error> {
+        self.0.call("revoke", &[parse_lease_id(lease)?.into()]).await.map(|_| ())
+    }
+
+    async fn enter(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
+        let more = [
+            claim.id.to_string().into(),
+            parse_lease_id(&claim.lease)?.into(),
+            Value::Flag(claim.access.is_shared()),
+            permits(claim.access).into(),
+            Value::Flag(claim.waits),
+            claim.payload.to_vec().into(),
+        ];
+        let rows = self.call_on_resource("enter", &claim.line, more).await?;
+        if matches!(&rows[..], [only] if only.number(0)? == 0) {
+            return Err(lease_expired());
+        }
+        let parse_position = parse_position(&rows)?;
+        // A claim that cannot be refused and is missing from the result was removed with its lease.
+        let may_be_refused = !claim.waits && permits(claim.access) > 0;
+        if parse_position.is_none() && !may_be_refused {
+            Err(lease_expired())
+        } else {
+            Ok(parse_position)
+        }
+    }
+
+    async fn look(&self, claim: &Claim) -> Result<Option<QueuePosition>, Error> {
+        let (id, access) = (claim.id.to_string(), claim.access);
+        let more = [id.into(), Value::Flag(access.is_shared()), permits(access).into()];
+        parse_position(&self.call_on_resource("look", &claim.line, more).await?)
+    }
+
+    async fn gone(&self, resource: &Resource, members: &[Token]) -> Result<(), Error> {
+        if members.is_empty() {
+            return Ok(());
+        }
+        let mut members = members.to_vec();
+        members.sort_by_key(|member| Reverse(*member));
+        let tokens: Vec<String> = members.iter().map(Token::to_string).collect();
+        let tokens = Value::from(tokens.join(","));
+        let mut waiter = self.0.listen(Topic::Removal(resource.clone(), members));
+        while let [rest] = &self.call_on_resource("rest", resource, [tokens.clone()]).await?[..] {
+            // Only servers without notifications count the members ahead.
+            if rest.0.len() > 1 {
+                waiter.set_members_ahead(rest.number(1)?.try_into().unwrap_or(u32::MAX));
+            }
+            waiter.next(rest.time(0)?).await;
+        }
+        waiter.complete();
+        Ok(())
+    }
+
+    async fn leave(&self, claim: &Claim) -> Result<bool, Error> {
+        let rows =
+            self.call_on_resource("leave", &claim.line, [claim.id.to_string().into()]).await?;
+        Ok(!rows.is_empty())
+    }
+
+    async fn say(&self, claim: &Claim, payload: &[u8]) -> Result<bool, Error> {
+        let more = [claim.id.to_string().into(), payload.to_vec().into()];
+        Ok(!self.call_on_resource("say", &claim.line, more).await?.is_empty())
+    }
+
+    async fn places(&self, resource: &Resource) -> Result<Vec<Member>, Error> {
+        Ok(self.read_members(resource).await?.0)
+    }
+
+    async fn changed(&self, resource: &Resource, known: &[Member]) -> Result<(), Error> {
+        let mut waiter = self.0.listen(Topic::Resource(resource.clone()));
+        loop {
+            let (members, rest) = self.read_members(resource).await?;
+            if !Member::are_as_known(&members, known) {
+                return Ok(());
+            }
+            waiter.next(rest).await;
+        }
+    }
+
+    async fn lines(&self) -> Result<Vec<Resource>, Error> {
+        let rows = self.0.call("lines", &[]).await?;
+        let resource = |row: &Row| Resource::new(row.text(0)?.parse::<Kind>()?, &row.text(1)?);
+        let mut resources = rows.iter().map(resource).collect::<Result<Vec<_>, _>>()?;
+        resources.sort();
+        Ok(resources)
+    }
+}
+
+#[async_trait]
+impl<S: Server> Entries for Database<S> {
+    async fn read(&self, key: &str) -> Result<Option<Entry>, Error> {
+        Ok(self.entries(key, key, true).await?.0.pop())
+    }
+
+    async fn list(&self, prefix: &str) -> Result<Vec<Entry>, Error> {
+        Ok(self.entries(prefix, &prefix_upper_bound(prefix), true).await?.0)
+    }
+
+    async fn write(&self, write: &Write) -> Result<Written, Error> {
+        let ttl = write.ttl.map_or(Value::Null, |ttl| microseconds(clamp_lease(ttl)).into());
+        let value = write.value.clone().map_or(Value::Null, Value::Bytes);
+        let arguments =
+            [(&*write.key).into(), encode_condition(write.condition).into(), value, ttl];
+        match &self.0.call("write", &arguments).await?[..] {
+            [] => Ok(Written::Refused),
+            [revision, ..] => Ok(Written::Done(revision.token(0)?.number())),
+        }
+    }
+
+    async fn altered(&self, prefix: &str, known: &[Entry]) -> Result<(), Error> {
+        let mut waiter = self.0.listen(Topic::Keys(prefix.to_owned()));
+        loop {
+            let (entries, rest) = self.entries(prefix, &prefix_upper_bound(prefix), false).await?;
+            // Every write of a key has a new revision, so values need no comparison.
+            let is_same = |(now, then): (&Entry, &Entry)| {
+                now.key == then.key && now.revision == then.revision
+            };
+            if entries.len() != known.len() || !entries.iter().zip(known).all(is_same) {
+                return Ok(());
+            }
+            waiter.next(rest).await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::{AtomicBool, Ordering};
+
+    use tokio::sync::watch;
+
+    use super::*;
+
+    #[test]
+    fn the_upper_bound_covers_exactly_the_keys_with_the_prefix() {
+        for prefix in ["", "a", "a/", "ä", "\u{10ffff}"] {
+            let last = prefix_upper_bound(prefix);
+            for rest in ["", "a", "~", "\u{10ffff}", "\u{7f}"] {
+                let key = format!("{prefix}{rest}");
+                assert!((prefix..=&*last).contains(&&*key), "{key:?}");
+            }
+        }
+        for other in ["b", "A", "a0", "\u{10ffff}"] {
+            assert!(!("a/"..=&*prefix_upper_bound("a/")).contains(&other), "{other:?}");
+        }
+    }
+
+    #[test]
+    fn no_expected_revision_is_taken_for_another_condition() {
+        let conditions = [Condition::Any, Condition::Absent, Condition::Revision(1)];
+        assert_eq!(conditions.map(encode_condition), [-1, 0, 1]);
+        assert_eq!(encode_condition(Condition::Revision(0)), i64::MAX);
+        assert_eq!(encode_condition(Condition::Revision(u64::MAX)), i64::MAX);
+    }
+
+    /// A fake server whose data changes right after the first read.
+    #[derive(Debug, Default)]
+    struct ChangingServer {
+        has_changed: AtomicBool,
+        waiter: watch::Sender<()>,
+    }
+
+    /// A waiter without a polling fallback, which hangs if it misses the notification.
+    struct NotifiedWaiter(watch::Receiver<()>);
+
+    impl ChangeWaiter for NotifiedWaiter {
+        async fn next(&mut self, _: Duration) {
+            self.0.changed().await.expect("the server is alive");
+        }
+    }
+
+    #[async_trait]
+    impl Server for ChangingServer {
+        type ChangeWaiter = NotifiedWaiter;
+
+        fn guarantees(&self) -> &Guarantees {
+            unreachable!("the test reads no guarantees")
+        }
+
+        async fn call(&self, routine: &'static str, _: &[Value]) -> Result<Vec<Row>, Error> {
+            if self.has_changed.swap(true, Ordering::SeqCst) {
+                return Ok(Vec::new());
+            }
+            self.waiter.send_replace(());
+            let number = Value::Number;
+            Ok(vec![Row(match routine {
+                "rest" => vec![number(1)],
+                "line" => {
+                    vec![number(1), number(0), Value::Bytes(Vec::new()), number(1), number(1)]
+                }
+                _ => vec!["key".into(), number(1), number(1)],
+            })])
+        }
+
+        fn listen(&self, _: Topic) -> NotifiedWaiter {
+            NotifiedWaiter(self.waiter.subscribe())
+        }
+    }
+
+    #[tokio::test]
+    async fn a_change_between_the_read_and_the_wait_is_noticed() {
+        let resource = Resource::new(Kind::Lock, "lock").expect("a name");
+        let token = Token::new(1).expect("not zero");
+        let member = Member { token, is_shared: false, payload: Vec::new(), age: None };
+        let entry = Entry { key: "key".to_owned(), value: Vec::new(), revision: 1 };
+        let database = || Database(ChangingServer::default());
+        let (one, two, three) = (database(), database(), database());
+        let (members, entries) = ([member], [entry]);
+        let noticed = async {
+            one.gone(&resource, &[token]).await.expect("a response");
+            two.changed(&resource, &members).await.expect("a response");
+            three.altered("k", &entries).await.expect("a response");
+        };
+        tokio::time::timeout(Duration::from_secs(10), noticed)
+            .await
+            .expect("every change is noticed");
+    }
+}

@@ -1,0 +1,223 @@
+//! The connection pool of the SQL engines, with timeouts and conflict retries.
+
+use std::fmt;
+use std::pin::pin;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use althing_engine_api::shutdown::IS_COMPLETING;
+use althing_engine_api::{Error, ErrorKind};
+use async_trait::async_trait;
+use tokio::sync::Semaphore;
+use tokio::time::timeout;
+
+use super::{Row, Value};
+use crate::runtime_probe::RuntimeProbe;
+
+/// The database-specific operations that a [`Pool`] needs.
+#[async_trait]
+pub(crate) trait Driver: Send + Sync + 'static {
+    type Connection: Send + 'static;
+
+    /// Describes the server for messages, such as `PostgreSQL at localhost`.
+    fn server(&self) -> String;
+
+    async fn connect(&self) -> Result<Self::Connection, Error>;
+
+    /// Returns whether a connection is still usable after this idle time.
+    async fn is_open(&self, connection: &mut Self::Connection, idle_time: Duration) -> bool;
+
+    /// Runs one query. A query that is already prepared takes one round trip.
+    async fn query(
+        &self,
+        connection: &mut Self::Connection,
+        query: &str,
+        arguments: &[Value],
+    ) -> Result<Vec<Row>, Error>;
+
+    /// Returns whether a transaction was rolled back because of a conflict with another one.
+    fn is_conflict(error: &Error) -> bool;
+}
+
+/// A small pool of connections that opens them on demand.
+pub(crate) struct Pool<D: Driver> {
+    driver: D,
+    /// Idle connections, each with the time of its last use.
+    idle: Mutex<Vec<(PooledConnection<D>, Instant)>>,
+    slots: Semaphore,
+    /// The number of connections that have broken.
+    breaks: AtomicU64,
+}
+
+/// A connection, with a probe for the runtime that drives it.
+struct PooledConnection<D: Driver> {
+    connection: D::Connection,
+    runtime_probe: RuntimeProbe,
+}
+
+/// Maximum time to connect, and maximum time to wait for a response.
+pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Maximum wait for a response before all idle connections are dropped. A NAT may have dropped them
+/// all, and a lease renewal has no time to try each one.
+const STALL_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl<D: Driver> Pool<D> {
+    /// Maximum number of concurrent queries, not counting urgent ones.
+    const SIZE: usize = 4;
+    /// Maximum idle time after which a connection is reused.
+    const IDLE_MAX: Duration = Duration::from_secs(60);
+    /// Maximum number of attempts for a transaction that conflicts with others.
+    const ATTEMPTS_MAX: u32 = 10;
+
+    pub(crate) fn new(driver: D) -> Arc<Self> {
+        let (idle, slots) = (Mutex::default(), Semaphore::new(Self::SIZE));
+        Arc::new(Self { driver, idle, slots, breaks: AtomicU64::new(0) })
+    }
+
+    pub(crate) fn driver(&self) -> &D {
+        &self.driver
+    }
+
+    /// Runs one query and retries it after a transaction conflict.
+    ///
+    /// The query runs in a separate task, so a cancelled caller does not cost a connection. Urgent
+    /// queries, which are rare, bypass the concurrency limit.
+    pub(crate) async fn query(
+        self: &Arc<Self>,
+        query: String,
+        arguments: Vec<Value>,
+        is_urgent: bool,
+    ) -> Result<Vec<Row>, Error> {
+        let pool = self.clone();
+        let response = tokio::spawn(async move {
+            // The tasks of a runtime that is shutting down can hold all slots.
+            let _slot = if is_urgent || IS_COMPLETING.get() {
+                None
+            } else {
+                let slot = timeout(REQUEST_TIMEOUT, pool.slots.acquire()).await;
+                Some(slot.map_err(|_| pool.unreachable())?)
+            };
+            pool.query_on_connection(&query, &arguments).await
+        });
+        response.await.unwrap_or_else(|error| {
+            Err(Error::new(ErrorKind::Unknown, "the async runtime is shutting down")
+                .with_source(error))
+        })
+    }
+
+    /// Runs one statement without arguments.
+    pub(crate) async fn run(
+        self: &Arc<Self>,
+        statement: impl Into<String>,
+    ) -> Result<Vec<Row>, Error> {
+        self.query(statement.into(), Vec::new(), false).await
+    }
+
+    async fn query_on_connection(
+        &self,
+        query: &str,
+        arguments: &[Value],
+    ) -> Result<Vec<Row>, Error> {
+        let lent = timeout(REQUEST_TIMEOUT, self.connection()).await;
+        let mut open = lent.map_err(|_| self.unreachable())??;
+        // A connection that times out is dropped, which closes it.
+        let response = self.query_with_timeout(&mut open.connection, query, arguments).await;
+        // So is a connection whose server has become a standby or is shutting down.
+        match &response {
+            Err(error) if error.is_transient() => self.count_break(),
+            _ => self.idle().push((open, Instant::now())),
+        }
+        response
+    }
+
+    /// Runs a query with a timeout. Drops all idle connections if the response is slow.
+    async fn query_with_timeout(
+        &self,
+        connection: &mut D::Connection,
+        query: &str,
+        arguments: &[Value],
+    ) -> Result<Vec<Row>, Error> {
+        let mut pending = pin!(self.retry_conflicts(connection, query, arguments));
+        if let Ok(response) = timeout(STALL_TIMEOUT, &mut pending).await {
+            return response;
+        }
+        self.idle().clear();
+        let response = timeout(REQUEST_TIMEOUT - STALL_TIMEOUT, pending).await;
+        response.unwrap_or_else(|_| Err(self.timeout_error()))
+    }
+
+    /// Runs a query, retrying transaction conflicts with random backoff.
+    async fn retry_conflicts(
+        &self,
+        connection: &mut D::Connection,
+        query: &str,
+        arguments: &[Value],
+    ) -> Result<Vec<Row>, Error> {
+        let mut tried = 1;
+        loop {
+            let response = self.driver.query(connection, query, arguments).await;
+            if tried == Self::ATTEMPTS_MAX || !response.as_ref().is_err_and(D::is_conflict) {
+                return response;
+            }
+            let pause = Duration::from_millis(rand::random_range(0..1 << tried.min(6)));
+            tokio::time::sleep(pause).await;
+            tried += 1;
+        }
+    }
+
+    /// Returns the most recently used connection, so that surplus ones age out, or opens a new one.
+    async fn connection(&self) -> Result<PooledConnection<D>, Error> {
+        loop {
+            let idle = {
+                let mut idle = self.idle();
+                idle.retain(|(open, since)| {
+                    since.elapsed() < Self::IDLE_MAX && !open.runtime_probe.is_gone()
+                });
+                idle.pop()
+            };
+            let Some((mut open, since)) = idle else {
+                let connection = self.driver.connect().await?;
+                return Ok(PooledConnection { connection, runtime_probe: RuntimeProbe::here() });
+            };
+            let is_open = self.driver.is_open(&mut open.connection, since.elapsed());
+            match timeout(STALL_TIMEOUT, is_open).await {
+                Ok(true) => return Ok(open),
+                Ok(false) => {}
+                Err(_) => self.idle().clear(),
+            }
+            self.count_break();
+        }
+    }
+
+    fn count_break(&self) {
+        self.breaks.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns the number of connections that have broken.
+    pub(crate) fn breaks(&self) -> u64 {
+        self.breaks.load(Ordering::Relaxed)
+    }
+
+    fn idle(&self) -> MutexGuard<'_, Vec<(PooledConnection<D>, Instant)>> {
+        self.idle.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Returns the error for a timeout before the request was sent.
+    pub(crate) fn unreachable(&self) -> Error {
+        let message = format!("{} cannot be reached", self.driver.server());
+        Error::new(ErrorKind::Unreachable, message)
+    }
+
+    /// Returns the error for a timeout after the request was sent.
+    pub(crate) fn timeout_error(&self) -> Error {
+        let message = format!("timed out waiting for a response from {}", self.driver.server());
+        Error::new(ErrorKind::Unknown, message)
+    }
+}
+
+impl<D: Driver> fmt::Debug for Pool<D> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Pool").field("server", &self.driver.server()).finish_non_exhaustive()
+    }
+}

@@ -1,0 +1,101 @@
+//! Arguments and result rows of database routines.
+
+use std::time::Duration;
+
+use althing_engine_api::engine::Token;
+use althing_engine_api::{Error, ErrorKind};
+
+/// An argument or result value of a routine.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Value {
+    Null,
+    Flag(bool),
+    Number(i64),
+    Text(String),
+    Bytes(Vec<u8>),
+}
+
+impl From<i64> for Value {
+    fn from(number: i64) -> Self {
+        Self::Number(number)
+    }
+}
+
+impl From<&str> for Value {
+    fn from(text: &str) -> Self {
+        Self::Text(text.to_owned())
+    }
+}
+
+impl From<String> for Value {
+    fn from(text: String) -> Self {
+        Self::Text(text)
+    }
+}
+
+impl From<Vec<u8>> for Value {
+    fn from(bytes: Vec<u8>) -> Self {
+        Self::Bytes(bytes)
+    }
+}
+
+/// A result row. An unexpected column is an error, because it means that the routines were
+/// modified.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Row(pub(crate) Vec<Value>);
+
+impl Row {
+    pub(crate) fn is_null(&self, column: usize) -> bool {
+        matches!(self.0.get(column), Some(Value::Null))
+    }
+
+    pub(crate) fn flag(&self, column: usize) -> Result<bool, Error> {
+        match self.0.get(column) {
+            Some(Value::Flag(flag)) => Ok(*flag),
+            _ => Err(self.unexpected(column)),
+        }
+    }
+
+    pub(crate) fn number(&self, column: usize) -> Result<i64, Error> {
+        match self.0.get(column) {
+            Some(Value::Number(number)) => Ok(*number),
+            _ => Err(self.unexpected(column)),
+        }
+    }
+
+    pub(crate) fn token(&self, column: usize) -> Result<Token, Error> {
+        let number = u64::try_from(self.number(column)?).ok();
+        number.and_then(Token::new).ok_or_else(|| self.unexpected(column))
+    }
+
+    /// Reads a duration in microseconds. A negative value becomes zero.
+    pub(crate) fn time(&self, column: usize) -> Result<Duration, Error> {
+        self.number(column).map(|time| Duration::from_micros(time.try_into().unwrap_or(0)))
+    }
+
+    /// Reads a text column. Some databases return text as bytes.
+    pub(crate) fn text(&self, column: usize) -> Result<String, Error> {
+        match self.0.get(column) {
+            Some(Value::Text(text)) => Ok(text.clone()),
+            Some(Value::Bytes(bytes)) => {
+                String::from_utf8(bytes.clone()).map_err(|_| self.unexpected(column))
+            }
+            _ => Err(self.unexpected(column)),
+        }
+    }
+
+    pub(crate) fn bytes(&self, column: usize) -> Result<Vec<u8>, Error> {
+        match self.0.get(column) {
+            Some(Value::Bytes(bytes)) => Ok(bytes.clone()),
+            _ => Err(self.unexpected(column)),
+        }
+    }
+
+    fn unexpected(&self, column: usize) -> Error {
+        let found = self.0.get(column);
+        let message =
+            format!("the database returned the unexpected value {found:?} in column {column}");
+        Error::new(ErrorKind::Server, message)
+            .with_hint("check whether Althing's tables or routines were modified")
+    }
+}

@@ -1,0 +1,328 @@
+//! Access to the SQLite file: a read connection, a writer thread and a sync thread.
+
+use std::fs;
+use std::path::Path;
+use std::sync::mpsc::{Receiver, SyncSender};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use althing_engine_api::{Error, ErrorKind};
+use rusqlite::{Connection, ErrorCode, Transaction, TransactionBehavior};
+use tokio::sync::{mpsc, oneshot};
+
+use super::identity::FileIdentity;
+use super::routines;
+use crate::sql::{Row, Value};
+
+const SCHEMA: &str = include_str!("schema.sql");
+
+/// Maximum wait for another process's write lock.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// An SQLite file with separate read and write connections, so that reads do not wait for writes.
+#[derive(Debug)]
+pub(super) struct File {
+    prefix: String,
+    identity: FileIdentity,
+    reader: Mutex<Connection>,
+    writer: mpsc::Sender<Call>,
+}
+
+/// A routine call queued for the writer thread.
+#[derive(Debug)]
+struct Call {
+    routine: &'static str,
+    arguments: Vec<Value>,
+    response: oneshot::Sender<Response>,
+}
+
+type Response = Result<Vec<Row>, Error>;
+
+impl File {
+    /// Maximum number of queued calls, and of calls in one write transaction.
+    const CALLS_MAX: usize = 64;
+
+    pub(super) fn open(path: &Path, prefix: &str) -> Result<Self, Error> {
+        let failed = |error| map_error(error, format!("cannot use the file {}", path.display()));
+        let open = || connect(path).map_err(failed);
+        let (reader, mut connection) = (Mutex::new(open()?), open()?);
+        create_schema(&mut connection, prefix).map_err(failed)?;
+        let log = open_wal(&connection).map_err(|error| {
+            let message = format!("cannot open the write-ahead log of {}", path.display());
+            Error::new(ErrorKind::Denied, message).with_source(error)
+        })?;
+        let identity = FileIdentity::of(path, connection.path().expect("the database is a file"));
+        let identity = identity.map_err(|error| {
+            let message = format!("the file {} disappeared while it was opened", path.display());
+            Error::new(ErrorKind::Server, message).with_source(error)
+        })?;
+        let (writer, calls) = mpsc::channel(Self::CALLS_MAX);
+        let (sync_queue, awaiting_sync) = std::sync::mpsc::sync_channel(Self::CALLS_MAX);
+        let owned = prefix.to_owned();
+        spawn(move || write_loop(connection, &owned, calls, &sync_queue))?;
+        spawn(move || sync_loop(&log, &awaiting_sync))?;
+        Ok(Self { prefix: prefix.to_owned(), identity, reader, writer })
+    }
+
+    /// Runs a routine in one transaction.
+    pub(super) async fn call(
+        self: &Arc<Self>,
+        routine: &'static str,
+        arguments: &[Value],
+    ) -> Result<Vec<Row>, Error> {
+        if let Err(error) = self.identity.check() {
+            // An empty result means that the lease or the claim no longer exists.
+            let is_about_lease = ["renew", "revoke", "look", "leave", "say"].contains(&routine);
+            return if is_about_lease { Ok(Vec::new()) } else { Err(error) };
+        }
+        let arguments = arguments.to_vec();
+        if routines::is_read_only(routine) {
+            let (file, arguments) = (self.clone(), arguments.clone());
+            let read = tokio::task::spawn_blocking(move || file.read(routine, &arguments));
+            if let Some(response) = read.await.map_err(|_| shutting_down())?? {
+                return Ok(response);
+            }
+        }
+        let (response, receiver) = oneshot::channel();
+        let call = Call { routine, arguments, response };
+        self.writer.send(call).await.map_err(|_| shutting_down())?;
+        receiver.await.map_err(|_| shutting_down())?
+    }
+
+    /// Runs a read-only routine. Returns `None` if expired rows must be deleted first.
+    pub(super) fn read(
+        &self,
+        routine: &'static str,
+        arguments: &[Value],
+    ) -> Result<Option<Vec<Row>>, Error> {
+        let mut reader = self.reader();
+        let transaction = reader.transaction().map_err(failure)?;
+        if routines::has_expired_rows(&transaction, &self.prefix).map_err(failure)? {
+            return Ok(None);
+        }
+        let response = routines::run(&transaction, &self.prefix, routine, arguments);
+        response.map(Some).map_err(failure)
+    }
+
+    /// Returns SQLite's `data_version`, which changes when another connection commits.
+    pub(super) fn version(&self) -> Result<i64, Error> {
+        let version = self.reader().pragma_query_value(None, "data_version", |row| row.get(0));
+        version.map_err(failure)
+    }
+
+    fn reader(&self) -> MutexGuard<'_, Connection> {
+        self.reader.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Spawns a worker thread. The thread exits when its channel closes.
+fn spawn(run: impl FnOnce() + Send + 'static) -> Result<(), Error> {
+    let thread = std::thread::Builder::new().name("althing-sqlite".to_owned()).spawn(run);
+    let failed = |error| Error::new(ErrorKind::Server, "cannot start a thread").with_source(error);
+    thread.map(|_| ()).map_err(failed)
+}
+
+/// Runs queued calls in batches, one transaction each, until the channel closes.
+///
+/// SQLite does not sync here, because it would hold the write lock meanwhile, and a process paused
+/// at that point would block all others. [`sync_loop`] syncs afterwards, and only for results that
+/// must survive a machine crash. Leases need not survive one.
+fn write_loop(
+    mut connection: Connection,
+    prefix: &str,
+    mut calls: mpsc::Receiver<Call>,
+    sync_queue: &SyncSender<AwaitingSync>,
+) {
+    while let Some(first) = calls.blocking_recv() {
+        let others = std::iter::from_fn(|| calls.try_recv().ok()).take(File::CALLS_MAX - 1);
+        let batch: Vec<Call> = std::iter::once(first).chain(others).collect();
+        let responses = write_batch(&mut connection, prefix, &batch);
+        for (position, call) in batch.into_iter().enumerate() {
+            let response = match &responses {
+                Ok(responses) => responses[position].clone(),
+                Err(error) => Err(error.clone()),
+            };
+            let has_rows = response.as_ref().is_ok_and(|rows| !rows.is_empty());
+            // The caller may have been cancelled.
+            if has_rows && routines::needs_sync(call.routine) {
+                let _ = sync_queue.send((call.response, response));
+            } else {
+                let _ = call.response.send(response);
+            }
+        }
+    }
+}
+
+/// A response that is sent once the write-ahead log is synced, with its channel.
+type AwaitingSync = (oneshot::Sender<Response>, Response);
+
+/// Syncs the write-ahead log once per batch of pending responses, then sends them.
+fn sync_loop(log: &fs::File, awaiting_sync: &Receiver<AwaitingSync>) {
+    let mut failed = None;
+    while let Ok(first) = awaiting_sync.recv() {
+        let batch: Vec<AwaitingSync> =
+            std::iter::once(first).chain(awaiting_sync.try_iter()).collect();
+        // A sync failure is permanent: a later sync can report success for the lost data.
+        failed = failed.or_else(|| {
+            let error = log.sync_data().err()?;
+            let message = format!("cannot sync the write-ahead log to disk: {error}");
+            let hint = "check the disk, then connect again";
+            Some(Error::new(ErrorKind::Server, message).with_hint(hint).with_source(error))
+        });
+        for (sender, response) in batch {
+            let _ = sender.send(failed.clone().map_or(response, Err));
+        }
+    }
+}
+
+/// Runs calls in one transaction and returns the result of each. A failing call is rolled back
+/// alone.
+fn write_batch(
+    connection: &mut Connection,
+    prefix: &str,
+    calls: &[Call],
+) -> Result<Vec<Response>, Error> {
+    let behavior = TransactionBehavior::Immediate;
+    let mut transaction = connection.transaction_with_behavior(behavior).map_err(failure)?;
+    routines::delete_expired_rows(&transaction, prefix).map_err(failure)?;
+    let mut responses = Vec::new();
+    for call in calls {
+        let response = write_one(&mut transaction, prefix, call).map_err(failure);
+        // On a full disk SQLite rolls back the whole transaction, and the next call would run
+        // outside it.
+        if transaction.is_autocommit()
+            && let Err(error) = response
+        {
+            return Err(error);
+        }
+        responses.push(response);
+    }
+    transaction.commit().map_err(|error| {
+        if error.sqlite_error_code() == Some(ErrorCode::DiskFull) {
+            return failure(error);
+        }
+        let message = format!("the outcome of the SQLite commit is unknown: {error}");
+        Error::new(ErrorKind::Unknown, message).with_source(error)
+    })?;
+    Ok(responses)
+}
+
+fn write_one(
+    transaction: &mut Transaction<'_>,
+    prefix: &str,
+    call: &Call,
+) -> rusqlite::Result<Vec<Row>> {
+    let savepoint = transaction.savepoint()?;
+    let response = routines::run(&savepoint, prefix, call.routine, &call.arguments)?;
+    savepoint.commit().map(|()| response)
+}
+
+fn connect(path: &Path) -> rusqlite::Result<Connection> {
+    let mut connection = Connection::open(path)?;
+    connection.busy_handler(Some(busy_handler))?;
+    connection.set_prepared_statement_cache_capacity(64);
+    // Changing the journal mode needs an exclusive lock and bypasses the busy handler.
+    let start = Instant::now();
+    loop {
+        let mode = connection
+            .pragma_update_and_check(None, "journal_mode", "wal", |row| row.get::<_, String>(0));
+        match mode {
+            Err(error) if is_busy(&error) && start.elapsed() < BUSY_TIMEOUT => {
+                std::thread::sleep(Duration::from_millis(5));
+            }
+            other => break other.map(|_| ())?,
+        }
+    }
+    connection.pragma_update(None, "synchronous", "normal")?;
+    connection.pragma_update(None, "foreign_keys", true)?;
+    Ok(connection)
+}
+
+/// Opens the write-ahead log for syncing. It exists while any connection is open. SQLite holds no
+/// POSIX lock on it, so closing this descriptor releases none.
+fn open_wal(connection: &Connection) -> std::io::Result<fs::File> {
+    let path = connection.path().expect("the database is a file");
+    let log = fs::File::options().read(true).write(true).open(format!("{path}-wal"))?;
+    // Sync the folder, so that a newly created log survives a crash.
+    if let Some(folder) = Path::new(path).parent() {
+        fs::File::open(folder)?.sync_all()?;
+    }
+    Ok(log)
+}
+
+/// SQLite's busy handler. Backs off gradually, because most writes finish within milliseconds.
+fn busy_handler(times: i32) -> bool {
+    const SLEEP_MAX_US: u64 = 5_000;
+    let pause = Duration::from_micros(200 * (1 + times.unsigned_abs() as u64)).as_micros();
+    let pause = u64::try_from(pause).unwrap_or(SLEEP_MAX_US).min(SLEEP_MAX_US);
+    std::thread::sleep(Duration::from_micros(rand::random_range(pause / 2..pause)));
+    times.unsigned_abs() < (BUSY_TIMEOUT.as_micros() as u64 / SLEEP_MAX_US) as u32
+}
+
+fn create_schema(connection: &mut Connection, prefix: &str) -> rusqlite::Result<()> {
+    let transaction = connection.transaction_with_behavior(TransactionBehavior::Immediate)?;
+    transaction.execute_batch(&SCHEMA.replace("{prefix}", prefix))?;
+    transaction.commit()
+}
+
+fn is_busy(error: &rusqlite::Error) -> bool {
+    matches!(error.sqlite_error_code(), Some(ErrorCode::DatabaseBusy | ErrorCode::DatabaseLocked))
+}
+
+/// Maps an SQLite error. The operation had no effect.
+fn failure(error: rusqlite::Error) -> Error {
+    let message = format!("SQLite error: {error}");
+    map_error(error, message)
+}
+
+/// Builds an error with `message`, and with the kind and hint that fit the SQLite error.
+fn map_error(error: rusqlite::Error, message: String) -> Error {
+    let (kind, hint) = match error.sqlite_error_code() {
+        _ if is_busy(&error) => {
+            (ErrorKind::Unreachable, "another process holds the file's write lock for too long")
+        }
+        Some(ErrorCode::PermissionDenied | ErrorCode::ReadOnly | ErrorCode::CannotOpen) => {
+            (ErrorKind::Denied, "this process needs write permission for the file and its folder")
+        }
+        Some(ErrorCode::DiskFull) => (ErrorKind::Server, "make room on the disk"),
+        Some(ErrorCode::NotADatabase | ErrorCode::DatabaseCorrupt) => {
+            (ErrorKind::Server, "move the file away; Althing then creates a new one")
+        }
+        _ => return Error::new(ErrorKind::Server, message).with_source(error),
+    };
+    Error::new(kind, message).with_hint(hint).with_source(error)
+}
+
+/// Returns the error for a call whose worker thread or runtime has stopped.
+pub(super) fn shutting_down() -> Error {
+    Error::new(ErrorKind::Unknown, "the process is shutting down")
+}
+
+/// Returns whether the file is on a known network file system. Always `false` outside Linux.
+pub(super) fn is_on_network(path: &Path) -> bool {
+    /// Linux magic numbers of NFS, three SMB variants, 9P, AFS, Ceph, Lustre, GFS2, OCFS2, Coda and
+    /// NCP. FUSE is missing because it also serves local file systems.
+    const NETWORK_FILE_SYSTEMS: [u32; 12] = [
+        0x6969,
+        0x517b,
+        0xff53_4d42,
+        0xfe53_4d42,
+        0x0102_1997,
+        0x5346_414f,
+        0x00c3_6400,
+        0x0bd0_0bd0,
+        0x0116_1970,
+        0x7461_636f,
+        0x7375_7245,
+        0x564c,
+    ];
+    #[cfg(target_os = "linux")]
+    let is_on_network = rustix::fs::statfs(path)
+        .is_ok_and(|found| NETWORK_FILE_SYSTEMS.contains(&(found.f_type as u32)));
+    #[cfg(not(target_os = "linux"))]
+    let is_on_network = {
+        let _ = (path, NETWORK_FILE_SYSTEMS);
+        false
+    };
+    is_on_network
+}

@@ -1,0 +1,116 @@
+//! The `sqlite:PATH` engine, which coordinates the processes of one machine through a file.
+//!
+//! SQLite serializes writers and releases the write lock of a crashed process. Every call is a
+//! transaction that first deletes expired rows. Leases use the time since boot, which cannot be
+//! set. A reboot ends all leases, because none of their holders survives it.
+//!
+//! One thread polls the file for changes, which is cheap, and wakes the waiters.
+//!
+//! A process that is paused during a write blocks all others until it resumes or is killed; that is
+//! inherent in sharing a file. The window is short, because the disk is not synced within it. A
+//! call that gets a token or writes an entry waits for the sync afterwards, so other clients can
+//! read an entry shortly before it is durable.
+
+mod file;
+mod identity;
+mod routines;
+mod watcher;
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use althing_engine_api::EngineUrl;
+use althing_engine_api::engine::{Durability, Engine, Guarantees, Reach, Wakes, Weakness};
+use althing_engine_api::{Error, ErrorKind};
+use async_trait::async_trait;
+
+use super::sql::{Database, LEASE_RANGE, Row, Server, Subscription, Topic, Value, prefix};
+use file::File;
+use watcher::Watcher;
+
+/// The tables with one prefix in one file.
+#[derive(Debug)]
+struct Tables {
+    file: Arc<File>,
+    watcher: Watcher,
+    guarantees: Guarantees,
+}
+
+/// Returns the file that the URL names. Rejects `:memory:`, which each connection would see
+/// separately.
+pub fn path_of(url: &EngineUrl) -> Result<String, Error> {
+    let path = url.path();
+    if url.scheme() != "sqlite" || path.is_empty() || path.contains(":memory:") {
+        let message = format!("`{url}` names no file");
+        let hint = "for example `sqlite:locks.db`; within one process, use `mem:`";
+        return Err(Error::new(ErrorKind::Input, message).with_hint(hint));
+    }
+    let folder = Path::new(path).parent().filter(|folder| !folder.as_os_str().is_empty());
+    if let Some(folder) = folder.filter(|_| !path.starts_with("file:"))
+        && matches!(folder.try_exists(), Ok(false))
+    {
+        let message = format!("the folder {} does not exist", folder.display());
+        return Err(
+            Error::new(ErrorKind::Input, message).with_hint("create it, or name another file")
+        );
+    }
+    Ok(path.to_owned())
+}
+
+/// Opens the database file, creating it if necessary.
+pub(crate) async fn open(url: &mut EngineUrl) -> Result<Arc<dyn Engine>, Error> {
+    let prefix = prefix(url)?;
+    url.finish()?;
+    let path = path_of(url)?;
+    let opened = tokio::task::spawn_blocking(move || {
+        let file = File::open(Path::new(&path), &prefix)?;
+        let guarantees = guarantees(&path, file::is_on_network(Path::new(&path)));
+        Ok((Arc::new(file), guarantees))
+    });
+    let (file, guarantees) = opened.await.map_err(|_| file::shutting_down())??;
+    let watcher = Watcher::new(file.clone());
+    Ok(Arc::new(Database(Tables { file, watcher, guarantees })))
+}
+
+fn guarantees(path: &str, is_on_network: bool) -> Guarantees {
+    let on_network = is_on_network.then(|| Weakness {
+        word: "network-file",
+        found: "it is on a network file system with unreliable file locks, so two machines can \
+             hold one lock and corrupt the file"
+            .to_owned(),
+        remedy: "put the file on a local disk".to_owned(),
+        is_grave: true,
+    });
+    Guarantees {
+        engine: format!("SQLite {} in {path}", rusqlite::version()),
+        reach: Reach::Machine,
+        durability: Durability::Restart,
+        is_fair: true,
+        wakes: Wakes::Asks(watcher::POLL_INTERVAL.1),
+        lease: (Duration::from_millis(100), LEASE_RANGE.1),
+        has_expiring_entries: true,
+        ends_with_connection: false,
+        refused: Vec::new(),
+        weaknesses: on_network.into_iter().collect(),
+    }
+}
+
+#[async_trait]
+impl Server for Tables {
+    type ChangeWaiter = Subscription;
+
+    fn guarantees(&self) -> &Guarantees {
+        &self.guarantees
+    }
+
+    async fn call(&self, routine: &'static str, arguments: &[Value]) -> Result<Vec<Row>, Error> {
+        let response = self.file.call(routine, arguments).await;
+        self.watcher.poll_now();
+        response
+    }
+
+    fn listen(&self, topic: Topic) -> Subscription {
+        self.watcher.subscribe(topic)
+    }
+}

@@ -1,0 +1,137 @@
+//! The `zookeeper://` engine, for ZooKeeper 3.5.3 or newer.
+//!
+//! A lease is a session, and a member is an ephemeral node of that session. Its token is the zxid
+//! that created the node, which increases across all nodes for as long as the ensemble keeps its
+//! data. A claim creates its node and lists the queue in one round trip, then watches only its
+//! blockers. The node's name contains the claim ID, so a retry after a lost response finds the node
+//! instead of creating another. Nodes of other sessions are never mistaken for it.
+//!
+//! The parent node of each queue is a container, which the servers delete once it is empty.
+//!
+//! The URL's path is the root node, `althing` by default. With a user and password, only that user
+//! can access the created nodes. The servers limit session timeouts, and thereby leases; [`leases`]
+//! explains why a lease is slightly shorter than its session.
+
+mod ensemble;
+mod entries;
+mod leases;
+mod nodes;
+mod queues;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use althing_engine_api::EngineUrl;
+use althing_engine_api::engine::{Durability, Engine, Guarantees, Reach, Wakes};
+use althing_engine_api::{Error, ErrorKind};
+use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
+use tokio::net::TcpStream;
+use tokio::time::{Instant, timeout};
+
+use super::names::MemberNames;
+use ensemble::{Ensemble, TIMEOUT, to_error, with_timeout};
+use leases::Leases;
+use nodes::{Paths, encode};
+
+/// The oldest version with reliable container nodes.
+const VERSION_MIN: [u32; 3] = [3, 5, 3];
+/// The session timeout requested to discover the servers' minimum.
+const PROBE_SESSION_TIMEOUT: Duration = Duration::from_secs(1);
+/// The minimum session timeout of the default server configuration.
+const DEFAULT_MIN_SESSION_TIMEOUT: Duration = Duration::from_secs(4);
+
+/// The engine on one ZooKeeper ensemble.
+#[derive(Debug)]
+struct ZooKeeper {
+    ensemble: Ensemble,
+    paths: Paths,
+    leases: Leases,
+    names: MemberNames,
+    guarantees: Guarantees,
+}
+
+impl Engine for ZooKeeper {
+    fn guarantees(&self) -> &Guarantees {
+        &self.guarantees
+    }
+}
+
+/// Connects to the ensemble that the URL names.
+pub(crate) async fn open(url: &EngineUrl) -> Result<Arc<dyn Engine>, Error> {
+    url.finish()?;
+    let path = url.path().trim_matches('/');
+    let parts: Vec<String> = path.split('/').filter(|part| !part.is_empty()).map(encode).collect();
+    let root = if parts.is_empty() { "althing".to_owned() } else { parts.join("/") };
+    let ensemble = Ensemble::of(url);
+    let version = version(ensemble.addresses()).await;
+    let addresses = ensemble.addresses().join(", ");
+    let shown = version.as_ref().map_or_else(String::new, |(shown, _)| format!(" {shown}"));
+    let engine = format!("ZooKeeper{shown} at {addresses}");
+    if version.is_some_and(|(_, version)| version < VERSION_MIN) {
+        let message = format!("{engine} is too old");
+        return Err(
+            Error::new(ErrorKind::Unsupported, message).with_hint("upgrade to 3.5.3 or newer")
+        );
+    }
+    let shared = ensemble.shared(Instant::now() + TIMEOUT).await.map_err(to_error)?;
+    let (longest, config) = (shared.session_timeout(), with_timeout(shared.get_config()).await);
+    // At the connection limit, the next session has to replace this one.
+    drop(shared);
+    let short = ensemble.open_session(PROBE_SESSION_TIMEOUT).await;
+    let shortest = short.map_or(DEFAULT_MIN_SESSION_TIMEOUT, |client| client.session_timeout());
+    let leases = Leases::new(shortest);
+    // A standalone server has no member list. An unreadable list counts as empty.
+    let config = config.map(|(config, _)| config).unwrap_or_default();
+    let voters = String::from_utf8_lossy(&config).matches(":participant").count();
+    let guarantees = Guarantees {
+        engine,
+        reach: Reach::Network,
+        durability: if voters >= 3 { Durability::Minority } else { Durability::Restart },
+        is_fair: true,
+        wakes: Wakes::Told,
+        lease: (leases.lease_for_session(shortest), leases.lease_for_session(longest)),
+        has_expiring_entries: false,
+        ends_with_connection: false,
+        refused: Vec::new(),
+        weaknesses: Vec::new(),
+    };
+    let paths = Paths::new(&root);
+    Ok(Arc::new(ZooKeeper { ensemble, paths, leases, names: MemberNames::default(), guarantees }))
+}
+
+/// Returns the first version that a server reports to `srvr`, as text and as numbers. Servers that
+/// disable the command are assumed to be recent.
+async fn version(addresses: &[String]) -> Option<(String, [u32; 3])> {
+    for address in addresses {
+        let requests = async {
+            let mut stream = TcpStream::connect(address).await.ok()?;
+            stream.write_all(b"srvr").await.ok()?;
+            let mut response = String::new();
+            stream.take(4096).read_to_string(&mut response).await.ok()?;
+            read_version(&response)
+        };
+        if let Ok(Some(version)) = timeout(TIMEOUT / 5, requests).await {
+            return Some(version);
+        }
+    }
+    None
+}
+
+fn read_version(response: &str) -> Option<(String, [u32; 3])> {
+    let shown = response.strip_prefix("Zookeeper version: ")?.split(['-', ',']).next()?;
+    let mut numbers = shown.split('.').map(str::parse);
+    let mut next = || numbers.next()?.ok();
+    Some((shown.to_owned(), [next()?, next()?, next()?]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_version_is_parsed_from_srvr() {
+        let response = "Zookeeper version: 3.8.0-${mvngit.commit.id}, built on 2024-06-16\nLatency";
+        assert_eq!(read_version(response), Some(("3.8.0".to_owned(), [3, 8, 0])));
+        assert_eq!(read_version("srvr is not executed because it is not in the whitelist."), None);
+    }
+}
