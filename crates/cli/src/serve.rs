@@ -233,7 +233,7 @@ pub(crate) fn failure(data: &Path, error: &NodeError) -> Failure {
         }
         NodeError::Open(error) => explain_open_error(error),
         NodeError::Snapshot(_) => (UNUSABLE_FOLDER, REJOIN_HINT),
-        NodeError::Founder(_) => (
+        NodeError::InitialMemberCannotJoin(_) => (
             "an initial member cannot be started with --join",
             "start it with --initial-cluster, as before; if it was removed and added again, use \
              an empty --data",
@@ -254,7 +254,7 @@ pub(crate) fn failure(data: &Path, error: &NodeError) -> Failure {
                  members were restored from a backup, restore this one from the same backup",
             );
         }
-        NodeError::Forgot { .. } => {
+        NodeError::LogRolledBack { .. } => {
             let message =
                 format!("this member's data is older than what it acknowledged ({folder})");
             return Failure::new(Kind::Removed, message).cause(error).hint(

@@ -57,7 +57,7 @@ pub use handle::{Applied, Handle, MemberStatus, NodeState, RequestError, Status}
 pub use members::{ChangeError, MemberError, NewMember};
 pub use metrics::Metrics;
 pub use node::{Listeners, Node, NodeError};
-pub use offline_backup::{OfflineBackupError, salvage};
+pub use offline_backup::{OfflineBackupError, backup_offline};
 pub use peers::OtherProtocol;
 pub use retention::Retention;
 pub use settings::{MemberAddress, Settings, SettingsError};

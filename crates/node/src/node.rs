@@ -85,7 +85,7 @@ pub enum NodeError {
         "log rollback detected: this member once held the log up to index {held}, but its data \
          folder ends at {last}; the folder is an old copy, or the disk lost synced writes"
     )]
-    Forgot {
+    LogRolledBack {
         /// The last committed index that this member had stored durably.
         held: Index,
         /// The last index of the local log.
@@ -105,7 +105,7 @@ pub enum NodeError {
         "the data folder belongs to {0}, an initial member of its cluster, but the settings \
          tell it to join"
     )]
-    Founder(NodeId),
+    InitialMemberCannotJoin(NodeId),
     /// The cluster uses a different consensus protocol or protocol version.
     #[error(transparent)]
     OtherProtocol(OtherProtocol),
@@ -119,7 +119,7 @@ impl From<StopReason> for NodeError {
         match end {
             StopReason::StorageFailed(why) => Self::StorageFailed(why),
             StopReason::Removed => Self::Removed,
-            StopReason::LogRolledBack { held, last } => Self::Forgot { held, last },
+            StopReason::LogRolledBack { held, last } => Self::LogRolledBack { held, last },
         }
     }
 }

@@ -41,7 +41,7 @@ pub enum OfflineBackupError {
 ///
 /// # Errors
 /// See [`OfflineBackupError`].
-pub fn salvage(
+pub fn backup_offline(
     folder: &Path,
     target: &mut impl Write,
 ) -> Result<BackupSummary, OfflineBackupError> {

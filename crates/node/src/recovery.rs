@@ -129,7 +129,7 @@ pub(crate) fn recover_identity(
     // An initial member must not start with `join`: its initial configuration may exist only in its
     // settings.
     match node == settings.node_id(&settings.name) {
-        true => Err(NodeError::Founder(node)),
+        true => Err(NodeError::InitialMemberCannotJoin(node)),
         false => Ok(Some(NodeIdentity { cluster, node })),
     }
 }

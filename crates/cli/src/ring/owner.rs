@@ -100,8 +100,8 @@ impl AnyRing {
                 let settings = arguments.points.map_or_else(Settings::default, |points| {
                     Settings::default().points_per_weight(points)
                 });
-                let ring =
-                    Ring::with(settings, RapidHash, nodes).map_err(|error| invalid_ring(&error))?;
+                let ring = Ring::with_hasher(settings, RapidHash, nodes)
+                    .map_err(|error| invalid_ring(&error))?;
                 if ring.live_nodes() == 0 {
                     return Err(invalid_ring(&"no node has a weight above 0"));
                 }

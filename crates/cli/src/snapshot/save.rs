@@ -9,7 +9,7 @@ use std::time::Duration;
 use althing_etcd_api::etcdserverpb::maintenance_client::MaintenanceClient;
 use althing_etcd_api::etcdserverpb::{SnapshotRequest, SnapshotResponse};
 use althing_node::backup::{BackupReader, BackupSummary};
-use althing_node::salvage;
+use althing_node::backup_offline;
 use clap::Args;
 use indicatif::ProgressBar;
 use rustix::io::Errno;
@@ -122,7 +122,7 @@ fn create(path: &Path) -> io::Result<File> {
 /// Writes a backup to `path` from the data folder of a stopped node.
 fn save_offline(folder: &Path, path: &Path) -> Result<BackupSummary, Failure> {
     let mut file = create(path).map_err(|error| cannot_write(path, &error))?;
-    let summary = salvage(folder, &mut file).map_err(|error| {
+    let summary = backup_offline(folder, &mut file).map_err(|error| {
         Failure::new(Kind::Other, format!("cannot read the data folder {}", folder.display()))
             .cause(error)
             .hint("pass the data folder of a stopped node")

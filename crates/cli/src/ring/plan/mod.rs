@@ -100,7 +100,7 @@ fn ring(
     let nodes = change
         .nodes()
         .filter_map(|(id, planned)| Some(althing_ring::Node::new(id).weight(weight(planned)?)));
-    Ring::with(settings, RapidHash, nodes).map_err(|error| {
+    Ring::with_hasher(settings, RapidHash, nodes).map_err(|error| {
         let failure = Failure::usage("cannot build a ring from these nodes").cause(error);
         match error {
             RingError::TooManyPoints { .. } => {
