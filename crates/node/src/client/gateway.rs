@@ -6,14 +6,16 @@
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::future::Future;
+use std::sync::Arc;
 use std::time::Duration;
 
 use althing_etcd_api::etcdserverpb as pb;
 use axum::Router;
-use axum::body::{Body, to_bytes};
+use axum::body::{Body, Bytes, to_bytes};
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, post};
+use futures_util::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, StatusCode, header::CONTENT_TYPE};
 use prost::Message;
 use serde::Serialize;
@@ -451,27 +453,56 @@ fn unary<Q, A, F, R>(api: &Api, method: F) -> MethodRouter
 where
     Q: DeserializeOwned + Default + Send + 'static,
     A: Message + Serialize + 'static,
-    F: Fn(Api, Credentials, Q) -> R + Clone + Send + Sync + 'static,
+    F: Fn(Api, Credentials, Q) -> R + Send + Sync + 'static,
     R: Future<Output = Result<A, Status>> + Send + 'static,
 {
     let api = api.clone();
+    unary_route(Arc::new(move |credentials, body| {
+        let call = method(api.clone(), credentials, parse(body)?);
+        Ok(Box::pin(async move { Ok(Box::new(call.await?) as _) }))
+    }))
+}
+
+/// A unary call with its message types erased. It parses the request body and starts the call.
+///
+/// A generic handler would compile axum's and tokio's machinery once for each of some fifty routes.
+type UnaryCall = dyn Fn(Credentials, &[u8]) -> Result<PendingResponse, Status> + Send + Sync;
+
+type PendingResponse = BoxFuture<'static, Result<Box<dyn JsonMessage>, Status>>;
+
+/// A response message of any type.
+trait JsonMessage: Send {
+    fn is_large(&self) -> bool;
+    fn to_json(&self) -> Result<Vec<u8>, Status>;
+}
+
+impl<A: Message + Serialize> JsonMessage for A {
+    fn is_large(&self) -> bool {
+        LargeResponse::is_large(self)
+    }
+
+    fn to_json(&self) -> Result<Vec<u8>, Status> {
+        to_json(self)
+    }
+}
+
+fn unary_route(call: Arc<UnaryCall>) -> MethodRouter {
     post(move |request: Request| async move {
-        let credentials = Credentials::from_http(request.headers(), request.extensions());
-        let response = match read_request(request.into_body()).await {
-            Ok(request) => method(api, credentials, request).await,
-            Err(status) => Err(status),
-        };
-        let body = match response {
-            Ok(response) if LargeResponse::is_large(&response) => {
-                run_blocking(|| move || to_json(&response)).await.flatten()
-            }
-            response => response.and_then(|response| to_json(&response)),
-        };
-        match body {
+        match run_unary(&*call, request).await {
             Ok(body) => json_response(StatusCode::OK, body),
             Err(status) => json_error(&status),
         }
     })
+}
+
+async fn run_unary(call: &UnaryCall, request: Request) -> Result<Vec<u8>, Status> {
+    let credentials = Credentials::from_http(request.headers(), request.extensions());
+    let pending = call(credentials, &read_body(request.into_body()).await?)?;
+    let response = pending.await?;
+    if response.is_large() {
+        return run_blocking(|| move || response.to_json()).await?;
+    }
+    response.to_json()
 }
 
 /// Maximum size of a request body in bytes. It allows for the overhead of Base64 and JSON.
@@ -481,15 +512,18 @@ const BODY_BYTES_MAX: usize = 2 * MESSAGE_BYTES_MAX;
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 async fn read_request<Q: DeserializeOwned + Default>(body: Body) -> Result<Q, Status> {
-    let body = tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, BODY_BYTES_MAX))
+    parse(&read_body(body).await?)
+}
+
+async fn read_body(body: Body) -> Result<Bytes, Status> {
+    tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, BODY_BYTES_MAX))
         .await
         .map_err(|_| Status::deadline_exceeded("timed out reading the request body"))?
         .map_err(|_| {
             Status::resource_exhausted(format!(
                 "the request body is incomplete or exceeds {BODY_BYTES_MAX} bytes"
             ))
-        })?;
-    parse(&body)
+        })
 }
 
 fn to_json(response: &impl Serialize) -> Result<Vec<u8>, Status> {
