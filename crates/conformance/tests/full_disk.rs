@@ -10,31 +10,24 @@ use althing_conformance::{Deployment, TEST_TIMEOUT, connect};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn postgres_reports_a_full_disk_and_recovers() {
-    check_full_disk(200, "free disk space", |folder| {
-        servers::postgres_on(folder, &["min_wal_size=32MB"])
-    })
-    .await;
+    check_full_disk(200, |folder| servers::postgres_on(folder, &["min_wal_size=32MB"])).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn mariadb_reports_a_full_disk_and_recovers() {
-    check_full_disk(400, "make room", |folder| servers::mysql_on(folder, &[])).await;
+    check_full_disk(400, |folder| servers::mysql_on(folder, &[])).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn sqlite_reports_a_full_disk_and_recovers() {
-    check_full_disk(16, "make room", |folder| {
+    check_full_disk(16, |folder| {
         let url = format!("sqlite:{}", folder.join("locks.db").display());
         Some(Deployment::local(url))
     })
     .await;
 }
 
-async fn check_full_disk(
-    megabytes: u32,
-    advice: &str,
-    start: impl FnOnce(&Path) -> Option<Deployment>,
-) {
+async fn check_full_disk(megabytes: u32, start: impl FnOnce(&Path) -> Option<Deployment>) {
     let Some(disk) = SmallDisk::mount(megabytes) else { return };
     let Some(deployment) = start(disk.path()) else { return };
     let (one, other) = (connect(&deployment.url()).await, connect(&deployment.url()).await);
@@ -53,7 +46,7 @@ async fn check_full_disk(
         assert!(last < 10_000, "writes succeed on a full disk");
     };
     assert_eq!(refused.kind(), ErrorKind::Server, "{refused}");
-    assert!(refused.next_step().is_some_and(|hint| hint.contains(advice)), "{refused}");
+    assert!(refused.next_step().is_some_and(|hint| hint.contains("free disk space")), "{refused}");
     let kept = one.kv().get(&last.to_string()).await.expect("a response");
     assert_eq!(kept, None, "the rejected write was applied");
     held.check().expect("the lease outlasts the full disk");

@@ -17,14 +17,18 @@ const REPLACEMENTS: [(&[&str], &str); 7] = [
 ];
 
 /// Checks the words of one file, including those in `snake_case` names. A word that stands alone
-/// in quotes is data, such as the Unix user `"nobody"`, and is allowed.
+/// in quotes or backticks is data, such as a file name, and is allowed. So is a deprecated alias.
 pub(crate) fn check(file: &File) -> Vec<Finding> {
     if file.path == file!() {
         return Vec::new();
     }
     let mut findings = Vec::new();
+    let mut previous = "";
     for (number, line) in (1..).zip(file.text.lines()) {
-        let line = line.to_lowercase();
+        if std::mem::replace(&mut previous, line).contains("#[deprecated") {
+            continue;
+        }
+        let line = line.to_lowercase().replace('`', "\"");
         let words = format!(" {} ", line.replace(|c: char| !c.is_alphanumeric(), " "));
         for (phrases, advice) in REPLACEMENTS {
             for phrase in phrases.iter().filter(|phrase| words.contains(**phrase)) {
@@ -53,7 +57,8 @@ mod tests {
             ("// Whoever holds it.", 1),
             ("fn nobody_leads() {}", 1),
             ("/// So many bytes, and a wish.", 2),
-            ("run_as(\"nobody\")", 0),
+            ("run_as(\"nobody\") // The file `loyalty`.", 0),
+            ("#[deprecated]\nconst PATIENCE: u8 = 1;\n// Be loyal.", 1),
             ("// It is also many times faster, and swishes.", 0),
         ] {
             assert_eq!(check(&file("a.rs", text)).len(), count, "{text}");

@@ -120,8 +120,3 @@ impl Client {
 pub(crate) fn rotation_failure(error: &Error, rotation: &Rotation) -> Failure {
     errors::failure(error, Effect::Read, rotation.client().timeout())
 }
-
-/// Returns [`status_failure`] as the first element of a tuple.
-pub(crate) fn judge(status: &Status, address: &Address, _: Effect) -> (Failure,) {
-    (status_failure(status, address),)
-}

@@ -58,7 +58,7 @@ pub(super) fn from_query(error: mysql_async::Error) -> Error {
         1146 | 1305 => Error::new(ErrorKind::Server, message)
             .with_hint("Althing's tables or procedures are missing; the next start recreates them"),
         1021 | 1114 => {
-            Error::new(ErrorKind::Server, message).with_hint("make room on the server's disk")
+            Error::new(ErrorKind::Server, message).with_hint("free disk space on the server")
         }
         _ => Error::new(ErrorKind::Server, message),
     };

@@ -284,7 +284,7 @@ fn map_error(error: rusqlite::Error, message: String) -> Error {
         Some(ErrorCode::PermissionDenied | ErrorCode::ReadOnly | ErrorCode::CannotOpen) => {
             (ErrorKind::Denied, "this process needs write permission for the file and its folder")
         }
-        Some(ErrorCode::DiskFull) => (ErrorKind::Server, "make room on the disk"),
+        Some(ErrorCode::DiskFull) => (ErrorKind::Server, "free disk space"),
         Some(ErrorCode::NotADatabase | ErrorCode::DatabaseCorrupt) => {
             (ErrorKind::Server, "move the file away; Althing then creates a new one")
         }

@@ -31,6 +31,16 @@ use super::json::parse;
 use super::response_memory::LargeResponse;
 use super::{Api, MESSAGE_BYTES_MAX, json_stream};
 
+/// Builds the route for a unary method of [`Api`].
+macro_rules! unary {
+    ($api:expr, $method:ident) => {
+        unary(
+            $api,
+            |api, credentials, request| async move { api.$method(credentials, request).await },
+        )
+    };
+}
+
 /// Builds the gateway routes under `/v3` and under `/v3beta`, which etcd 3.4 still serves.
 pub(super) fn router(api: &Api) -> Router {
     ["/v3", "/v3beta"]
@@ -40,94 +50,35 @@ pub(super) fn router(api: &Api) -> Router {
 
 fn routes(api: &Api) -> Router {
     Router::new()
-        .route(
-            "/kv/range",
-            unary(
-                api,
-                |api, credentials, request| async move { api.range(credentials, request).await },
-            ),
-        )
-        .route(
-            "/kv/put",
-            unary(
-                api,
-                |api, credentials, request| async move { api.put(credentials, request).await },
-            ),
-        )
-        .route(
-            "/kv/deleterange",
-            unary(api, |api, credentials, request| async move {
-                api.delete_range(credentials, request).await
-            }),
-        )
-        .route(
-            "/kv/txn",
-            unary(
-                api,
-                |api, credentials, request| async move { api.txn(credentials, request).await },
-            ),
-        )
-        .route(
-            "/kv/compaction",
-            unary(api, |api, credentials, request| async move {
-                api.compact(credentials, request).await
-            }),
-        )
-        .route(
-            "/maintenance/status",
-            unary(api, |api, credentials, request| async move {
-                api.status(credentials, request).await
-            }),
-        )
-        .route(
-            "/maintenance/alarm",
-            unary(
-                api,
-                |api, credentials, request| async move { api.alarm(credentials, request).await },
-            ),
-        )
-        .route(
-            "/maintenance/downgrade",
-            unary(api, |api, credentials, request| async move {
-                api.downgrade(credentials, request).await
-            }),
-        )
+        .route("/kv/range", unary!(api, range))
+        .route("/kv/put", unary!(api, put))
+        .route("/kv/deleterange", unary!(api, delete_range))
+        .route("/kv/txn", unary!(api, txn))
+        .route("/kv/compaction", unary!(api, compact))
+        .route("/maintenance/status", unary!(api, status))
+        .route("/maintenance/alarm", unary!(api, alarm))
+        .route("/maintenance/downgrade", unary!(api, downgrade))
         .route("/maintenance/snapshot", snapshot(api))
         .route(
             "/watch",
             streaming(api, |api, credentials, requests| api.watch(credentials, requests)),
         )
-        .route(
-            "/lease/grant",
-            unary(api, |api, credentials, request| async move {
-                api.lease_grant(credentials, request).await
-            }),
-        )
-        .route("/lease/revoke", lease_revoke(api))
-        .route("/kv/lease/revoke", lease_revoke(api))
+        .route("/lease/grant", unary!(api, lease_grant))
+        .route("/lease/revoke", unary!(api, lease_revoke))
+        .route("/kv/lease/revoke", unary!(api, lease_revoke))
         .route(
             "/lease/keepalive",
             streaming(api, |api, credentials, requests| {
                 api.lease_keep_alive(credentials, requests)
             }),
         )
-        .route("/lease/timetolive", lease_time_to_live(api))
-        .route("/kv/lease/timetolive", lease_time_to_live(api))
-        .route("/lease/leases", lease_leases(api))
-        .route("/kv/lease/leases", lease_leases(api))
-        .route(
-            "/maintenance/defragment",
-            unary(api, |api, credentials, request| async move {
-                api.defragment(credentials, request).await
-            }),
-        )
+        .route("/lease/timetolive", unary!(api, lease_time_to_live))
+        .route("/kv/lease/timetolive", unary!(api, lease_time_to_live))
+        .route("/lease/leases", unary!(api, lease_leases))
+        .route("/kv/lease/leases", unary!(api, lease_leases))
+        .route("/maintenance/defragment", unary!(api, defragment))
         .route("/maintenance/hash", unary(api, hash))
-        .route(
-            "/maintenance/hashkv",
-            unary(api, |api, credentials, request| async move {
-                api.hash_kv(credentials, request).await
-            }),
-        )
+        .route("/maintenance/hashkv", unary!(api, hash_kv))
         .merge(member_routes(api))
         .merge(lock_routes(api))
         .merge(user_routes(api))
@@ -138,197 +89,51 @@ fn routes(api: &Api) -> Router {
 /// Builds the routes for membership and leadership transfer.
 fn member_routes(api: &Api) -> Router {
     Router::new()
-        .route(
-            "/cluster/member/add",
-            unary(api, |api, credentials, request| async move {
-                api.member_add(credentials, request).await
-            }),
-        )
-        .route(
-            "/cluster/member/remove",
-            unary(api, |api, credentials, request| async move {
-                api.member_remove(credentials, request).await
-            }),
-        )
-        .route(
-            "/cluster/member/update",
-            unary(api, |api, credentials, request| async move {
-                api.member_update(credentials, request).await
-            }),
-        )
-        .route(
-            "/cluster/member/list",
-            unary(api, |api, credentials, request| async move {
-                api.member_list(credentials, request).await
-            }),
-        )
-        .route(
-            "/cluster/member/promote",
-            unary(api, |api, credentials, request| async move {
-                api.member_promote(credentials, request).await
-            }),
-        )
-        .route(
-            "/maintenance/transfer-leadership",
-            unary(api, |api, credentials, request| async move {
-                api.move_leader(credentials, request).await
-            }),
-        )
+        .route("/cluster/member/add", unary!(api, member_add))
+        .route("/cluster/member/remove", unary!(api, member_remove))
+        .route("/cluster/member/update", unary!(api, member_update))
+        .route("/cluster/member/list", unary!(api, member_list))
+        .route("/cluster/member/promote", unary!(api, member_promote))
+        .route("/maintenance/transfer-leadership", unary!(api, move_leader))
 }
 
 /// Builds the routes for locks and elections.
 fn lock_routes(api: &Api) -> Router {
     Router::new()
-        .route(
-            "/lock/lock",
-            unary(
-                api,
-                |api, credentials, request| async move { api.lock(credentials, request).await },
-            ),
-        )
-        .route(
-            "/lock/unlock",
-            unary(api, |api, credentials, request| async move {
-                api.unlock(credentials, request).await
-            }),
-        )
-        .route(
-            "/election/campaign",
-            unary(api, |api, credentials, request| async move {
-                api.campaign(credentials, request).await
-            }),
-        )
-        .route(
-            "/election/proclaim",
-            unary(api, |api, credentials, request| async move {
-                api.proclaim(credentials, request).await
-            }),
-        )
-        .route(
-            "/election/leader",
-            unary(api, |api, credentials, request| async move {
-                api.leader(credentials, request).await
-            }),
-        )
-        .route(
-            "/election/resign",
-            unary(api, |api, credentials, request| async move {
-                api.resign(credentials, request).await
-            }),
-        )
+        .route("/lock/lock", unary!(api, lock))
+        .route("/lock/unlock", unary!(api, unlock))
+        .route("/election/campaign", unary!(api, campaign))
+        .route("/election/proclaim", unary!(api, proclaim))
+        .route("/election/leader", unary!(api, leader))
+        .route("/election/resign", unary!(api, resign))
         .route("/election/observe", observe(api))
 }
 
 /// Builds the routes for authentication and users.
 fn user_routes(api: &Api) -> Router {
     Router::new()
-        .route(
-            "/auth/enable",
-            unary(api, |api, credentials, request| async move {
-                api.auth_enable(credentials, request).await
-            }),
-        )
-        .route(
-            "/auth/disable",
-            unary(api, |api, credentials, request| async move {
-                api.auth_disable(credentials, request).await
-            }),
-        )
-        .route(
-            "/auth/status",
-            unary(api, |api, credentials, request| async move {
-                api.auth_status(credentials, request).await
-            }),
-        )
-        .route(
-            "/auth/authenticate",
-            unary(api, |api, credentials, request| async move {
-                api.authenticate(credentials, request).await
-            }),
-        )
-        .route(
-            "/auth/user/add",
-            unary(api, |api, credentials, request| async move {
-                api.user_add(credentials, request).await
-            }),
-        )
-        .route(
-            "/auth/user/get",
-            unary(api, |api, credentials, request| async move {
-                api.user_get(credentials, request).await
-            }),
-        )
-        .route(
-            "/auth/user/list",
-            unary(api, |api, credentials, request| async move {
-                api.user_list(credentials, request).await
-            }),
-        )
-        .route(
-            "/auth/user/delete",
-            unary(api, |api, credentials, request| async move {
-                api.user_delete(credentials, request).await
-            }),
-        )
-        .route(
-            "/auth/user/changepw",
-            unary(api, |api, credentials, request| async move {
-                api.user_change_password(credentials, request).await
-            }),
-        )
-        .route(
-            "/auth/user/grant",
-            unary(api, |api, credentials, request| async move {
-                api.user_grant_role(credentials, request).await
-            }),
-        )
-        .route(
-            "/auth/user/revoke",
-            unary(api, |api, credentials, request| async move {
-                api.user_revoke_role(credentials, request).await
-            }),
-        )
+        .route("/auth/enable", unary!(api, auth_enable))
+        .route("/auth/disable", unary!(api, auth_disable))
+        .route("/auth/status", unary!(api, auth_status))
+        .route("/auth/authenticate", unary!(api, authenticate))
+        .route("/auth/user/add", unary!(api, user_add))
+        .route("/auth/user/get", unary!(api, user_get))
+        .route("/auth/user/list", unary!(api, user_list))
+        .route("/auth/user/delete", unary!(api, user_delete))
+        .route("/auth/user/changepw", unary!(api, user_change_password))
+        .route("/auth/user/grant", unary!(api, user_grant_role))
+        .route("/auth/user/revoke", unary!(api, user_revoke_role))
 }
 
 /// Builds the routes for roles.
 fn role_routes(api: &Api) -> Router {
     Router::new()
-        .route(
-            "/auth/role/add",
-            unary(api, |api, credentials, request| async move {
-                api.role_add(credentials, request).await
-            }),
-        )
-        .route(
-            "/auth/role/get",
-            unary(api, |api, credentials, request| async move {
-                api.role_get(credentials, request).await
-            }),
-        )
-        .route(
-            "/auth/role/list",
-            unary(api, |api, credentials, request| async move {
-                api.role_list(credentials, request).await
-            }),
-        )
-        .route(
-            "/auth/role/delete",
-            unary(api, |api, credentials, request| async move {
-                api.role_delete(credentials, request).await
-            }),
-        )
-        .route(
-            "/auth/role/grant",
-            unary(api, |api, credentials, request| async move {
-                api.role_grant_permission(credentials, request).await
-            }),
-        )
-        .route(
-            "/auth/role/revoke",
-            unary(api, |api, credentials, request| async move {
-                api.role_revoke_permission(credentials, request).await
-            }),
-        )
+        .route("/auth/role/add", unary!(api, role_add))
+        .route("/auth/role/get", unary!(api, role_get))
+        .route("/auth/role/list", unary!(api, role_list))
+        .route("/auth/role/delete", unary!(api, role_delete))
+        .route("/auth/role/grant", unary!(api, role_grant_permission))
+        .route("/auth/role/revoke", unary!(api, role_revoke_permission))
 }
 
 /// Serves Hash. A request with a revision means HashKV, which has the same path in etcd 3.4.
@@ -343,26 +148,6 @@ async fn hash(
     let pb::HashResponse { header, hash } = api.hash(credentials, pb::HashRequest {}).await?;
     // JSON omits a zero, so this is the JSON form of a `HashResponse`.
     Ok(pb::HashKvResponse { header, hash, compact_revision: 0 })
-}
-
-fn lease_revoke(api: &Api) -> MethodRouter {
-    unary(
-        api,
-        |api, credentials, request| async move { api.lease_revoke(credentials, request).await },
-    )
-}
-
-fn lease_time_to_live(api: &Api) -> MethodRouter {
-    unary(api, |api, credentials, request| async move {
-        api.lease_time_to_live(credentials, request).await
-    })
-}
-
-fn lease_leases(api: &Api) -> MethodRouter {
-    unary(
-        api,
-        |api, credentials, request| async move { api.lease_leases(credentials, request).await },
-    )
 }
 
 fn snapshot(api: &Api) -> MethodRouter {

@@ -125,15 +125,7 @@ impl<M: Message> Acceptor<M> {
                 return reply(&mut writer, |payload| refusal.encode(payload)).await;
             }
         };
-        let (response, has_newer_addresses) =
-            check_hello(self.identity, &self.membership.borrow(), &hello);
-        let response = match self.peer_positions.rolled_back_from(hello.from, hello.last) {
-            _ if hello.protocol != M::PROTOCOL => {
-                HelloResponse::OtherProtocol(M::PROTOCOL.to_owned())
-            }
-            Some(held) if response == HelloResponse::Accepted => HelloResponse::RolledBack { held },
-            _ => response,
-        };
+        let (response, has_newer_addresses) = self.handle_hello(&hello);
         reply(&mut writer, |payload| response.encode(payload)).await?;
         let from = hello.from;
         match response {
@@ -175,6 +167,20 @@ impl<M: Message> Acceptor<M> {
             // The removed peer reconnects and learns of its removal in the handshake.
             _ = removed => Ok(()),
         }
+    }
+
+    /// Returns the response to a hello, and whether the hello has newer addresses of the peer.
+    fn handle_hello(&self, hello: &Hello) -> (HelloResponse, bool) {
+        let (response, has_newer_addresses) =
+            check_hello(self.identity, &self.membership.borrow(), hello);
+        let response = match self.peer_positions.rolled_back_from(hello.from, hello.last) {
+            _ if hello.protocol != M::PROTOCOL => {
+                HelloResponse::OtherProtocol(M::PROTOCOL.to_owned())
+            }
+            Some(held) if response == HelloResponse::Accepted => HelloResponse::RolledBack { held },
+            _ => response,
+        };
+        (response, has_newer_addresses)
     }
 
     async fn forward_messages(
