@@ -31,8 +31,8 @@ pub const TARGETS: [Target; 10] = [
     ("state", state),
     ("snapshot", snapshot),
     ("log", log),
-    ("raft_life", raft_life),
-    ("paxos_life", paxos_life),
+    ("raft_simulation", raft_simulation),
+    ("paxos_simulation", paxos_simulation),
 ];
 
 /// Fuzzes the decoder of Raft messages.
@@ -126,15 +126,15 @@ fn check_restore(snapshot: &[u8]) -> Result<(), RestoreError> {
 ///
 /// # Panics
 /// An invariant is violated.
-pub fn raft_life(bytes: &[u8]) {
+pub fn raft_simulation(bytes: &[u8]) {
     simulate(bytes, Consensus::Raft);
 }
 
-/// Like [`raft_life`], but with Multi-Paxos.
+/// Like [`raft_simulation`], but with Multi-Paxos.
 ///
 /// # Panics
 /// An invariant is violated.
-pub fn paxos_life(bytes: &[u8]) {
+pub fn paxos_simulation(bytes: &[u8]) {
     simulate(bytes, Consensus::Paxos);
 }
 

@@ -60,7 +60,7 @@ pub fn of(target: &str) -> Vec<Vec<u8>> {
             vec![3, 5, 0, 0, 254],
         ],
         // No faults, all faults, and about every third fault.
-        "raft_life" | "paxos_life" => [0x00, 0xff, 0b1001_0010]
+        "raft_simulation" | "paxos_simulation" => [0x00, 0xff, 0b1001_0010]
             .into_iter()
             .zip(1_u64..)
             .map(|(bits, seed)| [&seed.to_le_bytes()[..], &[bits; 300]].concat())
