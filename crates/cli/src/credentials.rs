@@ -14,8 +14,7 @@ use crate::output::printable;
 /// The global authentication flags.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct UserArguments {
-    /// Authenticate as this user; the password comes from ALTHING_PASSWORD, --password-file or a
-    /// prompt [env: ALTHING_USER, else ETCDCTL_USER]
+    /// Authenticate as this user; may prompt for the password
     #[arg(
         id = "global-user",
         long = "user",

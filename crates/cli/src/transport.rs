@@ -17,8 +17,7 @@ pub(crate) use althing_etcd_client::Channel;
 /// The global TLS flags.
 #[derive(Args, Clone, Debug, Default)]
 pub(crate) struct TlsArguments {
-    /// Use TLS and verify servers against the CA certificates in this file; without it https://
-    /// uses the system's roots [env: ALTHING_CACERT, else ETCDCTL_CACERT]
+    /// Use TLS and trust the CA certificates in this file
     #[arg(
         id = "global-cacert",
         long = "cacert",
@@ -27,7 +26,7 @@ pub(crate) struct TlsArguments {
         help_heading = "Global options"
     )]
     authorities: Option<PathBuf>,
-    /// The TLS client certificate [env: ALTHING_CERT, else ETCDCTL_CERT]
+    /// The TLS client certificate
     #[arg(
         id = "global-cert",
         long = "cert",
@@ -36,7 +35,7 @@ pub(crate) struct TlsArguments {
         help_heading = "Global options"
     )]
     certificate: Option<PathBuf>,
-    /// The private key of --cert [env: ALTHING_KEY, else ETCDCTL_KEY]
+    /// The private key of --cert
     #[arg(
         id = "global-key",
         long = "key",
