@@ -60,6 +60,18 @@ impl Method {
     const ALL: [Self; 5] =
         [Self::Independent, Self::Serial, Self::Ours, Self::WaitForAll, Self::LogDecides];
 
+    /// Returns the label in the table output.
+    const fn label(self) -> &'static str {
+        match self {
+            Self::Independent => "two commits, not atomic",
+            Self::Serial => "naive two-phase commit",
+            Self::Ours => "Althing, LastAgent",
+            Self::WaitForAll => "Althing, LastAgent with wait_for_all",
+            Self::LogDecides => "Althing, TwoPhase",
+        }
+    }
+
+    /// Returns the value in the JSON output.
     const fn name(self) -> &'static str {
         match self {
             Self::Independent => "two commits, not atomic",
@@ -115,7 +127,7 @@ pub(crate) fn run(plan: &Plan) -> Result<()> {
             }
             for ((method, figures), syncs) in Method::ALL.into_iter().zip(&figures).zip(syncs) {
                 let figures = Figures::median(figures).context("no transfer completed")?;
-                eprintln!("{clients} clients, {}: {figures:?}", method.name());
+                eprintln!("{clients} clients, {}: {figures:?}", method.label());
                 let syncs = syncs / f64::from(plan.rounds);
                 runs.push(Run { clients: *clients, method, figures, syncs });
             }
@@ -314,12 +326,12 @@ async fn atomic(ours: Ours, method: Method) -> Result<()> {
 fn table(runs: &[Run]) -> String {
     let mut table = Table::new();
     table.load_style(comfy_table::presets::NOTHING);
-    table.set_header(["CLIENTS", "TRANSFER", "PER SECOND", "P50 US", "P99 US", "SYNCS"]);
+    table.set_header(["CLIENTS", "VARIANT", "PER SECOND", "P50 US", "P99 US", "SYNCS"]);
     for run in runs {
         let Figures { per_second, p50_us, p99_us } = run.figures;
         table.add_row([
             run.clients.to_string(),
-            run.method.name().to_owned(),
+            run.method.label().to_owned(),
             format!("{per_second:.0}"),
             format!("{p50_us:.0}"),
             format!("{p99_us:.0}"),

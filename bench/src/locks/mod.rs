@@ -152,7 +152,7 @@ fn sqlite() -> Deployment {
 fn table(runs: &[Run]) -> String {
     let mut table = Table::new();
     table.load_style(comfy_table::presets::NOTHING);
-    table.set_header(["ENGINE", "WAITING", "LOCK", "PER SECOND", "P50 US", "P99 US"]);
+    table.set_header(["ENGINE", "WAITERS", "LOCK", "PER SECOND", "P50 US", "P99 US"]);
     for run in runs {
         let Figures { per_second, p50_us, p99_us } = run.figures;
         table.add_row([

@@ -20,7 +20,7 @@ pub(super) fn table(plan: &Plan, figures: &[Figure], curve: &[Step]) -> String {
     for (measure, unit) in measures {
         let mut table = empty();
         let nodes = plan.nodes.iter().map(|nodes| format!("{nodes} nodes"));
-        table.set_header([format!("{measure}, {unit}")].into_iter().chain(nodes));
+        table.set_header([format!("{}, {unit}", label(measure))].into_iter().chain(nodes));
         let of = |figure: &&Figure| figure.measure == measure;
         let mut names: Vec<&str> = figures.iter().filter(of).map(|one| one.contestant).collect();
         names.dedup();
@@ -35,7 +35,7 @@ pub(super) fn table(plan: &Plan, figures: &[Figure], curve: &[Step]) -> String {
                 row.find(|one| one.nodes == nodes)
                     .map_or_else(|| "-".to_owned(), |one| digits(one.value))
             };
-            table.add_row([name.to_owned()].into_iter().chain(plan.nodes.iter().map(cell)));
+            table.add_row([label(name).to_owned()].into_iter().chain(plan.nodes.iter().map(cell)));
         }
         let _ = writeln!(text, "{table}\n");
     }
@@ -43,6 +43,20 @@ pub(super) fn table(plan: &Plan, figures: &[Figure], curve: &[Step]) -> String {
         let _ = writeln!(text, "{}", curve_table(curve));
     }
     text
+}
+
+/// Returns the table label of a measure or an implementation. CSV and JSON use the name itself.
+fn label(name: &str) -> &str {
+    match name {
+        "bound: hash and one load" => "baseline",
+        "maglev (a table)" => "maglev (lookup table)",
+        "lookup/bound" => "lookup/baseline",
+        "lookup, one after the other" => "dependent lookup",
+        "three copies" => "three replicas",
+        "building" => "build",
+        "adding a node" => "add a node",
+        other => other,
+    }
 }
 
 fn curve_table(curve: &[Step]) -> Table {
