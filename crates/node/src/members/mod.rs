@@ -145,11 +145,37 @@ impl Handle {
         if !known.committed.is_joint() {
             change.plan(&known, &known.committed)?;
         }
+        let mut may_commit = false;
+        match self.retry_change(&change, deadline, &mut may_commit).await {
+            // These errors promise that nothing changed, so clients resend the request.
+            Err(ChangeError::Request(RequestError::NoLeader | RequestError::Overloaded))
+                if may_commit =>
+            {
+                Err(RequestError::TimedOut.into())
+            }
+            outcome => outcome,
+        }
+    }
+
+    /// Sends `change` until it commits, is rejected or `deadline` passes. Sets `may_commit` once an
+    /// attempt may have reached the leader's log.
+    async fn retry_change(
+        &self,
+        change: &MemberChange,
+        deadline: Instant,
+        may_commit: &mut bool,
+    ) -> Result<(), ChangeError> {
         loop {
-            let last_error = match self.request_change(&change).await {
+            let response = self.request_change(change).await;
+            *may_commit |= matches!(
+                response,
+                Ok(MemberResponse { decision: ChangeDecision::Proposed, .. })
+                    | Err(RequestError::TimedOut)
+            );
+            let last_error = match response {
                 Ok(MemberResponse { decision: ChangeDecision::Proposed, .. }) => {
                     let left = deadline.saturating_duration_since(Instant::now());
-                    if self.wait_until_committed(left.min(COMMIT_TIMEOUT), &change).await {
+                    if self.wait_until_committed(left.min(COMMIT_TIMEOUT), change).await {
                         return Ok(());
                     }
                     RequestError::TimedOut
@@ -188,5 +214,66 @@ impl Handle {
         let (respond, outcome) = oneshot::channel();
         self.send(Request::Members { change: change.clone(), respond })?;
         outcome.await.unwrap_or(Err(RequestError::Stopped))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use althing_core::{Ballot, ClusterId, Configuration, Index};
+    use althing_keyspace::Keyspace;
+    use tokio::sync::{mpsc, watch};
+
+    use super::*;
+    use crate::Consensus;
+    use crate::handle::{NodeInfo, RequestLimits, Shared};
+
+    /// Removes a member through a driver that gives these responses and commits nothing.
+    async fn remove_with(responses: Vec<Result<ChangeDecision, RequestError>>) -> ChangeError {
+        let nodes = [1, 2, 3].map(|id| NodeId::new(id).expect("not zero"));
+        let timeout = Duration::from_secs(60);
+        let info = NodeInfo {
+            cluster: ClusterId(1),
+            node: nodes[0],
+            name: "n1".into(),
+            consensus: Consensus::Raft,
+            initial_members: [].into(),
+            quota_bytes: u64::MAX,
+            limits: RequestLimits { timeout, lease_seconds_min: 1, token_ttl: timeout },
+        };
+        let (_stop, stopping) = watch::channel(false);
+        let shared = Arc::new(Shared::new(info, 1, stopping, Keyspace::new()));
+        shared.publish_committed_configuration(Index::ZERO, Arc::new(Configuration::of(nodes)));
+        let (requests, mut inbox) = mpsc::channel(1);
+        tokio::spawn(async move {
+            let mut responses = responses.into_iter();
+            while let Some(request) = inbox.recv().await {
+                match request {
+                    Request::Read { respond } => drop(respond.send(Ok(()))),
+                    Request::Members { respond, .. } => {
+                        let decision = responses.next().expect("no further attempt is made");
+                        let ballot = Ballot::unvoted(1);
+                        let response = decision.map(|decision| MemberResponse { ballot, decision });
+                        respond.send(response).expect("the caller waits");
+                    }
+                    _ => unreachable!("a membership change sends no other request"),
+                }
+            }
+        });
+        Handle::new(shared, requests).remove_member(nodes[2]).await.expect_err("nothing commits")
+    }
+
+    #[tokio::test]
+    async fn a_change_that_may_still_commit_has_an_unknown_outcome() {
+        for (first, expected) in [
+            (Ok(ChangeDecision::Proposed), RequestError::TimedOut),
+            (Err(RequestError::TimedOut), RequestError::TimedOut),
+            (Ok(ChangeDecision::Retry), RequestError::Overloaded),
+            (Err(RequestError::NoLeader), RequestError::Overloaded),
+        ] {
+            let error = remove_with(vec![first, Err(RequestError::Overloaded)]).await;
+            assert_eq!(error, expected.into(), "after {first:?}");
+        }
     }
 }
