@@ -38,7 +38,8 @@ pub(super) struct ResponseMemory {
     call_budget: Arc<MemoryBudget>,
     /// Bytes of the response budget that this connection holds.
     charged_bytes: AtomicUsize,
-    /// Number of chunks passed to the connection. `sent_chunks` counts those that it has written.
+    /// Number of chunks passed to the connection. The client is stalled if this exceeds
+    /// `sent_chunks`, which counts the written ones, and that count stops growing.
     queued_chunks: AtomicUsize,
     sent_chunks: AtomicUsize,
     chunk_queued: Notify,
