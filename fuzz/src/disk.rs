@@ -68,7 +68,7 @@ impl Disk for MemoryDisk {
         removed.map(drop).ok_or_else(|| Self::missing("remove", name))
     }
 
-    fn sync_names(&self) -> Result<(), DiskError> {
+    fn sync_directory(&self) -> Result<(), DiskError> {
         Ok(())
     }
 }

@@ -3,7 +3,7 @@
 use althing_core::{
     Ballot, ClusterId, Configuration, Entry, Index, LogId, NodeId, Payload, Record,
 };
-use althing_storage::{Identity, OpenError, Opened, Options, Store};
+use althing_storage::{Identity, OpenError, OpenedStore, Options, Store};
 
 use crate::disk::MemoryDisk;
 
@@ -84,7 +84,7 @@ fn write() -> (MemoryDisk, Vec<Entry>) {
     (disk, entries)
 }
 
-fn open(disk: MemoryDisk) -> Result<Opened<MemoryDisk>, OpenError> {
+fn open(disk: MemoryDisk) -> Result<OpenedStore<MemoryDisk>, OpenError> {
     let node = NodeId::new(1).expect("not zero");
     let cluster = ClusterId(7);
     let identity = Identity { cluster, node, protocol: "raft".to_owned() };

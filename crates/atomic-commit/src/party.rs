@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use althing_core::{NodeId, Unwritten};
+use althing_core::{NodeId, PersistThenSend};
 
 /// One party of one transaction: a coordinator, participant or acceptor.
 pub trait Party: Sized {
@@ -38,21 +38,22 @@ pub trait Party: Sized {
 /// The result of an input: an optional record that replaces the previous one, and the messages to
 /// send once it is durable. The messages may also depend on earlier records, so the caller must
 /// process steps in order.
-pub type Step<P> = Unwritten<Option<<P as Party>::Record>, Vec<(NodeId, <P as Party>::Message)>>;
+pub type Step<P> =
+    PersistThenSend<Option<<P as Party>::Record>, Vec<(NodeId, <P as Party>::Message)>>;
 
 /// Returns a step that only sends messages.
 pub(crate) const fn send<R, M>(
     messages: Vec<(NodeId, M)>,
-) -> Unwritten<Option<R>, Vec<(NodeId, M)>> {
-    Unwritten::new(None, messages)
+) -> PersistThenSend<Option<R>, Vec<(NodeId, M)>> {
+    PersistThenSend::new(None, messages)
 }
 
 /// Returns a step that persists `record` before it sends the messages.
 pub(crate) const fn write<R, M>(
     record: R,
     messages: Vec<(NodeId, M)>,
-) -> Unwritten<Option<R>, Vec<(NodeId, M)>> {
-    Unwritten::new(Some(record), messages)
+) -> PersistThenSend<Option<R>, Vec<(NodeId, M)>> {
+    PersistThenSend::new(Some(record), messages)
 }
 
 /// Addresses a copy of `message` to each node.

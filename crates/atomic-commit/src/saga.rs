@@ -24,7 +24,7 @@ pub struct Plan(Vec<BTreeSet<usize>>);
 
 /// Error: a step depends on a step that does not precede it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct OutOfOrder {
+pub struct InvalidDependency {
     /// The zero-based index of the step.
     pub step: usize,
     /// The invalid dependency.
@@ -36,17 +36,17 @@ impl Plan {
     ///
     /// # Errors
     /// A step depends on itself, on a later step or on a missing step.
-    pub fn new(steps: Vec<BTreeSet<usize>>) -> Result<Self, OutOfOrder> {
+    pub fn new(steps: Vec<BTreeSet<usize>>) -> Result<Self, InvalidDependency> {
         for (step, after) in steps.iter().enumerate() {
             if let Some(after) = after.iter().copied().find(|after| *after >= step) {
-                return Err(OutOfOrder { step, after });
+                return Err(InvalidDependency { step, after });
             }
         }
         Ok(Self(steps))
     }
 
     /// Creates a plan of `count` sequential steps.
-    pub fn in_order(count: usize) -> Self {
+    pub fn sequential(count: usize) -> Self {
         Self((0..count).map(|step| step.checked_sub(1).into_iter().collect()).collect())
     }
 
@@ -61,14 +61,14 @@ impl Plan {
     }
 }
 
-impl fmt::Display for OutOfOrder {
+impl fmt::Display for InvalidDependency {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { step, after } = self;
         write!(f, "step {step} depends on step {after}, which is not an earlier step")
     }
 }
 
-impl std::error::Error for OutOfOrder {}
+impl std::error::Error for InvalidDependency {}
 
 /// A request to a service. The driver retries it until the service responds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -102,12 +102,12 @@ pub enum Outcome {
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
 pub struct Saga {
     plan: Plan,
-    steps: Vec<Progress>,
+    steps: Vec<StepState>,
     is_forward: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Progress {
+enum StepState {
     /// Not known to be done. The step may be in flight if all its dependencies are done.
     Pending,
     Done,
@@ -117,7 +117,7 @@ enum Progress {
 impl Saga {
     /// Creates a saga with no step done.
     pub fn new(plan: Plan) -> Self {
-        Self { steps: vec![Progress::Pending; plan.steps()], plan, is_forward: true }
+        Self { steps: vec![StepState::Pending; plan.steps()], plan, is_forward: true }
     }
 
     /// Returns the calls to make now. They may run concurrently.
@@ -125,7 +125,7 @@ impl Saga {
         let steps = 0..self.steps.len();
         if self.is_forward {
             let is_due = |step: &usize| {
-                self.steps[*step] == Progress::Pending && self.are_dependencies_done(*step)
+                self.steps[*step] == StepState::Pending && self.are_dependencies_done(*step)
             };
             steps.filter(is_due).map(Call::Do).collect()
         } else {
@@ -135,19 +135,19 @@ impl Saga {
 
     /// Records a response. Returns whether the state changed, in which case the response must be
     /// persisted.
-    pub fn answered(&mut self, call: Call, response: Response) -> bool {
+    pub fn record_response(&mut self, call: Call, response: Response) -> bool {
         let before = self.clone();
         match (call, response) {
-            (Call::Do(step), _) if self.steps[step] != Progress::Pending => {}
+            (Call::Do(step), _) if self.steps[step] != StepState::Pending => {}
             // After rollback has started, a late success changes nothing: the step is compensated
             // anyway.
             (Call::Do(step), Response::Done) if self.is_forward => {
-                self.steps[step] = Progress::Done
+                self.steps[step] = StepState::Done
             }
             (Call::Do(_), Response::Done) => {}
             (Call::Do(_), Response::Refused) => self.is_forward = false,
             (Call::Undo(step), Response::Done) if self.is_ready_to_undo(step) => {
-                self.steps[step] = Progress::Undone;
+                self.steps[step] = StepState::Undone;
             }
             (Call::Undo(_), _) => {}
         }
@@ -156,44 +156,44 @@ impl Saga {
 
     /// Starts rollback unless the saga has completed. Returns whether it is rolling back.
     pub fn cancel(&mut self) -> bool {
-        self.is_forward &= self.ending().is_some();
+        self.is_forward &= self.outcome().is_some();
         !self.is_forward
     }
 
     /// Returns the outcome, or `None` while the saga is running.
-    pub fn ending(&self) -> Option<Outcome> {
+    pub fn outcome(&self) -> Option<Outcome> {
         if self.is_forward {
-            let is_done = self.steps.iter().all(|progress| *progress == Progress::Done);
+            let is_done = self.steps.iter().all(|progress| *progress == StepState::Done);
             return is_done.then_some(Outcome::Completed);
         }
-        let is_undone = !(0..self.steps.len()).any(|step| self.has_effect(step));
+        let is_undone = !(0..self.steps.len()).any(|step| self.needs_compensation(step));
         let is_undone = is_undone || planted(Bug::LeavesHalf);
         is_undone.then_some(Outcome::Undone)
     }
 
     /// Returns whether all dependencies of the step are done.
     fn are_dependencies_done(&self, step: usize) -> bool {
-        self.plan.0[step].iter().all(|before| self.steps[*before] == Progress::Done)
+        self.plan.0[step].iter().all(|before| self.steps[*before] == StepState::Done)
     }
 
     /// Returns whether the step was or may have been done, and is not compensated yet.
-    fn has_effect(&self, step: usize) -> bool {
-        if planted(Bug::SkipsUnknown) && self.steps[step] == Progress::Pending {
+    fn needs_compensation(&self, step: usize) -> bool {
+        if planted(Bug::SkipsUnknown) && self.steps[step] == StepState::Pending {
             return false;
         }
         match self.steps[step] {
-            Progress::Done => true,
-            Progress::Pending => self.are_dependencies_done(step),
-            Progress::Undone => false,
+            StepState::Done => true,
+            StepState::Pending => self.are_dependencies_done(step),
+            StepState::Undone => false,
         }
     }
 
     /// Returns whether the step needs compensation and no step that depends on it does.
     fn is_ready_to_undo(&self, step: usize) -> bool {
         let is_pending_dependent =
-            |later: usize| self.plan.0[later].contains(&step) && self.has_effect(later);
+            |later: usize| self.plan.0[later].contains(&step) && self.needs_compensation(later);
         let has_dependents = (0..self.steps.len()).any(is_pending_dependent);
         let has_dependents = has_dependents && !planted(Bug::CompensatesForwards);
-        !self.is_forward && self.has_effect(step) && !has_dependents
+        !self.is_forward && self.needs_compensation(step) && !has_dependents
     }
 }

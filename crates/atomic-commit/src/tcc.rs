@@ -63,7 +63,7 @@ impl Tcc {
     }
 
     /// Records that a call succeeded. Returns whether the state changed.
-    pub fn settled(&mut self, call: Call) -> bool {
+    pub fn record_ack(&mut self, call: Call) -> bool {
         if !self.due().contains(&call) {
             return false;
         }
@@ -73,7 +73,7 @@ impl Tcc {
     }
 
     /// Returns whether all participants have acknowledged the decision.
-    pub fn is_over(&self) -> bool {
+    pub fn is_complete(&self) -> bool {
         self.decision.is_some()
             && self.is_acknowledged.iter().all(|is_acknowledged| *is_acknowledged)
     }

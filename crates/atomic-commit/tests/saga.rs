@@ -56,13 +56,13 @@ fn run(case: &Case) -> Result<Outcome, String> {
     let mut written: Vec<(Call, Response)> = Vec::new();
     let mut saga = Saga::new(case.plan.clone());
     for _ in 0..10_000 {
-        if let Some(ending) = saga.ending() {
+        if let Some(ending) = saga.outcome() {
             return check(ending, &services).map(|()| ending);
         }
         if random.chance(0.2) {
             saga = Saga::new(case.plan.clone());
             for (call, answer) in &written {
-                saga.answered(*call, *answer);
+                saga.record_response(*call, *answer);
             }
         }
         let due = saga.due();
@@ -76,7 +76,7 @@ fn run(case: &Case) -> Result<Outcome, String> {
             return Err(format!("{call:?} while a dependent step is not compensated"));
         }
         let answer = services[step].handle(call);
-        if random.chance(0.7) && saga.answered(call, answer) {
+        if random.chance(0.7) && saga.record_response(call, answer) {
             written.push((call, answer));
         }
     }
@@ -110,25 +110,28 @@ fn independent_steps_run_concurrently() {
     let mut saga =
         Saga::new(Plan::new(vec![[].into(), [].into(), [0, 1].into()]).expect("a valid plan"));
     assert_eq!(saga.due(), [Call::Do(0), Call::Do(1)]);
-    assert!(saga.answered(Call::Do(0), Response::Done));
-    assert!(!saga.answered(Call::Do(0), Response::Done), "a duplicate response changes nothing");
-    assert!(saga.answered(Call::Do(1), Response::Done));
+    assert!(saga.record_response(Call::Do(0), Response::Done));
+    assert!(
+        !saga.record_response(Call::Do(0), Response::Done),
+        "a duplicate response changes nothing"
+    );
+    assert!(saga.record_response(Call::Do(1), Response::Done));
     assert_eq!(saga.due(), [Call::Do(2)]);
     // The last step may have been done. It is compensated first, then the other two concurrently.
     assert!(saga.cancel());
     assert_eq!(saga.due(), [Call::Undo(2)]);
-    saga.answered(Call::Undo(2), Response::Done);
+    saga.record_response(Call::Undo(2), Response::Done);
     assert_eq!(saga.due(), [Call::Undo(0), Call::Undo(1)]);
 }
 
 #[test]
 fn a_completed_saga_cannot_be_cancelled() {
     let mut saga = Saga::new(Plan::parallel(1));
-    saga.answered(Call::Do(0), Response::Done);
+    saga.record_response(Call::Do(0), Response::Done);
     assert!(!saga.cancel());
-    assert_eq!(saga.ending(), Some(Outcome::Completed));
+    assert_eq!(saga.outcome(), Some(Outcome::Completed));
     assert!(Plan::new(vec![[0].into()]).is_err(), "a step cannot wait for itself");
-    assert_eq!(Plan::in_order(2), Plan::new(vec![[].into(), [0].into()]).expect("a valid plan"));
+    assert_eq!(Plan::sequential(2), Plan::new(vec![[].into(), [0].into()]).expect("a valid plan"));
 }
 
 #[test]
@@ -145,9 +148,9 @@ fn reservations_are_all_confirmed_or_all_cancelled() {
         assert_eq!(transaction.decide(Decision::Commit), decision);
         assert_eq!(transaction.enlist(), None);
         assert_eq!(transaction.due(), expected);
-        assert!(transaction.settled(expected[0]) && !transaction.settled(expected[0]));
-        assert!(!transaction.is_over());
-        assert!(transaction.settled(expected[1]) && transaction.is_over());
+        assert!(transaction.record_ack(expected[0]) && !transaction.record_ack(expected[0]));
+        assert!(!transaction.is_complete());
+        assert!(transaction.record_ack(expected[1]) && transaction.is_complete());
     }
 }
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use althing_core::codec::{DecodeError, Reader, Writer};
 use althing_core::{
-    Acceptances, Ballot, Change, Configuration, Entry, Gated, Index, LogId, NodeId, Op, Record,
-    Time,
+    Acceptances, Ballot, Change, Configuration, Entry, GatedMessage, Index, LogId, NodeId, Op,
+    Record, Time,
 };
 
 use crate::{ProposeError, ReadIndexError, ReconfigureError, TransferError};
@@ -134,7 +134,7 @@ pub enum Output<M> {
         records: Vec<Record>,
     },
     /// Send this message once the write that it depends on is durable.
-    Send(Gated<M>),
+    Send(GatedMessage<M>),
     /// Entries up to `to` are committed. Fetch them with [`Replica::committed`].
     Commit {
         /// The new commit index.

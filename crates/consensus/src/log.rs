@@ -75,7 +75,7 @@ impl Log {
     /// Returns the last entry whose index and ballot are both at most those of `id`. After a
     /// mismatch at `id`, this is the best guess for where two logs agree (fast backtracking,
     /// section 5.3 of the paper).
-    pub fn last_at_or_below(&self, id: LogId) -> LogId {
+    pub fn backtrack_hint(&self, id: LogId) -> LogId {
         let within = usize::try_from(id.index.since(self.begin.index))
             .unwrap_or(usize::MAX)
             .min(self.entries.len());
@@ -92,7 +92,7 @@ impl Log {
 
     /// Returns the last index, at most `index`, whose entry has a ballot below `ballot`. Never
     /// returns less than `begin.index`.
-    pub fn last_below(&self, ballot: Ballot, index: Index) -> Index {
+    pub fn last_index_below_ballot(&self, ballot: Ballot, index: Index) -> Index {
         let (front, back) = self.entries.as_slices();
         let below = |entry: &Entry| entry.id.ballot < ballot;
         let count = match back.first() {
@@ -134,7 +134,7 @@ impl Log {
 
     /// Restarts the log after the snapshot `begin`. Later entries are kept only if the log contains
     /// `begin`.
-    pub fn begin_at(&mut self, begin: LogId) {
+    pub fn restart_at_snapshot(&mut self, begin: LogId) {
         if self.contains(begin) {
             self.compact_to(begin.index);
         } else {
@@ -178,7 +178,7 @@ mod tests {
             (id(1, 6), id(2, 3)),
             (id(9, 2), id(2, 3)),
         ] {
-            assert_eq!(log.last_at_or_below(asked), expected, "asked {asked}");
+            assert_eq!(log.backtrack_hint(asked), expected, "asked {asked}");
         }
     }
 
@@ -188,14 +188,14 @@ mod tests {
         for (round, index, expected) in
             [(7, 9, 6), (7, 5, 5), (8, 9, 7), (4, 7, 4), (2, 7, 3), (7, 1, 3)]
         {
-            let below = log.last_below(Ballot::unvoted(round), Index(index));
+            let below = log.last_index_below_ballot(Ballot::unvoted(round), Index(index));
             assert_eq!(below, Index(expected), "below {round} up to {index}");
         }
         // The result is the same after the `VecDeque` has wrapped around.
         for index in 8..20 {
             log.compact_to(Index(index - 3));
             log.append(Entry { id: id(index, index), payload: Payload::Noop });
-            let below = log.last_below(Ballot::unvoted(index), Index(index));
+            let below = log.last_index_below_ballot(Ballot::unvoted(index), Index(index));
             assert_eq!(below, Index(index - 1));
         }
     }
@@ -203,11 +203,11 @@ mod tests {
     #[test]
     fn a_matching_snapshot_keeps_later_entries() {
         let mut kept = log(LogId::ZERO, &[1, 1, 2, 2]);
-        kept.begin_at(id(2, 3));
+        kept.restart_at_snapshot(id(2, 3));
         assert_eq!((kept.begin(), kept.last()), (id(2, 3), id(2, 4)));
 
         let mut replaced = log(LogId::ZERO, &[1, 1, 1, 1]);
-        replaced.begin_at(id(2, 3));
+        replaced.restart_at_snapshot(id(2, 3));
         assert_eq!((replaced.begin(), replaced.last()), (id(2, 3), id(2, 3)));
     }
 

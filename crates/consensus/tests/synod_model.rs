@@ -65,7 +65,7 @@ impl<V: Clone + Ord + Hash, C> State<V, C> {
         for (ballot, value, _) in &accepted {
             let holds = |node| accepted.contains(&(*ballot, *value, node));
             let is_known = chosen.last().is_some_and(|last| last == &(*ballot, (*value).clone()));
-            if group().is_phase_two(&holds) && !is_known {
+            if group().is_phase_two_quorum(&holds) && !is_known {
                 chosen.push((*ballot, (*value).clone()));
             }
         }

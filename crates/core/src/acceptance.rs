@@ -71,7 +71,7 @@ impl Acceptances {
     }
 
     /// Forgets the acceptances that cover only entries up to `index`, after compaction.
-    pub fn begin_after(&mut self, index: Index) {
+    pub fn compact_to(&mut self, index: Index) {
         self.0.retain(|acceptance| acceptance.through > index);
     }
 
@@ -106,7 +106,7 @@ mod tests {
                         list[at as usize..].fill(Ballot::ZERO);
                     }
                     1 => {
-                        acceptances.begin_after(Index(at));
+                        acceptances.compact_to(Index(at));
                         begin = at;
                     }
                     _ => {

@@ -167,16 +167,16 @@ impl<'a> Reader<'a> {
     /// Reads a log index.
     ///
     /// # Errors
-    /// As [`Self::count`].
+    /// As [`Self::counter`].
     pub fn index(&mut self) -> Result<Index, DecodeError> {
-        Ok(Index(self.count()?))
+        Ok(Index(self.counter()?))
     }
 
     /// Reads an eight-byte counter, such as a term.
     ///
     /// # Errors
     /// The input is too short, or the value exceeds 2^62.
-    pub fn count(&mut self) -> Result<u64, DecodeError> {
+    pub fn counter(&mut self) -> Result<u64, DecodeError> {
         match self.u64()? {
             count if count <= COUNTER_MAX => Ok(count),
             _ => Err(DecodeError::Invalid { what: "an index or term is out of range" }),
@@ -188,7 +188,7 @@ impl<'a> Reader<'a> {
     /// # Errors
     /// The input is too short, or the round is out of range.
     pub fn ballot(&mut self) -> Result<Ballot, DecodeError> {
-        Ok(Ballot { round: self.count()?, node: NodeId::new(self.u64()?) })
+        Ok(Ballot { round: self.counter()?, node: NodeId::new(self.u64()?) })
     }
 
     /// Reads an entry id.

@@ -8,7 +8,7 @@ use core::fmt;
 /// which can lose unsynced data, tear writes, fill up and fail.
 ///
 /// Nothing is durable until it is synced: file contents by [`DiskFile::sync`], directory entries by
-/// [`Disk::sync_names`].
+/// [`Disk::sync_directory`].
 pub trait Disk {
     /// An open file.
     type File: DiskFile;
@@ -47,7 +47,7 @@ pub trait Disk {
     ///
     /// # Errors
     /// The disk failed. The durable state is unknown, and the node must stop.
-    fn sync_names(&self) -> Result<(), DiskError>;
+    fn sync_directory(&self) -> Result<(), DiskError>;
 }
 
 /// An open file of a [`Disk`].

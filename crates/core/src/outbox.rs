@@ -27,13 +27,13 @@ impl fmt::Debug for Op {
 /// type system enforces "durable before send".
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
-pub struct Gated<M> {
+pub struct GatedMessage<M> {
     to: NodeId,
     after: Option<Op>,
     message: M,
 }
 
-impl<M> Gated<M> {
+impl<M> GatedMessage<M> {
     /// Creates a message to `to` that is sent once `after` is durable, or immediately if `after` is
     /// `None`.
     pub const fn new(to: NodeId, after: Option<Op>, message: M) -> Self {
@@ -51,7 +51,7 @@ impl<M> Gated<M> {
     }
 }
 
-impl<M: fmt::Display> fmt::Display for Gated<M> {
+impl<M: fmt::Display> fmt::Display for GatedMessage<M> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "→ {} {}", self.to, self.message)?;
         match self.after {
@@ -70,7 +70,7 @@ impl<M: fmt::Display> fmt::Display for Gated<M> {
 pub struct Outbox<M> {
     durable: Option<Op>,
     ready: VecDeque<(NodeId, M)>,
-    waiting: VecDeque<Gated<M>>,
+    waiting: VecDeque<GatedMessage<M>>,
 }
 
 impl<M> Default for Outbox<M> {
@@ -81,7 +81,7 @@ impl<M> Default for Outbox<M> {
 
 impl<M> Outbox<M> {
     /// Queues a message.
-    pub fn push(&mut self, gated: Gated<M>) {
+    pub fn push(&mut self, gated: GatedMessage<M>) {
         if gated.after <= self.durable {
             self.ready.push_back((gated.to, gated.message));
         } else {
@@ -116,9 +116,9 @@ mod tests {
     fn a_message_waits_for_its_write_and_no_longer() {
         let peer = NodeId::new(2).expect("not zero");
         let mut outbox = Outbox::default();
-        outbox.push(Gated::new(peer, Some(Op(2)), "after two"));
-        outbox.push(Gated::new(peer, None, "immediately"));
-        outbox.push(Gated::new(peer, Some(Op(3)), "after three"));
+        outbox.push(GatedMessage::new(peer, Some(Op(2)), "after two"));
+        outbox.push(GatedMessage::new(peer, None, "immediately"));
+        outbox.push(GatedMessage::new(peer, Some(Op(3)), "after three"));
         assert_eq!(outbox.pop(), Some((peer, "immediately")));
         assert_eq!(outbox.pop(), None);
         outbox.persisted(Op(1));
@@ -126,7 +126,7 @@ mod tests {
         outbox.persisted(Op(2));
         assert_eq!(outbox.pop(), Some((peer, "after two")));
         assert_eq!(outbox.pop(), None);
-        outbox.push(Gated::new(peer, Some(Op(2)), "already durable"));
+        outbox.push(GatedMessage::new(peer, Some(Op(2)), "already durable"));
         assert_eq!(outbox.pop(), Some((peer, "already durable")));
         assert_eq!(outbox.waiting(), 1);
     }

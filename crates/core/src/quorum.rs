@@ -15,17 +15,17 @@ pub trait Quorum {
     fn nodes(&self) -> Vec<NodeId>;
 
     /// Returns whether the nodes for which `holds` is true form an election quorum.
-    fn is_phase_one(&self, holds: &dyn Fn(NodeId) -> bool) -> bool;
+    fn is_phase_one_quorum(&self, holds: &dyn Fn(NodeId) -> bool) -> bool;
 
     /// Returns whether the nodes for which `holds` is true form a write quorum.
-    fn is_phase_two(&self, holds: &dyn Fn(NodeId) -> bool) -> bool;
+    fn is_phase_two_quorum(&self, holds: &dyn Fn(NodeId) -> bool) -> bool;
 
     /// Returns the highest value that a phase-two quorum has reached, given each node's `value`,
     /// such as its match index. Returns `None` if there are no voters.
     ///
     /// The result is recomputed on every call. A cached ranking that goes out of order can commit
     /// entries without a quorum.
-    fn reached<V: Ord + Copy>(&self, value: impl Fn(NodeId) -> V) -> Option<V>
+    fn quorum_value<V: Ord + Copy>(&self, value: impl Fn(NodeId) -> V) -> Option<V>
     where
         Self: Sized,
     {
@@ -34,7 +34,7 @@ pub trait Quorum {
         candidates
             .into_iter()
             .rev()
-            .find(|candidate| self.is_phase_two(&|node| value(node) >= *candidate))
+            .find(|candidate| self.is_phase_two_quorum(&|node| value(node) >= *candidate))
     }
 }
 
@@ -53,7 +53,7 @@ impl Majority {
         self.0.contains(&node)
     }
 
-    fn holds(&self, holds: &dyn Fn(NodeId) -> bool) -> bool {
+    fn is_majority(&self, holds: &dyn Fn(NodeId) -> bool) -> bool {
         let count = self.0.iter().filter(|node| holds(**node)).count();
         count * 2 > self.0.len()
     }
@@ -64,12 +64,12 @@ impl Quorum for Majority {
         self.0.iter().copied().collect()
     }
 
-    fn is_phase_one(&self, holds: &dyn Fn(NodeId) -> bool) -> bool {
-        self.holds(holds)
+    fn is_phase_one_quorum(&self, holds: &dyn Fn(NodeId) -> bool) -> bool {
+        self.is_majority(holds)
     }
 
-    fn is_phase_two(&self, holds: &dyn Fn(NodeId) -> bool) -> bool {
-        self.holds(holds)
+    fn is_phase_two_quorum(&self, holds: &dyn Fn(NodeId) -> bool) -> bool {
+        self.is_majority(holds)
     }
 }
 
@@ -131,7 +131,7 @@ impl Voters {
     }
 
     /// Returns the requested write quorum, or `None` for a majority.
-    pub const fn wanted_write_quorum(&self) -> Option<NonZero<u8>> {
+    pub const fn requested_write_quorum(&self) -> Option<NonZero<u8>> {
         self.write_quorum
     }
 
@@ -145,16 +145,16 @@ impl Quorum for Voters {
         self.nodes.iter().copied().collect()
     }
 
-    fn is_phase_one(&self, holds: &dyn Fn(NodeId) -> bool) -> bool {
+    fn is_phase_one_quorum(&self, holds: &dyn Fn(NodeId) -> bool) -> bool {
         self.count(holds) >= self.election_quorum()
     }
 
-    fn is_phase_two(&self, holds: &dyn Fn(NodeId) -> bool) -> bool {
+    fn is_phase_two_quorum(&self, holds: &dyn Fn(NodeId) -> bool) -> bool {
         self.count(holds) >= self.write_quorum()
     }
 
     /// Returns the k-th highest value, where k is the write quorum.
-    fn reached<V: Ord + Copy>(&self, value: impl Fn(NodeId) -> V) -> Option<V> {
+    fn quorum_value<V: Ord + Copy>(&self, value: impl Fn(NodeId) -> V) -> Option<V> {
         let mut values: Vec<V> = self.nodes.iter().map(|node| value(*node)).collect();
         values.sort_unstable_by(|one, other| other.cmp(one));
         values.get(self.write_quorum() - 1).copied()
@@ -177,8 +177,9 @@ mod tests {
     fn any_two_majorities_intersect() {
         for size in 1..=7 {
             let majority = Majority::new((1..=size).map(node));
-            let quorums: Vec<u64> =
-                (0..1 << size).filter(|mask| majority.is_phase_one(&subset(*mask))).collect();
+            let quorums: Vec<u64> = (0..1 << size)
+                .filter(|mask| majority.is_phase_one_quorum(&subset(*mask)))
+                .collect();
             for one in &quorums {
                 for other in &quorums {
                     assert_ne!(one & other, 0, "size {size}: {one:b} and {other:b} do not meet");
@@ -193,8 +194,9 @@ mod tests {
             for write in (0..=9).map(NonZero::new) {
                 let voters = Voters::new((1..=size.into()).map(node), write);
                 let masks = 0..1_u64 << size;
-                let electing = masks.clone().filter(|mask| voters.is_phase_one(&subset(*mask)));
-                let writing = masks.filter(|mask| voters.is_phase_two(&subset(*mask)));
+                let electing =
+                    masks.clone().filter(|mask| voters.is_phase_one_quorum(&subset(*mask)));
+                let writing = masks.filter(|mask| voters.is_phase_two_quorum(&subset(*mask)));
                 let (electing, writing) = (Vec::from_iter(electing), Vec::from_iter(writing));
                 assert!(
                     !electing.is_empty() && !writing.is_empty(),
@@ -230,19 +232,20 @@ mod tests {
             let expected = (0..4).rev().find(|candidate| {
                 (1..=5).filter(|number| value(node(*number)) >= *candidate).count() >= 3
             });
-            assert_eq!(majority.reached(value), expected);
+            assert_eq!(majority.quorum_value(value), expected);
             for write in 0..=5 {
                 let voters = Voters::new((1..=5).map(node), NonZero::new(write));
-                let is_reached = |least: &u32| voters.is_phase_two(&|node| value(node) >= *least);
-                assert_eq!(voters.reached(value), (0..4).rev().find(is_reached));
+                let is_reached =
+                    |least: &u32| voters.is_phase_two_quorum(&|node| value(node) >= *least);
+                assert_eq!(voters.quorum_value(value), (0..4).rev().find(is_reached));
             }
         }
     }
 
     #[test]
     fn an_empty_group_has_no_quorum() {
-        assert_eq!(Majority::default().reached(|_| 7), None);
-        assert!(!Majority::default().is_phase_one(&|_| true));
-        assert_eq!(Voters::default().reached(|_| 7), None);
+        assert_eq!(Majority::default().quorum_value(|_| 7), None);
+        assert!(!Majority::default().is_phase_one_quorum(&|_| true));
+        assert_eq!(Voters::default().quorum_value(|_| 7), None);
     }
 }

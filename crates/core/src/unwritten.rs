@@ -6,12 +6,12 @@
 /// [`state`](Self::state) is on disk.
 #[derive(Clone, Debug)]
 #[must_use = "persist the state, then send the response"]
-pub struct Unwritten<S, A> {
+pub struct PersistThenSend<S, A> {
     state: S,
     response: A,
 }
 
-impl<S, A> Unwritten<S, A> {
+impl<S, A> PersistThenSend<S, A> {
     /// Pairs a response with the state that it depends on.
     pub const fn new(state: S, response: A) -> Self {
         Self { state, response }

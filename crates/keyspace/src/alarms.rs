@@ -74,7 +74,7 @@ impl Keyspace {
         let (takes_space, writes) = match command {
             Command::Put(_) | Command::LeaseGrant { .. } => (true, true),
             Command::Txn(txn) => {
-                let puts = |operations: &[Operation]| operations.iter().any(is_put);
+                let puts = |operations: &[Operation]| operations.iter().any(contains_put);
                 (puts(&txn.success) || puts(&txn.failure), true)
             }
             Command::DeleteRange(_) | Command::Compact { .. } | Command::LeaseRevoke { .. } => {
@@ -98,10 +98,10 @@ impl Keyspace {
     }
 }
 
-fn is_put(operation: &Operation) -> bool {
+fn contains_put(operation: &Operation) -> bool {
     match operation {
         Operation::Put(_) => true,
-        Operation::Txn(txn) => txn.success.iter().chain(&txn.failure).any(is_put),
+        Operation::Txn(txn) => txn.success.iter().chain(&txn.failure).any(contains_put),
         Operation::Range(_) | Operation::DeleteRange(_) => false,
     }
 }

@@ -22,7 +22,7 @@ impl Keyspace {
         let command = Authorized::decode(&self.state, command);
         if let Ok(command) = &command {
             KeyBudget { keyspace: self, left: keys_max, counts_reads: is_awaited }
-                .command(command)?;
+                .charge_command(command)?;
         }
         self.skip_entry(index);
         let budget = if is_awaited { ReadBudget::default() } else { ReadBudget::none() };
@@ -38,12 +38,12 @@ struct KeyBudget<'a> {
 }
 
 impl KeyBudget<'_> {
-    fn command(&mut self, command: &Command) -> Option<()> {
+    fn charge_command(&mut self, command: &Command) -> Option<()> {
         match command {
-            Command::DeleteRange(delete) => self.range(&delete.key, &delete.range_end),
-            Command::Txn(txn) => self.txn(txn),
-            Command::LeaseRevoke { id } => self.lease(*id),
-            Command::LeaseExpire { ids } => ids.iter().try_for_each(|id| self.lease(*id)),
+            Command::DeleteRange(delete) => self.charge_range(&delete.key, &delete.range_end),
+            Command::Txn(txn) => self.charge_txn(txn),
+            Command::LeaseRevoke { id } => self.charge_lease(*id),
+            Command::LeaseExpire { ids } => ids.iter().try_for_each(|id| self.charge_lease(*id)),
             Command::Put(_)
             | Command::Compact { .. }
             | Command::PublishMember(_)
@@ -55,23 +55,25 @@ impl KeyBudget<'_> {
         }
     }
 
-    fn txn(&mut self, txn: &Txn) -> Option<()> {
-        txn.compare.iter().try_for_each(|compare| self.range(&compare.key, &compare.range_end))?;
+    fn charge_txn(&mut self, txn: &Txn) -> Option<()> {
+        txn.compare
+            .iter()
+            .try_for_each(|compare| self.charge_range(&compare.key, &compare.range_end))?;
         txn.success.iter().chain(&txn.failure).try_for_each(|operation| match operation {
             Operation::Range(range) if self.counts_reads => {
-                self.range(&range.key, &range.range_end)
+                self.charge_range(&range.key, &range.range_end)
             }
             Operation::Range(_) | Operation::Put(_) => Some(()),
-            Operation::DeleteRange(delete) => self.range(&delete.key, &delete.range_end),
-            Operation::Txn(txn) => self.txn(txn),
+            Operation::DeleteRange(delete) => self.charge_range(&delete.key, &delete.range_end),
+            Operation::Txn(txn) => self.charge_txn(txn),
         })
     }
 
-    fn range(&mut self, key: &Key, range_end: &Key) -> Option<()> {
+    fn charge_range(&mut self, key: &Key, range_end: &Key) -> Option<()> {
         self.spend(self.keyspace.count_keys(key, range_end, self.left.saturating_add(1)))
     }
 
-    fn lease(&mut self, id: i64) -> Option<()> {
+    fn charge_lease(&mut self, id: i64) -> Option<()> {
         self.spend(self.keyspace.lease(id).map_or(0, |lease| lease.keys().len()))
     }
 

@@ -49,13 +49,13 @@ pub enum Command {
     /// that no longer exist. Only [`LeaseTimers`](crate::LeaseTimers)
     /// issues this command.
     LeaseExpire {
-        /// The lease IDs, at most [`LEASES_MAX`](crate::LEASES_MAX).
+        /// The lease IDs, at most [`LEASES_PER_COMMAND_MAX`](crate::LEASES_PER_COMMAND_MAX).
         ids: Vec<i64>,
     },
     /// Checkpoints the remaining TTL of leases for the next leader. Skips leases that no longer
     /// exist.
     LeaseCheckpoint {
-        /// Pairs of lease ID and remaining seconds, at most [`LEASES_MAX`](crate::LEASES_MAX).
+        /// Pairs of lease ID and remaining seconds, at most [`LEASES_PER_COMMAND_MAX`](crate::LEASES_PER_COMMAND_MAX).
         remaining: Vec<(i64, i64)>,
     },
     /// Changes users and roles.

@@ -1,7 +1,7 @@
 //! Compaction, and the incremental sweep that frees compacted versions.
 
 use crate::changes::Change;
-use crate::history::Superseded;
+use crate::history::SweepBound;
 use crate::keyspace::{CHANGE_SIZE, Keyspace, key_size, version_size};
 use crate::planted::{Bug, planted};
 use crate::{Rejection, Reply};
@@ -45,8 +45,8 @@ impl Keyspace {
             if let Some(change) = self.changes.pop_before(compacted) {
                 self.size -= CHANGE_SIZE;
                 self.sweep_change(&change);
-            } else if let Some(change) = self.changes.next_of(compacted) {
-                self.sweep_versions(&change, Superseded::By((change.revision, change.sub)));
+            } else if let Some(change) = self.changes.next_unseen_at(compacted) {
+                self.sweep_versions(&change, SweepBound::By((change.revision, change.sub)));
             } else {
                 return false;
             }
@@ -54,7 +54,7 @@ impl Keyspace {
         self.changes.has_garbage(compacted)
     }
 
-    pub(crate) fn sweep_with_command(&mut self) {
+    pub(crate) fn sweep_small_batch(&mut self) {
         if self.changes.has_garbage(self.state.compacted) {
             self.sweep(SWEEP_PER_COMMAND);
         }
@@ -63,7 +63,7 @@ impl Keyspace {
     /// Drops the versions that this change superseded, and its tombstone if it was a delete.
     fn sweep_change(&mut self, change: &Change) {
         let at = (change.revision, change.sub);
-        self.sweep_versions(change, Superseded::ByOrDelete(at));
+        self.sweep_versions(change, SweepBound::ByOrDelete(at));
         let Some(history) = self.state.keys.get(&change.key) else { return };
         let is_only_tombstone = history.is_only_tombstone(at);
         let is_only_tombstone = is_only_tombstone || planted(Bug::SweepsTheLiving);
@@ -73,7 +73,7 @@ impl Keyspace {
         }
     }
 
-    fn sweep_versions(&mut self, change: &Change, superseded: Superseded) {
+    fn sweep_versions(&mut self, change: &Change, superseded: SweepBound) {
         // Most changes supersede nothing. Checking first avoids copying data shared with a
         // snapshot.
         let Some(history) = self.state.keys.get(&change.key) else { return };

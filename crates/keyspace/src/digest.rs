@@ -7,12 +7,12 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Digest(u64);
 
-const FIRST: u64 = 0xa076_1d64_78bd_642f;
-const SECOND: u64 = 0xe703_7ed1_a0b4_28db;
+const MIX_CONSTANT_A: u64 = 0xa076_1d64_78bd_642f;
+const MIX_CONSTANT_B: u64 = 0xe703_7ed1_a0b4_28db;
 
 impl Digest {
     pub(crate) const fn new() -> Self {
-        Self(SECOND)
+        Self(MIX_CONSTANT_B)
     }
 
     /// Continues from an earlier [`Self::value`].
@@ -25,7 +25,7 @@ impl Digest {
     }
 
     pub(crate) const fn word(&mut self, word: u64) {
-        self.0 = fold(self.0 ^ FIRST, word ^ SECOND);
+        self.0 = folded_multiply(self.0 ^ MIX_CONSTANT_A, word ^ MIX_CONSTANT_B);
     }
 
     pub(crate) const fn number(&mut self, number: i64) {
@@ -38,13 +38,13 @@ impl Digest {
         let (pairs, rest) = bytes.as_chunks::<16>();
         for pair in pairs {
             let [low, high] = halves(pair);
-            self.0 = fold(self.0 ^ low ^ FIRST, high ^ SECOND);
+            self.0 = folded_multiply(self.0 ^ low ^ MIX_CONSTANT_A, high ^ MIX_CONSTANT_B);
         }
         if !rest.is_empty() {
             let mut pair = [0; 16];
             pair[..rest.len()].copy_from_slice(rest);
             let [low, high] = halves(&pair);
-            self.0 = fold(self.0 ^ low ^ FIRST, high ^ SECOND);
+            self.0 = folded_multiply(self.0 ^ low ^ MIX_CONSTANT_A, high ^ MIX_CONSTANT_B);
         }
     }
 }
@@ -54,7 +54,7 @@ fn halves(pair: &[u8; 16]) -> [u64; 2] {
     [number as u64, (number >> 64) as u64]
 }
 
-const fn fold(left: u64, right: u64) -> u64 {
+const fn folded_multiply(left: u64, right: u64) -> u64 {
     let product = left as u128 * right as u128;
     // Adding `left` keeps a zero factor from erasing the hash so far.
     (product as u64 ^ (product >> 64) as u64).wrapping_add(left.rotate_left(32))

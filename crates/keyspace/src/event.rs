@@ -102,7 +102,7 @@ impl EventRef<'_> {
     pub fn event(&self, with_previous: bool) -> Option<Event> {
         let Change { revision, sub, key } = self.change;
         let (key, history) = self.keyspace.state.keys.get_key_value(key)?;
-        let version = history.written((*revision, *sub))?;
+        let version = history.written_at((*revision, *sub))?;
         let kv = match version.is_tombstone() {
             true => KeyValue {
                 key: key.clone(),

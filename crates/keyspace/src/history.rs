@@ -49,21 +49,21 @@ impl Version {
 pub(crate) struct History {
     /// Stored separately, because most reads need it and most keys have no other version.
     latest: Version,
-    older: Option<Arc<Older>>,
+    older: Option<Arc<OlderVersions>>,
 }
 
 /// The superseded versions of a key.
 #[derive(Clone, Debug)]
-enum Older {
+enum OlderVersions {
     /// Needs one allocation instead of four. A large delete creates one of these for every key.
     One(Version),
-    Many(Blocks),
+    Many(VersionBlocks),
 }
 
 /// Superseded versions in blocks. If a snapshot shares them, the next write copies one block
 /// instead of the whole history.
 #[derive(Clone, Debug)]
-struct Blocks {
+struct VersionBlocks {
     /// Never empty, and contains no empty block.
     blocks: VecDeque<Arc<VecDeque<Version>>>,
 }
@@ -72,7 +72,7 @@ const BLOCK_VERSIONS_MAX: usize = 64;
 
 /// Selects the versions that a write makes obsolete.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum Superseded {
+pub(crate) enum SweepBound {
     /// All versions before the write at this revision and sub-revision.
     By((i64, u32)),
     /// Like `By`, plus the write's own version if it is a tombstone.
@@ -101,7 +101,7 @@ impl History {
         let superseded = std::mem::replace(&mut self.latest, version);
         match &mut self.older {
             Some(older) => Arc::make_mut(older).push(superseded),
-            None => self.older = Some(Arc::new(Older::One(superseded))),
+            None => self.older = Some(Arc::new(OlderVersions::One(superseded))),
         }
     }
 
@@ -109,7 +109,7 @@ impl History {
     /// must then remove the key.
     pub(crate) fn pop_latest(&mut self) -> Option<Version> {
         let older = Arc::make_mut(self.older.as_mut()?);
-        let (version, is_empty) = older.pop(Blocks::pop_back);
+        let (version, is_empty) = older.pop(VersionBlocks::pop_back);
         if is_empty {
             self.older = None;
         }
@@ -117,20 +117,20 @@ impl History {
     }
 
     /// Returns the version written at exactly this revision and sub-revision.
-    pub(crate) fn written(&self, at: (i64, u32)) -> Option<&Version> {
+    pub(crate) fn written_at(&self, at: (i64, u32)) -> Option<&Version> {
         if self.latest.at() == at {
             return Some(&self.latest);
         }
-        self.older.as_ref()?.written(at)
+        self.older.as_ref()?.written_at(at)
     }
 
     /// Returns whether [`Self::pop_superseded`] would drop a version.
-    pub(crate) fn has_superseded(&self, by: Superseded) -> bool {
+    pub(crate) fn has_superseded(&self, by: SweepBound) -> bool {
         let Some(older) = &self.older else { return false };
         let oldest = older.oldest();
         match by {
-            Superseded::By(at) => oldest.at() < at,
-            Superseded::ByOrDelete(at) => {
+            SweepBound::By(at) => oldest.at() < at,
+            SweepBound::ByOrDelete(at) => {
                 oldest.at() < at || (oldest.is_tombstone() && oldest.at() == at)
             }
         }
@@ -138,12 +138,12 @@ impl History {
 
     /// Drops the oldest version if it is superseded. The latest version stays; see
     /// [`Self::is_only_tombstone`].
-    pub(crate) fn pop_superseded(&mut self, by: Superseded) -> Option<Version> {
+    pub(crate) fn pop_superseded(&mut self, by: SweepBound) -> Option<Version> {
         if !self.has_superseded(by) {
             return None;
         }
         let older = Arc::make_mut(self.older.as_mut()?);
-        let (version, is_empty) = older.pop(Blocks::pop_front);
+        let (version, is_empty) = older.pop(VersionBlocks::pop_front);
         if is_empty {
             self.older = None;
         }
@@ -158,7 +158,7 @@ impl History {
     /// Returns the versions that survive a compaction at `compacted`, oldest first. They include a
     /// tombstone at exactly that revision, which a watch can still read. Sweeping does not change
     /// the result.
-    pub(crate) fn visible(&self, compacted: i64) -> impl Iterator<Item = &Version> {
+    pub(crate) fn surviving_compaction(&self, compacted: i64) -> impl Iterator<Item = &Version> {
         let mut versions = self.versions().peekable();
         std::iter::from_fn(move || {
             loop {
@@ -175,15 +175,15 @@ impl History {
     fn versions(&self) -> impl Iterator<Item = &Version> {
         let (one, many) = match self.older.as_deref() {
             None => (None, None),
-            Some(Older::One(version)) => (Some(version), None),
-            Some(Older::Many(many)) => (None, Some(&many.blocks)),
+            Some(OlderVersions::One(version)) => (Some(version), None),
+            Some(OlderVersions::Many(many)) => (None, Some(&many.blocks)),
         };
         let many = many.into_iter().flatten().flat_map(|block| block.iter());
         one.into_iter().chain(many).chain(std::iter::once(&self.latest))
     }
 }
 
-impl Older {
+impl OlderVersions {
     fn oldest(&self) -> &Version {
         match self {
             Self::One(only) => only,
@@ -198,17 +198,17 @@ impl Older {
         }
     }
 
-    fn written(&self, at: (i64, u32)) -> Option<&Version> {
+    fn written_at(&self, at: (i64, u32)) -> Option<&Version> {
         match self {
             Self::One(only) => (only.at() == at).then_some(only),
-            Self::Many(many) => many.written(at),
+            Self::Many(many) => many.written_at(at),
         }
     }
 
     fn push(&mut self, version: Version) {
         match self {
             Self::One(only) => {
-                let mut many = Blocks::new(only.clone());
+                let mut many = VersionBlocks::new(only.clone());
                 many.push(version);
                 *self = Self::Many(many);
             }
@@ -217,7 +217,7 @@ impl Older {
     }
 
     /// Removes the version at one end. If the returned flag is set, the caller must drop `self`.
-    fn pop(&mut self, end: fn(&mut Blocks) -> (Version, bool)) -> (Version, bool) {
+    fn pop(&mut self, end: fn(&mut VersionBlocks) -> (Version, bool)) -> (Version, bool) {
         match self {
             Self::One(only) => (only.clone(), true),
             Self::Many(many) => end(many),
@@ -225,7 +225,7 @@ impl Older {
     }
 }
 
-impl Blocks {
+impl VersionBlocks {
     fn new(version: Version) -> Self {
         Self { blocks: VecDeque::from([block_of(version)]) }
     }
@@ -237,7 +237,7 @@ impl Blocks {
         Some(&block[after - 1])
     }
 
-    fn written(&self, at: (i64, u32)) -> Option<&Version> {
+    fn written_at(&self, at: (i64, u32)) -> Option<&Version> {
         let after = self.blocks.partition_point(|block| block[0].at() <= at);
         let block = &self.blocks[after.checked_sub(1)?];
         block.binary_search_by_key(&at, Version::at).ok().map(|found| &block[found])

@@ -88,7 +88,7 @@ impl Keyspace {
     /// # Panics
     /// `index` is not greater than the last applied index.
     pub fn apply(&mut self, index: Index, command: &[u8]) -> Result<Reply, Rejection> {
-        self.apply_with(index, command, ReadBudget::default())
+        self.apply_with_read_budget(index, command, ReadBudget::default())
     }
 
     /// Like [`Self::apply`], but skips the reads of a transaction. Use it if no client waits for
@@ -104,10 +104,10 @@ impl Keyspace {
         index: Index,
         command: &[u8],
     ) -> Result<Reply, Rejection> {
-        self.apply_with(index, command, ReadBudget::none())
+        self.apply_with_read_budget(index, command, ReadBudget::none())
     }
 
-    fn apply_with(
+    fn apply_with_read_budget(
         &mut self,
         index: Index,
         command: &[u8],
@@ -149,7 +149,7 @@ impl Keyspace {
         budget: ReadBudget,
     ) -> Result<Reply, Rejection> {
         validate(&command)?;
-        self.sweep_with_command();
+        self.sweep_small_batch();
         self.check_alarms(&command)?;
         match command {
             Command::Put(put) => Transaction::standalone_put(self, put).map(Reply::Put),
@@ -159,14 +159,14 @@ impl Keyspace {
             Command::Txn(txn) => Transaction::run(self, txn, budget).map(Reply::Txn),
             Command::Compact { revision } => self.compact(revision),
             Command::PublishMember(member) => {
-                self.update_hash(|digest| member_digest(digest, &member));
+                self.update_hash(|digest| hash_member(digest, &member));
                 self.state.members.insert(member.id, member);
                 Ok(Reply::PublishMember)
             }
-            Command::LeaseGrant { id, ttl } => self.grant(id, ttl),
-            Command::LeaseRevoke { id } => self.revoke(id),
-            Command::LeaseExpire { ids } => Ok(self.expire(ids)),
-            Command::LeaseCheckpoint { remaining } => Ok(self.checkpoint(remaining)),
+            Command::LeaseGrant { id, ttl } => self.grant_lease(id, ttl),
+            Command::LeaseRevoke { id } => self.revoke_lease(id),
+            Command::LeaseExpire { ids } => Ok(self.expire_leases(ids)),
+            Command::LeaseCheckpoint { remaining } => Ok(self.checkpoint_leases(remaining)),
             Command::Auth(change) => self.change_auth(change),
             Command::SignIn(sign_in) => self.sign_in(sign_in),
             Command::Alarm { alarm, is_raised } => self.set_alarm(alarm, is_raised),
@@ -264,7 +264,7 @@ impl Keyspace {
                     (false, true) => unreachable!("only existing keys are deleted"),
                     (false, false) => self.key_count -= 1,
                 }
-                version_digest(&mut digest, &version);
+                hash_version(&mut digest, &version);
                 history.push(version);
                 stored.clone()
             }
@@ -272,13 +272,13 @@ impl Keyspace {
                 assert!(is_put, "only existing keys are deleted");
                 self.key_count += 1;
                 self.size += key_size(&key);
-                version_digest(&mut digest, &version);
+                hash_version(&mut digest, &version);
                 self.state.keys.insert(key.clone(), History::new(version));
                 key
             }
         };
         self.state.applied_hash = digest.value();
-        self.reattach(&key, old_lease, new_lease);
+        self.move_key_between_leases(&key, old_lease, new_lease);
         self.changes.push(Change { revision, sub, key });
     }
 
@@ -304,7 +304,7 @@ impl Keyspace {
             }
         };
         self.key_count = self.key_count + usize::from(is_live) - usize::from(was_live);
-        self.reattach(&change.key, old_lease, new_lease);
+        self.move_key_between_leases(&change.key, old_lease, new_lease);
     }
 }
 
@@ -312,8 +312,10 @@ impl Command {
     /// The free space that the command needs, in bytes. See [`Keyspace::would_exceed`].
     pub fn quota_cost(&self) -> u64 {
         match self {
-            Self::Put(put) => cost(&put.key, &put.value),
-            Self::Txn(txn) => cost_of(&txn.success).max(cost_of(&txn.failure)),
+            Self::Put(put) => put_quota_cost(&put.key, &put.value),
+            Self::Txn(txn) => {
+                operations_quota_cost(&txn.success).max(operations_quota_cost(&txn.failure))
+            }
             Self::LeaseGrant { .. } => QUOTA_OVERHEAD,
             Self::DeleteRange(_)
             | Self::Compact { .. }
@@ -341,7 +343,7 @@ pub(crate) fn version_size(version: &Version) -> u64 {
     size_of::<Version>() as u64 + value
 }
 
-pub(crate) fn version_digest(digest: &mut Digest, version: &Version) {
+pub(crate) fn hash_version(digest: &mut Digest, version: &Version) {
     digest.number(version.mod_revision);
     digest.number(version.create_revision);
     digest.number(version.version);
@@ -350,20 +352,22 @@ pub(crate) fn version_digest(digest: &mut Digest, version: &Version) {
     digest.bytes(version.value.as_ref().map_or(&[], Value::as_bytes));
 }
 
-pub(crate) fn member_digest(digest: &mut Digest, member: &Member) {
+pub(crate) fn hash_member(digest: &mut Digest, member: &Member) {
     let mut buffer = Vec::new();
     encode_member(member, &mut Writer(&mut buffer));
     digest.bytes(&buffer);
 }
 
-fn cost(key: &Key, value: &Value) -> u64 {
+fn put_quota_cost(key: &Key, value: &Value) -> u64 {
     QUOTA_OVERHEAD + key.len() as u64 + value.len() as u64
 }
 
-fn cost_of(operations: &[Operation]) -> u64 {
+fn operations_quota_cost(operations: &[Operation]) -> u64 {
     let cost_of_one = |operation: &Operation| match operation {
-        Operation::Put(put) => cost(&put.key, &put.value),
-        Operation::Txn(txn) => cost_of(&txn.success).max(cost_of(&txn.failure)),
+        Operation::Put(put) => put_quota_cost(&put.key, &put.value),
+        Operation::Txn(txn) => {
+            operations_quota_cost(&txn.success).max(operations_quota_cost(&txn.failure))
+        }
         Operation::Range(_) | Operation::DeleteRange(_) => 0,
     };
     operations.iter().map(cost_of_one).sum()

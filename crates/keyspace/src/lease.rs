@@ -9,7 +9,7 @@ use crate::digest::Digest;
 pub const LEASE_SECONDS_MAX: i64 = 9_000_000_000;
 
 /// Maximum number of leases in one expire or checkpoint command.
-pub const LEASES_MAX: usize = 1024;
+pub const LEASES_PER_COMMAND_MAX: usize = 1024;
 
 /// A lease. Its attached keys are deleted when it expires or is revoked.
 ///

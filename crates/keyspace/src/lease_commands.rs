@@ -19,7 +19,7 @@ impl Keyspace {
         self.state.leases.iter().map(|(id, lease)| (*id, lease))
     }
 
-    pub(crate) fn grant(&mut self, id: i64, ttl: i64) -> Result<Reply, Rejection> {
+    pub(crate) fn grant_lease(&mut self, id: i64, ttl: i64) -> Result<Reply, Rejection> {
         if self.state.leases.contains_key(&id) {
             return Err(Rejection::LeaseExists);
         }
@@ -29,21 +29,21 @@ impl Keyspace {
         Ok(Reply::LeaseGrant { id, ttl, revision: self.revision() })
     }
 
-    pub(crate) fn revoke(&mut self, id: i64) -> Result<Reply, Rejection> {
+    pub(crate) fn revoke_lease(&mut self, id: i64) -> Result<Reply, Rejection> {
         if !self.remove_lease(id) {
             return Err(Rejection::LeaseNotFound);
         }
         Ok(Reply::LeaseRevoke { id, revision: self.revision() })
     }
 
-    pub(crate) fn expire(&mut self, ids: Vec<i64>) -> Reply {
+    pub(crate) fn expire_leases(&mut self, ids: Vec<i64>) -> Reply {
         for id in &ids {
             self.remove_lease(*id);
         }
         Reply::LeaseExpire { ids }
     }
 
-    pub(crate) fn checkpoint(&mut self, remaining: Vec<(i64, i64)>) -> Reply {
+    pub(crate) fn checkpoint_leases(&mut self, remaining: Vec<(i64, i64)>) -> Reply {
         for (id, seconds) in &remaining {
             let Some(lease) = self.state.leases.get_mut(id) else { continue };
             lease.checkpoint((*seconds).clamp(1, lease.ttl()));
@@ -81,7 +81,7 @@ impl Keyspace {
 
     /// Moves `key` from lease `before` to lease `now`. Zero means no lease. Lease `before` may
     /// already be removed.
-    pub(crate) fn reattach(&mut self, key: &Key, before: i64, now: i64) {
+    pub(crate) fn move_key_between_leases(&mut self, key: &Key, before: i64, now: i64) {
         if before == now {
             return;
         }

@@ -8,7 +8,7 @@ use std::time::Duration;
 use althing_core::Time;
 
 use self::idle::IdleTimes;
-use crate::lease::LEASES_MAX;
+use crate::lease::LEASES_PER_COMMAND_MAX;
 use crate::planted::{Bug, planted};
 use crate::{Command, Lease, Reply};
 
@@ -79,7 +79,12 @@ impl LeaseTimers {
         self.end();
         self.is_leading = true;
         for (id, lease) in leases {
-            self.start(now - self.idle.credit(now, id), id, lease.ttl(), Some(lease.remaining()));
+            self.start(
+                now - self.idle.deductible_time(now, id),
+                id,
+                lease.ttl(),
+                Some(lease.remaining()),
+            );
             self.marker_at = Some(now);
         }
     }
@@ -91,8 +96,12 @@ impl LeaseTimers {
 
     /// Records that the first entry of any leadership was applied. Every member calls this, and
     /// passes every later reply to [`Self::applied`]. Installing a snapshot requires new timers.
-    pub fn opened<'a>(&mut self, now: Time, leases: impl Iterator<Item = (i64, &'a Lease)>) {
-        self.idle.opened(now, leases.map(|(id, _)| id));
+    pub fn on_new_leadership<'a>(
+        &mut self,
+        now: Time,
+        leases: impl Iterator<Item = (i64, &'a Lease)>,
+    ) {
+        self.idle.on_new_leadership(now, leases.map(|(id, _)| id));
     }
 
     /// Records the effect of an applied command on the leases.
@@ -147,7 +156,7 @@ impl LeaseTimers {
     pub fn on_removed(&mut self, id: i64) {
         self.idle.forget(id);
         if let Some(timer) = self.leases.remove(&id) {
-            self.due.remove(&(timer.next(), id));
+            self.due.remove(&(timer.next_due_at(), id));
         }
     }
 
@@ -155,13 +164,13 @@ impl LeaseTimers {
     /// already proposed.
     pub fn renew(&mut self, now: Time, id: i64) -> Option<LeaseTtl> {
         let timer = self.leases.get_mut(&id).filter(|timer| !timer.is_expiring)?;
-        self.due.remove(&(timer.next(), id));
+        self.due.remove(&(timer.next_due_at(), id));
         timer.deadline = now + seconds(timer.ttl);
         let needs_checkpoint = timer.pending_checkpoints > 0
             || timer.checkpointed < timer.ttl
             || timer.inherited.is_some();
         let needs_checkpoint = needs_checkpoint && !planted(Bug::SkipsNotes);
-        self.due.insert((timer.next(), id));
+        self.due.insert((timer.next_due_at(), id));
         Some(LeaseTtl { ttl: timer.ttl, remaining: timer.ttl, needs_checkpoint })
     }
 
@@ -177,8 +186,12 @@ impl LeaseTimers {
         if self.marker_at.is_some() {
             return Some(Command::LeaseCheckpoint { remaining: Vec::new() });
         }
-        let due =
-            self.due.iter().take(LEASES_MAX).take_while(|(at, _)| *at <= now).map(|(_, id)| *id);
+        let due = self
+            .due
+            .iter()
+            .take(LEASES_PER_COMMAND_MAX)
+            .take_while(|(at, _)| *at <= now)
+            .map(|(_, id)| *id);
         let is_over = |id: &i64| self.leases[id].deadline <= now;
         let ids: Vec<i64> = due.clone().filter(is_over).collect();
         if !ids.is_empty() {
@@ -186,7 +199,7 @@ impl LeaseTimers {
         }
         // Rounded up, because the next leader may start immediately and must not expire the lease
         // early. At least a second has passed since the last checkpoint, so this one is smaller.
-        let checkpoint = |id: i64| (id, self.leases[&id].remaining_at_most(now));
+        let checkpoint = |id: i64| (id, self.leases[&id].remaining_seconds_ceil(now));
         let remaining: Vec<(i64, i64)> = due.map(checkpoint).collect();
         (!remaining.is_empty()).then_some(Command::LeaseCheckpoint { remaining })
     }
@@ -227,22 +240,22 @@ impl LeaseTimers {
         let timer =
             Timer { ttl, deadline, checkpointed, pending_checkpoints, is_expiring, inherited };
         self.leases.insert(id, timer);
-        self.due.insert((timer.next(), id));
+        self.due.insert((timer.next_due_at(), id));
     }
 
     fn update(&mut self, id: i64, change: impl FnOnce(&mut Timer)) {
         let Some(timer) = self.leases.get_mut(&id) else { return };
-        self.due.remove(&(timer.next(), id));
+        self.due.remove(&(timer.next_due_at(), id));
         change(timer);
         if !timer.is_expiring {
-            self.due.insert((timer.next(), id));
+            self.due.insert((timer.next_due_at(), id));
         }
     }
 }
 
 impl Timer {
     /// Returns the time of the lease's next checkpoint or its expiry.
-    fn next(&self) -> Time {
+    fn next_due_at(&self) -> Time {
         let doubling = self
             .inherited
             .map_or(0, |start| self.checkpointed - (start - self.checkpointed).max(1));
@@ -254,7 +267,7 @@ impl Timer {
         self.deadline.since(now).as_secs().cast_signed()
     }
 
-    fn remaining_at_most(&self, now: Time) -> i64 {
+    fn remaining_seconds_ceil(&self, now: Time) -> i64 {
         let left = self.deadline.since(now);
         (left.as_secs() + u64::from(left.subsec_nanos() > 0)).cast_signed()
     }

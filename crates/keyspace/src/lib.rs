@@ -68,7 +68,7 @@ pub use command::{
 };
 pub use event::{Event, EventRef, KeyRange};
 pub use keyspace::{Keyspace, Members};
-pub use lease::{LEASE_SECONDS_MAX, LEASES_MAX, Lease};
+pub use lease::{LEASE_SECONDS_MAX, LEASES_PER_COMMAND_MAX, Lease};
 pub use lease_timers::{LeaseTimers, LeaseTtl};
 pub use range::{Range, SortOrder, SortTarget};
 pub use rejection::{Rejection, RejectionKind};

@@ -97,7 +97,7 @@ impl Range {
             || self.max_create_revision != 0
     }
 
-    fn passes(&self, version: &Version) -> bool {
+    fn matches_revision_filters(&self, version: &Version) -> bool {
         let within = |revision: i64, min: i64, max: i64| {
             (min == 0 || revision >= min) && (max == 0 || revision <= max)
         };
@@ -107,7 +107,7 @@ impl Range {
 
     /// Returns how many matches the scan must collect: the limit plus one, to detect more results,
     /// or all if they must be sorted first.
-    fn collect_max(&self) -> usize {
+    fn matches_to_collect(&self) -> usize {
         let is_scan_order = match (self.sort_target, self.sort_order) {
             (SortTarget::Key, _) => true,
             // etcd fetches the first keys up to the limit, and then sorts those.
@@ -182,7 +182,7 @@ impl Snapshot {
     pub(crate) fn range_at(&self, request: &Range, current: i64) -> Result<RangeReply, Rejection> {
         let revision = self.resolve_revision(request.revision, current)?;
         if request.range_end.is_empty() {
-            return Ok(self.range_key(request, revision, current));
+            return Ok(self.read_single_key(request, revision, current));
         }
         let mut reply = RangeReply { revision: current, ..RangeReply::default() };
         let Some(bounds) = bounds(request.key.as_bytes(), request.range_end.as_bytes()) else {
@@ -197,18 +197,18 @@ impl Snapshot {
         } else {
             self.collect(request, revision, keys, &mut reply);
         }
-        finish(request, &mut reply);
+        sort_and_limit(request, &mut reply);
         Ok(reply)
     }
 
-    fn range_key(&self, request: &Range, revision: i64, current: i64) -> RangeReply {
+    fn read_single_key(&self, request: &Range, revision: i64, current: i64) -> RangeReply {
         let mut reply = RangeReply { revision: current, ..RangeReply::default() };
         let Some((key, history)) = self.keys.get_key_value(&request.key) else {
             return reply;
         };
         if let Some(version) = history.at(revision) {
             reply.count = 1;
-            if !request.count_only && request.passes(version) {
+            if !request.count_only && request.matches_revision_filters(version) {
                 reply.kvs.push(key_value(key, version, request.keys_only));
             }
         }
@@ -222,11 +222,11 @@ impl Snapshot {
         keys: impl Iterator<Item = (&'a Key, &'a History)>,
         reply: &mut RangeReply,
     ) {
-        let collect_max = if request.count_only { 0 } else { request.collect_max() };
+        let collect_max = if request.count_only { 0 } else { request.matches_to_collect() };
         for (key, history) in keys {
             let Some(version) = history.at(revision) else { continue };
             reply.count += 1;
-            if reply.kvs.len() < collect_max && request.passes(version) {
+            if reply.kvs.len() < collect_max && request.matches_revision_filters(version) {
                 reply.kvs.push(key_value(key, version, false));
             }
         }
@@ -246,7 +246,7 @@ impl Snapshot {
 }
 
 /// Sorts the reply and applies the limit. Drops the values last, because they can be the sort key.
-fn finish(request: &Range, reply: &mut RangeReply) {
+fn sort_and_limit(request: &Range, reply: &mut RangeReply) {
     if request.sort_target != SortTarget::Key {
         reply.kvs.sort_by(|left, right| request.compare(left, right));
     }

@@ -117,7 +117,7 @@ impl Restore {
         }
         let mut pending = std::mem::take(&mut self.pending);
         pending.extend_from_slice(bytes);
-        match self.records(&pending) {
+        match self.restore_complete_records(&pending) {
             Ok(taken) => {
                 pending.drain(..taken);
                 self.pending = pending;
@@ -158,7 +158,7 @@ impl Restore {
 
     /// Processes all complete records at the start of `bytes`. Returns the number of bytes
     /// consumed.
-    fn records(&mut self, bytes: &[u8]) -> Result<usize, RestoreError> {
+    fn restore_complete_records(&mut self, bytes: &[u8]) -> Result<usize, RestoreError> {
         let mut rest = bytes;
         while let Some((length, after)) = rest.split_first_chunk::<4>() {
             if self.stage == Stage::Done {
@@ -172,7 +172,7 @@ impl Restore {
                 });
             }
             let Some((record, after)) = after.split_at_checked(length) else { break };
-            self.record(record)?;
+            self.restore_record(record)?;
             rest = after;
         }
         if self.stage == Stage::Done && !rest.is_empty() {
@@ -181,33 +181,35 @@ impl Restore {
         Ok(bytes.len() - rest.len())
     }
 
-    fn record(&mut self, record: &[u8]) -> Result<(), RestoreError> {
+    fn restore_record(&mut self, record: &[u8]) -> Result<(), RestoreError> {
         let hash = self.digest.value();
         self.digest.bytes(record);
         let mut reader = Reader::new(record);
         let tag = reader.u8()?;
         match (self.stage, tag) {
-            (Stage::Header, tag) if tag == Tag::Header as u8 => self.header(&mut reader)?,
+            (Stage::Header, tag) if tag == Tag::Header as u8 => self.restore_header(&mut reader)?,
             (Stage::Header, _) => return Err(RestoreError::UnknownFormat),
-            (Stage::Members, tag) if tag == Tag::Member as u8 => self.member(&mut reader)?,
-            (Stage::Members, tag) if tag == Tag::Auth as u8 => self.auth(&mut reader)?,
-            (Stage::Auth, tag) if tag == Tag::User as u8 => self.user(&mut reader)?,
-            (Stage::Auth, tag) if tag == Tag::Role as u8 => self.role(&mut reader)?,
+            (Stage::Members, tag) if tag == Tag::Member as u8 => {
+                self.restore_member(&mut reader)?
+            }
+            (Stage::Members, tag) if tag == Tag::Auth as u8 => self.restore_auth(&mut reader)?,
+            (Stage::Auth, tag) if tag == Tag::User as u8 => self.restore_user(&mut reader)?,
+            (Stage::Auth, tag) if tag == Tag::Role as u8 => self.restore_role(&mut reader)?,
             (Stage::Members | Stage::Auth, tag) if tag == Tag::Alarm as u8 => {
-                self.alarm(&mut reader)?;
+                self.restore_alarm(&mut reader)?;
             }
             (Stage::Members | Stage::Auth | Stage::Leases, tag) if tag == Tag::Lease as u8 => {
-                self.lease(&mut reader)?;
+                self.restore_lease(&mut reader)?;
             }
-            (_, tag) if tag == Tag::Key as u8 => self.key(&mut reader)?,
-            (Stage::Keys, tag) if tag == Tag::Version as u8 => self.version(&mut reader)?,
-            (_, tag) if tag == Tag::End as u8 => self.end(hash, &mut reader)?,
+            (_, tag) if tag == Tag::Key as u8 => self.restore_key(&mut reader)?,
+            (Stage::Keys, tag) if tag == Tag::Version as u8 => self.restore_version(&mut reader)?,
+            (_, tag) if tag == Tag::End as u8 => self.verify_end_record(hash, &mut reader)?,
             (_, tag) => return Err(DecodeError::UnknownTag { what: "record", tag }.into()),
         }
         Ok(reader.finish()?)
     }
 
-    fn header(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
+    fn restore_header(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
         let is_ours = reader.take(MAGIC.len()) == Ok(&MAGIC);
         if !is_ours || !reader.u8().is_ok_and(|format| (FORMAT_MIN..=FORMAT).contains(&format)) {
             return Err(RestoreError::UnknownFormat);
@@ -224,7 +226,7 @@ impl Restore {
         Ok(())
     }
 
-    fn member(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
+    fn restore_member(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
         let member = decode_member(reader)?;
         if self.keyspace.state.members.insert(member.id, member).is_some() {
             return Err(RestoreError::Inconsistent("duplicate member"));
@@ -232,14 +234,14 @@ impl Restore {
         Ok(())
     }
 
-    fn auth(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
-        let auth = AuthState::restored(reader.bool()?, reader.u64()?);
+    fn restore_auth(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
+        let auth = AuthState::from_parts(reader.bool()?, reader.u64()?);
         self.keyspace.state.auth = Arc::new(auth);
         self.stage = Stage::Auth;
         Ok(())
     }
 
-    fn user(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
+    fn restore_user(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
         let (name, user) = decode_user(reader)?;
         match Arc::make_mut(&mut self.keyspace.state.auth).set_user(name, user) {
             true => Ok(()),
@@ -247,7 +249,7 @@ impl Restore {
         }
     }
 
-    fn role(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
+    fn restore_role(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
         let (name, role) = decode_role(reader)?;
         match Arc::make_mut(&mut self.keyspace.state.auth).set_role(name, role) {
             true => Ok(()),
@@ -255,7 +257,7 @@ impl Restore {
         }
     }
 
-    fn alarm(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
+    fn restore_alarm(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
         let alarm = decode_alarm(reader)?;
         let alarms = &mut self.keyspace.state.alarms;
         if alarms.last().is_some_and(|last| *last >= alarm) || alarms.len() >= ALARMS_MAX {
@@ -265,7 +267,7 @@ impl Restore {
         Ok(())
     }
 
-    fn lease(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
+    fn restore_lease(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
         let (id, ttl, remaining) = (reader.i64()?, reader.i64()?, reader.i64()?);
         let leases = &self.keyspace.state.leases;
         if leases.get_max().is_some_and(|(last, _)| *last >= id) {
@@ -279,19 +281,19 @@ impl Restore {
         Ok(())
     }
 
-    fn key(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
+    fn restore_key(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
         let key: Key = reader.bytes(Entry::PAYLOAD_SIZE_MAX)?.into();
         let before = self.key.as_ref().map_or(&[][..], |(key, _)| key.as_bytes());
         if key.as_bytes() <= before {
             return Err(RestoreError::Inconsistent("keys out of order"));
         }
-        self.store()?;
+        self.insert_current_key()?;
         self.key = Some((key, None));
         self.stage = Stage::Keys;
         Ok(())
     }
 
-    fn version(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
+    fn restore_version(&mut self, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
         let version = Version {
             mod_revision: reader.i64()?,
             sub: reader.u32()?,
@@ -307,7 +309,7 @@ impl Restore {
         let (key, history) = self.key.as_mut().expect("a key record precedes its versions");
         let compacted = self.keyspace.state.compacted;
         if version.mod_revision > self.keyspace.state.revision
-            || !follows(&version, history.as_ref().map(History::latest), compacted)
+            || !is_valid_successor(&version, history.as_ref().map(History::latest), compacted)
         {
             return Err(RestoreError::Inconsistent("invalid version sequence for a key"));
         }
@@ -323,8 +325,12 @@ impl Restore {
         Ok(())
     }
 
-    fn end(&mut self, hash: u64, reader: &mut Reader<'_>) -> Result<(), RestoreError> {
-        self.store()?;
+    fn verify_end_record(
+        &mut self,
+        hash: u64,
+        reader: &mut Reader<'_>,
+    ) -> Result<(), RestoreError> {
+        self.insert_current_key()?;
         if reader.u64()? != self.keyspace.state.keys.len() as u64 {
             return Err(RestoreError::Inconsistent("key count does not match the end record"));
         }
@@ -336,7 +342,7 @@ impl Restore {
     }
 
     /// Inserts the current key after all of its versions are read.
-    fn store(&mut self) -> Result<(), RestoreError> {
+    fn insert_current_key(&mut self) -> Result<(), RestoreError> {
         let Some((key, history)) = self.key.take() else { return Ok(()) };
         let history = history.ok_or(RestoreError::Inconsistent("a key without versions"))?;
         self.keyspace.key_count += usize::from(!history.latest().is_tombstone());
@@ -345,7 +351,7 @@ impl Restore {
         if new_lease != 0 && !self.keyspace.state.leases.contains_key(&new_lease) {
             return Err(RestoreError::Inconsistent("a key is attached to an unknown lease"));
         }
-        self.keyspace.reattach(&key, 0, new_lease);
+        self.keyspace.move_key_between_leases(&key, 0, new_lease);
         self.keyspace.state.keys.insert(key, history);
         Ok(())
     }
@@ -354,7 +360,7 @@ impl Restore {
 /// Returns whether `version` can follow `before` in a key's history. A tombstone at exactly the
 /// compacted revision may come first, because watches still see it after the deleted version is
 /// gone.
-fn follows(version: &Version, before: Option<&Version>, compacted: i64) -> bool {
+fn is_valid_successor(version: &Version, before: Option<&Version>, compacted: i64) -> bool {
     if version.mod_revision < 2 || before.is_some_and(|before| before.at() >= version.at()) {
         return false;
     }

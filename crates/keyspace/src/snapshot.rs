@@ -11,7 +11,7 @@ use crate::auth::{encode_role, encode_user};
 use crate::command::{encode_alarm, encode_member};
 use crate::digest::Digest;
 use crate::history::{History, Version};
-use crate::keyspace::{Members, member_digest, version_digest};
+use crate::keyspace::{Members, hash_member, hash_version};
 use crate::lease::Leases;
 use crate::planted::{Bug, planted};
 use crate::{Alarm, AuthState, Key, Rejection};
@@ -99,7 +99,7 @@ impl Snapshot {
         digest.number(self.compacted);
         digest.word(self.applied.0);
         for member in self.members.values() {
-            member_digest(&mut digest, member);
+            hash_member(&mut digest, member);
         }
         self.auth.digest(&mut digest);
         self.alarms.iter().for_each(|alarm| alarm.digest(&mut digest));
@@ -107,12 +107,12 @@ impl Snapshot {
             lease.digest(*id, &mut digest);
         }
         for (key, history) in &self.keys {
-            let mut versions = history.visible(self.compacted).peekable();
+            let mut versions = history.surviving_compaction(self.compacted).peekable();
             if versions.peek().is_some() {
                 digest.bytes(key.as_bytes());
             }
             for version in versions {
-                version_digest(&mut digest, version);
+                hash_version(&mut digest, version);
             }
         }
         digest.value()
@@ -129,13 +129,13 @@ impl Snapshot {
         let mut digest = Digest::new();
         digest.number(compacted);
         for (key, history) in &self.keys {
-            let versions = history.visible(self.compacted);
+            let versions = history.surviving_compaction(self.compacted);
             let mut versions = versions.filter(|it| it.mod_revision <= revision).peekable();
             if versions.peek().is_some() {
                 digest.bytes(key.as_bytes());
             }
             for version in versions {
-                version_digest(&mut digest, version);
+                hash_version(&mut digest, version);
             }
         }
         Ok(HashOfKeys { hash: digest.value(), compacted })
@@ -147,7 +147,7 @@ impl Snapshot {
     /// # Errors
     /// Stops at the sink's first error and returns it.
     pub fn write<E>(self, sink: &mut dyn FnMut(&[u8]) -> Result<(), E>) -> Result<(), E> {
-        let mut stream = Stream { sink, buffer: Vec::new(), digest: Digest::new() };
+        let mut stream = RecordWriter { sink, buffer: Vec::new(), digest: Digest::new() };
         stream.record(Tag::Header, |writer| {
             writer.0.extend_from_slice(&MAGIC);
             writer.u8(FORMAT);
@@ -172,7 +172,7 @@ impl Snapshot {
         }
         let mut keys = 0_u64;
         for (key, history) in &self.keys {
-            let mut versions = history.visible(self.compacted).peekable();
+            let mut versions = history.surviving_compaction(self.compacted).peekable();
             if versions.peek().is_none() {
                 continue;
             }
@@ -193,7 +193,7 @@ impl Snapshot {
 
 impl Snapshot {
     /// Writes the auth records. The default auth state needs none.
-    fn write_auth<E>(&self, stream: &mut Stream<'_, E>) -> Result<(), E> {
+    fn write_auth<E>(&self, stream: &mut RecordWriter<'_, E>) -> Result<(), E> {
         let auth = &self.auth;
         if **auth == AuthState::default() {
             return Ok(());
@@ -229,14 +229,14 @@ fn encode_version(version: &Version, writer: &mut Writer<'_>) {
 }
 
 /// Frames records and cuts them into blocks.
-struct Stream<'a, E> {
+struct RecordWriter<'a, E> {
     sink: &'a mut dyn FnMut(&[u8]) -> Result<(), E>,
     /// Holds less than one block between records.
     buffer: Vec<u8>,
     digest: Digest,
 }
 
-impl<E> Stream<'_, E> {
+impl<E> RecordWriter<'_, E> {
     fn record(&mut self, tag: Tag, fields: impl FnOnce(&mut Writer<'_>)) -> Result<(), E> {
         let start = self.buffer.len();
         let mut writer = Writer(&mut self.buffer);

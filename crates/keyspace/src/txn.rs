@@ -52,14 +52,16 @@ impl ReadBudget {
             return Ok(OperationReply::Skipped);
         }
         /// Bytes charged per counted key, because counting costs time even if it returns nothing.
-        const COUNTED: usize = 32;
+        const BYTES_PER_COUNTED_KEY: usize = 32;
         let reply = state.range_at(range, current)?;
         let counted = usize::try_from(reply.count).unwrap_or(usize::MAX);
         let bytes = |kv: &KeyValue| {
             size_of::<KeyValue>() + kv.key.as_bytes().len() + kv.value.as_bytes().len()
         };
         let read = reply.kvs.iter().map(bytes).sum::<usize>();
-        self.0 = self.0.saturating_sub(counted.saturating_mul(COUNTED).saturating_add(read));
+        self.0 = self
+            .0
+            .saturating_sub(counted.saturating_mul(BYTES_PER_COUNTED_KEY).saturating_add(read));
         Ok(OperationReply::Range(reply))
     }
 }
@@ -92,13 +94,13 @@ impl Snapshot {
     pub fn read_txn(&self, txn: &Txn) -> Result<TxnReply, Rejection> {
         assert!(txn.is_read_only(), "a transaction that writes goes through the log");
         validate_txn(txn)?;
-        let (succeeded, operations) = self.branch(txn);
+        let (succeeded, operations) = self.choose_branch(txn);
         let ranges = operations.iter().filter_map(|operation| match operation {
             Operation::Range(range) => Some(range),
             Operation::Put(_) | Operation::DeleteRange(_) | Operation::Txn(_) => None,
         });
         for range in ranges.clone() {
-            self.check_range(range)?;
+            self.check_range_revision(range)?;
         }
         let mut budget = ReadBudget::default();
         let replies = ranges
@@ -107,7 +109,7 @@ impl Snapshot {
         Ok(TxnReply { revision: self.revision, succeeded, replies })
     }
 
-    fn branch<'a>(&self, txn: &'a Txn) -> (bool, &'a [Operation]) {
+    fn choose_branch<'a>(&self, txn: &'a Txn) -> (bool, &'a [Operation]) {
         let succeeded = txn.compare.iter().all(|compare| self.holds(compare));
         let succeeded = succeeded || planted(Bug::ComparesNothing);
         (succeeded, if succeeded { &txn.success } else { &txn.failure })
@@ -134,7 +136,7 @@ impl Snapshot {
 
     /// Runs etcd's up-front check of a read in a transaction. Unlike in a standalone read, a
     /// negative revision can be rejected as compacted.
-    fn check_range(&self, range: &Range) -> Result<(), Rejection> {
+    fn check_range_revision(&self, range: &Range) -> Result<(), Rejection> {
         if range.revision > self.revision {
             return Err(Rejection::FutureRevision);
         }
@@ -235,7 +237,7 @@ impl<'a> Transaction<'a> {
         let mut path = Vec::new();
         choose_branches(&keyspace.state, &txn, &mut path);
         let check = |check: &dyn Fn(&Operation) -> Result<(), Rejection>| {
-            check_chosen(&txn, &mut path.iter().copied(), check)
+            check_chosen_operations(&txn, &mut path.iter().copied(), check)
         };
         // Check all puts before all reads, as etcd does. The order decides which error a request
         // with two problems gets.
@@ -244,14 +246,14 @@ impl<'a> Transaction<'a> {
             Operation::Range(_) | Operation::DeleteRange(_) | Operation::Txn(_) => Ok(()),
         })?;
         check(&|operation| match operation {
-            Operation::Range(range) => keyspace.state.check_range(range),
+            Operation::Range(range) => keyspace.state.check_range_revision(range),
             Operation::Put(_) | Operation::DeleteRange(_) | Operation::Txn(_) => Ok(()),
         })?;
 
         let mut transaction = Self::begin(keyspace);
-        match transaction.perform(txn, &mut path.into_iter(), &mut budget) {
+        match transaction.execute_chosen_branch(txn, &mut path.into_iter(), &mut budget) {
             Ok(mut reply) => {
-                reply.revision = transaction.current();
+                reply.revision = transaction.read_revision();
                 transaction.commit();
                 Ok(reply)
             }
@@ -262,7 +264,7 @@ impl<'a> Transaction<'a> {
         }
     }
 
-    fn perform(
+    fn execute_chosen_branch(
         &mut self,
         txn: Txn,
         path: &mut Branches,
@@ -274,18 +276,20 @@ impl<'a> Transaction<'a> {
         for operation in operations {
             replies.push(match operation {
                 Operation::Range(range) => {
-                    budget.read(&self.keyspace.state, &range, self.current())?
+                    budget.read(&self.keyspace.state, &range, self.read_revision())?
                 }
                 Operation::Put(put) => OperationReply::Put(self.put(put)?),
                 Operation::DeleteRange(delete) => OperationReply::DeleteRange(self.delete(&delete)),
-                Operation::Txn(txn) => OperationReply::Txn(self.perform(txn, path, budget)?),
+                Operation::Txn(txn) => {
+                    OperationReply::Txn(self.execute_chosen_branch(txn, path, budget)?)
+                }
             });
         }
         Ok(TxnReply { revision: 0, succeeded, replies })
     }
 
     /// Returns the revision that reads see. After the first write, this is the new revision.
-    fn current(&self) -> i64 {
+    fn read_revision(&self) -> i64 {
         self.keyspace.state.revision + i64::from(self.writes > 0)
     }
 
@@ -312,12 +316,12 @@ impl<'a> Transaction<'a> {
         }
         let previous = previous.filter(|_| prev_kv);
         self.write(key, Some(value), lease);
-        Ok(PutReply { revision: self.current(), previous })
+        Ok(PutReply { revision: self.read_revision(), previous })
     }
 
     fn delete(&mut self, delete: &DeleteRange) -> DeleteRangeReply {
         let mut reply = DeleteRangeReply::default();
-        for (key, previous) in self.existing(delete) {
+        for (key, previous) in self.keys_to_delete(delete) {
             reply.deleted += 1;
             reply.previous.extend(previous);
             if planted(Bug::DeletesNothing) {
@@ -325,12 +329,12 @@ impl<'a> Transaction<'a> {
             }
             self.write(key, None, 0);
         }
-        reply.revision = self.current();
+        reply.revision = self.read_revision();
         reply
     }
 
     /// Returns the keys to delete, with their key-value pairs if `prev_kv` is set.
-    fn existing(&self, delete: &DeleteRange) -> Vec<(Key, Option<KeyValue>)> {
+    fn keys_to_delete(&self, delete: &DeleteRange) -> Vec<(Key, Option<KeyValue>)> {
         let (key, range_end) = (delete.key.as_bytes(), delete.range_end.as_bytes());
         let found = |key: &Key, version: &Version| {
             (key.clone(), delete.prev_kv.then(|| key_value(key, version, false)))
@@ -366,7 +370,7 @@ impl<'a> Transaction<'a> {
         if planted(Bug::FreezesRevision) {
             return;
         }
-        self.keyspace.state.revision = self.current();
+        self.keyspace.state.revision = self.read_revision();
     }
 
     fn undo(self) {
@@ -378,7 +382,7 @@ impl<'a> Transaction<'a> {
 }
 
 fn choose_branches(state: &Snapshot, txn: &Txn, path: &mut Vec<bool>) {
-    let (succeeded, operations) = state.branch(txn);
+    let (succeeded, operations) = state.choose_branch(txn);
     path.push(succeeded);
     for operation in operations {
         if let Operation::Txn(txn) = operation {
@@ -387,7 +391,7 @@ fn choose_branches(state: &Snapshot, txn: &Txn, path: &mut Vec<bool>) {
     }
 }
 
-fn check_chosen(
+fn check_chosen_operations(
     txn: &Txn,
     path: &mut dyn Iterator<Item = bool>,
     check: &dyn Fn(&Operation) -> Result<(), Rejection>,
@@ -395,7 +399,7 @@ fn check_chosen(
     let succeeded = path.next().expect("a branch was chosen for every transaction");
     for operation in if succeeded { &txn.success } else { &txn.failure } {
         match operation {
-            Operation::Txn(txn) => check_chosen(txn, path, check)?,
+            Operation::Txn(txn) => check_chosen_operations(txn, path, check)?,
             Operation::Range(_) | Operation::Put(_) | Operation::DeleteRange(_) => {
                 check(operation)?;
             }

@@ -47,8 +47,8 @@ pub fn validate_txn(txn: &Txn) -> Result<(), Rejection> {
     if count_scans(txn) > SCANS_MAX {
         return Err(Rejection::TooManyOperations);
     }
-    Writes::of(&txn.success)?;
-    Writes::of(&txn.failure)?;
+    WriteSet::of(&txn.success)?;
+    WriteSet::of(&txn.failure)?;
     Ok(())
 }
 
@@ -124,12 +124,12 @@ fn validate_operations(txn: &Txn, allowed: usize) -> Result<(), Rejection> {
 /// one nested transaction followed by a delete of the key in a later one. It also accepts an
 /// unbounded delete, whose range end is the smallest key and therefore looks like an empty range.
 #[derive(Default)]
-struct Writes<'a> {
+struct WriteSet<'a> {
     puts: BTreeSet<&'a [u8]>,
     deletes: Spans<'a>,
 }
 
-impl<'a> Writes<'a> {
+impl<'a> WriteSet<'a> {
     fn of(operations: &'a [Operation]) -> Result<Self, Rejection> {
         let mut writes = Self::default();
         for operation in operations {

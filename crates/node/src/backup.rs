@@ -15,7 +15,7 @@ use std::io::{self, Read, Write};
 
 use althing_core::{Ballot, Disk as _, DiskError, LogId, Record};
 use althing_keyspace::{Keyspace, Restore, RestoreError, Snapshot};
-use althing_storage::{OpenError, Options, RealDisk, SnapshotError, Store, WalError};
+use althing_storage::{OpenError, Options, RealDisk, SnapshotError, Store, WalWriteError};
 use ring::digest::{Context, SHA256, SHA256_OUTPUT_LEN};
 
 use crate::node::random;
@@ -342,7 +342,7 @@ fn write_data_folder(
     keyspace: &Keyspace,
 ) -> Result<(), BackupError> {
     let write_failed = |error: SnapshotError| BackupError::Write(error.to_string());
-    let log_failed = |error: WalError| BackupError::Write(error.to_string());
+    let log_failed = |error: WalWriteError| BackupError::Write(error.to_string());
     let backup = keyspace.hash();
     Store::save_restored_from(&disk, backup)
         .map_err(|error| BackupError::Write(error.to_string()))?;

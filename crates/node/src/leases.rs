@@ -139,7 +139,7 @@ impl Leases {
 
     /// Updates the timers after a new leader's no-op entry was applied.
     pub(crate) fn on_leader_entry(&mut self, now: Time, keyspace: &Keyspace) {
-        self.timers.opened(now, keyspace.leases());
+        self.timers.on_new_leadership(now, keyspace.leases());
     }
 
     /// Resets the timers after a snapshot replaced entries, which may have included renewals.

@@ -6,7 +6,7 @@ use std::thread;
 use std::time::Instant;
 
 use althing_core::{LogId, Op, Record};
-use althing_storage::{FRAME_SIZE_MAX, RealDisk, Spare, Wal, WalError};
+use althing_storage::{FRAME_SIZE_MAX, RealDisk, SpareSegment, Wal, WalWriteError};
 use tokio::sync::mpsc;
 
 use crate::driver::{Event, PanicGuard};
@@ -48,7 +48,7 @@ struct LogWriter {
     wal: Wal<RealDisk>,
     shared: Arc<Shared>,
     /// The thread that preallocates the next segment file.
-    spare: Option<thread::JoinHandle<Option<Spare>>>,
+    spare: Option<thread::JoinHandle<Option<SpareSegment>>>,
     /// Number of commits left before preallocation is retried.
     commits_until_retry: u32,
 }
@@ -63,7 +63,7 @@ impl LogWriter {
         &mut self,
         incoming: &Receiver<Write>,
         events: &mpsc::UnboundedSender<Event>,
-    ) -> Result<(), WalError> {
+    ) -> Result<(), WalWriteError> {
         while let Ok(Write { mut op, mut records }) = incoming.recv() {
             let mut bytes = estimated_size(&records);
             while bytes < FRAME_SIZE_MAX / 2 {
@@ -89,7 +89,7 @@ impl LogWriter {
 
     /// Purges old segments and manages preallocation. This runs after a commit is reported, to keep
     /// its latency low.
-    fn after_commit(&mut self, records: &[Record]) -> Result<(), WalError> {
+    fn after_commit(&mut self, records: &[Record]) -> Result<(), WalWriteError> {
         let begins = records.iter().filter_map(|record| match record {
             Record::Begin(id) => Some(*id),
             Record::Promise(_) | Record::Append(_) | Record::Accept(_) => None,

@@ -13,7 +13,7 @@ use althing_consensus::raft::RaftRules;
 use althing_consensus::replication::{Machine, Message, Protocol};
 use althing_consensus::{RecoveredState, Replica as _};
 use althing_core::{Index, NodeId};
-use althing_storage::{OpenError, Opened, RealDisk};
+use althing_storage::{OpenError, OpenedStore, RealDisk};
 use socket2::SockRef;
 use tokio::runtime::Runtime;
 use tokio::sync::{mpsc, oneshot, watch};
@@ -278,7 +278,7 @@ struct NodeThread {
     tls: Tls,
     shared: Arc<Shared>,
     handle: Handle,
-    opened: Opened<RealDisk>,
+    opened: OpenedStore<RealDisk>,
     replica_state: RecoveredState,
     stale_promise: Option<StaleLeasePromise>,
     peer_positions: Arc<PeerPositionTracker>,

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use althing_core::Payload;
 use althing_keyspace::Keyspace;
-use althing_storage::{OpenError, Opened, Options, RealDisk, SnapshotError, Store};
+use althing_storage::{OpenError, OpenedStore, Options, RealDisk, SnapshotError, Store};
 
 use crate::backup::{self, BackupSummary};
 use crate::envelope::Envelope;
@@ -58,7 +58,7 @@ pub fn backup_offline(
 }
 
 /// Returns the state after the last log entry.
-fn replay(opened: Opened<RealDisk>) -> Result<Keyspace, OfflineBackupError> {
+fn replay(opened: OpenedStore<RealDisk>) -> Result<Keyspace, OfflineBackupError> {
     let mut keyspace = Keyspace::new();
     if let Some(id) = opened.snapshot {
         let failed = |error: SnapshotError| OfflineBackupError::Snapshot(error.to_string());

@@ -46,8 +46,8 @@ impl PeerPositionTracker {
     }
 
     /// Returns the recorded position of `member` if its log now ends earlier, at `last`.
-    pub(crate) fn rolled_back_from(&self, member: NodeId, last: Index) -> Option<Index> {
-        self.lock().peer_positions.rolled_back_from(member, last)
+    pub(crate) fn position_beyond(&self, member: NodeId, last: Index) -> Option<Index> {
+        self.lock().peer_positions.position_beyond(member, last)
     }
 
     /// Saves changed positions periodically, until dropped.

@@ -5,7 +5,7 @@ use std::time::Duration;
 use althing_consensus::RecoveredState;
 use althing_core::{Configuration, LogId};
 use althing_keyspace::Keyspace;
-use althing_storage::{Identity, OpenError, Opened, Options, RealDisk, SnapshotError, Store};
+use althing_storage::{Identity, OpenError, OpenedStore, Options, RealDisk, SnapshotError, Store};
 
 use crate::node::{NodeError, random};
 use crate::peer_positions::PeerPositionTracker;
@@ -15,7 +15,7 @@ use crate::snapshots;
 
 /// The state recovered from the data folder.
 pub(crate) struct Recovery {
-    pub(crate) opened: Opened<RealDisk>,
+    pub(crate) opened: OpenedStore<RealDisk>,
     pub(crate) replica_state: RecoveredState,
     pub(crate) keyspace: Keyspace,
     /// Set if the stored lease promise is longer than the current settings require.
@@ -81,7 +81,7 @@ impl Recovery {
         let configuration = configuration.unwrap_or_else(|| initial_configuration(settings));
         let promise = opened.recovered.promise;
         let mut acceptances = std::mem::take(&mut opened.recovered.acceptances);
-        acceptances.begin_after(begin.index);
+        acceptances.compact_to(begin.index);
         let replica_state =
             RecoveredState { promise, configuration, begin, entries, acceptances, no_vote_for };
         let peer_positions = PeerPositionTracker::load(disk);

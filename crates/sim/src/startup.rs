@@ -6,7 +6,7 @@ use althing_consensus::RecoveredState;
 use althing_core::{ClusterId, Configuration, Entry, Index, LogId};
 use althing_keyspace::{Keyspace, Restore};
 use althing_storage::{
-    Identity, OpenError, Opened, Options as StorageOptions, SnapshotStore, Store,
+    Identity, OpenError, OpenedStore, Options as StorageOptions, SnapshotStore, Store,
 };
 
 use crate::coverage::Mark;
@@ -18,7 +18,7 @@ use crate::{Protocol, ServerBug};
 
 /// The recovered state of a node whose simulated startup time has not passed yet.
 pub(crate) struct Startup {
-    pub(crate) opened: Opened<SimDisk>,
+    pub(crate) opened: OpenedStore<SimDisk>,
     pub(crate) keyspace: Keyspace,
     pub(crate) restart: RecoveredState,
     /// Whether lease reads are enabled until the next restart.
@@ -79,7 +79,7 @@ impl Startup {
             .collect();
         let promise = opened.recovered.promise;
         let mut acceptances = opened.recovered.acceptances.clone();
-        acceptances.begin_after(begin.index);
+        acceptances.compact_to(begin.index);
         let uses_lease_reads = shared.uses_lease_reads(node);
         let no_vote_for = match lease_promise(shared, disk, uses_lease_reads) {
             Ok(no_vote_for) => no_vote_for,
@@ -120,7 +120,7 @@ fn lease_promise(
     Ok(earlier)
 }
 
-fn mark_start(shared: &mut Shared, opened: &Opened<SimDisk>) {
+fn mark_start(shared: &mut Shared, opened: &OpenedStore<SimDisk>) {
     shared.mark(if opened.is_new { Mark::FirstStart } else { Mark::Restart });
     if opened.snapshot.is_some() {
         shared.mark(Mark::SnapshotRestored);

@@ -13,7 +13,7 @@ use std::time::{Duration, Instant};
 use althing_core::{
     Ballot, ClusterId, Configuration, Entry, Index, LogId, NodeId, Payload, Record,
 };
-use althing_storage::{Identity, Opened, Options, RealDisk, Store};
+use althing_storage::{Identity, OpenedStore, Options, RealDisk, Store};
 
 /// Commits per measurement. They fit into one segment.
 const COMMITS: u64 = 3500;
@@ -75,7 +75,7 @@ fn ballot() -> Result<Ballot, &'static str> {
     NodeId::new(1).map(|node| Ballot::new(1, node)).ok_or("one is not zero")
 }
 
-fn open(path: &Path, options: Options) -> Result<Opened<RealDisk>, String> {
+fn open(path: &Path, options: Options) -> Result<OpenedStore<RealDisk>, String> {
     let node = NodeId::new(1).ok_or("one is not zero")?;
     let identity = Identity { cluster: ClusterId(1), node, protocol: "raft".into() };
     let disk = RealDisk::open(path).map_err(|error| error.to_string())?;
@@ -85,7 +85,7 @@ fn open(path: &Path, options: Options) -> Result<Opened<RealDisk>, String> {
 
 /// Commits until the small first segment is full.
 fn fill_first_segment(
-    store: &mut Opened<RealDisk>,
+    store: &mut OpenedStore<RealDisk>,
     next: &mut u64,
     options: Options,
 ) -> Result<(), Box<dyn Error>> {
@@ -95,12 +95,15 @@ fn fill_first_segment(
     Ok(())
 }
 
-fn commits(store: &mut Opened<RealDisk>, next: &mut u64) -> Result<Vec<Duration>, Box<dyn Error>> {
+fn commits(
+    store: &mut OpenedStore<RealDisk>,
+    next: &mut u64,
+) -> Result<Vec<Duration>, Box<dyn Error>> {
     (0..COMMITS).map(|_| commit(store, next)).collect()
 }
 
 /// Commits one entry of 256 bytes: a frame of 4 KiB.
-fn commit(store: &mut Opened<RealDisk>, next: &mut u64) -> Result<Duration, Box<dyn Error>> {
+fn commit(store: &mut OpenedStore<RealDisk>, next: &mut u64) -> Result<Duration, Box<dyn Error>> {
     let payload = Payload::Command(vec![*next as u8; 256].into());
     let records =
         [Record::Append(vec![Entry { id: LogId::new(ballot()?, Index(*next)), payload }])];

@@ -46,7 +46,7 @@ pub(crate) fn write<D: Disk>(disk: &D, name: &str, mut bytes: Vec<u8>) -> Result
     file.write_at(0, &bytes)?;
     file.sync()?;
     disk.rename(&unfinished, name)?;
-    disk.sync_names()
+    disk.sync_directory()
 }
 
 /// Like [`read`], for a file that contains one number.

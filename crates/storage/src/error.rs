@@ -118,7 +118,7 @@ impl From<DiskError> for OpenError {
 
 /// Why a write to the log failed. The log rejects all further writes, and the node must stop.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum WalError {
+pub enum WalWriteError {
     /// The disk failed or is full. Whether the records are durable is unknown until the store is
     /// opened again.
     Disk(DiskError),
@@ -126,7 +126,7 @@ pub enum WalError {
     Poisoned,
 }
 
-impl fmt::Display for WalError {
+impl fmt::Display for WalWriteError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Disk(error) => error.fmt(f),
@@ -137,9 +137,9 @@ impl fmt::Display for WalError {
     }
 }
 
-impl std::error::Error for WalError {}
+impl std::error::Error for WalWriteError {}
 
-impl From<DiskError> for WalError {
+impl From<DiskError> for WalWriteError {
     fn from(error: DiskError) -> Self {
         Self::Disk(error)
     }

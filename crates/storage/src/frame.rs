@@ -103,7 +103,7 @@ pub(crate) fn salt_of(bytes: &[u8]) -> Option<u64> {
 }
 
 /// Parses the frame at the start of `bytes`. Returns `None` if it is incomplete or corrupt.
-pub(crate) fn open(bytes: &[u8]) -> Option<Frame<'_>> {
+pub(crate) fn parse(bytes: &[u8]) -> Option<Frame<'_>> {
     let mut reader = Reader::new(bytes);
     let checksum = reader.u32().ok()?;
     let kind = reader.take(4).ok()?;
@@ -145,7 +145,7 @@ mod tests {
             build(&mut buffer, WHOLE, 7, 9, &body);
             assert_eq!(buffer.len() % BLOCK, 0);
             let size = buffer.len();
-            let frame = open(&buffer).expect("it was just sealed");
+            let frame = parse(&buffer).expect("it was just sealed");
             assert_eq!(frame, Frame { kind: WHOLE, salt: 7, sequence: 9, body: &body, size });
         }
     }
@@ -156,7 +156,7 @@ mod tests {
         build(&mut buffer, WHOLE, 7, 9, b"a body");
         for bit in 0..buffer.len() * 8 {
             buffer[bit / 8] ^= 1 << (bit % 8);
-            assert_eq!(open(&buffer), None, "bit {bit}");
+            assert_eq!(parse(&buffer), None, "bit {bit}");
             buffer[bit / 8] ^= 1 << (bit % 8);
         }
     }
@@ -166,7 +166,7 @@ mod tests {
         let mut buffer = Vec::new();
         build(&mut buffer, WHOLE, 7, 9, &[1; BLOCK]);
         for length in 0..buffer.len() {
-            assert_eq!(open(&buffer[..length]), None);
+            assert_eq!(parse(&buffer[..length]), None);
         }
     }
 }

@@ -47,7 +47,8 @@ pub(crate) fn load<D: Disk>(disk: &D) -> Result<Option<IdentityFile>, OpenError>
     let Some(bytes) = atomic_file::read(disk, FILE, SIZE_MAX)? else { return Ok(None) };
     let damaged = |why| OpenError::Damaged { file: FILE.into(), offset: 0, why };
     let mut reader = Reader::new(&bytes);
-    let version = version(&mut reader).map_err(|_| damaged("malformed content"))?;
+    let version =
+        decode_magic_and_version(&mut reader).map_err(|_| damaged("malformed content"))?;
     if !(1..=FORMAT_VERSION).contains(&version) {
         let supported = FORMAT_VERSION;
         return Err(OpenError::NewerFormat { file: FILE.into(), found: version, supported });
@@ -74,7 +75,7 @@ pub(crate) fn save<D: Disk>(
 }
 
 /// Checks that the folder belongs to the expected cluster, node and protocol.
-pub(crate) fn check(found: Identity, expected: &Identity) -> Result<(), OpenError> {
+pub(crate) fn check_matches(found: Identity, expected: &Identity) -> Result<(), OpenError> {
     if found.cluster != expected.cluster {
         let (found, expected) = (found.cluster, expected.cluster);
         return Err(OpenError::OtherCluster { found, expected });
@@ -89,7 +90,7 @@ pub(crate) fn check(found: Identity, expected: &Identity) -> Result<(), OpenErro
     Ok(())
 }
 
-fn version(reader: &mut Reader<'_>) -> Result<u32, DecodeError> {
+fn decode_magic_and_version(reader: &mut Reader<'_>) -> Result<u32, DecodeError> {
     if reader.take(MAGIC.len())? != MAGIC {
         return Err(DecodeError::Invalid { what: "wrong magic bytes" });
     }

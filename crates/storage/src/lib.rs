@@ -40,15 +40,15 @@ mod store;
 mod transfer;
 mod wal;
 
-pub use error::{OpenError, SnapshotError, WalError};
+pub use error::{OpenError, SnapshotError, WalWriteError};
 pub use frame::FRAME_SIZE_MAX;
 pub use identity::Identity;
 pub use peer_positions::PeerPositions;
-pub use preallocated::{Spare, SpareMaker};
+pub use preallocated::{SpareSegment, SpareSegmentMaker};
 #[cfg(feature = "real-disk")]
 pub use real_disk::{RealDisk, RealFile};
-pub use recovery::{Recovered, TornTail};
+pub use recovery::{RecoveredLog, TornTail};
 pub use snapshot::{SnapshotReader, SnapshotStore, SnapshotWriter};
-pub use store::{Opened, Options, Store};
+pub use store::{OpenedStore, Options, Store};
 pub use transfer::{Chunk, ReceiveOutcome};
 pub use wal::{COMMIT_SIZE_MAX, Wal};

@@ -43,7 +43,7 @@ impl LogIndex {
     ///
     /// # Panics
     /// The record is inconsistent with the earlier ones, which is a bug in the caller.
-    pub(crate) fn record(&mut self, record: &Record) -> bool {
+    pub(crate) fn apply(&mut self, record: &Record) -> bool {
         match record {
             Record::Promise(ballot) => {
                 assert!(
@@ -69,7 +69,7 @@ impl LogIndex {
                 );
                 false
             }
-            Record::Begin(id) => self.begin_after(*id),
+            Record::Begin(id) => self.advance_log_start(*id),
         }
     }
 
@@ -101,7 +101,7 @@ impl LogIndex {
         }
     }
 
-    fn begin_after(&mut self, id: LogId) -> bool {
+    fn advance_log_start(&mut self, id: LogId) -> bool {
         assert!(id.index >= self.begin.index, "the log begins at {}, not {id}", self.begin);
         let kept = self.contains(id);
         if kept {
@@ -154,7 +154,7 @@ mod tests {
                     let new = entries(first, &rounds);
                     list.truncate((first - begin.index.0 - 1) as usize);
                     list.extend(new.iter().map(|entry| entry.id));
-                    log_index.record(&Record::Append(new));
+                    log_index.apply(&Record::Append(new));
                 } else {
                     let to =
                         id(begin.index.0 + random.below(last - begin.index.0 + 3), random.below(3));
@@ -165,7 +165,7 @@ mod tests {
                         list.clear();
                     }
                     begin = to;
-                    assert_eq!(log_index.record(&Record::Begin(to)), kept);
+                    assert_eq!(log_index.apply(&Record::Begin(to)), kept);
                 }
                 assert_eq!(log_index.last().0, begin.index.0 + list.len() as u64);
                 for index in 0..log_index.last().0 + 3 {
@@ -183,6 +183,6 @@ mod tests {
     #[should_panic(expected = "an append at 3")]
     fn a_gap_is_a_bug() {
         let mut log_index = LogIndex::new(Ballot::ZERO, LogId::ZERO, &[]);
-        log_index.record(&Record::Append(entries(3, &[1])));
+        log_index.apply(&Record::Append(entries(3, &[1])));
     }
 }

@@ -37,7 +37,7 @@ impl PeerPositions {
 
     /// Returns the recorded position of `member` if it is beyond `last`, the end of its current
     /// log.
-    pub fn rolled_back_from(&self, member: NodeId, last: Index) -> Option<Index> {
+    pub fn position_beyond(&self, member: NodeId, last: Index) -> Option<Index> {
         self.0.get(&member).copied().filter(|held| *held > last)
     }
 
@@ -104,9 +104,9 @@ mod tests {
         assert!(!peer_positions.record(some, Index::ZERO), "index zero is not recorded");
         assert!(peer_positions.record(some, Index(7)));
         assert!(!peer_positions.record(some, Index(5)), "a stale report");
-        assert_eq!(peer_positions.rolled_back_from(some, Index(6)), Some(Index(7)));
-        assert_eq!(peer_positions.rolled_back_from(some, Index(7)), None);
-        assert_eq!(peer_positions.rolled_back_from(other, Index::ZERO), None, "an unknown peer");
+        assert_eq!(peer_positions.position_beyond(some, Index(6)), Some(Index(7)));
+        assert_eq!(peer_positions.position_beyond(some, Index(7)), None);
+        assert_eq!(peer_positions.position_beyond(other, Index::ZERO), None, "an unknown peer");
         peer_positions.retain(|member| member == other);
         assert_eq!(peer_positions, PeerPositions::default());
     }

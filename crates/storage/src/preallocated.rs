@@ -10,11 +10,11 @@ const ZERO_FILL_STEP: usize = 256 << 10;
 
 /// A preallocated or recycled file that will become a log segment.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Spare {
+pub struct SpareSegment {
     pub(crate) name: String,
 }
 
-impl Spare {
+impl SpareSegment {
     pub(crate) fn name(number: u64) -> String {
         format!("spare-{number:016x}")
     }
@@ -29,19 +29,19 @@ impl Spare {
 ///
 /// This is slow, and belongs on a background thread.
 #[derive(Debug)]
-pub struct SpareMaker<D> {
+pub struct SpareSegmentMaker<D> {
     pub(crate) disk: D,
     pub(crate) name: String,
     pub(crate) size: u64,
 }
 
-impl<D: Disk> SpareMaker<D> {
+impl<D: Disk> SpareSegmentMaker<D> {
     /// Creates the file. Pass the result to [`Wal::offer_spare`](crate::Wal::offer_spare).
     ///
     /// # Errors
     /// The disk is full or failed. The log is not affected, and creates segments itself if it has
     /// no spare.
-    pub fn make(self) -> Result<Spare, DiskError> {
+    pub fn make(self) -> Result<SpareSegment, DiskError> {
         let Self { disk, name, size } = self;
         let made = disk.create(&name, size).and_then(|mut file| write_zeros(&mut file, size));
         if let Err(error) = made {
@@ -50,7 +50,7 @@ impl<D: Disk> SpareMaker<D> {
             let _ = disk.remove(&name);
             return Err(error);
         }
-        Ok(Spare { name })
+        Ok(SpareSegment { name })
     }
 }
 

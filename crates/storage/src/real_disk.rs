@@ -58,7 +58,7 @@ impl RealDisk {
             match sync_folder(above) {
                 // The parent of an existing folder may be unreadable, and some file systems cannot
                 // sync folders.
-                Err(error) if new == 0 && is_refused(&error) => {}
+                Err(error) if new == 0 && is_sync_unavailable(&error) => {}
                 synced => synced.map_err(failed("sync the parent folder of"))?,
             }
         }
@@ -139,7 +139,7 @@ impl Disk for RealDisk {
         std::fs::remove_file(path).map_err(|error| disk_error("remove", name, &error))
     }
 
-    fn sync_names(&self) -> Result<(), DiskError> {
+    fn sync_directory(&self) -> Result<(), DiskError> {
         let folder = self.0.path.display().to_string();
         sync_folder(&self.0.path).map_err(|error| disk_error("sync", &folder, &error))
     }
@@ -227,7 +227,7 @@ fn sync_folder(path: &Path) -> io::Result<()> {
     File::open(path)?.sync_all()
 }
 
-fn is_refused(error: &io::Error) -> bool {
+fn is_sync_unavailable(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::InvalidInput)
 }
 

@@ -7,13 +7,13 @@ use althing_core::{Acceptances, Ballot, Disk, DiskFile, Entry, Index, LogId};
 use crate::OpenError;
 use crate::frame::{BLOCK, Kind};
 use crate::planted::{Bug, planted};
-use crate::replay::{Replay, Replayed};
+use crate::replay::{Replay, ReplayedState};
 use crate::scan::SegmentScan;
 use crate::segment_header::SegmentNumber;
 
 /// The state recovered from the log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Recovered {
+pub struct RecoveredLog {
     /// The last promise: term and vote in Raft, the promised ballot in Multi-Paxos.
     pub promise: Ballot,
     /// The last compacted entry, or [`LogId::ZERO`] if the log was never compacted.
@@ -48,8 +48,8 @@ pub(crate) struct SegmentInfo {
 }
 
 /// The state that the log needs to resume writing.
-pub(crate) struct Recovery<F> {
-    pub(crate) recovered: Recovered,
+pub(crate) struct WalResumeState<F> {
+    pub(crate) recovered: RecoveredLog,
     /// The segments before the current one, oldest first.
     pub(crate) sealed_segments: VecDeque<SegmentInfo>,
     /// The segment being written.
@@ -65,15 +65,15 @@ pub(crate) struct Recovery<F> {
 }
 
 /// Replays the log and truncates a torn tail.
-pub(crate) fn recover<D: Disk>(disk: &D) -> Result<Recovery<D::File>, OpenError> {
+pub(crate) fn recover<D: Disk>(disk: &D) -> Result<WalResumeState<D::File>, OpenError> {
     let names = disk.list()?;
     let mut numbers: Vec<SegmentNumber> =
         names.iter().filter_map(|name| SegmentNumber::from_file_name(name)).collect();
     numbers.sort_unstable();
     let newest = *numbers.last().ok_or_else(|| missing(SegmentNumber::FIRST))?;
     let last = SegmentScan::read(disk, newest)?;
-    last.check_nothing_follows()?;
-    let oldest = oldest_needed(&last)?;
+    last.check_no_frame_after_end()?;
+    let oldest = oldest_needed_segment(&last)?;
     let needed = numbers.split_off(numbers.partition_point(|number| *number < oldest));
     let mut expected = oldest;
     for number in &needed {
@@ -85,21 +85,21 @@ pub(crate) fn recover<D: Disk>(disk: &D) -> Result<Recovery<D::File>, OpenError>
 
     let mut history = SegmentReplay::new();
     for number in &needed[..needed.len() - 1] {
-        history.segment(&SegmentScan::read(disk, *number)?)?;
+        history.replay_segment(&SegmentScan::read(disk, *number)?)?;
     }
-    history.segment(&last)?;
+    history.replay_segment(&last)?;
     let (replay, mut sealed_segments, pending) =
         (history.replay, history.sealed_segments, history.pending);
     let current = sealed_segments.pop_back().expect("the newest segment was just replayed");
     let replay = replay.expect("the newest segment was just replayed");
-    let Replayed { promise, begin, entries, acceptances } = replay
+    let ReplayedState { promise, begin, entries, acceptances } = replay
         .finish()
-        .map_err(|why| OpenError::Damaged { file: needed[0].file(), offset: 0, why })?;
-    let torn = last.torn().map(|offset| TornTail { file: last.file.clone(), offset });
+        .map_err(|why| OpenError::Damaged { file: needed[0].file_name(), offset: 0, why })?;
+    let torn = last.torn_frame_offset().map(|offset| TornTail { file: last.file.clone(), offset });
     let mut file = disk.open(&last.file)?;
     sync_tail(&mut file, &last)?;
-    Ok(Recovery {
-        recovered: Recovered { promise, begin, entries, acceptances, torn: pending.or(torn) },
+    Ok(WalResumeState {
+        recovered: RecoveredLog { promise, begin, entries, acceptances, torn: pending.or(torn) },
         sealed_segments,
         current,
         file,
@@ -112,11 +112,11 @@ pub(crate) fn recover<D: Disk>(disk: &D) -> Result<Recovery<D::File>, OpenError>
 }
 
 fn missing(number: SegmentNumber) -> OpenError {
-    OpenError::Damaged { file: number.file(), offset: 0, why: "the file is missing" }
+    OpenError::Damaged { file: number.file_name(), offset: 0, why: "the file is missing" }
 }
 
 /// Returns the oldest needed segment according to the newest segment's header and purge frames.
-fn oldest_needed(last: &SegmentScan) -> Result<SegmentNumber, OpenError> {
+fn oldest_needed_segment(last: &SegmentScan) -> Result<SegmentNumber, OpenError> {
     let mut oldest = last.header.oldest;
     for position in last.frames.iter().filter(|position| position.kind == Kind::Purge) {
         let number =
@@ -146,7 +146,7 @@ fn sync_tail<F: DiskFile>(file: &mut F, last: &SegmentScan) -> Result<(), OpenEr
     if let Some((offset, bytes)) = last.last_frame() {
         file.write_at(offset, bytes)?;
     }
-    if let Some(offset) = last.torn() {
+    if let Some(offset) = last.torn_frame_offset() {
         file.write_at(offset, &[0; BLOCK])?;
     }
     file.sync()?;
@@ -168,7 +168,7 @@ impl SegmentReplay {
         Self { replay: None, sealed_segments: VecDeque::new(), before: None, pending: None }
     }
 
-    fn segment(&mut self, scan: &SegmentScan) -> Result<(), OpenError> {
+    fn replay_segment(&mut self, scan: &SegmentScan) -> Result<(), OpenError> {
         if let Some((file, offset, expected)) = self.before.take()
             && scan.sequence != expected
         {
@@ -189,7 +189,7 @@ impl SegmentReplay {
                 self.pending = Some(TornTail { file, offset });
             }
             replay
-                .frame(position.kind, scan.body(position))
+                .apply_frame(position.kind, scan.body(position))
                 .map_err(|why| damaged(position.offset, why))?;
             if !replay.is_pending() {
                 self.pending = None;

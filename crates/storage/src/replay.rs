@@ -9,7 +9,7 @@ use crate::segment_header::SegmentHeader;
 use crate::wal::COMMIT_SIZE_MAX;
 
 /// The state after all frames were replayed.
-pub(crate) struct Replayed {
+pub(crate) struct ReplayedState {
     pub(crate) promise: Ballot,
     pub(crate) begin: LogId,
     pub(crate) entries: Vec<Entry>,
@@ -63,12 +63,12 @@ impl Replay {
     }
 
     /// Applies the next frame.
-    pub(crate) fn frame(&mut self, kind: Kind, body: &[u8]) -> Result<(), &'static str> {
+    pub(crate) fn apply_frame(&mut self, kind: Kind, body: &[u8]) -> Result<(), &'static str> {
         let Kind::Records { first, last } = kind else { return Ok(()) };
         if first && last {
             // An earlier incomplete commit was never acknowledged, so drop it.
             self.pending = None;
-            return self.records(body);
+            return self.apply_records(body);
         }
         let mut pending = match (first, self.pending.take()) {
             (true, _) => Vec::new(),
@@ -80,26 +80,26 @@ impl Replay {
         }
         pending.extend_from_slice(body);
         if last {
-            return self.records(&pending);
+            return self.apply_records(&pending);
         }
         self.pending = Some(pending);
         Ok(())
     }
 
     /// Returns the final state. Fails if entries are missing.
-    pub(crate) fn finish(self) -> Result<Replayed, &'static str> {
+    pub(crate) fn finish(self) -> Result<ReplayedState, &'static str> {
         if self.first > self.begin.index.next() {
             return Err("required entries are missing from all segments");
         }
         let Self { promise, begin, entries, acceptances, .. } = self;
-        Ok(Replayed { promise, begin, entries, acceptances })
+        Ok(ReplayedState { promise, begin, entries, acceptances })
     }
 
     fn last(&self) -> Index {
         self.first.previous().plus(self.entries.len() as u64)
     }
 
-    fn records(&mut self, bytes: &[u8]) -> Result<(), &'static str> {
+    fn apply_records(&mut self, bytes: &[u8]) -> Result<(), &'static str> {
         let mut reader = Reader::new(bytes);
         while reader.remaining() > 0 {
             match Record::decode(&mut reader).map_err(|_| "a record is malformed")? {
@@ -111,7 +111,7 @@ impl Replay {
                 Record::Accept(acceptance) => self.accept(acceptance)?,
                 Record::Begin(id) => {
                     let kept = reader.bool().map_err(|_| "a record is malformed")?;
-                    self.begin_after(id, kept)?;
+                    self.advance_log_start(id, kept)?;
                 }
             }
         }
@@ -153,7 +153,7 @@ impl Replay {
         Ok(())
     }
 
-    fn begin_after(&mut self, id: LogId, kept: bool) -> Result<(), &'static str> {
+    fn advance_log_start(&mut self, id: LogId, kept: bool) -> Result<(), &'static str> {
         if id.index < self.begin.index {
             return Err("the start of the log moves backwards");
         }
@@ -168,7 +168,7 @@ impl Replay {
             self.entries.drain(..usize::try_from(gone).map_err(|_| "an index is too large")?);
             self.first = id.index.next();
         }
-        self.acceptances.begin_after(id.index);
+        self.acceptances.compact_to(id.index);
         self.begin = id;
         Ok(())
     }
@@ -235,7 +235,7 @@ mod tests {
         for (what, records, expected) in cases {
             let mut replay = replay();
             for record in records {
-                assert_eq!(replay.frame(WHOLE, &record), Ok(()), "{what}");
+                assert_eq!(replay.apply_frame(WHOLE, &record), Ok(()), "{what}");
             }
             let count = replay.finish().ok().map(|replayed| replayed.entries.len());
             assert_eq!(count, expected, "{what}");
@@ -261,7 +261,7 @@ mod tests {
             ("a begin cut short", WHOLE, begin(20, true)[..25].to_vec()),
         ];
         for (what, kind, record) in cases {
-            assert!(replay().frame(kind, &record).is_err(), "{what}");
+            assert!(replay().apply_frame(kind, &record).is_err(), "{what}");
         }
     }
 }

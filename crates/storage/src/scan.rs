@@ -35,12 +35,12 @@ pub(crate) struct FramePosition {
 impl SegmentScan {
     /// Reads a whole segment and validates its header.
     pub(crate) fn read<D: Disk>(disk: &D, number: SegmentNumber) -> Result<Self, OpenError> {
-        let name = number.file();
+        let name = number.file_name();
         let file = disk.open(&name)?;
-        let damaged = |why| OpenError::Damaged { file: number.file(), offset: 0, why };
+        let damaged = |why| OpenError::Damaged { file: number.file_name(), offset: 0, why };
         let mut block = vec![0; BLOCK];
         let length = file.read_at(0, &mut block)?;
-        let frame = frame::open(&block[..length])
+        let frame = frame::parse(&block[..length])
             .ok_or_else(|| damaged("the segment header is truncated or has a wrong checksum"))?;
         if frame.kind != Kind::SegmentHeader {
             return Err(damaged("the first frame is not a segment header"));
@@ -48,7 +48,7 @@ impl SegmentScan {
         let header = SegmentHeader::decode(frame.body).map_err(|fault| match fault {
             SegmentHeaderError::Version(found) if found > FORMAT_VERSION => {
                 let supported = FORMAT_VERSION;
-                OpenError::NewerFormat { file: number.file(), found, supported }
+                OpenError::NewerFormat { file: number.file_name(), found, supported }
             }
             SegmentHeaderError::Version(_) | SegmentHeaderError::Malformed => {
                 damaged("the segment header is malformed")
@@ -87,7 +87,7 @@ impl SegmentScan {
     }
 
     /// Returns the offset of a partially written frame after the last valid one, if there is one.
-    pub(crate) fn torn(&self) -> Option<u64> {
+    pub(crate) fn torn_frame_offset(&self) -> Option<u64> {
         let salt = frame::salt_of(&self.bytes[self.end..]);
         (salt == Some(self.salt)).then_some(self.end as u64)
     }
@@ -95,13 +95,13 @@ impl SegmentScan {
     /// Fails if any later frame of this segment, even a partial one, follows the first invalid
     /// frame. A frame is written only after the previous one was synced, so the invalid frame was
     /// once durable.
-    pub(crate) fn check_nothing_follows(&self) -> Result<(), OpenError> {
+    pub(crate) fn check_no_frame_after_end(&self) -> Result<(), OpenError> {
         if planted(Bug::CutsDamage) {
             return Ok(());
         }
         for offset in (self.end..self.bytes.len()).step_by(BLOCK) {
             let rest = &self.bytes[offset..];
-            let is_frame = offset > self.end || frame::open(rest).is_some();
+            let is_frame = offset > self.end || frame::parse(rest).is_some();
             if is_frame && frame::salt_of(rest) == Some(self.salt) {
                 return Err(OpenError::Damaged {
                     file: self.file.clone(),
@@ -114,7 +114,7 @@ impl SegmentScan {
     }
 
     fn find_frames(&mut self) {
-        while let Some(frame) = frame::open(&self.bytes[self.end..]) {
+        while let Some(frame) = frame::parse(&self.bytes[self.end..]) {
             let is_next = frame.salt == self.salt && frame.sequence == self.next_sequence();
             if !is_next || frame.kind == Kind::SegmentHeader {
                 break;

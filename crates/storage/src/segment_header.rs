@@ -19,7 +19,7 @@ impl SegmentNumber {
     }
 
     /// Returns the segment's file name.
-    pub(crate) fn file(self) -> String {
+    pub(crate) fn file_name(self) -> String {
         format!("log-{:016x}", self.0)
     }
 
@@ -111,7 +111,7 @@ mod tests {
     #[test]
     fn only_exact_segment_names_are_parsed() {
         assert_eq!(SegmentNumber::from_file_name("log-00000000000000ff"), Some(SegmentNumber(255)));
-        assert_eq!(SegmentNumber(255).file(), "log-00000000000000ff");
+        assert_eq!(SegmentNumber(255).file_name(), "log-00000000000000ff");
         for name in ["log-ff", "log-00000000000000FF", "log-+0000000000000ff", "spare-1", "lock"] {
             assert_eq!(SegmentNumber::from_file_name(name), None, "{name}");
         }

@@ -10,7 +10,7 @@ use althing_core::{
 use crate::SnapshotError;
 use crate::planted::{Bug, planted};
 use crate::segment_header::parse_hex_suffix;
-use crate::transfer::Receiving;
+use crate::transfer::IncomingSnapshot;
 
 /// Maximum content of one block, in bytes.
 pub(crate) const BLOCK_SIZE: usize = 64 << 10;
@@ -28,13 +28,13 @@ const HEADER_START_SIZE: usize = 40;
 const CONFIGURATION_SIZE_MAX: usize = 512 << 10;
 const BLOCK_HEADER_SIZE: usize = 8;
 const TRAILER_SIZE: usize = 24;
-const PARTIAL: &str = "partial-";
+const PARTIAL_FILE_PREFIX: &str = "partial-";
 
 /// A node's snapshot files. The store shares only the disk with the log, so it can run on another
 /// thread.
 pub struct SnapshotStore<D: Disk> {
     pub(crate) disk: D,
-    pub(crate) receiving: Option<Receiving<D::File>>,
+    pub(crate) receiving: Option<IncomingSnapshot<D::File>>,
 }
 
 impl<D: Disk + Clone> SnapshotStore<D> {
@@ -64,7 +64,7 @@ impl<D: Disk + Clone> SnapshotStore<D> {
         id: LogId,
         configuration: &Configuration,
     ) -> Result<SnapshotWriter<D>, SnapshotError> {
-        let name = format!("{PARTIAL}written-{}", snapshot_file_name(id));
+        let name = format!("{PARTIAL_FILE_PREFIX}written-{}", snapshot_file_name(id));
         let file = self.disk.create(&name, 0)?;
         let header = header(id, configuration);
         let mut buffer = Vec::with_capacity(BLOCK_HEADER_SIZE + BLOCK_SIZE);
@@ -92,7 +92,7 @@ impl<D: Disk + Clone> SnapshotStore<D> {
     /// The snapshot does not exist, its header is damaged, or the disk failed.
     pub fn read(&self, id: LogId) -> Result<SnapshotReader<D::File>, SnapshotError> {
         let name = snapshot_file_name(id);
-        SnapshotReader::open(self.find(id)?, name, id)
+        SnapshotReader::open(self.open_file(id)?, name, id)
     }
 
     /// Returns the configuration stored in the snapshot `id`. `None` for format version 1, which
@@ -128,7 +128,7 @@ impl<D: Disk + Clone> SnapshotStore<D> {
     }
 
     /// Opens the file of the snapshot `id`.
-    pub(crate) fn find(&self, id: LogId) -> Result<D::File, SnapshotError> {
+    pub(crate) fn open_file(&self, id: LogId) -> Result<D::File, SnapshotError> {
         self.disk.open(&snapshot_file_name(id)).map_err(|error| match error.kind {
             DiskErrorKind::NotFound => SnapshotError::Missing(id),
             _ => error.into(),
@@ -208,7 +208,7 @@ impl<D: Disk> SnapshotWriter<D> {
             if planted(Bug::SkipsNameSync) {
                 return Ok(());
             }
-            writer.disk.sync_names()
+            writer.disk.sync_directory()
         })
     }
 
@@ -366,12 +366,12 @@ pub(crate) fn parse_snapshot_file_name(name: &str) -> Option<LogId> {
 }
 
 pub(crate) fn is_partial(name: &str) -> bool {
-    name.starts_with(PARTIAL)
+    name.starts_with(PARTIAL_FILE_PREFIX)
 }
 
 /// Returns the temporary file name for a snapshot being received.
 pub(crate) fn receiving_file_name(id: LogId) -> String {
-    format!("{PARTIAL}received-{}", snapshot_file_name(id))
+    format!("{PARTIAL_FILE_PREFIX}received-{}", snapshot_file_name(id))
 }
 
 fn header(id: LogId, configuration: &Configuration) -> Vec<u8> {

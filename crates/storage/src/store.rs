@@ -11,14 +11,14 @@ use crate::RealDisk;
 use crate::frame::BLOCK;
 use crate::identity::{self, IdentityFile, InitStage};
 use crate::planted::{Bug, planted};
-use crate::preallocated::Spare;
+use crate::preallocated::SpareSegment;
 use crate::recovery::recover;
 #[cfg(feature = "real-disk")]
 use crate::restored_from;
 use crate::scan::SEGMENT_SIZE_MAX;
 use crate::segment_header::SegmentNumber;
 use crate::snapshot::{is_partial, parse_snapshot_file_name, snapshot_file_name};
-use crate::{Identity, OpenError, Recovered, SnapshotStore, Wal, WalError};
+use crate::{Identity, OpenError, RecoveredLog, SnapshotStore, Wal, WalWriteError};
 
 /// The file sizes of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -47,13 +47,13 @@ impl Default for Options {
 pub struct Store;
 
 /// An open store.
-pub struct Opened<D: Disk> {
+pub struct OpenedStore<D: Disk> {
     /// The log, for the thread that writes it.
     pub wal: Wal<D>,
     /// The snapshots, for any other thread.
     pub snapshots: SnapshotStore<D>,
     /// The state recovered from the log.
-    pub recovered: Recovered,
+    pub recovered: RecoveredLog,
     /// The newest snapshot. `recovered` contains the entries after it, and possibly some before it.
     pub snapshot: Option<LogId>,
     /// The owner of the data folder.
@@ -62,9 +62,9 @@ pub struct Opened<D: Disk> {
     pub is_new: bool,
 }
 
-impl<D: Disk> fmt::Debug for Opened<D> {
+impl<D: Disk> fmt::Debug for OpenedStore<D> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Opened")
+        f.debug_struct("OpenedStore")
             .field("wal", &self.wal)
             .field("snapshot", &self.snapshot)
             .field("identity", &self.identity)
@@ -100,7 +100,7 @@ impl Store {
         identity: Identity,
         options: Options,
         seed: u64,
-    ) -> Result<Opened<D>, OpenError> {
+    ) -> Result<OpenedStore<D>, OpenError> {
         for size in [options.segment_size, options.first_segment_size] {
             let is_possible = (2 * BLOCK as u64..=SEGMENT_SIZE_MAX).contains(&size);
             assert!(
@@ -108,25 +108,25 @@ impl Store {
                 "invalid segment size: {size} bytes"
             );
         }
-        let stage = claim(&disk, &identity)?;
+        let stage = check_or_write_identity(&disk, &identity)?;
         let snapshots = SnapshotStore::open(disk.clone())?;
         let (mut wal, mut recovered) = match stage {
             InitStage::Claimed => {
                 let wal = Wal::create(disk.clone(), options, seed)?;
                 identity::save(&disk, &identity, InitStage::Initialized)?;
-                (wal, Recovered::default())
+                (wal, RecoveredLog::default())
             }
             InitStage::Initialized => {
                 // A previous process may have crashed before it synced the directory.
-                disk.sync_names()?;
+                disk.sync_directory()?;
                 let recovery = recover(&disk)?;
                 Wal::resume(disk.clone(), options, seed, recovery)?
             }
         };
-        let snapshot = newest(&disk)?;
-        reconcile(&mut wal, &mut recovered, snapshot)?;
+        let snapshot = newest_snapshot(&disk)?;
+        reconcile_with_snapshot(&mut wal, &mut recovered, snapshot)?;
         let is_new = stage == InitStage::Claimed;
-        Ok(Opened { wal, snapshots, recovered, snapshot, identity, is_new })
+        Ok(OpenedStore { wal, snapshots, recovered, snapshot, identity, is_new })
     }
 }
 
@@ -150,7 +150,7 @@ impl Store {
             for name in names {
                 from.move_to(&name, to)?;
             }
-            to.sync_names()?;
+            to.sync_directory()?;
         }
         Ok(())
     }
@@ -159,15 +159,15 @@ impl Store {
 /// Returns whether `name` is a segment, a spare or a snapshot.
 fn is_data_file(name: &str) -> bool {
     SegmentNumber::from_file_name(name).is_some()
-        || Spare::number(name).is_some()
+        || SpareSegment::number(name).is_some()
         || parse_snapshot_file_name(name).is_some()
         || is_partial(name)
 }
 
 /// Checks the folder's identity, or writes it if the folder is new.
-fn claim<D: Disk>(disk: &D, identity: &Identity) -> Result<InitStage, OpenError> {
+fn check_or_write_identity<D: Disk>(disk: &D, identity: &Identity) -> Result<InitStage, OpenError> {
     if let Some(IdentityFile { identity: found, stage, is_old }) = identity::load(disk)? {
-        identity::check(found, identity)?;
+        identity::check_matches(found, identity)?;
         if is_old {
             identity::save(disk, identity, stage)?;
         }
@@ -180,7 +180,7 @@ fn claim<D: Disk>(disk: &D, identity: &Identity) -> Result<InitStage, OpenError>
     Ok(InitStage::Claimed)
 }
 
-fn newest<D: Disk>(disk: &D) -> Result<Option<LogId>, OpenError> {
+fn newest_snapshot<D: Disk>(disk: &D) -> Result<Option<LogId>, OpenError> {
     let ids = disk.list()?;
     Ok(ids
         .iter()
@@ -192,9 +192,9 @@ fn newest<D: Disk>(disk: &D) -> Result<Option<LogId>, OpenError> {
 ///
 /// A received snapshot becomes durable before the log records it. After a crash in between, the log
 /// conflicts with the snapshot or ends before it.
-fn reconcile<D: Disk>(
+fn reconcile_with_snapshot<D: Disk>(
     wal: &mut Wal<D>,
-    recovered: &mut Recovered,
+    recovered: &mut RecoveredLog,
     snapshot: Option<LogId>,
 ) -> Result<(), OpenError> {
     let begin = recovered.begin;
@@ -211,8 +211,8 @@ fn reconcile<D: Disk>(
         return Ok(());
     }
     wal.commit(&[Record::Begin(id)]).map_err(|error| match error {
-        WalError::Disk(error) => OpenError::Disk(error),
-        WalError::Poisoned => unreachable!("the log was just opened"),
+        WalWriteError::Disk(error) => OpenError::Disk(error),
+        WalWriteError::Poisoned => unreachable!("the log was just opened"),
     })?;
     recovered.begin = id;
     recovered.entries.clear();

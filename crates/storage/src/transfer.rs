@@ -34,7 +34,7 @@ pub enum ReceiveOutcome {
 
 /// A snapshot that is being received.
 #[derive(Debug)]
-pub(crate) struct Receiving<F> {
+pub(crate) struct IncomingSnapshot<F> {
     id: LogId,
     file: F,
     offset: u64,
@@ -52,7 +52,7 @@ impl<D: Disk + Clone> SnapshotStore<D> {
         offset: u64,
         size_max: usize,
     ) -> Result<Chunk, SnapshotError> {
-        let file = self.find(id)?;
+        let file = self.open_file(id)?;
         let left = file.length()?.saturating_sub(offset);
         let mut bytes = vec![0; usize::try_from(left).map_or(size_max, |left| left.min(size_max))];
         let read = file.read_at(offset, &mut bytes)?;
@@ -66,7 +66,7 @@ impl<D: Disk + Clone> SnapshotStore<D> {
     /// As [`Self::read`].
     pub fn read_header_only(&self, id: LogId) -> Result<Chunk, SnapshotError> {
         self.read(id)?;
-        let mut bytes = read_header(&self.find(id)?)?;
+        let mut bytes = read_header(&self.open_file(id)?)?;
         let seed = crc32c::crc32c(&bytes);
         bytes.extend_from_slice(&trailer(seed, 0, 0));
         Ok(Chunk { bytes, last: true })
@@ -86,9 +86,9 @@ impl<D: Disk + Clone> SnapshotStore<D> {
         last: bool,
     ) -> Result<ReceiveOutcome, SnapshotError> {
         if offset == 0 {
-            self.abandon()?;
+            self.abort_receive()?;
             let file = self.disk.create(&receiving_file_name(id), 0)?;
-            self.receiving = Some(Receiving { id, file, offset: 0, synced: 0 });
+            self.receiving = Some(IncomingSnapshot { id, file, offset: 0, synced: 0 });
         }
         let Some(receiving) = self.receiving.as_mut().filter(|receiving| receiving.id == id) else {
             return Ok(ReceiveOutcome::OutOfOrder { expected: 0 });
@@ -96,20 +96,20 @@ impl<D: Disk + Clone> SnapshotStore<D> {
         if receiving.offset != offset {
             return Ok(ReceiveOutcome::OutOfOrder { expected: receiving.offset });
         }
-        let taken = match receiving.take(bytes, last) {
+        let taken = match receiving.write_chunk(bytes, last) {
             Ok(()) if !last => return Ok(ReceiveOutcome::Accepted { next: receiving.offset }),
-            Ok(()) => self.complete(id).map(|()| ReceiveOutcome::Complete),
+            Ok(()) => self.verify_and_rename(id).map(|()| ReceiveOutcome::Complete),
             Err(error) => Err(error.into()),
         };
         if taken.is_err() {
             // Report the first error. A leftover file is removed when the store is next opened.
-            let _ = self.abandon();
+            let _ = self.abort_receive();
         }
         taken
     }
 
     /// Aborts the transfer in progress, if any, and removes its file.
-    fn abandon(&mut self) -> Result<(), DiskError> {
+    fn abort_receive(&mut self) -> Result<(), DiskError> {
         match self.receiving.take() {
             Some(receiving) => self.disk.remove(&receiving_file_name(receiving.id)),
             None => Ok(()),
@@ -117,9 +117,9 @@ impl<D: Disk + Clone> SnapshotStore<D> {
     }
 
     /// Verifies the received file and renames it to its final name.
-    fn complete(&mut self, id: LogId) -> Result<(), SnapshotError> {
+    fn verify_and_rename(&mut self, id: LogId) -> Result<(), SnapshotError> {
         let name = receiving_file_name(id);
-        check(self.disk.open(&name)?, id).map_err(|error| match error {
+        verify_snapshot_file(self.disk.open(&name)?, id).map_err(|error| match error {
             SnapshotError::Damaged { offset, why, .. } => SnapshotError::Rejected { offset, why },
             error => error,
         })?;
@@ -128,13 +128,13 @@ impl<D: Disk + Clone> SnapshotStore<D> {
         if planted(Bug::SkipsReceivedNameSync) {
             return Ok(());
         }
-        self.disk.sync_names()?;
+        self.disk.sync_directory()?;
         Ok(())
     }
 }
 
-impl<F: DiskFile> Receiving<F> {
-    fn take(&mut self, bytes: &[u8], last: bool) -> Result<(), DiskError> {
+impl<F: DiskFile> IncomingSnapshot<F> {
+    fn write_chunk(&mut self, bytes: &[u8], last: bool) -> Result<(), DiskError> {
         self.file.write_at(self.offset, bytes)?;
         self.offset += bytes.len() as u64;
         if last || self.offset - self.synced >= SYNC_EVERY {
@@ -146,7 +146,7 @@ impl<F: DiskFile> Receiving<F> {
 }
 
 /// Verifies a snapshot by reading it to the end.
-fn check<F: DiskFile>(file: F, id: LogId) -> Result<(), SnapshotError> {
+fn verify_snapshot_file<F: DiskFile>(file: F, id: LogId) -> Result<(), SnapshotError> {
     if planted(Bug::AcceptsAnySnapshot) {
         return Ok(());
     }

@@ -9,10 +9,10 @@ use althing_core::{Ballot, Disk, DiskError, DiskFile, Index, LogId, Record};
 use crate::frame::{self, BLOCK, FRAME_SIZE_MAX, HEADER_SIZE, Kind};
 use crate::log_index::LogIndex;
 use crate::planted::{Bug, planted};
-use crate::preallocated::{Spare, SpareMaker, write_zeros};
-use crate::recovery::{Recovered, Recovery, SegmentInfo};
+use crate::preallocated::{SpareSegment, SpareSegmentMaker, write_zeros};
+use crate::recovery::{RecoveredLog, SegmentInfo, WalResumeState};
 use crate::segment_header::{SegmentHeader, SegmentNumber};
-use crate::{Options, WalError};
+use crate::{Options, WalWriteError};
 
 /// Maximum encoded size of one commit's records, in bytes.
 pub const COMMIT_SIZE_MAX: usize = 1 << 30;
@@ -39,7 +39,7 @@ pub struct Wal<D: Disk> {
     offset: u64,
     /// The sequence number of the next frame.
     sequence: u64,
-    spares: Vec<Spare>,
+    spares: Vec<SpareSegment>,
     next_spare: u64,
     /// The log's metadata, including the commit in progress.
     log_index: LogIndex,
@@ -76,21 +76,21 @@ impl<D: Disk> Wal<D> {
     /// # Panics
     /// A record is inconsistent with earlier ones (a gap, a lower promise), or the records exceed
     /// [`COMMIT_SIZE_MAX`] bytes. Both are bugs in the caller.
-    pub fn commit(&mut self, records: &[Record]) -> Result<(), WalError> {
+    pub fn commit(&mut self, records: &[Record]) -> Result<(), WalWriteError> {
         if records.is_empty() && !self.is_poisoned {
             return Ok(());
         }
         self.poison_on_error(|wal| {
             frame::start(&mut wal.buffer);
             for record in records {
-                let kept = wal.log_index.record(record);
+                let kept = wal.log_index.apply(record);
                 let mut writer = Writer(&mut wal.buffer);
                 record.encode(&mut writer);
                 if matches!(record, Record::Begin(_)) {
                     writer.bool(kept);
                 }
             }
-            wal.write_body()?;
+            wal.write_buffered_records()?;
             for record in records {
                 let max_index = match record {
                     Record::Append(entries) => entries.last().map(|entry| entry.id.index),
@@ -113,7 +113,7 @@ impl<D: Disk> Wal<D> {
     ///
     /// # Panics
     /// No `Begin` record at or after `id` was committed, so the entries are still needed.
-    pub fn purge_before(&mut self, id: LogId) -> Result<(), WalError> {
+    pub fn purge_before(&mut self, id: LogId) -> Result<(), WalWriteError> {
         let begin = self.header_state.begin;
         assert!(id.index <= begin.index, "a purge up to {id} of a log that begins at {begin}");
         self.poison_on_error(|wal| {
@@ -138,7 +138,7 @@ impl<D: Disk> Wal<D> {
     ///
     /// # Errors
     /// As [`Self::commit`]. Earlier commits remain durable.
-    pub fn close(mut self) -> Result<(), WalError> {
+    pub fn close(mut self) -> Result<(), WalWriteError> {
         self.poison_on_error(|wal| wal.write_control_frame(Kind::Mark, &[]))
     }
 
@@ -148,20 +148,20 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Returns a task that creates a spare. Run it on another thread, one at a time.
-    pub fn spare_maker(&mut self) -> SpareMaker<D>
+    pub fn spare_maker(&mut self) -> SpareSegmentMaker<D>
     where
         D: Clone,
     {
-        let name = Spare::name(self.next_spare);
+        let name = SpareSegment::name(self.next_spare);
         self.next_spare += 1;
-        SpareMaker { disk: self.disk.clone(), name, size: self.options.segment_size }
+        SpareSegmentMaker { disk: self.disk.clone(), name, size: self.options.segment_size }
     }
 
-    /// Adds a spare from this log's [`SpareMaker`], or deletes it if there are enough.
+    /// Adds a spare from this log's [`SpareSegmentMaker`], or deletes it if there are enough.
     ///
     /// # Errors
     /// Deleting the surplus spare failed, or an earlier call failed.
-    pub fn offer_spare(&mut self, spare: Spare) -> Result<(), WalError> {
+    pub fn offer_spare(&mut self, spare: SpareSegment) -> Result<(), WalWriteError> {
         self.poison_on_error(|wal| {
             if wal.spares.len() < SPARES_MAX {
                 wal.spares.push(spare);
@@ -174,7 +174,9 @@ impl<D: Disk> Wal<D> {
     /// Creates an empty log, and removes any existing segments and spares.
     pub(crate) fn create(disk: D, options: Options, seed: u64) -> Result<Self, DiskError> {
         for name in disk.list()? {
-            if SegmentNumber::from_file_name(&name).is_some() || Spare::number(&name).is_some() {
+            if SegmentNumber::from_file_name(&name).is_some()
+                || SpareSegment::number(&name).is_some()
+            {
                 disk.remove(&name)?;
             }
         }
@@ -182,7 +184,7 @@ impl<D: Disk> Wal<D> {
         let size = options.first_segment_size.min(options.segment_size);
         let log_index = LogIndex::new(Ballot::ZERO, LogId::ZERO, &[]);
         let header_state = HeaderState::of(&log_index);
-        let spare = Spare { name: Spare::name(0) };
+        let spare = SpareSegment { name: SpareSegment::name(0) };
         write_zeros(&mut disk.create(&spare.name, size)?, size)?;
         let mut frame = Vec::new();
         let header = header_state.header(number, size, number);
@@ -217,9 +219,9 @@ impl<D: Disk> Wal<D> {
         disk: D,
         options: Options,
         seed: u64,
-        recovery: Recovery<D::File>,
-    ) -> Result<(Self, Recovered), DiskError> {
-        let Recovery {
+        recovery: WalResumeState<D::File>,
+    ) -> Result<(Self, RecoveredLog), DiskError> {
+        let WalResumeState {
             recovered,
             sealed_segments,
             current,
@@ -250,9 +252,9 @@ impl<D: Disk> Wal<D> {
             frame: Vec::new(),
             is_poisoned: false,
         };
-        wal.find_spares()?;
+        wal.adopt_or_remove_spares()?;
         for number in purged_files {
-            let size = wal.disk.open(&number.file())?.length()?;
+            let size = wal.disk.open(&number.file_name())?.length()?;
             wal.recycle(number, size)?;
         }
         if needs_mark {
@@ -269,9 +271,9 @@ impl<D: Disk> Wal<D> {
     fn poison_on_error(
         &mut self,
         act: impl FnOnce(&mut Self) -> Result<(), DiskError>,
-    ) -> Result<(), WalError> {
+    ) -> Result<(), WalWriteError> {
         if self.is_poisoned {
-            return Err(WalError::Poisoned);
+            return Err(WalWriteError::Poisoned);
         }
         // Set the flag first, so that a panic also poisons the log.
         self.is_poisoned = true;
@@ -281,7 +283,7 @@ impl<D: Disk> Wal<D> {
     }
 
     /// Writes the buffered records, in as many frames as needed.
-    fn write_body(&mut self) -> Result<(), DiskError> {
+    fn write_buffered_records(&mut self) -> Result<(), DiskError> {
         let body_size = self.buffer.len() - HEADER_SIZE;
         assert!(body_size <= COMMIT_SIZE_MAX, "a commit of {body_size} bytes is too large");
         if frame::frame_size(body_size) as u64 > self.free_bytes() {
@@ -359,7 +361,7 @@ impl<D: Disk> Wal<D> {
             None => {
                 // No spare is ready. Skip the zero fill: it would delay this commit more than it
                 // would speed up later ones.
-                let spare = Spare { name: Spare::name(self.next_spare) };
+                let spare = SpareSegment { name: SpareSegment::name(self.next_spare) };
                 self.next_spare += 1;
                 self.disk.create(&spare.name, size)?;
                 spare
@@ -399,25 +401,25 @@ impl<D: Disk> Wal<D> {
     /// Turns a purged segment into a spare, or removes it.
     fn recycle(&mut self, number: SegmentNumber, size: u64) -> Result<(), DiskError> {
         if self.spares.len() >= SPARES_MAX || size != self.options.segment_size {
-            return self.disk.remove(&number.file());
+            return self.disk.remove(&number.file_name());
         }
-        let spare = Spare { name: Spare::name(self.next_spare) };
+        let spare = SpareSegment { name: SpareSegment::name(self.next_spare) };
         self.next_spare += 1;
-        self.disk.rename(&number.file(), &spare.name)?;
+        self.disk.rename(&number.file_name(), &spare.name)?;
         self.spares.push(spare);
         Ok(())
     }
 
     /// Keeps the usable spares of an earlier run and removes the others.
-    fn find_spares(&mut self) -> Result<(), DiskError> {
+    fn adopt_or_remove_spares(&mut self) -> Result<(), DiskError> {
         for name in self.disk.list()? {
-            let Some(number) = Spare::number(&name) else { continue };
+            let Some(number) = SpareSegment::number(&name) else { continue };
             self.next_spare = self.next_spare.max(number.saturating_add(1));
             let mut file = self.disk.open(&name)?;
             if file.length()? == self.options.segment_size && self.spares.len() < SPARES_MAX {
                 // The earlier run may have crashed before the file's length was durable.
                 file.sync()?;
-                self.spares.push(Spare { name });
+                self.spares.push(SpareSegment { name });
             } else {
                 self.disk.remove(&name)?;
             }
@@ -460,7 +462,7 @@ fn frame_size_limit(free_bytes: u64) -> usize {
 /// other write. So every segment file has a header.
 fn activate_segment<D: Disk>(
     disk: &D,
-    spare: &Spare,
+    spare: &SpareSegment,
     header: &SegmentHeader,
     salt: u64,
     sequence: u64,
@@ -472,8 +474,8 @@ fn activate_segment<D: Disk>(
     let mut file = disk.open(&spare.name)?;
     file.write_at(0, buffer)?;
     file.sync()?;
-    let name = header.number.file();
+    let name = header.number.file_name();
     disk.rename(&spare.name, &name)?;
-    disk.sync_names()?;
+    disk.sync_directory()?;
     disk.open(&name)
 }

@@ -4,7 +4,7 @@ mod common;
 
 use althing_core::codec::Writer;
 use althing_core::{Acceptance, Ballot, Index, LogId, Random, Record};
-use althing_storage::{OpenError, Opened, ReceiveOutcome, SnapshotStore, WalError};
+use althing_storage::{OpenError, OpenedStore, ReceiveOutcome, SnapshotStore, WalWriteError};
 use common::{Fault, MemoryDisk, Model, Survival, entries, id, members, open};
 
 /// One operation of a replica on its store.
@@ -85,7 +85,11 @@ fn snapshot_bytes(from: &SnapshotStore<MemoryDisk>, id: LogId) -> Vec<u8> {
 
 /// Runs the steps until the end or a disk fault. Leaves in `states` all states that recovery may
 /// find: the last acknowledged one, and those that an interrupted step may have reached.
-fn run(store: &mut Opened<MemoryDisk>, steps: &[Step], states: &mut Vec<Model>) -> Result<(), ()> {
+fn run(
+    store: &mut OpenedStore<MemoryDisk>,
+    steps: &[Step],
+    states: &mut Vec<Model>,
+) -> Result<(), ()> {
     let peer = open(&MemoryDisk::default(), 1).expect("a new disk").snapshots;
     for step in steps {
         let now = states.last().expect("states is never empty").clone();
@@ -125,7 +129,7 @@ fn run(store: &mut Opened<MemoryDisk>, steps: &[Step], states: &mut Vec<Model>) 
     Ok(())
 }
 
-fn compact_log(store: &mut Opened<MemoryDisk>, id: LogId) -> Result<(), ()> {
+fn compact_log(store: &mut OpenedStore<MemoryDisk>, id: LogId) -> Result<(), ()> {
     store.wal.commit(&[Record::Begin(id)]).map_err(|_| ())?;
     store.wal.purge_before(id).map_err(|_| ())?;
     store.snapshots.remove_older_than(id).map_err(|_| ())
@@ -241,7 +245,7 @@ fn a_frame_whose_sync_failed_is_durable_once_it_was_recovered() {
     let mut opened = open(&disk, 1).expect("a new disk");
     disk.inject(1, Fault::Failure);
     let records = [Record::Append(entries(1, 1, 1, 100))];
-    assert!(matches!(opened.wal.commit(&records), Err(WalError::Disk(_))));
+    assert!(matches!(opened.wal.commit(&records), Err(WalWriteError::Disk(_))));
     // The restarted process finds the frame in the page cache.
     let disk = disk.restart(Survival::Process);
     let found = open(&disk, 2).expect("nothing is damaged").recovered;
@@ -291,11 +295,11 @@ fn after_an_error_nothing_is_committed() {
     let mut opened = open(&disk, 1).expect("a new disk");
     disk.inject(1, Fault::Failure);
     let records = [Record::Append(entries(1, 1, 1, 100))];
-    assert!(matches!(opened.wal.commit(&records), Err(WalError::Disk(_))));
+    assert!(matches!(opened.wal.commit(&records), Err(WalWriteError::Disk(_))));
     let calls = disk.calls();
-    assert_eq!(opened.wal.commit(&records), Err(WalError::Poisoned));
-    assert_eq!(opened.wal.commit(&[]), Err(WalError::Poisoned));
-    assert_eq!(opened.wal.purge_before(LogId::ZERO), Err(WalError::Poisoned));
+    assert_eq!(opened.wal.commit(&records), Err(WalWriteError::Poisoned));
+    assert_eq!(opened.wal.commit(&[]), Err(WalWriteError::Poisoned));
+    assert_eq!(opened.wal.purge_before(LogId::ZERO), Err(WalWriteError::Poisoned));
     assert!(!opened.wal.wants_spare());
     assert_eq!(disk.calls(), calls, "the disk was not touched again");
 }

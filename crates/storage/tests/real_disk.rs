@@ -10,7 +10,7 @@ use althing_core::{
     Ballot, ClusterId, Configuration, Disk, DiskErrorKind, DiskFile, Entry, Index, LogId, NodeId,
     Payload, Record,
 };
-use althing_storage::{Identity, OpenError, Opened, Options, PeerPositions, RealDisk, Store};
+use althing_storage::{Identity, OpenError, OpenedStore, Options, PeerPositions, RealDisk, Store};
 
 fn id(index: u64) -> LogId {
     LogId::new(Ballot::new(1, NodeId::new(1).expect("not zero")), Index(index))
@@ -21,7 +21,7 @@ fn append(index: u64, size: usize) -> Record {
     Record::Append(vec![Entry { id: id(index), payload }])
 }
 
-fn open(disk: &RealDisk, seed: u64) -> Opened<RealDisk> {
+fn open(disk: &RealDisk, seed: u64) -> OpenedStore<RealDisk> {
     let node = NodeId::new(1).expect("not zero");
     let identity = Identity { cluster: ClusterId(1), node, protocol: "raft".into() };
     let options = Options { segment_size: 64 << 10, first_segment_size: 16 << 10 };

@@ -343,9 +343,11 @@ impl Workflow {
     pub fn outcome(&self) -> Option<bool> {
         match self {
             Self::Saga { .. } => {
-                self.saga_machine().ending().map(|outcome| outcome == Outcome::Completed)
+                self.saga_machine().outcome().map(|outcome| outcome == Outcome::Completed)
             }
-            Self::Tcc { is_confirmed, .. } => is_confirmed.filter(|_| self.tcc_machine().is_over()),
+            Self::Tcc { is_confirmed, .. } => {
+                is_confirmed.filter(|_| self.tcc_machine().is_complete())
+            }
         }
     }
 
@@ -400,13 +402,13 @@ impl Workflow {
             answers.iter().copied().partition(|(operation, ..)| *operation == Operation::Do);
         let answer = |is_refused| if is_refused { Response::Refused } else { Response::Done };
         for (_, step, is_refused) in doing {
-            machine.answered(saga::Call::Do(step), answer(is_refused));
+            machine.record_response(saga::Call::Do(step), answer(is_refused));
         }
         if *is_cancelled {
             machine.cancel();
         }
         for (_, step, _) in undoing {
-            machine.answered(saga::Call::Undo(step), Response::Done);
+            machine.record_response(saga::Call::Undo(step), Response::Done);
         }
         machine
     }
@@ -424,7 +426,7 @@ impl Workflow {
                     Decision::Commit => tcc::Call::Confirm(*number),
                     Decision::Abort => tcc::Call::Cancel(*number),
                 };
-                machine.settled(call);
+                machine.record_ack(call);
             }
         }
         machine

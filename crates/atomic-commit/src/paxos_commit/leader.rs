@@ -51,7 +51,7 @@ impl Leader {
     }
 
     /// Starts phase 1(a) with a new ballot.
-    fn take_over(&mut self) -> Step<Self> {
+    fn start_phase_one(&mut self) -> Step<Self> {
         self.round += 1;
         self.promises = Some(BTreeMap::new());
         let inquire = Message::Inquire(Ballot::new(self.round, self.me));
@@ -81,7 +81,7 @@ impl Leader {
     }
 
     /// Returns the participant's vote if a majority accepted it under one ballot.
-    fn chosen(&self, participant: NodeId) -> Option<bool> {
+    fn chosen_vote(&self, participant: NodeId) -> Option<bool> {
         let accepted = self.accepted.get(&participant)?;
         accepted.values().find_map(|(ballot, is_yes)| {
             let holds = |node| {
@@ -91,7 +91,7 @@ impl Leader {
                     is_same_ballot && vote == is_yes
                 })
             };
-            self.acceptors.is_phase_two(&holds).then_some(*is_yes)
+            self.acceptors.is_phase_two_quorum(&holds).then_some(*is_yes)
         })
     }
 
@@ -101,7 +101,7 @@ impl Leader {
             let latest = accepted.entry(from).or_insert((ballot, *is_yes));
             *latest = (*latest).max((ballot, *is_yes));
         }
-        let chosen = || self.participants.iter().map(|node| self.chosen(*node));
+        let chosen = || self.participants.iter().map(|node| self.chosen_vote(*node));
         let mut is_commit = chosen().all(|vote| vote == Some(true));
         if planted(Bug::CommitsOnOne) {
             is_commit = chosen().any(|vote| vote == Some(true));
@@ -139,7 +139,8 @@ impl Party for Leader {
             Message::Promise(ballot, votes) if ballot == Ballot::new(self.round, self.me) => {
                 let Some(promises) = &mut self.promises else { return send(Vec::new()) };
                 promises.insert(from, votes);
-                let is_enough = self.acceptors.is_phase_one(&|node| promises.contains_key(&node));
+                let is_enough =
+                    self.acceptors.is_phase_one_quorum(&|node| promises.contains_key(&node));
                 if is_enough { self.propose() } else { send(Vec::new()) }
             }
             // The next attempt uses a higher round than the promised one.
@@ -156,7 +157,7 @@ impl Party for Leader {
     }
 
     fn time_out(&mut self) -> Step<Self> {
-        if self.decision.is_some() { send(Vec::new()) } else { self.take_over() }
+        if self.decision.is_some() { send(Vec::new()) } else { self.start_phase_one() }
     }
 
     fn decision(&self) -> Option<Decision> {

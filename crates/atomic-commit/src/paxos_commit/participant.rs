@@ -32,7 +32,7 @@ impl Participant {
 
     /// Returns the phase 2(a) messages of ballot 0. Only this participant uses that ballot, so
     /// phase 1 is unnecessary.
-    fn vote(&self, is_yes: bool) -> Vec<(NodeId, Message)> {
+    fn vote_messages(&self, is_yes: bool) -> Vec<(NodeId, Message)> {
         to_all(&self.acceptors, &Message::Accept(Ballot::ZERO, [(self.me, is_yes)].into()))
     }
 
@@ -40,10 +40,10 @@ impl Participant {
         match self.state {
             State::Working if self.can_commit => {
                 self.state = State::Prepared;
-                write(Record::Prepared, self.vote(true))
+                write(Record::Prepared, self.vote_messages(true))
             }
             State::Working | State::Decided(Decision::Abort) => self.abort(),
-            State::Prepared => send(self.vote(true)),
+            State::Prepared => send(self.vote_messages(true)),
             State::Decided(Decision::Commit) => send(Vec::new()),
         }
     }
@@ -51,7 +51,7 @@ impl Participant {
     /// Aborts unilaterally. This is safe because commit requires this participant's yes vote.
     fn abort(&mut self) -> Step<Self> {
         self.state = State::Decided(Decision::Abort);
-        write(Record::Decided(Decision::Abort), self.vote(false))
+        write(Record::Decided(Decision::Abort), self.vote_messages(false))
     }
 }
 
@@ -79,7 +79,7 @@ impl Party for Participant {
         match self.state {
             State::Working => self.abort(),
             State::Prepared => {
-                let mut messages = self.vote(true);
+                let mut messages = self.vote_messages(true);
                 messages.extend(to_all(&self.leaders, &Message::Ask));
                 send(messages)
             }

@@ -73,16 +73,16 @@ impl Site {
     }
 
     /// Starts the pre-commit or pre-abort round.
-    fn attempt(&mut self, decision: Decision) -> Step<Self> {
+    fn start_pre_decision_round(&mut self, decision: Decision) -> Step<Self> {
         if self.sites.nodes() == [self.me] {
             return self.decide(decision);
         }
-        self.prepare_for(self.durable.last_elected, decision);
+        self.enter_pre_decision(self.durable.last_elected, decision);
         self.coordinating = Some(CoordinatorPhase::Attempt(decision, [self.me].into()));
         write(self.durable, self.to_others(Message::Attempt(self.durable.last_elected, decision)))
     }
 
-    const fn prepare_for(&mut self, ballot: Ballot, decision: Decision) {
+    const fn enter_pre_decision(&mut self, ballot: Ballot, decision: Decision) {
         self.durable.state = match decision {
             Decision::Commit => State::PreCommitted,
             Decision::Abort => State::PreAborted,
@@ -98,10 +98,10 @@ impl Site {
         write(self.durable, self.to_others(Message::Inquire(self.durable.last_elected)))
     }
 
-    fn conclude(&mut self, reports: &BTreeMap<NodeId, SiteRecord>) -> Step<Self> {
+    fn run_termination(&mut self, reports: &BTreeMap<NodeId, SiteRecord>) -> Step<Self> {
         match self.termination.next_action(&self.sites, reports) {
             NextAction::Decided(decision) => self.decide(decision),
-            NextAction::Attempt(decision) => self.attempt(decision),
+            NextAction::Attempt(decision) => self.start_pre_decision_round(decision),
             NextAction::Blocked => self.take_over(),
         }
     }
@@ -117,12 +117,12 @@ impl Site {
         let is_all = self.sites.nodes().iter().all(|node| prepared.contains(node));
         let is_all = is_all || planted(Bug::PreCommitsEarly);
         if is_all {
-            return self.attempt(Decision::Commit);
+            return self.start_pre_decision_round(Decision::Commit);
         }
         send(Vec::new())
     }
 
-    fn count_ready(&mut self, from: NodeId, ballot: Ballot) -> Step<Self> {
+    fn on_attempt_ack(&mut self, from: NodeId, ballot: Ballot) -> Step<Self> {
         let Some(CoordinatorPhase::Attempt(decision, ready)) = &mut self.coordinating else {
             return send(Vec::new());
         };
@@ -130,7 +130,8 @@ impl Site {
             return send(Vec::new());
         }
         ready.insert(from);
-        let is_enough = self.termination.is_enough(&self.sites, &|node| ready.contains(&node));
+        let is_enough =
+            self.termination.has_enough_sites(&self.sites, &|node| ready.contains(&node));
         let is_enough = is_enough || planted(Bug::DecidesOnOne);
         let decision = *decision;
         if is_enough { self.decide(decision) } else { send(Vec::new()) }
@@ -194,13 +195,13 @@ impl Party for Site {
                     return send(Vec::new());
                 }
                 let reports = reports.clone();
-                self.conclude(&reports)
+                self.run_termination(&reports)
             }
             Message::Attempt(ballot, decision) if self.accept_coordinator(ballot) => {
-                self.prepare_for(ballot, decision);
+                self.enter_pre_decision(ballot, decision);
                 write(self.durable, vec![(from, Message::Ready(ballot))])
             }
-            Message::Ready(ballot) => self.count_ready(from, ballot),
+            Message::Ready(ballot) => self.on_attempt_ack(from, ballot),
             Message::Decide(decision) if !matches!(self.durable.state, State::Decided(_)) => {
                 self.durable.state = State::Decided(decision);
                 self.coordinating = None;
@@ -218,7 +219,7 @@ impl Party for Site {
             }
             (_, Some(CoordinatorPhase::Inquiry(reports))) => {
                 let reports = reports.clone();
-                self.conclude(&reports)
+                self.run_termination(&reports)
             }
             // Sites that have not acknowledged are presumed to have crashed.
             (_, Some(CoordinatorPhase::Attempt(decision, _)))

@@ -30,13 +30,13 @@ pub(super) enum NextAction {
 
 impl Termination {
     /// Returns whether the sites in `holds` are enough to proceed without waiting for a timeout.
-    pub(super) fn is_enough(self, sites: &Majority, holds: &dyn Fn(NodeId) -> bool) -> bool {
+    pub(super) fn has_enough_sites(self, sites: &Majority, holds: &dyn Fn(NodeId) -> bool) -> bool {
         if planted(Bug::NeedsNoQuorum) && self == Self::Quorum {
             return true;
         }
         match self {
             Self::Reachable => sites.nodes().into_iter().all(holds),
-            Self::Quorum => sites.is_phase_two(holds),
+            Self::Quorum => sites.is_phase_two_quorum(holds),
         }
     }
 
@@ -59,17 +59,17 @@ impl Termination {
             }
             // T4: a site is pre-committed, so commit after another pre-commit round.
             Self::Reachable => NextAction::Attempt(Decision::Commit),
-            Self::Quorum if !self.is_enough(sites, &|node| reports.contains_key(&node)) => {
+            Self::Quorum if !self.has_enough_sites(sites, &|node| reports.contains_key(&node)) => {
                 NextAction::Blocked
             }
-            Self::Quorum => NextAction::Attempt(last_attempt(reports)),
+            Self::Quorum => NextAction::Attempt(last_attempt_decision(reports)),
         }
     }
 }
 
 /// Returns the decision of the latest attempt, which is the only one that may have become final.
 /// All sites that saw one attempt agree on its decision.
-fn last_attempt(reports: &BTreeMap<NodeId, SiteRecord>) -> Decision {
+fn last_attempt_decision(reports: &BTreeMap<NodeId, SiteRecord>) -> Decision {
     let last = reports.values().map(|durable| durable.last_attempt).max().unwrap_or_default();
     let is_last = |it: &&SiteRecord| it.last_attempt == last;
     let is_last = |it: &&SiteRecord| is_last(it) || planted(Bug::IgnoresAttempts);

@@ -51,7 +51,7 @@ impl Coordinator {
     }
 
     /// Ends the voting phase after all participants voted and none voted no.
-    fn conclude(&mut self, prepared: BTreeSet<NodeId>) -> Step<Self> {
+    fn finish_voting(&mut self, prepared: BTreeSet<NodeId>) -> Step<Self> {
         if let Some(last) = self.last {
             self.phase = Phase::Delegated { prepared };
             return send(vec![(last, Message::Delegate)]);
@@ -96,7 +96,7 @@ impl Coordinator {
         }
     }
 
-    fn count(&mut self, from: NodeId, vote: Vote) -> Step<Self> {
+    fn on_vote(&mut self, from: NodeId, vote: Vote) -> Step<Self> {
         let Phase::Voting { awaiting, prepared } = &mut self.phase else {
             // The vote is late. A participant that prepared for an aborted transaction must roll
             // back.
@@ -123,7 +123,7 @@ impl Coordinator {
             return send(Vec::new());
         }
         let prepared = mem::take(prepared);
-        self.conclude(prepared)
+        self.finish_voting(prepared)
     }
 }
 
@@ -133,14 +133,14 @@ impl Party for Coordinator {
 
     fn begin(&mut self) -> Step<Self> {
         if self.others.is_empty() {
-            return self.conclude(BTreeSet::new());
+            return self.finish_voting(BTreeSet::new());
         }
         send(to_all(&self.others, &Message::Prepare))
     }
 
     fn receive(&mut self, from: NodeId, message: Message) -> Step<Self> {
         match (message, &mut self.phase) {
-            (Message::Vote(vote), _) => return self.count(from, vote),
+            (Message::Vote(vote), _) => return self.on_vote(from, vote),
             (Message::Decide(decision), Phase::Delegated { prepared })
                 if self.last == Some(from) =>
             {
@@ -175,7 +175,7 @@ impl Party for Coordinator {
         if planted(Bug::CommitsOnTimeOut)
             && let Phase::Voting { awaiting, prepared } = &self.phase
         {
-            return self.conclude(prepared.union(awaiting).copied().collect());
+            return self.finish_voting(prepared.union(awaiting).copied().collect());
         }
         if planted(Bug::PresumesLastAgent)
             && let Phase::Delegated { prepared } = &self.phase

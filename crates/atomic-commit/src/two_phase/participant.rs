@@ -32,7 +32,7 @@ impl Participant {
         Self { coordinator, vote, state: State::Working }
     }
 
-    fn response(&self, message: Message) -> Vec<(NodeId, Message)> {
+    fn to_coordinator(&self, message: Message) -> Vec<(NodeId, Message)> {
         vec![(self.coordinator, message)]
     }
 
@@ -46,24 +46,24 @@ impl Participant {
             let must_persist = self.state == State::Prepared;
             let must_persist = must_persist && !planted(Bug::VotesUnwritten);
             if must_persist {
-                return write(Record::Prepared, self.response(Message::Vote(Vote::Yes)));
+                return write(Record::Prepared, self.to_coordinator(Message::Vote(Vote::Yes)));
             }
         }
         // A repeated `Prepare` gets the same vote, because the first response may have been lost.
         match self.state {
-            State::Prepared => send(self.response(Message::Vote(Vote::Yes))),
-            State::ReadOnly => send(self.response(Message::Vote(Vote::ReadOnly))),
-            State::Decided(Decision::Abort) => send(self.response(Message::Vote(Vote::No))),
+            State::Prepared => send(self.to_coordinator(Message::Vote(Vote::Yes))),
+            State::ReadOnly => send(self.to_coordinator(Message::Vote(Vote::ReadOnly))),
+            State::Decided(Decision::Abort) => send(self.to_coordinator(Message::Vote(Vote::No))),
             State::Working | State::Decided(Decision::Commit) => send(Vec::new()),
         }
     }
 
     /// Decides the transaction as the last agent.
-    fn decide(&mut self) -> Step<Self> {
+    fn decide_as_last_agent(&mut self) -> Step<Self> {
         let can_commit = self.state == State::Working && self.vote != Vote::No;
         if can_commit {
             self.state = State::Decided(Decision::Commit);
-            let response = self.response(Message::Decide(Decision::Commit));
+            let response = self.to_coordinator(Message::Decide(Decision::Commit));
             return write(Record::Decided(Decision::Commit), response);
         }
         if self.state == State::Working {
@@ -77,12 +77,12 @@ impl Participant {
     fn send_decision(&mut self) -> Step<Self> {
         if self.state == State::Working {
             if planted(Bug::AnswersUnfenced) {
-                return send(self.response(Message::Decide(Decision::Abort)));
+                return send(self.to_coordinator(Message::Decide(Decision::Abort)));
             }
             self.state = State::Decided(Decision::Abort);
         }
         let State::Decided(decision) = self.state else { return send(Vec::new()) };
-        send(self.response(Message::Decide(decision)))
+        send(self.to_coordinator(Message::Decide(decision)))
     }
 
     fn apply_decision(&mut self, decision: Decision) -> Step<Self> {
@@ -95,18 +95,20 @@ impl Participant {
             // A repeated commit, or a commit of a read-only participant, only needs an
             // acknowledgement.
             (State::Decided(Decision::Commit), Decision::Commit) => {
-                return send(self.response(Message::Done));
+                return send(self.to_coordinator(Message::Done));
             }
             (_, Decision::Commit) if self.vote == Vote::ReadOnly => {
-                return send(self.response(Message::Done));
+                return send(self.to_coordinator(Message::Done));
             }
             _ => return send(Vec::new()),
         }
         if planted(Bug::ConfirmsUnwritten) && decision == Decision::Commit {
-            return send(self.response(Message::Done));
+            return send(self.to_coordinator(Message::Done));
         }
         match decision {
-            Decision::Commit => write(Record::Decided(decision), self.response(Message::Done)),
+            Decision::Commit => {
+                write(Record::Decided(decision), self.to_coordinator(Message::Done))
+            }
             Decision::Abort => write(Record::Decided(decision), Vec::new()),
         }
     }
@@ -126,7 +128,7 @@ impl Party for Participant {
         }
         match message {
             Message::Prepare => self.prepare(),
-            Message::Delegate => self.decide(),
+            Message::Delegate => self.decide_as_last_agent(),
             Message::Ask => self.send_decision(),
             Message::Decide(decision) => self.apply_decision(decision),
             Message::Vote(_) | Message::Done => send(Vec::new()),
@@ -143,7 +145,7 @@ impl Party for Participant {
         }
         match self.state {
             State::Working => self.state = State::Decided(Decision::Abort),
-            State::Prepared => return send(self.response(Message::Ask)),
+            State::Prepared => return send(self.to_coordinator(Message::Ask)),
             State::ReadOnly | State::Decided(_) => {}
         }
         send(Vec::new())

@@ -84,7 +84,7 @@ impl replication::ElectionMessage for ElectionMessage {
         matches!(self, Self::PreVote { .. } | Self::Prepare { .. })
     }
 
-    fn refusal<P: Protocol<ElectionMessage = Self>>(&self) -> Option<Body<P>> {
+    fn stale_epoch_reply<P: Protocol<ElectionMessage = Self>>(&self) -> Option<Body<P>> {
         match self {
             Self::PreVote { .. } => Some(Body::PreVoteReply { granted: false }),
             Self::Prepare { .. } => Some(Body::ElectionMessage(Self::Outbid)),
@@ -96,12 +96,12 @@ impl replication::ElectionMessage for ElectionMessage {
         match self {
             Self::PreVote { summary } => {
                 writer.u8(31);
-                encode_outline(summary, writer);
+                encode_summary(summary, writer);
             }
             Self::Prepare { summary, is_transfer } => {
                 writer.u8(32);
                 writer.bool(*is_transfer);
-                encode_outline(summary, writer);
+                encode_summary(summary, writer);
             }
             Self::More { after } => {
                 writer.u8(33);
@@ -127,10 +127,10 @@ impl replication::ElectionMessage for ElectionMessage {
 
     fn decode(tag: u8, reader: &mut Reader<'_>) -> Result<Self, DecodeError> {
         Ok(match tag {
-            31 => Self::PreVote { summary: decode_outline(reader)? },
+            31 => Self::PreVote { summary: decode_summary(reader)? },
             32 => {
                 let is_transfer = reader.bool()?;
-                Self::Prepare { summary: decode_outline(reader)?, is_transfer }
+                Self::Prepare { summary: decode_summary(reader)?, is_transfer }
             }
             33 => Self::More { after: reader.index()? },
             34 => Self::Promise(decode_promise(reader)?),
@@ -140,13 +140,13 @@ impl replication::ElectionMessage for ElectionMessage {
     }
 }
 
-fn encode_outline(LogSummary { begin, runs }: &LogSummary, writer: &mut Writer<'_>) {
+fn encode_summary(LogSummary { begin, runs }: &LogSummary, writer: &mut Writer<'_>) {
     writer.log_id(*begin);
     writer.u32(u32::try_from(runs.len()).expect("at most one run per leadership"));
     runs.iter().for_each(|run| writer.log_id(*run));
 }
 
-fn decode_outline(reader: &mut Reader<'_>) -> Result<LogSummary, DecodeError> {
+fn decode_summary(reader: &mut Reader<'_>) -> Result<LogSummary, DecodeError> {
     let begin = reader.log_id()?;
     let count = reader.u32()? as usize;
     // A run takes 24 bytes, so a hostile count cannot reserve more than the input.

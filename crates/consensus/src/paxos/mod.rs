@@ -41,7 +41,7 @@
 //! | a durable promise rejects lower ballots (2.2, P1a; 2.5) | r `mod.rs`, `become_follower` |
 //! | one phase 1 for all indexes (3) | `phase_one.rs` |
 //! | the highest accepted ballot wins (2.2, P2c) | `phase_one.rs`, `recover_entries` |
-//! | a large promise is sent in parts | `phase_one.rs`, `send_accepted` |
+//! | a large promise is sent in parts | `phase_one.rs`, `send_promise_part` |
 //! | accepting entries again (2.2, phase 2) | `rules.rs`, `accept_through` |
 //! | chosen: accepted by a quorum under one ballot (2.2) | `rules.rs`, `may_commit` |
 //! | no gaps, the no-op entry (3) | r `leader.rs`, `become_leader` |

@@ -87,14 +87,14 @@ impl Machine<PaxosRules> {
 
     /// Sends `Prepare` once the ballot is durable, so that the ballot is never reused.
     fn send_prepare(&mut self, acceptor: NodeId, is_transfer: bool) {
-        let summary = self.summary();
+        let summary = self.log_summary();
         self.send_durably(
             acceptor,
             Body::ElectionMessage(ElectionMessage::Prepare { summary, is_transfer }),
         );
     }
 
-    pub(super) fn summary(&self) -> LogSummary {
+    pub(super) fn log_summary(&self) -> LogSummary {
         let begin = self.log.begin();
         let mut runs: Vec<LogId> = Vec::new();
         for entry in self.log.entries_from(begin.index.next()) {
@@ -127,7 +127,7 @@ impl Machine<PaxosRules> {
         self.reset_election_timer(now);
         let Some(agreed) = self.last_matching_index(summary) else { return };
         if agreed >= summary.begin.index {
-            self.send_accepted(candidate, agreed);
+            self.send_promise_part(candidate, agreed);
         } else {
             self.send_empty_promise(candidate);
         }
@@ -168,7 +168,7 @@ impl Machine<PaxosRules> {
     }
 
     /// Sends the candidate the entries after `previous`, up to one message's worth.
-    pub(super) fn send_accepted(&mut self, candidate: NodeId, previous: Index) {
+    pub(super) fn send_promise_part(&mut self, candidate: NodeId, previous: Index) {
         let begin = self.log.begin().index;
         let (entries, more) = if previous < begin {
             (Vec::new(), false)
@@ -252,7 +252,7 @@ impl Machine<PaxosRules> {
             let own = self.id;
             let unprepared: Vec<NodeId> =
                 voters.filter(|node| *node != own && !prepared.contains(node)).collect();
-            self.prepare_additional(unprepared);
+            self.send_additional_prepares(unprepared);
             return;
         }
         let has_commands = recovered.iter().all(|entry| entry.payload != Payload::Withheld);
@@ -260,14 +260,15 @@ impl Machine<PaxosRules> {
         if !has_commands {
             return;
         }
-        if !members.is_voter(self.id) && recovered.last().is_some_and(|last| !self.is_last(last.id))
+        if !members.is_voter(self.id)
+            && recovered.last().is_some_and(|last| !self.is_last_entry(last.id))
         {
             self.become_follower(now, self.epoch(), None);
             return;
         }
         recovered.into_iter().for_each(|entry| self.append_entry(entry));
         self.accept_through(self.log.last().index);
-        match self.journal.latest() {
+        match self.journal.last_unsynced_write() {
             Some(written) => {
                 if let Role::Candidate(Candidate { stage: Stage::Election { phase, .. }, .. }) =
                     &mut self.role
@@ -279,11 +280,11 @@ impl Machine<PaxosRules> {
         }
     }
 
-    fn is_last(&self, id: LogId) -> bool {
+    fn is_last_entry(&self, id: LogId) -> bool {
         self.log.last() == id
     }
 
-    fn prepare_additional(&mut self, acceptors: Vec<NodeId>) {
+    fn send_additional_prepares(&mut self, acceptors: Vec<NodeId>) {
         if let Role::Candidate(Candidate {
             stage: Stage::Election { phase: CandidatePhase::Collecting { prepared, .. }, .. },
             ..
@@ -334,7 +335,7 @@ impl Machine<PaxosRules> {
         let mut recovered: Vec<Entry> = Vec::new();
         let mut own_log_matches = true;
         let mut matching: Vec<&ReceivedPromise> =
-            promises.values().filter(|promised| self.agrees_on_committed(promised)).collect();
+            promises.values().filter(|promised| self.has_last_committed_entry(promised)).collect();
         loop {
             let index = self.commit.plus(recovered.len() as u64).next();
             let own = own_log_matches.then(|| self.own_entry(index)).flatten();
@@ -347,7 +348,7 @@ impl Machine<PaxosRules> {
             });
             let Some(AcceptedEntry { entry, .. }) = best else { return recovered };
             let id = entry.id;
-            recovered.push(self.with_command(entry, promises));
+            recovered.push(self.fill_withheld_command(entry, promises));
             own_log_matches &= self.log.contains(id);
             matching.retain(|promised| {
                 self.acceptor_entry(promised, index).is_some_and(|held| held.entry.id == id)
@@ -357,7 +358,11 @@ impl Machine<PaxosRules> {
 
     /// Returns the entry with its command filled in from any log that has it. Entries with the same
     /// id have the same content.
-    fn with_command(&self, entry: &Entry, promises: &BTreeMap<NodeId, ReceivedPromise>) -> Entry {
+    fn fill_withheld_command(
+        &self,
+        entry: &Entry,
+        promises: &BTreeMap<NodeId, ReceivedPromise>,
+    ) -> Entry {
         if entry.payload != Payload::Withheld {
             return entry.clone();
         }
@@ -373,7 +378,7 @@ impl Machine<PaxosRules> {
     }
 
     /// Returns whether the acceptor's log contains the entry at the local commit index.
-    fn agrees_on_committed(&self, promised: &ReceivedPromise) -> bool {
+    fn has_last_committed_entry(&self, promised: &ReceivedPromise) -> bool {
         let last = promised.entry(self.commit).map(|entry| entry.id);
         promised.previous >= self.commit || last.is_some_and(|last| self.log.contains(last))
     }

@@ -16,7 +16,7 @@ impl Sealed for PaxosRules {}
 
 impl Protocol for PaxosRules {
     const NAME: &'static str = "paxos/2";
-    const EPOCH: char = 'b';
+    const EPOCH_PREFIX: char = 'b';
 
     type ElectionMessage = ElectionMessage;
     type CandidateState = CandidatePhase;
@@ -33,8 +33,8 @@ impl Protocol for PaxosRules {
         reader.ballot()
     }
 
-    fn pre_vote(machine: &Machine<Self>) -> ElectionMessage {
-        ElectionMessage::PreVote { summary: machine.summary() }
+    fn pre_vote_request(machine: &Machine<Self>) -> ElectionMessage {
+        ElectionMessage::PreVote { summary: machine.log_summary() }
     }
 
     fn start_election(machine: &mut Machine<Self>, now: Time, is_transfer: bool) {
@@ -55,7 +55,7 @@ impl Protocol for PaxosRules {
             ElectionMessage::Prepare { summary, .. } => machine.on_prepare(now, from, &summary),
             ElectionMessage::More { after } => {
                 machine.reset_election_timer(now);
-                machine.send_accepted(from, after);
+                machine.send_promise_part(from, after);
             }
             ElectionMessage::Promise(promise) => machine.on_promise(now, from, promise),
             // `receive` has already adopted the message's ballot if it was higher.
@@ -63,7 +63,7 @@ impl Protocol for PaxosRules {
         }
     }
 
-    fn on_elected(machine: &mut Machine<Self>, now: Time) {
+    fn on_election_quorum(machine: &mut Machine<Self>, now: Time) {
         machine.finish_phase_one(now);
     }
 
@@ -88,7 +88,7 @@ impl Machine<PaxosRules> {
     /// and entries first proposed under this ballot need no record.
     pub(super) fn accept_through(&mut self, matched: Index) {
         let ballot = self.promise;
-        let through = self.log.last_below(ballot, matched);
+        let through = self.log.last_index_below_ballot(ballot, matched);
         let is_accepted = self.acceptances.ballot_at(through, Ballot::ZERO) >= ballot;
         let is_accepted = is_accepted || self.planted(Bug::KeepsOldBallots);
         if through <= self.commit || is_accepted {

@@ -40,7 +40,7 @@ impl Sealed for RaftRules {}
 
 impl Protocol for RaftRules {
     const NAME: &'static str = "raft/3";
-    const EPOCH: char = 't';
+    const EPOCH_PREFIX: char = 't';
 
     type ElectionMessage = ElectionMessage;
     type CandidateState = ();
@@ -54,10 +54,10 @@ impl Protocol for RaftRules {
     }
 
     fn decode_epoch(reader: &mut Reader<'_>) -> Result<Ballot, DecodeError> {
-        reader.count().map(Ballot::unvoted)
+        reader.counter().map(Ballot::unvoted)
     }
 
-    fn pre_vote(machine: &Machine<Self>) -> ElectionMessage {
+    fn pre_vote_request(machine: &Machine<Self>) -> ElectionMessage {
         ElectionMessage::PreVote { last: machine.log.last() }
     }
 
@@ -96,7 +96,7 @@ impl Protocol for RaftRules {
         }
     }
 
-    fn on_elected(machine: &mut Machine<Self>, now: Time) {
+    fn on_election_quorum(machine: &mut Machine<Self>, now: Time) {
         machine.become_leader(now);
     }
 
@@ -173,7 +173,7 @@ impl replication::ElectionMessage for ElectionMessage {
         matches!(self, Self::PreVote { .. } | Self::Vote { .. })
     }
 
-    fn refusal<P: Protocol<ElectionMessage = Self>>(&self) -> Option<Body<P>> {
+    fn stale_epoch_reply<P: Protocol<ElectionMessage = Self>>(&self) -> Option<Body<P>> {
         match self {
             Self::PreVote { .. } => Some(Body::PreVoteReply { granted: false }),
             Self::Vote { .. } => Some(Body::ElectionMessage(Self::VoteReply { granted: false })),

@@ -47,7 +47,7 @@
 //! | persisting term and vote | `Record::Promise` |
 //! | `lastIncludedIndex`, `lastIncludedTerm` | `begin`, a `LogId` |
 //! | `matchIndex`, `nextIndex` | `Progress::matched`, `Progress::next` |
-//! | election quorum, commit quorum | `is_phase_one`, `is_phase_two` |
+//! | election quorum, commit quorum | `is_phase_one_quorum`, `is_phase_two_quorum` |
 
 mod election;
 

@@ -44,7 +44,7 @@ impl<P: Protocol> Machine<P> {
     fn request_pre_votes(&mut self, now: Time) {
         self.reject_queued_proposals();
         self.become_candidate(now, Stage::PreVote);
-        let request = P::pre_vote(self);
+        let request = P::pre_vote_request(self);
         for peer in self.other_voters() {
             self.send(peer, Body::ElectionMessage(request.clone()));
         }
@@ -70,7 +70,8 @@ impl<P: Protocol> Machine<P> {
 
     /// Becomes the candidate of a new epoch. The caller has already recorded the promise for it.
     pub(crate) fn start_candidacy(&mut self, now: Time, phase: P::CandidateState) {
-        let own_promise = self.journal.latest().expect("the promise was just recorded");
+        let own_promise =
+            self.journal.last_unsynced_write().expect("the promise was just recorded");
         self.become_candidate(now, Stage::Election { own_promise, phase });
     }
 
@@ -111,7 +112,7 @@ impl<P: Protocol> Machine<P> {
         }
         match candidate.stage {
             Stage::PreVote => P::start_election(self, now, false),
-            Stage::Election { .. } => P::on_elected(self, now),
+            Stage::Election { .. } => P::on_election_quorum(self, now),
         }
     }
 
@@ -123,16 +124,16 @@ impl<P: Protocol> Machine<P> {
     ) -> bool {
         let is_granted = |node| granted.contains(&node);
         if self.planted(Bug::ElectsByMajority) && !members.is_joint() {
-            return Majority::new(members.nodes()).is_phase_one(&is_granted);
+            return Majority::new(members.nodes()).is_phase_one_quorum(&is_granted);
         }
-        members.is_phase_one(&is_granted)
+        members.is_phase_one_quorum(&is_granted)
     }
 
     /// Rejects the proposals that still wait to be forwarded to the former leader.
     fn reject_queued_proposals(&mut self) {
         if let Role::Follower(follower) = &mut self.role {
             let proposals = std::mem::take(&mut follower.to_forward);
-            self.reject_unsent(proposals);
+            self.reject_unforwarded_proposals(proposals);
         }
     }
 }

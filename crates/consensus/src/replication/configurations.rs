@@ -82,7 +82,7 @@ impl Configurations {
     }
 
     /// Replaces all configurations up to `index` with the one from a snapshot.
-    pub(super) fn begin_at(&mut self, index: Index, configuration: Arc<Configuration>) {
+    pub(super) fn restart_at_snapshot(&mut self, index: Index, configuration: Arc<Configuration>) {
         self.0.retain(|(at, _)| *at > index);
         self.0.push_front((index, configuration));
     }
@@ -121,7 +121,7 @@ mod tests {
         assert_eq!((at(&configurations, 4), at(&configurations, 5)), (None, Some(2)));
         assert!(!configurations.truncate_from(Index(1)), "the first configuration is committed");
         configurations.append(Index(9), of(3).into());
-        configurations.begin_at(Index(7), of(4).into());
+        configurations.restart_at_snapshot(Index(7), of(4).into());
         assert_eq!([6, 7, 9].map(|index| at(&configurations, index)), [None, Some(4), Some(3)]);
     }
 }

@@ -16,7 +16,7 @@ impl<P: Protocol> Machine<P> {
     /// tries one transfer to a voter whose disk is ahead, and steps down if that fails. It stays
     /// the leader if no voter's disk is ahead, or if too few members are active to elect a
     /// successor.
-    pub(super) fn check_disk_stall(&mut self, now: Time) {
+    pub(super) fn abdicate_if_disk_stalled(&mut self, now: Time) {
         if self.is_transferring_leadership() {
             return;
         }
@@ -27,7 +27,7 @@ impl<P: Protocol> Machine<P> {
             }
             return;
         }
-        if !self.can_elect_successor(now) {
+        if !self.has_active_election_quorum(now) {
             return;
         }
         let timeout = self.options.election_timeout;

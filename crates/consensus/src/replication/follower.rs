@@ -83,9 +83,9 @@ impl<P: Protocol> Machine<P> {
         // Compacted entries are committed, so they match the leader's.
         let begin = self.log.begin();
         if previous.index >= begin.index && !self.log.contains(previous) {
-            let hint = self.log.last_at_or_below(previous);
+            let hint = self.log.backtrack_hint(previous);
             let outcome = AppendOutcome::Rejected { previous: previous.index, hint };
-            let no_vote_for = self.no_vote_for();
+            let no_vote_for = self.lease_promise_millis();
             let reply = Body::AppendReply { round, no_vote_for, outcome };
             self.send_after(from, self.journal.promise_write(), reply);
             return;
@@ -155,7 +155,7 @@ impl<P: Protocol> Machine<P> {
         };
         let read_waits = round > follower.round_acked;
         follower.round_acked = follower.round_acked.max(round);
-        let no_vote_for = self.no_vote_for();
+        let no_vote_for = self.lease_promise_millis();
         let reply = |matched| Body::<P>::AppendReply {
             round,
             no_vote_for,
@@ -183,18 +183,19 @@ impl<P: Protocol> Machine<P> {
         follower.to_forward_bytes = 0;
         let mut proposals = std::mem::take(&mut follower.to_forward);
         let Some(leader) = follower.leader else {
-            self.reject_unsent(proposals);
+            self.reject_unforwarded_proposals(proposals);
             return;
         };
         while !proposals.is_empty() {
-            let rest = proposals.split_off(count_within(&proposals, self.options.append_bytes_max));
+            let rest = proposals
+                .split_off(count_fitting_proposals(&proposals, self.options.append_bytes_max));
             self.send(leader, Body::Propose { proposals });
             proposals = rest;
         }
     }
 
     /// Rejects queued proposals that were never sent because the leader is gone.
-    pub(super) fn reject_unsent(&mut self, proposals: Vec<Proposal>) {
+    pub(super) fn reject_unforwarded_proposals(&mut self, proposals: Vec<Proposal>) {
         let reason = ProposeError::NoLeader;
         let refused =
             proposals.into_iter().map(|Proposal { id, .. }| Output::Refused { id, reason });
@@ -203,7 +204,7 @@ impl<P: Protocol> Machine<P> {
 }
 
 /// Returns how many proposals fit into `bytes_max`, but at least one.
-fn count_within(proposals: &[Proposal], bytes_max: usize) -> usize {
+fn count_fitting_proposals(proposals: &[Proposal], bytes_max: usize) -> usize {
     let mut bytes = 0;
     let fits = |proposal: &&Proposal| {
         bytes += proposal.command.len();

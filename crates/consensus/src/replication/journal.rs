@@ -16,7 +16,7 @@ use crate::Log;
 pub(crate) struct Journal {
     next: Op,
     pending: Vec<Record>,
-    in_flight: VecDeque<Write>,
+    in_flight: VecDeque<InFlightWrite>,
     durable: Index,
     /// The last write that truncated the log. Earlier writes no longer advance `durable`.
     last_truncation: Op,
@@ -27,7 +27,7 @@ pub(crate) struct Journal {
 
 /// An in-flight write.
 #[derive(Clone, Copy, Debug)]
-struct Write {
+struct InFlightWrite {
     op: Op,
     /// The log's last entry when the write was issued.
     last: LogId,
@@ -46,7 +46,7 @@ impl Journal {
     }
 
     /// Returns the write that covers all records so far, or `None` if they are all durable.
-    pub(crate) fn latest(&self) -> Option<Op> {
+    pub(crate) fn last_unsynced_write(&self) -> Option<Op> {
         if self.pending.is_empty() {
             self.in_flight.back().map(|write| write.op)
         } else {
@@ -70,7 +70,7 @@ impl Journal {
         self.pending.push(Record::Accept(acceptance));
     }
 
-    pub(super) fn begin(&mut self, begin: LogId) {
+    pub(super) fn record_log_start(&mut self, begin: LogId) {
         self.pending.push(Record::Begin(begin));
     }
 
@@ -103,13 +103,13 @@ impl Journal {
     }
 
     /// Takes the pending records as the next write.
-    pub(super) fn issue(&mut self, now: Time, log: &Log) -> Option<(Op, Vec<Record>)> {
+    pub(super) fn take_next_write(&mut self, now: Time, log: &Log) -> Option<(Op, Vec<Record>)> {
         if self.pending.is_empty() {
             return None;
         }
         let op = self.next;
         self.next = Op(op.0 + 1);
-        self.in_flight.push_back(Write { op, last: log.last(), issued_at: now });
+        self.in_flight.push_back(InFlightWrite { op, last: log.last(), issued_at: now });
         Some((op, std::mem::take(&mut self.pending)))
     }
 

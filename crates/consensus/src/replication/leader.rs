@@ -7,10 +7,10 @@ use std::time::Duration;
 use althing_core::{Ballot, Entry, Index, LogId, NodeId, Payload, Quorum, Time};
 
 use super::message::{AppendOutcome, Body};
-use super::progress::{Progress, State, Window};
+use super::progress::{InFlightAppends, Progress, ReplicationMode};
 use super::reads::{PendingReads, Read};
 use super::snapshot::SnapshotTransfer;
-use super::witness::WithoutWitness;
+use super::witness::ProgressWithoutWitness;
 use super::{Bug, Machine, Protocol, Role};
 use crate::{Output, Proposal, ProposalId, ProposeError, ReadId};
 
@@ -35,7 +35,7 @@ pub(crate) struct Leader {
     pub(super) is_leaving: bool,
     /// The peers to notify once their removal is committed.
     pub(super) removed_peers: Vec<NodeId>,
-    pub(super) without_witness: WithoutWitness,
+    pub(super) without_witness: ProgressWithoutWitness,
 }
 
 impl Leader {
@@ -67,9 +67,9 @@ impl<P: Protocol> Machine<P> {
             quorum_check_at: now + self.options.election_timeout,
             is_lease_revoked: false,
             has_tried_transfer: false,
-            is_leaving: self.must_step_down(),
+            is_leaving: self.is_removed_from_configuration(),
             removed_peers: Vec::new(),
-            without_witness: WithoutWitness::default(),
+            without_witness: ProgressWithoutWitness::default(),
         });
         self.append_payload(Payload::Noop);
     }
@@ -77,7 +77,7 @@ impl<P: Protocol> Machine<P> {
     /// Runs the leader's timers: quorum check, disk stall check and heartbeat.
     pub(super) fn tick_leader(&mut self, now: Time) {
         self.check_quorum(now);
-        self.check_disk_stall(now);
+        self.abdicate_if_disk_stalled(now);
         let Role::Leader(leader) = &mut self.role else { return };
         if now >= leader.heartbeat_at {
             leader.heartbeat_at = now + self.options.heartbeat_interval;
@@ -99,7 +99,7 @@ impl<P: Protocol> Machine<P> {
         let is_active = |node: NodeId| {
             node == own || progress.get(&node).is_some_and(|p| p.is_active(now, timeout))
         };
-        if !self.quorum_config.is_phase_two(&is_active) {
+        if !self.quorum_config.is_phase_two_quorum(&is_active) {
             self.become_follower(now, self.epoch(), None);
         }
     }
@@ -142,7 +142,7 @@ impl<P: Protocol> Machine<P> {
         let mut refused = Vec::new();
         let mut why = ProposeError::Overloaded;
         for Proposal { id, command } in proposals {
-            if self.is_new_proposal(from, id)
+            if self.record_proposal_id(from, id)
                 && let Err(reason) = self.append_command(command)
             {
                 refused.push(id);
@@ -155,7 +155,7 @@ impl<P: Protocol> Machine<P> {
     }
 
     /// Records a forwarded proposal's id. Returns whether it is new and comes from a member.
-    fn is_new_proposal(&mut self, from: NodeId, id: ProposalId) -> bool {
+    fn record_proposal_id(&mut self, from: NodeId, id: ProposalId) -> bool {
         let Role::Leader(leader) = &mut self.role else { return false };
         let Some(progress) = leader.progress.get_mut(&from) else { return false };
         if self.options.planted(Bug::TakesRepeats) {
@@ -217,15 +217,16 @@ impl<P: Protocol> Machine<P> {
                     matched <= last,
                     "{from} matches {matched}, but the log ends at {last}: a member lost its data"
                 );
-                progress.accept(matched);
-                if let State::Snapshot(transfer) = &progress.state {
+                progress.on_append_accepted(matched);
+                if let ReplicationMode::Snapshot(transfer) = &progress.state {
                     if matched >= self.log.begin().index {
                         progress.next = progress.matched.next();
-                        progress.state = State::Replicate(Window::default());
+                        progress.state = ReplicationMode::Replicate(InFlightAppends::default());
                     } else if matched >= transfer.snapshot().index {
                         // The follower installed the snapshot, but the log has since been compacted
                         // further.
-                        progress.state = State::Snapshot(SnapshotTransfer::new(self.snapshot));
+                        progress.state =
+                            ReplicationMode::Snapshot(SnapshotTransfer::new(self.snapshot));
                     }
                 }
                 self.advance_commit();
@@ -235,9 +236,9 @@ impl<P: Protocol> Machine<P> {
                 let candidate = if hint.index < self.log.begin().index {
                     hint.index.next()
                 } else {
-                    self.log.last_at_or_below(hint).index.next()
+                    self.log.backtrack_hint(hint).index.next()
                 };
-                progress.reject(previous, candidate);
+                progress.on_append_rejected(previous, candidate);
             }
         }
     }
@@ -262,7 +263,7 @@ impl<P: Protocol> Machine<P> {
             }
             leader.progress.get(&node).map_or(Index::ZERO, |progress| progress.matched)
         };
-        let Some(reached) = self.quorum_config.reached(matched) else { return };
+        let Some(reached) = self.quorum_config.quorum_value(matched) else { return };
         let reached = if self.planted(Bug::MiscountsQuorum) { durable } else { reached };
         if reached <= self.commit || !P::may_commit(self, reached) {
             return;
@@ -321,19 +322,20 @@ impl<P: Protocol> Machine<P> {
         let mut has_sent = false;
         loop {
             let Some(previous) = self.log.id_at(progress.next.previous()) else {
-                if !matches!(progress.state, State::Snapshot(_)) {
-                    progress.state = State::Snapshot(SnapshotTransfer::new(self.snapshot));
+                if !matches!(progress.state, ReplicationMode::Snapshot(_)) {
+                    progress.state =
+                        ReplicationMode::Snapshot(SnapshotTransfer::new(self.snapshot));
                 }
                 return has_sent;
             };
             let entries = match &mut progress.state {
-                State::Snapshot(_) => return has_sent,
-                State::Probe { sent } if *sent && !heartbeat => return has_sent,
-                State::Probe { sent } => {
+                ReplicationMode::Snapshot(_) => return has_sent,
+                ReplicationMode::Probe { sent } if *sent && !heartbeat => return has_sent,
+                ReplicationMode::Probe { sent } => {
                     *sent = true;
                     Vec::new()
                 }
-                State::Replicate(window) => {
+                ReplicationMode::Replicate(window) => {
                     if progress.next > last
                         || !window.has_room(options.window_messages, options.window_bytes)
                     {
@@ -346,7 +348,7 @@ impl<P: Protocol> Machine<P> {
                         entries.iter_mut().for_each(Entry::withhold);
                     }
                     progress.next = progress.next.plus(entries.len() as u64);
-                    window.sent(progress.next.previous(), bytes);
+                    window.record_sent(progress.next.previous(), bytes);
                     entries
                 }
             };
@@ -355,7 +357,7 @@ impl<P: Protocol> Machine<P> {
             let probing = entries.is_empty();
             let body = Body::Append { previous, entries, commit: self.commit, round };
             let message = super::Message { epoch: P::epoch(self.promise), body };
-            self.outgoing.push(Output::Send(althing_core::Gated::new(peer, None, message)));
+            self.outgoing.push(Output::Send(althing_core::GatedMessage::new(peer, None, message)));
             if probing {
                 return has_sent;
             }
@@ -369,8 +371,8 @@ impl<P: Protocol> Machine<P> {
         let Some(progress) = leader.progress.get_mut(&peer) else { return };
         // During a snapshot transfer, the logs are only known to match at index zero.
         let previous = match progress.state {
-            State::Snapshot(_) => LogId::ZERO,
-            State::Probe { .. } | State::Replicate(_) => {
+            ReplicationMode::Snapshot(_) => LogId::ZERO,
+            ReplicationMode::Probe { .. } | ReplicationMode::Replicate(_) => {
                 self.log.id_at(progress.next.previous()).unwrap_or(LogId::ZERO)
             }
         };
@@ -385,7 +387,7 @@ impl<P: Protocol> Machine<P> {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&peer) else { return };
         let is_unnecessary = progress.commit_sent >= commit || progress.matched < commit;
-        if is_unnecessary || !matches!(progress.state, State::Replicate(_)) {
+        if is_unnecessary || !matches!(progress.state, ReplicationMode::Replicate(_)) {
             return;
         }
         if let Some(commit) = self.log.id_at(commit) {
@@ -404,17 +406,17 @@ impl<P: Protocol> Machine<P> {
         let acked_round = |node: NodeId| {
             if node == own { u64::MAX } else { progress.get(&node).map_or(0, |p| p.round) }
         };
-        let Some(round) = self.quorum_config.reached(acked_round) else { return };
+        let Some(round) = self.quorum_config.quorum_value(acked_round) else { return };
         let round =
             if self.options.planted(Bug::ReusesRounds) { round.saturating_add(1) } else { round };
         let round = if self.options.planted(Bug::ReadsUnconfirmed) { u64::MAX } else { round };
-        let served: Vec<Read> = leader.reads.confirm(round).collect();
+        let served: Vec<Read> = leader.reads.take_confirmed(round).collect();
         served.into_iter().for_each(|read| self.serve_read(read));
         // Start the next round immediately for reads that arrived meanwhile.
-        self.announce_next_round();
+        self.start_next_read_round();
     }
 
-    fn announce_next_round(&mut self) {
+    fn start_next_read_round(&mut self) {
         let Role::Leader(leader) = &mut self.role else { return };
         if !leader.reads.start_round() {
             return;

@@ -52,7 +52,7 @@ impl<P: Protocol> Machine<P> {
         if let Some(leadership_transfer) = &self.leadership_transfer {
             return Err(TransferError::UnderWay(leadership_transfer.to));
         }
-        if !self.can_elect_successor(now) {
+        if !self.has_active_election_quorum(now) {
             return Err(TransferError::TooFewToElect);
         }
         let deadline = now + self.options.election_timeout;
@@ -64,15 +64,16 @@ impl<P: Protocol> Machine<P> {
     /// Returns whether the leader's active members can elect a successor. With majority quorums
     /// they always can, or the leader would have stepped down. A smaller write quorum does not
     /// guarantee it.
-    pub(super) fn can_elect_successor(&self, now: Time) -> bool {
+    pub(super) fn has_active_election_quorum(&self, now: Time) -> bool {
         let Role::Leader(leader) = &self.role else { return false };
         let timeout = self.options.election_timeout;
         let is_active = |node| {
             let progress = leader.progress.get(&node);
             node == self.id || progress.is_some_and(|it| it.is_active(now, timeout))
         };
-        let has_majorities = self.configurations.current().voters().wanted_write_quorum().is_none();
-        has_majorities || self.quorum_config.is_phase_one(&is_active)
+        let has_majorities =
+            self.configurations.current().voters().requested_write_quorum().is_none();
+        has_majorities || self.quorum_config.is_phase_one_quorum(&is_active)
     }
 
     /// Returns whether a transfer that started in the current epoch is in progress. The leader must

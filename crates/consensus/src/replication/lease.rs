@@ -28,7 +28,7 @@ impl<P: Protocol> Machine<P> {
 
     /// Returns the length of the lease promise to report to the leader, in milliseconds. Zero if
     /// lease reads are disabled.
-    pub(super) fn no_vote_for(&self) -> u32 {
+    pub(super) fn lease_promise_millis(&self) -> u32 {
         let timeout = self.options.election_timeout.as_millis();
         let uses_leases = self.options.lease_drift.is_some();
         if uses_leases { u32::try_from(timeout).unwrap_or(u32::MAX) } else { 0 }
@@ -47,12 +47,14 @@ impl<P: Protocol> Machine<P> {
                 return Time::NEVER;
             }
             let Some(progress) = leader.progress.get(&node) else { return Time::ZERO };
-            let Some(start) = leader.reads.started_at(progress.round) else { return Time::ZERO };
+            let Some(start) = leader.reads.round_started_at(progress.round) else {
+                return Time::ZERO;
+            };
             let start =
                 if self.planted(Bug::LeaseFromAnswer) { progress.last_contact } else { start };
             start + discount_drift(progress.no_vote_for, drift)
         };
-        self.quorum_config.reached(promise_ends).unwrap_or(Time::ZERO)
+        self.quorum_config.quorum_value(promise_ends).unwrap_or(Time::ZERO)
     }
 }
 

@@ -91,7 +91,7 @@ impl<P: Protocol> Machine<P> {
         self.on_configuration_changed();
         let last = self.log.last().index;
         let current = self.configurations.current();
-        let is_leaving = self.must_step_down();
+        let is_leaving = self.is_removed_from_configuration();
         if let Role::Leader(leader) = &mut self.role {
             leader.is_leaving = is_leaving;
             for peer in self.peers.iter() {
@@ -125,7 +125,7 @@ impl<P: Protocol> Machine<P> {
 
     /// Returns whether the current configuration removes this server. A leader then steps down once
     /// that configuration is committed.
-    pub(super) fn must_step_down(&self) -> bool {
+    pub(super) fn is_removed_from_configuration(&self) -> bool {
         if self.planted(Bug::StaysWhenRemoved) {
             return false;
         }
@@ -177,7 +177,7 @@ impl<P: Protocol> Machine<P> {
     }
 
     /// Returns whether the removal of `node` is known to be committed.
-    pub(super) fn has_removed(&self, node: NodeId) -> bool {
+    pub(super) fn is_removal_committed(&self, node: NodeId) -> bool {
         self.configurations.at(self.commit).is_some_and(|known| known.was_removed(node))
     }
 
@@ -239,7 +239,7 @@ impl<P: Protocol> Machine<P> {
 
     pub(super) fn membership(&self) -> MembershipStatus {
         let current = self.configurations.current();
-        if self.is_removed || self.has_removed(self.id) {
+        if self.is_removed || self.is_removal_committed(self.id) {
             MembershipStatus::Removed
         } else if self.is_voter() {
             MembershipStatus::Voter

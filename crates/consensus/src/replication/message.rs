@@ -125,7 +125,7 @@ impl fmt::Display for AppendOutcome {
 
 impl<P: Protocol> fmt::Display for Message<P> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{} {}", P::EPOCH, self.epoch, self.body)
+        write!(f, "{}{} {}", P::EPOCH_PREFIX, self.epoch, self.body)
     }
 }
 
@@ -157,10 +157,10 @@ impl<P: Protocol> fmt::Display for Body<P> {
             Self::TimeoutNow => f.write_str("TimeoutNow"),
             Self::Removed => f.write_str("Removed"),
             Self::Propose { proposals } => {
-                write!(f, "Propose {}", Ids(proposals.iter().map(|p| p.id)))
+                write!(f, "Propose {}", DisplayIds(proposals.iter().map(|p| p.id)))
             }
             Self::Refuse { ids, reason } => {
-                write!(f, "Refuse {} {reason:?}", Ids(ids.iter().copied()))
+                write!(f, "Refuse {} {reason:?}", DisplayIds(ids.iter().copied()))
             }
             Self::Read { id } => write!(f, "Read {}", id.0),
             Self::ReadReply { id, index } => write!(f, "ReadReply {} index={index}", id.0),
@@ -168,9 +168,9 @@ impl<P: Protocol> fmt::Display for Body<P> {
     }
 }
 
-struct Ids<I>(I);
+struct DisplayIds<I>(I);
 
-impl<I: Iterator<Item = ProposalId> + Clone> fmt::Display for Ids<I> {
+impl<I: Iterator<Item = ProposalId> + Clone> fmt::Display for DisplayIds<I> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("[")?;
         for (position, id) in self.0.clone().enumerate() {

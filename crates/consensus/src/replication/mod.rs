@@ -32,8 +32,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use althing_core::{
-    Acceptances, Ballot, Change, Configuration, Entry, Gated, Index, LogId, NodeId, Op, Random,
-    Time,
+    Acceptances, Ballot, Change, Configuration, Entry, GatedMessage, Index, LogId, NodeId, Op,
+    Random, Time,
 };
 
 use crate::{
@@ -90,7 +90,7 @@ pub struct Machine<P: Protocol> {
     /// The leadership transfer whose outcome has not been reported yet.
     leadership_transfer: Option<LeadershipTransfer>,
     outgoing: Vec<Output<Message<P>>>,
-    reported: Reported,
+    reported: LastReported,
 }
 
 /// The three roles of section 5.1.
@@ -103,7 +103,7 @@ pub(crate) enum Role<P: Protocol> {
 
 /// The state last reported to the driver, so that only changes are reported.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Reported {
+struct LastReported {
     commit: Index,
     epoch: Ballot,
     leader: Option<NodeId>,
@@ -140,14 +140,14 @@ impl<P: Protocol> Machine<P> {
 
     /// Sends a message once all records so far are durable.
     pub(crate) fn send_durably(&mut self, to: NodeId, body: Body<P>) {
-        let after = self.journal.latest();
+        let after = self.journal.last_unsynced_write();
         let after = if self.planted(Bug::AcknowledgesEarly) { None } else { after };
         self.send_after(to, after, body);
     }
 
     fn send_after(&mut self, to: NodeId, after: Option<Op>, body: Body<P>) {
         let message = Message { epoch: self.epoch(), body };
-        self.outgoing.push(Output::Send(Gated::new(to, after, message)));
+        self.outgoing.push(Output::Send(GatedMessage::new(to, after, message)));
     }
 
     /// Returns a random time between one and two election timeouts from now.
@@ -182,10 +182,11 @@ impl<P: Protocol> Machine<P> {
         match before {
             Role::Leader(leader) => {
                 let reason = ReadIndexError::Deposed;
-                let refused = leader.reads.abandon().map(|id| Output::ReadRefused { id, reason });
+                let refused =
+                    leader.reads.into_local_read_ids().map(|id| Output::ReadRefused { id, reason });
                 self.outgoing.extend(refused);
             }
-            Role::Follower(follower) => self.reject_unsent(follower.to_forward),
+            Role::Follower(follower) => self.reject_unforwarded_proposals(follower.to_forward),
             Role::Candidate(_) => {}
         }
     }
@@ -209,7 +210,7 @@ impl<P: Protocol> Machine<P> {
     fn reject_old_epoch(&mut self, from: NodeId, body: &Body<P>) {
         match body {
             Body::ElectionMessage(election) => {
-                if let Some(refusal) = election.refusal() {
+                if let Some(refusal) = election.stale_epoch_reply() {
                     self.send(from, refusal);
                 }
             }
@@ -277,7 +278,7 @@ impl<P: Protocol> Machine<P> {
         }
     }
 
-    fn report_changes(&mut self, outputs: &mut Vec<Output<Message<P>>>) {
+    fn report_commit_and_leader(&mut self, outputs: &mut Vec<Output<Message<P>>>) {
         if self.commit > self.reported.commit {
             self.reported.commit = self.commit;
             outputs.push(Output::Commit { to: self.commit });
@@ -302,7 +303,7 @@ impl<P: Protocol> Replica for Machine<P> {
         // candidate that needs this vote (thesis, section 4.1). Only removed nodes are refused,
         // because removal is permanent.
         let Message { epoch, body } = message;
-        if self.has_removed(from) {
+        if self.is_removal_committed(from) {
             self.reply_to_removed(from, &body);
             return;
         }
@@ -400,7 +401,7 @@ impl<P: Protocol> Replica for Machine<P> {
         }
         assert!(snapshot.index <= self.commit, "a snapshot of {snapshot}, which is not committed");
         self.snapshot = snapshot;
-        self.journal.begin(snapshot);
+        self.journal.record_log_start(snapshot);
         self.compact(now);
     }
 
@@ -422,12 +423,12 @@ impl<P: Protocol> Replica for Machine<P> {
             Role::Candidate(_) => {}
         }
         self.report_configuration(outputs);
-        if let Some((op, records)) = self.journal.issue(now, &self.log) {
+        if let Some((op, records)) = self.journal.take_next_write(now, &self.log) {
             outputs.push(Output::Persist { op, records });
         }
         self.report_leadership_transfer();
         outputs.append(&mut self.outgoing);
-        self.report_changes(outputs);
+        self.report_commit_and_leader(outputs);
     }
 
     fn wake_at(&self) -> Time {

@@ -19,7 +19,7 @@ pub(super) struct Progress {
     pub(super) matched: Index,
     /// The next entry to send.
     pub(super) next: Index,
-    pub(super) state: State,
+    pub(super) state: ReplicationMode,
     /// When the follower's last response arrived.
     pub(super) last_contact: Time,
     /// The highest read confirmation round that the follower acknowledged.
@@ -34,14 +34,14 @@ pub(super) struct Progress {
 
 /// The replication mode for a follower.
 #[derive(Clone, Debug)]
-pub(super) enum State {
+pub(super) enum ReplicationMode {
     /// The match index is unknown. One empty append at a time searches for it.
     Probe {
         /// Whether the probe at `next` is in flight.
         sent: bool,
     },
     /// The logs match. Entries are pipelined within a window.
-    Replicate(Window),
+    Replicate(InFlightAppends),
     /// The follower needs compacted entries, so it receives a snapshot.
     Snapshot(SnapshotTransfer),
 }
@@ -51,7 +51,7 @@ impl Progress {
         Self {
             matched: Index::ZERO,
             next: last.next(),
-            state: State::Probe { sent: false },
+            state: ReplicationMode::Probe { sent: false },
             last_contact: now,
             round: 0,
             no_vote_for: Duration::ZERO,
@@ -75,32 +75,32 @@ impl Progress {
     }
 
     /// Records that the follower's log matches up to `matched`.
-    pub(super) fn accept(&mut self, matched: Index) {
+    pub(super) fn on_append_accepted(&mut self, matched: Index) {
         self.matched = self.matched.max(matched);
         self.next = self.next.max(self.matched.next());
         match &mut self.state {
-            State::Replicate(window) => window.acknowledge(matched),
-            State::Probe { .. } => {
+            ReplicationMode::Replicate(window) => window.acknowledge(matched),
+            ReplicationMode::Probe { .. } => {
                 self.next = self.matched.next();
-                self.state = State::Replicate(Window::default());
+                self.state = ReplicationMode::Replicate(InFlightAppends::default());
             }
             // Heartbeats are also acknowledged during a snapshot transfer. The caller decides when
             // it is complete.
-            State::Snapshot(_) => {}
+            ReplicationMode::Snapshot(_) => {}
         }
     }
 
     /// Handles a rejection of the append after `previous`, and probes at `candidate` next. Returns
     /// false for a stale rejection.
-    pub(super) fn reject(&mut self, previous: Index, candidate: Index) -> bool {
+    pub(super) fn on_append_rejected(&mut self, previous: Index, candidate: Index) -> bool {
         let fresh = match &self.state {
-            State::Probe { .. } => previous == self.next.previous(),
-            State::Replicate(_) => previous > self.matched,
-            State::Snapshot(_) => false,
+            ReplicationMode::Probe { .. } => previous == self.next.previous(),
+            ReplicationMode::Replicate(_) => previous > self.matched,
+            ReplicationMode::Snapshot(_) => false,
         };
         if fresh {
             self.next = candidate.min(previous).max(self.matched.next());
-            self.state = State::Probe { sent: false };
+            self.state = ReplicationMode::Probe { sent: false };
         }
         fresh
     }
@@ -108,19 +108,19 @@ impl Progress {
 
 /// The unacknowledged append messages: the last index and size of each.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Window {
+pub(super) struct InFlightAppends {
     in_flight: VecDeque<(Index, usize)>,
     bytes: usize,
 }
 
-impl Window {
+impl InFlightAppends {
     /// Returns whether another message may be sent.
     pub(super) fn has_room(&self, messages_max: usize, bytes_max: usize) -> bool {
         self.in_flight.len() < messages_max && self.bytes < bytes_max
     }
 
     /// Records a sent message of `bytes` whose last entry is at `last`.
-    pub(super) fn sent(&mut self, last: Index, bytes: usize) {
+    pub(super) fn record_sent(&mut self, last: Index, bytes: usize) {
         self.in_flight.push_back((last, bytes));
         self.bytes += bytes;
     }
@@ -139,9 +139,9 @@ mod tests {
 
     #[test]
     fn a_window_limits_unacknowledged_messages_and_bytes() {
-        let mut window = Window::default();
-        window.sent(Index(3), 10);
-        window.sent(Index(5), 20);
+        let mut window = InFlightAppends::default();
+        window.record_sent(Index(3), 10);
+        window.record_sent(Index(5), 20);
         assert!(window.has_room(3, 100));
         assert!(!window.has_room(2, 100));
         assert!(!window.has_room(3, 30));
@@ -154,14 +154,14 @@ mod tests {
     #[test]
     fn only_a_fresh_rejection_moves_the_probe() {
         let mut progress = Progress::new(Index(10), Time::ZERO);
-        assert!(!progress.reject(Index(7), Index(2)), "no probe was sent for 7");
-        assert!(progress.reject(Index(10), Index(5)));
+        assert!(!progress.on_append_rejected(Index(7), Index(2)), "no probe was sent for 7");
+        assert!(progress.on_append_rejected(Index(10), Index(5)));
         assert_eq!(progress.next, Index(5));
-        progress.accept(Index(4));
-        assert!(matches!(progress.state, State::Replicate(_)));
-        assert!(!progress.reject(Index(4), Index(1)), "4 is known to match");
+        progress.on_append_accepted(Index(4));
+        assert!(matches!(progress.state, ReplicationMode::Replicate(_)));
+        assert!(!progress.on_append_rejected(Index(4), Index(1)), "4 is known to match");
         progress.next = Index(9);
-        assert!(progress.reject(Index(8), Index(7)));
+        assert!(progress.on_append_rejected(Index(8), Index(7)));
         assert_eq!((progress.matched, progress.next), (Index(4), Index(7)));
     }
 }

@@ -25,7 +25,7 @@ pub trait Protocol:
     /// The protocol's name and encoding version.
     const NAME: &'static str;
     /// The letter that precedes the epoch when a message is displayed.
-    const EPOCH: char;
+    const EPOCH_PREFIX: char;
 
     /// The messages between candidates and voters.
     type ElectionMessage: ElectionMessage;
@@ -46,7 +46,7 @@ pub trait Protocol:
 
     /// Returns the pre-vote request, which raises no epoch (section 9.6 of the thesis). The
     /// response is [`Body::PreVoteReply`].
-    fn pre_vote(machine: &Machine<Self>) -> Self::ElectionMessage;
+    fn pre_vote_request(machine: &Machine<Self>) -> Self::ElectionMessage;
 
     /// Starts a new epoch and requests votes for it.
     fn start_election(machine: &mut Machine<Self>, now: Time, is_transfer: bool);
@@ -60,7 +60,7 @@ pub trait Protocol:
     );
 
     /// Called when the candidate has votes from an election quorum.
-    fn on_elected(machine: &mut Machine<Self>, now: Time);
+    fn on_election_quorum(machine: &mut Machine<Self>, now: Time);
 
     /// Called when the candidate's writes up to `op` are durable.
     fn persisted(machine: &mut Machine<Self>, now: Time, op: Op);
@@ -84,7 +84,7 @@ pub trait ElectionMessage:
     fn is_vote_request(&self) -> bool;
 
     /// Returns the response to send if this message is from an old epoch.
-    fn refusal<P: Protocol<ElectionMessage = Self>>(&self) -> Option<Body<P>>;
+    fn stale_epoch_reply<P: Protocol<ElectionMessage = Self>>(&self) -> Option<Body<P>>;
 
     /// Appends the tag and the content to `writer`.
     fn encode(&self, writer: &mut Writer<'_>);

@@ -76,19 +76,19 @@ impl PendingReads {
 
     /// Returns a lower bound for when `round` was first sent, or `None` if the round is too old for
     /// a lease.
-    pub(super) fn started_at(&self, round: u64) -> Option<Time> {
+    pub(super) fn round_started_at(&self, round: u64) -> Option<Time> {
         let latest = self.heartbeat_rounds.iter().rev().find(|(number, _)| *number <= round);
         latest.map(|(_, at)| *at)
     }
 
     /// Returns the reads to serve after a quorum has acknowledged `round`.
-    pub(super) fn confirm(&mut self, round: u64) -> impl Iterator<Item = Read> {
+    pub(super) fn take_confirmed(&mut self, round: u64) -> impl Iterator<Item = Read> {
         let count = if round >= self.round { self.confirming.len() } else { 0 };
         self.confirming.drain(..count)
     }
 
     /// Returns the pending local reads, to be rejected when the leader steps down.
-    pub(super) fn abandon(self) -> impl Iterator<Item = ReadId> {
+    pub(super) fn into_local_read_ids(self) -> impl Iterator<Item = ReadId> {
         self.confirming
             .into_iter()
             .chain(self.arrived)
@@ -108,11 +108,15 @@ mod tests {
         assert!(reads.start_round());
         reads.push(None, ReadId(2), Index(6));
         assert!(!reads.start_round(), "one round at a time");
-        assert_eq!(reads.confirm(0).count(), 0, "an old round confirms nothing");
-        let served: Vec<ReadId> = reads.confirm(1).map(|read| read.id).collect();
+        assert_eq!(reads.take_confirmed(0).count(), 0, "an old round confirms nothing");
+        let served: Vec<ReadId> = reads.take_confirmed(1).map(|read| read.id).collect();
         assert_eq!(served, [ReadId(1)]);
         assert!(reads.start_round());
-        assert_eq!(reads.confirm(1).count(), 0, "a response to round 1 does not confirm round 2");
-        assert_eq!(reads.confirm(2).count(), 1);
+        assert_eq!(
+            reads.take_confirmed(1).count(),
+            0,
+            "a response to round 1 does not confirm round 2"
+        );
+        assert_eq!(reads.take_confirmed(2).count(), 1);
     }
 }

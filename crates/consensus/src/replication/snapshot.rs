@@ -6,7 +6,7 @@ use std::time::Duration;
 use althing_core::{Configuration, Index, LogId, NodeId, Time};
 
 use super::message::Body;
-use super::progress::State;
+use super::progress::ReplicationMode;
 use super::{Bug, Machine, Protocol, Role};
 use crate::{Chunk, ChunkOutcome, Output};
 
@@ -76,7 +76,7 @@ impl<P: Protocol> Machine<P> {
     fn compact_to(&mut self, index: Index) {
         self.log.compact_to(index);
         self.configurations.compact_to(self.log.begin().index);
-        self.acceptances.begin_after(self.log.begin().index);
+        self.acceptances.compact_to(self.log.begin().index);
     }
 
     /// Returns the lowest index such that the entries after it, up to `end`, total at most
@@ -100,8 +100,8 @@ impl<P: Protocol> Machine<P> {
         let timeout = self.chunk_timeout();
         let transfers = leader.progress.values().filter(|it| it.is_active(now, timeout));
         let ends = transfers.filter_map(|progress| match &progress.state {
-            State::Snapshot(transfer) => Some(transfer.snapshot().index),
-            State::Probe { .. } | State::Replicate(_) => None,
+            ReplicationMode::Snapshot(transfer) => Some(transfer.snapshot().index),
+            ReplicationMode::Probe { .. } | ReplicationMode::Replicate(_) => None,
         });
         ends.min()
     }
@@ -114,7 +114,7 @@ impl<P: Protocol> Machine<P> {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&peer) else { return };
         let is_active = progress.is_active(now, timeout);
-        let State::Snapshot(transfer) = &mut progress.state else { return };
+        let ReplicationMode::Snapshot(transfer) = &mut progress.state else { return };
         let is_due = match transfer.chunk_state {
             ChunkState::Unloaded => true,
             ChunkState::InFlight(since) => now.since(since) >= timeout,
@@ -136,7 +136,7 @@ impl<P: Protocol> Machine<P> {
         let newest = self.snapshot;
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&peer) else { return };
-        let State::Snapshot(transfer) = &mut progress.state else { return };
+        let ReplicationMode::Snapshot(transfer) = &mut progress.state else { return };
         match chunk {
             Some(chunk)
                 if (chunk.snapshot, chunk.offset) == (transfer.snapshot, transfer.offset) =>
@@ -171,7 +171,7 @@ impl<P: Protocol> Machine<P> {
         let Role::Leader(leader) = &mut self.role else { return };
         let Some(progress) = leader.progress.get_mut(&from) else { return };
         progress.last_contact = now;
-        if let State::Snapshot(transfer) = &mut progress.state
+        if let ReplicationMode::Snapshot(transfer) = &mut progress.state
             && transfer.snapshot == snapshot
             && transfer.offset != offset
         {
@@ -255,9 +255,9 @@ impl<P: Protocol> Machine<P> {
             self.log.truncate_from(snapshot.index.next());
             self.acceptances.truncate_from(snapshot.index.next());
         }
-        self.log.begin_at(snapshot);
-        self.journal.begin(snapshot);
-        self.acceptances.begin_after(snapshot.index);
+        self.log.restart_at_snapshot(snapshot);
+        self.journal.record_log_start(snapshot);
+        self.acceptances.compact_to(snapshot.index);
         if !keeps_the_rest {
             self.journal.log_replaced(self.commit);
             self.configurations.truncate_from(Index::ZERO);
@@ -277,7 +277,7 @@ impl<P: Protocol> Machine<P> {
         if self.planted(Bug::InstallsOldConfiguration) {
             return;
         }
-        self.configurations.begin_at(index, configuration);
+        self.configurations.restart_at_snapshot(index, configuration);
     }
 }
 

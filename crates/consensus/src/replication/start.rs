@@ -8,7 +8,7 @@ use althing_core::{Acceptances, Ballot, LogId, NodeId, Random, Time};
 use super::configurations::Configurations;
 use super::follower::Follower;
 use super::journal::Journal;
-use super::{Bug, Machine, Options, Protocol, Reported, Role};
+use super::{Bug, LastReported, Machine, Options, Protocol, Role};
 use crate::{Log, RecoveredState};
 
 impl<P: Protocol> Machine<P> {
@@ -61,7 +61,7 @@ impl<P: Protocol> Machine<P> {
             role: Role::Follower(Follower::new(None, now, deadline)),
             leadership_transfer: None,
             outgoing: Vec::new(),
-            reported: Reported {
+            reported: LastReported {
                 commit: begin.index,
                 epoch: Ballot::ZERO,
                 leader: None,

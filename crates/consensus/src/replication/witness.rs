@@ -36,7 +36,7 @@ const LAG_ENTRIES_MAX: u64 = 1024;
 
 /// The progress that the full members make without the witness.
 #[derive(Clone, Copy, Debug, Default)]
-pub(super) struct WithoutWitness {
+pub(super) struct ProgressWithoutWitness {
     /// The highest index that they can commit alone.
     reached: Index,
     /// When `reached` last advanced or was at the end of the log. `None` if that has not happened
@@ -65,14 +65,14 @@ impl<P: Protocol> Machine<P> {
         if !current.is_voter(peer) && !is_settled(self.commit) {
             return None;
         }
-        let (without_witness, with_witness) = self.reached_without_and_with(peer);
+        let (without_witness, with_witness) = self.quorum_indexes_without_and_with_witness(peer);
         let is_needed = self.needs_witness(now, without_witness);
         Some(if is_needed { with_witness.max(self.commit) } else { self.commit })
     }
 
     /// Returns the highest index that is durable on a quorum, first with an empty witness, then
     /// with a witness that matches the most advanced other voter.
-    fn reached_without_and_with(&self, witness: NodeId) -> (Index, Index) {
+    fn quorum_indexes_without_and_with_witness(&self, witness: NodeId) -> (Index, Index) {
         let Role::Leader(leader) = &self.role else { return (Index::ZERO, Index::ZERO) };
         let held = |node| match leader.progress.get(&node) {
             _ if node == self.id => self.journal.durable(),
@@ -82,7 +82,7 @@ impl<P: Protocol> Machine<P> {
         let others = self.quorum_config.nodes().into_iter().filter(|node| *node != witness);
         let furthest = others.map(held).max().unwrap_or(Index::ZERO);
         let reached =
-            |its| self.quorum_config.reached(|n| if n == witness { its } else { held(n) });
+            |its| self.quorum_config.quorum_value(|n| if n == witness { its } else { held(n) });
         let [without_witness, with_witness] = [Index::ZERO, furthest].map(reached);
         (without_witness.unwrap_or(Index::ZERO), with_witness.unwrap_or(Index::ZERO))
     }

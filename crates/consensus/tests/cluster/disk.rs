@@ -106,7 +106,7 @@ impl Disk {
             Record::Begin(begin) => {
                 let held = self.entries.iter().any(|entry| entry.id == begin);
                 self.entries.retain(|entry| held && entry.id.index > begin.index);
-                self.acceptances.begin_after(begin.index);
+                self.acceptances.compact_to(begin.index);
                 if !held {
                     self.acceptances.clear();
                 }

@@ -136,7 +136,7 @@ impl Configuration {
         if next.removed.len() + leaving > Self::REMOVED_MAX {
             return Err(InvalidChange::TooManyRemoved);
         }
-        let voters = Voters::new(voters, self.voters.wanted_write_quorum());
+        let voters = Voters::new(voters, self.voters.requested_write_quorum());
         if voters != self.voters {
             next.outgoing = Some(core::mem::replace(&mut next.voters, voters));
         }

@@ -13,7 +13,7 @@ impl Configuration {
     /// bits reject the encoding instead of misreading it.
     pub fn encode(&self, writer: &mut Writer<'_>) {
         let outgoing = |node: &NodeId| self.outgoing.as_ref().is_some_and(|o| o.contains(*node));
-        let write_quorum = self.voters.wanted_write_quorum();
+        let write_quorum = self.voters.requested_write_quorum();
         writer.u8(u8::from(self.is_joint()) | u8::from(write_quorum.is_some()) << 1);
         if let Some(count) = write_quorum {
             writer.u8(count.get());
@@ -51,7 +51,7 @@ impl Configuration {
         let mut members = BTreeMap::new();
         let mut witness = None;
         for _ in 0..count {
-            let node = read_next_node(reader, members.keys().next_back().copied())?;
+            let node = read_ascending_node_id(reader, members.keys().next_back().copied())?;
             let flags = reader.u8()?;
             if flags > 7 || (flags & 2 != 0 && !is_joint) {
                 return Err(MALFORMED);
@@ -70,7 +70,7 @@ impl Configuration {
         let count = read_length(reader, Self::REMOVED_MAX)?;
         let mut removed = BTreeSet::new();
         for _ in 0..count {
-            let node = read_next_node(reader, removed.last().copied())?;
+            let node = read_ascending_node_id(reader, removed.last().copied())?;
             if members.contains_key(&node) {
                 return Err(MALFORMED);
             }
@@ -92,7 +92,10 @@ fn read_length(reader: &mut Reader<'_>, max: usize) -> Result<usize, DecodeError
 }
 
 /// Reads a node id, which must be greater than `last`.
-fn read_next_node(reader: &mut Reader<'_>, last: Option<NodeId>) -> Result<NodeId, DecodeError> {
+fn read_ascending_node_id(
+    reader: &mut Reader<'_>,
+    last: Option<NodeId>,
+) -> Result<NodeId, DecodeError> {
     match NodeId::new(reader.u64()?) {
         Some(node) if last.is_none_or(|last| last < node) => Ok(node),
         _ => Err(DecodeError::Invalid { what: "member ids are not in ascending order" }),

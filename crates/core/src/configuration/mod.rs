@@ -192,7 +192,7 @@ impl fmt::Display for Configuration {
         for node in &self.removed {
             write!(f, " -{node}")?;
         }
-        if let Some(count) = self.voters.wanted_write_quorum() {
+        if let Some(count) = self.voters.requested_write_quorum() {
             write!(f, " write={count}")?;
         }
         match self.witness {

@@ -11,21 +11,23 @@ impl Quorum for Configuration {
         self.members.keys().copied().filter(|node| self.is_voter(*node)).collect()
     }
 
-    fn is_phase_one(&self, holds: &dyn Fn(NodeId) -> bool) -> bool {
+    fn is_phase_one_quorum(&self, holds: &dyn Fn(NodeId) -> bool) -> bool {
         let outgoing = self.outgoing.as_ref();
-        self.voters.is_phase_one(holds) && outgoing.is_none_or(|o| o.is_phase_one(holds))
+        self.voters.is_phase_one_quorum(holds)
+            && outgoing.is_none_or(|o| o.is_phase_one_quorum(holds))
     }
 
-    fn is_phase_two(&self, holds: &dyn Fn(NodeId) -> bool) -> bool {
+    fn is_phase_two_quorum(&self, holds: &dyn Fn(NodeId) -> bool) -> bool {
         let outgoing = self.outgoing.as_ref();
-        self.voters.is_phase_two(holds) && outgoing.is_none_or(|o| o.is_phase_two(holds))
+        self.voters.is_phase_two_quorum(holds)
+            && outgoing.is_none_or(|o| o.is_phase_two_quorum(holds))
     }
 
-    fn reached<V: Ord + Copy>(&self, value: impl Fn(NodeId) -> V) -> Option<V> {
-        let incoming = self.voters.reached(&value)?;
+    fn quorum_value<V: Ord + Copy>(&self, value: impl Fn(NodeId) -> V) -> Option<V> {
+        let incoming = self.voters.quorum_value(&value)?;
         match &self.outgoing {
             None => Some(incoming),
-            Some(outgoing) => Some(incoming.min(outgoing.reached(value)?)),
+            Some(outgoing) => Some(incoming.min(outgoing.quorum_value(value)?)),
         }
     }
 }

@@ -121,9 +121,9 @@ fn consecutive_configurations_have_no_disjoint_quorums() {
             for mask in 0..32_u64 {
                 let holds = |n: NodeId| mask >> (n.number() - 1) & 1 == 1;
                 let others = |n: NodeId| !holds(n);
-                let apart = (one.is_phase_one(&holds)
-                    && (other.is_phase_two(&others) || other.is_phase_one(&others)))
-                    || (one.is_phase_two(&holds) && other.is_phase_one(&others));
+                let apart = (one.is_phase_one_quorum(&holds)
+                    && (other.is_phase_two_quorum(&others) || other.is_phase_one_quorum(&others)))
+                    || (one.is_phase_two_quorum(&holds) && other.is_phase_one_quorum(&others));
                 assert!(!apart, "{one} and {other}, by {mask:b}");
             }
         }
@@ -145,8 +145,9 @@ fn a_joint_quorum_reaches_the_minimum_of_both_sets() {
     for _ in 0..1_000 {
         let values: Vec<u64> = (0..6).map(|_| random.below(6)).collect();
         let value = |n: NodeId| values[n.number() as usize];
-        let expected = (0..6).rev().find(|least| joint.is_phase_two(&|n| value(n) >= *least));
-        assert_eq!(joint.reached(value), expected);
+        let expected =
+            (0..6).rev().find(|least| joint.is_phase_two_quorum(&|n| value(n) >= *least));
+        assert_eq!(joint.quorum_value(value), expected);
     }
 }
 

@@ -111,7 +111,7 @@ pub(crate) fn authorize(
         Principal::Anonymous => return Err(Rejection::UserEmpty),
         Principal::User { name, since } => Permissions::of(&state.auth, name, *since)?,
     };
-    let may = permissions.is_root || permissions.may(state, request);
+    let may = permissions.is_root || permissions.allows(state, request);
     if may { Ok(()) } else { Err(Rejection::PermissionDenied) }
 }
 
@@ -146,7 +146,7 @@ struct Permissions<'a> {
 impl<'a> Permissions<'a> {
     fn of(auth: &'a AuthState, name: &'a Arc<str>, since: u64) -> Result<Self, Rejection> {
         let user = match auth.user(name) {
-            Some(user) if since == 0 || user.since() == since => user,
+            Some(user) if since == 0 || user.password_revision() == since => user,
             None if since == 0 => return Err(Rejection::PermissionDenied),
             Some(_) | None => return Err(Rejection::InvalidAuthToken),
         };
@@ -160,11 +160,11 @@ impl<'a> Permissions<'a> {
         })
     }
 
-    fn may(&self, state: &Snapshot, request: AccessRequest<'_>) -> bool {
+    fn allows(&self, state: &Snapshot, request: AccessRequest<'_>) -> bool {
         match request {
-            AccessRequest::Command(command) => self.may_command(state, command),
+            AccessRequest::Command(command) => self.allows_command(state, command),
             AccessRequest::Range(Range { key, range_end, .. }) => self.may_read(key, range_end),
-            AccessRequest::ReadTxn(txn) => self.may_transact(state, txn),
+            AccessRequest::ReadTxn(txn) => self.allows_txn(state, txn),
             AccessRequest::Watch(range) => Spans::cover(&self.reads, range),
             AccessRequest::LeaseTime { keys: false, .. } | AccessRequest::ClusterInfo => true,
             AccessRequest::LeaseTime { id, keys: true } => {
@@ -177,11 +177,11 @@ impl<'a> Permissions<'a> {
         }
     }
 
-    fn may_command(&self, state: &Snapshot, command: &Command) -> bool {
+    fn allows_command(&self, state: &Snapshot, command: &Command) -> bool {
         match command {
             Command::Put(put) => self.may_put(state, put),
             Command::DeleteRange(delete) => self.may_delete(delete),
-            Command::Txn(txn) => self.may_transact(state, txn),
+            Command::Txn(txn) => self.allows_txn(state, txn),
             Command::LeaseGrant { .. } => true,
             // Revoking a lease deletes its keys.
             Command::LeaseRevoke { id } => self.covers_lease_keys(state, *id, &self.writes),
@@ -196,13 +196,13 @@ impl<'a> Permissions<'a> {
     }
 
     /// Checks the comparisons and both branches, regardless of which branch runs.
-    fn may_transact(&self, state: &Snapshot, txn: &Txn) -> bool {
+    fn allows_txn(&self, state: &Snapshot, txn: &Txn) -> bool {
         let compared = |Compare { key, range_end, .. }: &Compare| self.may_read(key, range_end);
         let done = |operation: &Operation| match operation {
             Operation::Range(Range { key, range_end, .. }) => self.may_read(key, range_end),
             Operation::Put(put) => self.may_put(state, put),
             Operation::DeleteRange(delete) => self.may_delete(delete),
-            Operation::Txn(txn) => self.may_transact(state, txn),
+            Operation::Txn(txn) => self.allows_txn(state, txn),
         };
         txn.compare.iter().all(compared) && txn.success.iter().chain(&txn.failure).all(done)
     }

@@ -83,7 +83,7 @@ pub enum AuthChange {
 pub struct SignIn {
     /// The user name.
     pub name: Arc<str>,
-    /// The value of [`User::since`] when the password was checked.
+    /// The value of [`User::password_revision`] when the password was checked.
     pub since: u64,
     /// The hash that identifies the token.
     pub token_digest: [u8; 32],
@@ -131,21 +131,21 @@ impl AuthState {
             AuthChange::Disable => std::mem::replace(&mut self.is_enabled, false),
             AuthChange::UserAdd { name, password } => self.add_user(name, password)?,
             AuthChange::UserDelete { name } => {
-                self.protect_root(name.as_ref() == ROOT)?;
+                self.reject_root_removal(name.as_ref() == ROOT)?;
                 self.remove_user(&name).ok_or(Rejection::UserNotFound)?;
                 true
             }
             AuthChange::UserPassword { name, password } => {
                 let since = self.revision + 1;
-                self.with_user(&name, |user| {
+                self.update_user(&name, |user| {
                     (user.password, user.since) = (Some(password), since);
                     Ok(true)
                 })?
             }
             AuthChange::UserGrantRole { name, role } => self.grant_role(&name, role)?,
             AuthChange::UserRevokeRole { name, role } => {
-                self.protect_root(name.as_ref() == ROOT && role.as_ref() == ROOT)?;
-                self.with_user(&name, |user| match user.roles.remove(&role) {
+                self.reject_root_removal(name.as_ref() == ROOT && role.as_ref() == ROOT)?;
+                self.update_user(&name, |user| match user.roles.remove(&role) {
                     true => Ok(true),
                     false => Err(Rejection::RoleNotGranted),
                 })?
@@ -153,14 +153,14 @@ impl AuthState {
             AuthChange::RoleAdd { name } => self.add_role(name)?,
             AuthChange::RoleDelete { name } => self.delete_role(&name)?,
             AuthChange::RoleGrant { name, grant } => {
-                self.with_role(&name, |role| {
+                self.update_role(&name, |role| {
                     role.grant(grant);
                     Ok(())
                 })?;
                 true
             }
             AuthChange::RoleRevoke { name, key, range_end } => {
-                self.with_role(&name, |role| match role.revoke(&key, &range_end) {
+                self.update_role(&name, |role| match role.revoke(&key, &range_end) {
                     true => Ok(()),
                     false => Err(Rejection::PermissionNotGranted),
                 })?;
@@ -184,7 +184,7 @@ impl AuthState {
 
     /// Rejects the removal of root while authentication is enabled, because only root can disable
     /// it.
-    const fn protect_root(&self, is_root: bool) -> Result<(), Rejection> {
+    const fn reject_root_removal(&self, is_root: bool) -> Result<(), Rejection> {
         if self.is_enabled && is_root { Err(Rejection::InvalidAuthManagement) } else { Ok(()) }
     }
 
@@ -199,7 +199,7 @@ impl AuthState {
         if self.user(&name).is_some() {
             return Err(Rejection::UserExists);
         }
-        let user = User::restored(password, self.revision + 1, Default::default());
+        let user = User::from_parts(password, self.revision + 1, Default::default());
         Ok(self.set_user(name, user))
     }
 
@@ -211,7 +211,7 @@ impl AuthState {
         if role.as_ref() != ROOT && self.role(&role).is_none() {
             return Err(Rejection::RoleNotFound);
         }
-        self.with_user(name, |user| Ok(user.roles.insert(role)))
+        self.update_user(name, |user| Ok(user.roles.insert(role)))
     }
 
     fn add_role(&mut self, name: Arc<str>) -> Result<bool, Rejection> {
@@ -225,17 +225,17 @@ impl AuthState {
     }
 
     fn delete_role(&mut self, name: &str) -> Result<bool, Rejection> {
-        self.protect_root(name == ROOT)?;
+        self.reject_root_removal(name == ROOT)?;
         self.remove_role(name).ok_or(Rejection::RoleNotFound)?;
         let holders = self.all_users().filter(|(_, user)| user.has_role(name));
         let holders: Vec<Arc<str>> = holders.map(|(name, _)| Arc::clone(name)).collect();
         for holder in holders {
-            self.with_user(&holder, |user| Ok(user.roles.remove(name)))?;
+            self.update_user(&holder, |user| Ok(user.roles.remove(name)))?;
         }
         Ok(true)
     }
 
-    fn with_user(
+    fn update_user(
         &mut self,
         name: &str,
         change: impl FnOnce(&mut User) -> Result<bool, Rejection>,
@@ -246,7 +246,7 @@ impl AuthState {
         Ok(is_changed)
     }
 
-    fn with_role(
+    fn update_role(
         &mut self,
         name: &str,
         change: impl FnOnce(&mut Role) -> Result<(), Rejection>,

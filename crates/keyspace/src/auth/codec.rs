@@ -38,30 +38,30 @@ pub(crate) fn encode_change(change: &AuthChange, writer: &mut Writer<'_>) {
         AuthChange::Enable => writer.u8(1),
         AuthChange::Disable => writer.u8(2),
         AuthChange::UserAdd { name, password } => {
-            encode_named(3, name, writer);
+            encode_tag_and_name(3, name, writer);
             encode_password(password.as_ref(), writer);
         }
-        AuthChange::UserDelete { name } => encode_named(4, name, writer),
+        AuthChange::UserDelete { name } => encode_tag_and_name(4, name, writer),
         AuthChange::UserPassword { name, password } => {
-            encode_named(5, name, writer);
+            encode_tag_and_name(5, name, writer);
             writer.bytes(password.expose().as_bytes());
         }
         AuthChange::UserGrantRole { name, role } => {
-            encode_named(6, name, writer);
+            encode_tag_and_name(6, name, writer);
             writer.bytes(role.as_bytes());
         }
         AuthChange::UserRevokeRole { name, role } => {
-            encode_named(7, name, writer);
+            encode_tag_and_name(7, name, writer);
             writer.bytes(role.as_bytes());
         }
-        AuthChange::RoleAdd { name } => encode_named(8, name, writer),
-        AuthChange::RoleDelete { name } => encode_named(9, name, writer),
+        AuthChange::RoleAdd { name } => encode_tag_and_name(8, name, writer),
+        AuthChange::RoleDelete { name } => encode_tag_and_name(9, name, writer),
         AuthChange::RoleGrant { name, grant } => {
-            encode_named(10, name, writer);
+            encode_tag_and_name(10, name, writer);
             encode_grant(grant, writer);
         }
         AuthChange::RoleRevoke { name, key, range_end } => {
-            encode_named(11, name, writer);
+            encode_tag_and_name(11, name, writer);
             writer.bytes(key.as_bytes());
             writer.bytes(range_end.as_bytes());
         }
@@ -111,7 +111,7 @@ pub(crate) fn decode_sign_in(reader: &mut Reader<'_>) -> Result<SignIn, DecodeEr
 pub(crate) fn encode_user(name: &str, user: &User, writer: &mut Writer<'_>) {
     writer.bytes(name.as_bytes());
     encode_password(user.password(), writer);
-    writer.u64(user.since());
+    writer.u64(user.password_revision());
     encode_count(user.roles().len(), writer);
     user.roles().for_each(|role| writer.bytes(role.as_bytes()));
 }
@@ -123,7 +123,7 @@ pub(crate) fn decode_user(reader: &mut Reader<'_>) -> Result<(Arc<str>, User), D
     for _ in 0..reader.u32()? {
         roles.insert(decode_name(reader)?);
     }
-    Ok((name, User::restored(password, since, roles)))
+    Ok((name, User::from_parts(password, since, roles)))
 }
 
 pub(crate) fn encode_role(name: &str, role: &Role, writer: &mut Writer<'_>) {
@@ -164,7 +164,7 @@ fn decode_grant(reader: &mut Reader<'_>) -> Result<Grant, DecodeError> {
     })
 }
 
-fn encode_named(tag: u8, name: &str, writer: &mut Writer<'_>) {
+fn encode_tag_and_name(tag: u8, name: &str, writer: &mut Writer<'_>) {
     writer.u8(tag);
     writer.bytes(name.as_bytes());
 }

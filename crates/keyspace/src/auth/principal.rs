@@ -12,7 +12,7 @@ pub enum Principal {
     User {
         /// The user name.
         name: Arc<str>,
-        /// The value of [`User::since`](crate::User::since) when the password was checked. A
+        /// The value of [`User::password_revision`](crate::User::password_revision) when the password was checked. A
         /// password change or a re-created user invalidates the principal. Zero if the user
         /// authenticated without a password.
         since: u64,

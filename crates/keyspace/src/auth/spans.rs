@@ -43,7 +43,7 @@ impl Spans {
     }
 
     /// Returns the end of the interval that contains `key`, if there is such an interval.
-    fn end_of(&self, key: &Key) -> Option<&Option<Key>> {
+    fn end_of_span_containing(&self, key: &Key) -> Option<&Option<Key>> {
         let after = self.0.partition_point(|(start, _)| start <= key);
         let (_, end) = self.0.get(after.checked_sub(1)?)?;
         end.as_ref().is_none_or(|end| key < end).then_some(end)
@@ -55,7 +55,7 @@ impl Spans {
         // Terminates because each iteration moves `start` past the end of an interval.
         loop {
             let mut furthest: Option<&Key> = None;
-            for span_end in all.iter().filter_map(|spans| spans.end_of(&start)) {
+            for span_end in all.iter().filter_map(|spans| spans.end_of_span_containing(&start)) {
                 let Some(span_end) = span_end else { return true };
                 furthest = furthest.max(Some(span_end));
             }

@@ -107,7 +107,7 @@ impl AuthState {
     }
 
     /// Creates a state without users or roles from the auth record of a snapshot.
-    pub(crate) fn restored(is_enabled: bool, revision: u64) -> Self {
+    pub(crate) fn from_parts(is_enabled: bool, revision: u64) -> Self {
         Self { is_enabled, revision, ..Self::default() }
     }
 
@@ -198,7 +198,7 @@ fn role_size(name: &str, role: &Role) -> usize {
 
 impl User {
     /// Creates a user from its stored fields.
-    pub(crate) const fn restored(
+    pub(crate) const fn from_parts(
         password: Option<PasswordHash>,
         since: u64,
         roles: BTreeSet<Arc<str>>,
@@ -213,7 +213,7 @@ impl User {
     }
 
     /// Returns the auth revision at which the user was added or the password last changed.
-    pub const fn since(&self) -> u64 {
+    pub const fn password_revision(&self) -> u64 {
         self.since
     }
 

@@ -49,7 +49,7 @@ impl<'a> View<'a> {
     ///
     /// # Errors
     /// The permission is denied.
-    pub fn may(&self, request: AccessRequest<'_>) -> Result<(), Rejection> {
+    pub fn authorize(&self, request: AccessRequest<'_>) -> Result<(), Rejection> {
         authorize(self.state, self.principal, request)
     }
 
@@ -58,7 +58,7 @@ impl<'a> View<'a> {
     /// # Errors
     /// The permission is denied, or [`Keyspace::range`] fails.
     pub fn range(&self, range: &Range) -> Result<RangeReply, Rejection> {
-        self.may(AccessRequest::Range(range))?;
+        self.authorize(AccessRequest::Range(range))?;
         self.state.range(range)
     }
 
@@ -70,7 +70,7 @@ impl<'a> View<'a> {
     /// # Panics
     /// The transaction is not read-only.
     pub fn read_txn(&self, txn: &Txn) -> Result<TxnReply, Rejection> {
-        self.may(AccessRequest::ReadTxn(txn))?;
+        self.authorize(AccessRequest::ReadTxn(txn))?;
         self.state.read_txn(txn)
     }
 
@@ -80,7 +80,7 @@ impl<'a> View<'a> {
     /// # Errors
     /// The principal may not read all of the keys.
     pub fn lease_keys(&self, id: i64) -> Result<Option<Vec<Key>>, Rejection> {
-        self.may(AccessRequest::LeaseTime { id, keys: true })?;
+        self.authorize(AccessRequest::LeaseTime { id, keys: true })?;
         Ok(self.state.leases.get(&id).map(|lease: &Lease| lease.keys().cloned().collect()))
     }
 
@@ -89,7 +89,7 @@ impl<'a> View<'a> {
     /// # Errors
     /// The principal is not authenticated.
     pub fn leases(&self) -> Result<Vec<i64>, Rejection> {
-        self.may(AccessRequest::ClusterInfo)?;
+        self.authorize(AccessRequest::ClusterInfo)?;
         Ok(self.state.leases.keys().copied().collect())
     }
 
@@ -98,7 +98,7 @@ impl<'a> View<'a> {
     /// # Errors
     /// The permission is denied, or the user does not exist.
     pub fn user(&self, name: &str) -> Result<&'a User, Rejection> {
-        self.may(AccessRequest::User(name))?;
+        self.authorize(AccessRequest::User(name))?;
         self.state.auth.user(name).ok_or(Rejection::UserNotFound)
     }
 
@@ -107,7 +107,7 @@ impl<'a> View<'a> {
     /// # Errors
     /// The permission is denied, or the role does not exist.
     pub fn role(&self, name: &str) -> Result<&'a Role, Rejection> {
-        self.may(AccessRequest::Role(name))?;
+        self.authorize(AccessRequest::Role(name))?;
         self.state.auth.role(name).ok_or(Rejection::RoleNotFound)
     }
 }

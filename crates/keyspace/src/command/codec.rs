@@ -11,7 +11,9 @@ use crate::auth::{
     decode_change, decode_principal, decode_sign_in, encode_change, encode_principal,
     encode_sign_in, is_server_command,
 };
-use crate::{Alarm, AlarmKind, Key, LEASES_MAX, Principal, Range, SortOrder, SortTarget, Value};
+use crate::{
+    Alarm, AlarmKind, Key, LEASES_PER_COMMAND_MAX, Principal, Range, SortOrder, SortTarget, Value,
+};
 
 /// Encoding version without a principal, the only version before authentication existed. An unknown
 /// version is a decode error.
@@ -20,11 +22,11 @@ const VERSION: u8 = 1;
 const VERSION_WITH_PRINCIPAL: u8 = 2;
 
 /// The tag of `Command::Compact`.
-const COMPACT: u8 = 4;
+const COMPACT_TAG: u8 = 4;
 
 /// Maximum size of a key or value in bytes. The request size limit is stricter and is checked
 /// elsewhere.
-const BYTES_MAX: usize = Entry::PAYLOAD_SIZE_MAX;
+const KEY_OR_VALUE_SIZE_MAX: usize = Entry::PAYLOAD_SIZE_MAX;
 const NAME_SIZE_MAX: usize = 1024;
 const URLS_MAX: usize = 64;
 const URL_SIZE_MAX: usize = 2048;
@@ -67,7 +69,7 @@ impl Command {
                 encode_txn(txn, writer);
             }
             Self::Compact { revision } => {
-                writer.u8(COMPACT);
+                writer.u8(COMPACT_TAG);
                 writer.i64(*revision);
             }
             Self::PublishMember(member) => {
@@ -116,7 +118,7 @@ impl Command {
     /// Decodes only the header and the tag.
     pub fn is_compaction(bytes: &[u8]) -> bool {
         let mut reader = Reader::new(bytes);
-        decode_header(&mut reader).is_ok() && reader.u8() == Ok(COMPACT)
+        decode_header(&mut reader).is_ok() && reader.u8() == Ok(COMPACT_TAG)
     }
 
     /// Decodes a command that fills all of `bytes`, and discards its principal.
@@ -146,13 +148,15 @@ impl Command {
             1 => Self::Put(decode_put(reader)?),
             2 => Self::DeleteRange(decode_delete(reader)?),
             3 => Self::Txn(decode_txn(reader, NESTING_MAX)?),
-            COMPACT => Self::Compact { revision: reader.i64()? },
+            COMPACT_TAG => Self::Compact { revision: reader.i64()? },
             5 => Self::PublishMember(decode_member(reader)?),
             6 => Self::LeaseGrant { id: reader.i64()?, ttl: reader.i64()? },
             7 => Self::LeaseRevoke { id: reader.i64()? },
-            8 => Self::LeaseExpire { ids: decode_list(reader, LEASES_MAX, |reader| reader.i64())? },
+            8 => Self::LeaseExpire {
+                ids: decode_list(reader, LEASES_PER_COMMAND_MAX, |reader| reader.i64())?,
+            },
             9 => Self::LeaseCheckpoint {
-                remaining: decode_list(reader, LEASES_MAX, |reader| {
+                remaining: decode_list(reader, LEASES_PER_COMMAND_MAX, |reader| {
                     Ok((reader.i64()?, reader.i64()?))
                 })?,
             },
@@ -418,9 +422,9 @@ fn decode_list<T>(
 }
 
 fn decode_key(reader: &mut Reader<'_>) -> Result<Key, DecodeError> {
-    reader.bytes(BYTES_MAX).map(Key::from)
+    reader.bytes(KEY_OR_VALUE_SIZE_MAX).map(Key::from)
 }
 
 fn decode_value(reader: &mut Reader<'_>) -> Result<Value, DecodeError> {
-    reader.bytes(BYTES_MAX).map(Value::from)
+    reader.bytes(KEY_OR_VALUE_SIZE_MAX).map(Value::from)
 }

@@ -13,7 +13,7 @@ use althing_core::Time;
 
 /// Maximum idle time that a new leader deducts. Checkpoints cover longer times. The limit also
 /// keeps an outage from using up a lease whose holder cannot renew it.
-const CREDIT_MAX: Duration = Duration::from_secs(1);
+const IDLE_DEDUCTION_MAX: Duration = Duration::from_secs(1);
 
 /// Tracks since when each lease has had no renewal and no checkpoint, by this member's clock.
 #[derive(Debug, Default)]
@@ -25,7 +25,7 @@ pub(super) struct IdleTimes {
 
 impl IdleTimes {
     /// Records the start of a leadership. All renewals under earlier ones happened before `now`.
-    pub(super) fn opened(&mut self, now: Time, leases: impl Iterator<Item = i64>) {
+    pub(super) fn on_new_leadership(&mut self, now: Time, leases: impl Iterator<Item = i64>) {
         if !std::mem::take(&mut self.is_marked) {
             self.since.clear();
         }
@@ -41,7 +41,9 @@ impl IdleTimes {
     }
 
     /// Returns the time that a new leader may deduct from the lease's last checkpoint.
-    pub(super) fn credit(&self, now: Time, lease: i64) -> Duration {
-        self.since.get(&lease).map_or(Duration::ZERO, |since| now.since(*since).min(CREDIT_MAX))
+    pub(super) fn deductible_time(&self, now: Time, lease: i64) -> Duration {
+        self.since
+            .get(&lease)
+            .map_or(Duration::ZERO, |since| now.since(*since).min(IDLE_DEDUCTION_MAX))
     }
 }

@@ -150,7 +150,10 @@ fn many_leases_expire_in_commands_of_bounded_size() {
             other => panic!("{other:?}"),
         })
         .collect();
-    assert_eq!(counts, [LEASES_MAX, LEASES_MAX, 2500 - 2 * LEASES_MAX]);
+    assert_eq!(
+        counts,
+        [LEASES_PER_COMMAND_MAX, LEASES_PER_COMMAND_MAX, 2500 - 2 * LEASES_PER_COMMAND_MAX]
+    );
 }
 
 #[test]

@@ -38,7 +38,7 @@ impl Cluster {
     fn change_leader(&mut self) {
         for member in &mut self.members {
             member.end();
-            member.opened(self.now, self.keyspace.leases());
+            member.on_new_leadership(self.now, self.keyspace.leases());
         }
         self.leader = (self.leader + 1) % self.members.len();
         self.members[self.leader].begin(self.now, self.keyspace.leases());

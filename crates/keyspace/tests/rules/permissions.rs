@@ -121,8 +121,8 @@ fn lease_operations_need_permission_on_the_attached_keys() {
     for (id, writes) in [(1, true), (2, false), (404, true)] {
         let revoke = Command::LeaseRevoke { id };
         assert_eq!(keyspace.authorize(&ann, &revoke).is_ok(), writes, "{id}");
-        assert_eq!(view.may(AccessRequest::LeaseRenew { id }).is_ok(), writes, "{id}");
-        assert_eq!(view.may(AccessRequest::LeaseTime { id, keys: false }), Ok(()));
+        assert_eq!(view.authorize(AccessRequest::LeaseRenew { id }).is_ok(), writes, "{id}");
+        assert_eq!(view.authorize(AccessRequest::LeaseTime { id, keys: false }), Ok(()));
     }
     assert!(view.lease_keys(2).is_ok(), "ann may read its key");
     let mut keyspace = keyspace;

@@ -50,7 +50,7 @@ pub(crate) fn enable(keyspace: &mut Keyspace) {
 
 /// Returns the principal for the user's current password.
 pub(crate) fn user(keyspace: &Keyspace, name: &str) -> Principal {
-    Principal::user(name, keyspace.auth().user(name).expect("it exists").since())
+    Principal::user(name, keyspace.auth().user(name).expect("it exists").password_revision())
 }
 
 /// Authorizes a command for `principal` and applies it.
@@ -150,7 +150,8 @@ fn users_and_roles_have_a_limit() {
 fn a_password_change_invalidates_sign_ins_and_tokens() {
     let mut keyspace = Keyspace::new();
     enable(&mut keyspace);
-    let since = |keyspace: &Keyspace| keyspace.auth().user("root").expect("it exists").since();
+    let since =
+        |keyspace: &Keyspace| keyspace.auth().user("root").expect("it exists").password_revision();
     let sign_in = |since| {
         let (token_digest, issued_seconds) = ([7; 32], 1_700_000_000);
         Command::SignIn(SignIn { name: "root".into(), since, token_digest, issued_seconds })
@@ -164,7 +165,7 @@ fn a_password_change_invalidates_sign_ins_and_tokens() {
     apply_as(&mut keyspace, &root, Command::Auth(another)).expect("root may");
     let late = apply_as(&mut keyspace, &Principal::Server, sign_in(checked));
     assert_eq!(late, Err(Rejection::AuthFailed));
-    let refused = keyspace.view(&root).may(AccessRequest::ClusterInfo);
+    let refused = keyspace.view(&root).authorize(AccessRequest::ClusterInfo);
     assert_eq!(refused, Err(Rejection::InvalidAuthToken), "the old token is invalid");
     let command = Command::Put(put("a", "1"));
     assert_eq!(apply_as(&mut keyspace, &root, command), Err(Rejection::InvalidAuthToken));
@@ -178,10 +179,13 @@ fn recreating_a_user_invalidates_its_tokens() {
     change_all(&mut keyspace, [AuthChange::UserDelete { name: "ann".into() }, add_user("ann")]);
     enable(&mut keyspace);
     assert_eq!(
-        keyspace.view(&before).may(AccessRequest::ClusterInfo),
+        keyspace.view(&before).authorize(AccessRequest::ClusterInfo),
         Err(Rejection::InvalidAuthToken)
     );
-    assert_eq!(keyspace.view(&user(&keyspace, "ann")).may(AccessRequest::ClusterInfo), Ok(()));
+    assert_eq!(
+        keyspace.view(&user(&keyspace, "ann")).authorize(AccessRequest::ClusterInfo),
+        Ok(())
+    );
 }
 
 #[test]
@@ -190,7 +194,7 @@ fn a_certificate_stays_valid_after_a_password_change() {
     change_all(&mut keyspace, [AuthChange::UserAdd { name: "ann".into(), password: None }]);
     enable(&mut keyspace);
     let from_certificate = |keyspace: &Keyspace, name: &str| {
-        keyspace.view(&Principal::from_certificate(name)).may(AccessRequest::ClusterInfo)
+        keyspace.view(&Principal::from_certificate(name)).authorize(AccessRequest::ClusterInfo)
     };
     assert_eq!(from_certificate(&keyspace, "ann"), Ok(()));
     assert_eq!(from_certificate(&keyspace, "zoe"), Err(Rejection::PermissionDenied));

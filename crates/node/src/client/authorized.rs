@@ -107,12 +107,12 @@ impl AuthorizedHandle {
         principal: &Principal,
         access: AccessRequest<'_>,
     ) -> Result<(), Status> {
-        if self.inner.shared.keyspace().view(principal).may(access).is_ok() {
+        if self.inner.shared.keyspace().view(principal).authorize(access).is_ok() {
             return Ok(());
         }
         // The permission may have just been granted through another node.
         self.linearizable().await?;
-        self.inner.shared.keyspace().view(principal).may(access).map_err(status::rejected)
+        self.inner.shared.keyspace().view(principal).authorize(access).map_err(status::rejected)
     }
 
     /// Returns a user's password hash and the auth revision at which it was set. The hash must
@@ -120,7 +120,7 @@ impl AuthorizedHandle {
     pub(super) fn password_hash(&self, name: &str) -> Option<(PasswordHash, u64)> {
         let keyspace = self.inner.shared.keyspace();
         let user = keyspace.auth().user(name)?;
-        Some((user.password()?.clone(), user.since()))
+        Some((user.password()?.clone(), user.password_revision()))
     }
 
     /// Replicates a new simple token to all nodes.
@@ -142,7 +142,7 @@ impl AuthorizedHandle {
         read: impl FnOnce(&AuthState) -> T,
     ) -> Result<T, Status> {
         let keyspace = self.inner.shared.keyspace();
-        keyspace.view(principal).may(AccessRequest::Administer).map_err(status::rejected)?;
+        keyspace.view(principal).authorize(AccessRequest::Administer).map_err(status::rejected)?;
         Ok(read(keyspace.auth()))
     }
 }
@@ -238,7 +238,7 @@ impl AuthorizedHandle {
     ) -> Result<T, Status> {
         let principal = principal.clone();
         self.with_snapshot_blocking(move |snapshot| {
-            snapshot.view(&principal).may(AccessRequest::Administer)?;
+            snapshot.view(&principal).authorize(AccessRequest::Administer)?;
             hash(snapshot)
         })
         .await

@@ -119,7 +119,7 @@ impl<R: Replica> Driver<R> {
     /// Whether the reachable voters of `next` form both a write quorum and an election quorum.
     fn has_reachable_quorum(&self, next: &Configuration) -> bool {
         let reaches = |node| node == self.shared.node || self.peers.is_connected(node);
-        next.voters().is_phase_one(&reaches) && next.voters().is_phase_two(&reaches)
+        next.voters().is_phase_one_quorum(&reaches) && next.voters().is_phase_two_quorum(&reaches)
     }
 
     /// Promotes a learner that is marked for automatic promotion and has caught up. Only the leader

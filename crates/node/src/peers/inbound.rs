@@ -173,7 +173,7 @@ impl<M: Message> Acceptor<M> {
     fn handle_hello(&self, hello: &Hello) -> (HelloResponse, bool) {
         let (response, has_newer_addresses) =
             check_hello(self.identity, &self.membership.borrow(), hello);
-        let response = match self.peer_positions.rolled_back_from(hello.from, hello.last) {
+        let response = match self.peer_positions.position_beyond(hello.from, hello.last) {
             _ if hello.protocol != M::PROTOCOL => {
                 HelloResponse::OtherProtocol(M::PROTOCOL.to_owned())
             }
@@ -193,7 +193,7 @@ impl<M: Message> Acceptor<M> {
             let message = PeerMessage::decode(reader.next().await?)?;
             slot.mark_active();
             if let PeerMessage::Probe(Probe::Request { held, last, .. }) = message {
-                if self.peer_positions.rolled_back_from(from, last).is_some() {
+                if self.peer_positions.position_beyond(from, last).is_some() {
                     // The probe may only be delayed. Close the connection, and let the next
                     // handshake decide.
                     return Ok(());

@@ -279,7 +279,7 @@ impl Disk for SimDisk {
         Ok(())
     }
 
-    fn sync_names(&self) -> Result<(), DiskError> {
+    fn sync_directory(&self) -> Result<(), DiskError> {
         let state = &mut *self.0.borrow_mut();
         if let Err(error) = state.count_operation("sync", ".") {
             let seed = state.random.next_u64();

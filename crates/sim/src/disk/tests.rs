@@ -21,7 +21,7 @@ fn a_power_loss_keeps_synced_data_and_tears_the_rest_by_sector() {
         let mut file = disk.create("log", 4096).expect("there is room");
         file.write_at(0, &[1; 2048]).expect("no fault is injected");
         file.sync().expect("no fault is injected");
-        disk.sync_names().expect("no fault is injected");
+        disk.sync_directory().expect("no fault is injected");
         file.write_at(1024, &[2; 2048]).expect("no fault is injected");
         let torn = disk.crash(CrashKind::PowerLoss);
         let bytes = read(&disk, "log").expect("its name was synced");
@@ -80,7 +80,7 @@ fn a_crash_in_one_lane_keeps_the_finished_work_of_another() {
         let mut snapshot = disk.create("snapshot", 0).expect("there is room");
         snapshot.write_at(0, b"snapshot").expect("no fault is injected");
         snapshot.sync().expect("no fault is injected");
-        disk.sync_names().expect("no fault is injected");
+        disk.sync_directory().expect("no fault is injected");
         disk.finish(Lane::Snapshots);
         disk.crash(CrashKind::PowerLoss);
         assert_eq!(read(&disk, "snapshot").as_deref(), Some(&b"snapshot"[..]), "seed {seed}");
@@ -93,7 +93,7 @@ fn a_failed_sync_drops_the_pages_and_a_second_one_does_not_bring_them_back() {
         let disk = disk(*seed);
         let mut file = disk.create("log", 512).expect("there is room");
         file.sync().expect("no fault is injected");
-        disk.sync_names().expect("no fault is injected");
+        disk.sync_directory().expect("no fault is injected");
         file.write_at(0, &[9; 512]).expect("no fault is injected");
         disk.set_fault(Some(DiskFault::IoError { after: 0 }));
         assert!(file.sync().is_err());

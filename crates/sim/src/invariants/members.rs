@@ -149,7 +149,7 @@ fn each_set(configuration: &Configuration, is_enough: impl Fn(&[NodeId]) -> bool
 
 /// Returns the size of the write quorum for this number of voters.
 fn write_quorum_size(configuration: &Configuration, voters: usize) -> usize {
-    let wanted = configuration.voters().wanted_write_quorum();
+    let wanted = configuration.voters().requested_write_quorum();
     let majority = voters / 2 + 1;
     // With three or more voters, the quorum never requires all of them.
     wanted.map_or(majority, |count| majority.max(voters.saturating_sub(1)).min(count.get().into()))

@@ -103,7 +103,8 @@ impl<R: Replica> Server<R> {
             shared.replies.push((request, reply));
         }
         if entry.payload == Payload::Noop {
-            self.lease_timers.opened(self.clock.local_time(shared.now), self.keyspace.leases());
+            self.lease_timers
+                .on_new_leadership(self.clock.local_time(shared.now), self.keyspace.leases());
             if self.leads() && entry.id.ballot == self.replica.status().promise {
                 self.start_lease_timers(shared);
             }

@@ -2,7 +2,7 @@
 
 use althing_consensus::Replica;
 use althing_core::{LogId, Op, Record};
-use althing_storage::WalError;
+use althing_storage::WalWriteError;
 
 use super::snapshots::Job;
 use super::{FatalError, Server};
@@ -94,9 +94,9 @@ impl<R: Replica> Server<R> {
     }
 }
 
-fn fatal_wal_error(error: WalError) -> FatalError {
+fn fatal_wal_error(error: WalWriteError) -> FatalError {
     match error {
-        WalError::Disk(error) => error.into(),
-        WalError::Poisoned => FatalError::DiskFailed,
+        WalWriteError::Disk(error) => error.into(),
+        WalWriteError::Poisoned => FatalError::DiskFailed,
     }
 }

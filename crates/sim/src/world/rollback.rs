@@ -101,7 +101,7 @@ impl<P: Protocol> World<P> {
         let mut others = self.nodes.iter().enumerate().filter(|(other, _)| *other != node);
         let id = self.shared.ids[node];
         let is_known =
-            others.all(|(_, it)| peer_positions(&it.disk).rolled_back_from(id, last).is_some());
+            others.all(|(_, it)| peer_positions(&it.disk).position_beyond(id, last).is_some());
         let what = || format!("disk rollback at n{}", node + 1);
         if !is_known || !self.can_spare(node) || !self.shared.should_inject(Fault::OldCopy, what) {
             return Some(copied);
@@ -126,7 +126,7 @@ impl<P: Protocol> World<P> {
         let remembered = self
             .nodes
             .iter()
-            .find_map(|other| peer_positions(&other.disk).rolled_back_from(id, last));
+            .find_map(|other| peer_positions(&other.disk).position_beyond(id, last));
         let Some(held) = remembered else { return true };
         self.shared.note(node, || format!("is rejected because its log once reached {held}"));
         if self.nodes[node].is_old_copy {

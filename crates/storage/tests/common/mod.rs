@@ -11,7 +11,7 @@ use althing_core::{
     Acceptances, Ballot, ClusterId, Configuration, Disk, DiskError, DiskErrorKind, DiskFile, Entry,
     Index, LogId, NodeId, Payload, Random, Record,
 };
-use althing_storage::{Identity, OpenError, Opened, Options, Recovered, Store};
+use althing_storage::{Identity, OpenError, OpenedStore, Options, RecoveredLog, Store};
 
 /// The unit of atomic writes in a power loss, in bytes.
 const SECTOR: usize = 512;
@@ -248,7 +248,7 @@ impl Disk for MemoryDisk {
         Ok(())
     }
 
-    fn sync_names(&self) -> Result<(), DiskError> {
+    fn sync_directory(&self) -> Result<(), DiskError> {
         if self.change("sync", "the folder")?.is_some() {
             return Self::error("sync", "the folder", DiskErrorKind::Failed("planned".into()));
         }
@@ -342,7 +342,7 @@ impl Model {
                 let is_held = *id == self.begin || self.entries.iter().any(|entry| entry.id == *id);
                 self.entries.retain(|entry| is_held && entry.id.index > id.index);
                 self.begin = *id;
-                self.acceptances.begin_after(id.index);
+                self.acceptances.compact_to(id.index);
                 if !is_held {
                     self.acceptances.clear();
                 }
@@ -359,8 +359,8 @@ impl Model {
         model
     }
 
-    pub(crate) fn of(recovered: &Recovered) -> Self {
-        let Recovered { promise, begin, entries, acceptances, .. } = recovered.clone();
+    pub(crate) fn of(recovered: &RecoveredLog) -> Self {
+        let RecoveredLog { promise, begin, entries, acceptances, .. } = recovered.clone();
         Self { promise, begin, entries, acceptances }
     }
 }
@@ -393,6 +393,6 @@ pub(crate) fn entries(first: u64, count: u64, round: u64, size: usize) -> Vec<En
 
 pub(crate) const SMALL: Options = Options { segment_size: 32 << 10, first_segment_size: 16 << 10 };
 
-pub(crate) fn open(disk: &MemoryDisk, seed: u64) -> Result<Opened<MemoryDisk>, OpenError> {
+pub(crate) fn open(disk: &MemoryDisk, seed: u64) -> Result<OpenedStore<MemoryDisk>, OpenError> {
     Store::open(disk.clone(), identity(), SMALL, seed)
 }

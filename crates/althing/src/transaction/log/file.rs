@@ -12,7 +12,7 @@ use althing_core::{
     Ballot, ClusterId, Configuration, Entry, Index, LogId, NodeId, Payload, Record,
 };
 use althing_storage::{
-    Identity, OpenError, Opened, Options, RealDisk, SnapshotError, SnapshotStore, Store, Wal,
+    Identity, OpenError, OpenedStore, Options, RealDisk, SnapshotError, SnapshotStore, Store, Wal,
 };
 use async_trait::async_trait;
 use tokio::sync::oneshot;
@@ -141,7 +141,9 @@ fn open_error(error: OpenError, folder: &Path) -> Error {
 }
 
 /// Rebuilds the set of unfinished transactions from the snapshot and the log.
-fn replay(opened: &Opened<RealDisk>) -> Result<BTreeMap<TransactionId, BranchDatabases>, String> {
+fn replay(
+    opened: &OpenedStore<RealDisk>,
+) -> Result<BTreeMap<TransactionId, BranchDatabases>, String> {
     let mut unfinished = BTreeMap::new();
     if let Some(id) = opened.snapshot {
         let text = |error: SnapshotError| error.to_string();

@@ -2,7 +2,7 @@
 
 use althing_core::Ballot;
 
-use super::{Accept, Accepted, Prepare, Promise, Unwritten};
+use super::{Accept, Accepted, PersistThenSend, Prepare, Promise};
 
 /// A Paxos acceptor: the highest promised ballot and the last accepted proposal.
 ///
@@ -39,22 +39,25 @@ impl<V: Clone> Acceptor<V> {
     pub fn prepare(
         &mut self,
         Prepare(ballot): Prepare,
-    ) -> Result<Unwritten<Self, Promise<V>>, Refused> {
+    ) -> Result<PersistThenSend<Self, Promise<V>>, Refused> {
         self.promise(ballot)?;
         let promise = Promise { ballot, accepted: self.accepted.clone() };
-        Ok(Unwritten::new(self.clone(), promise))
+        Ok(PersistThenSend::new(self.clone(), promise))
     }
 
     /// Phase 2(b), the paper's P1a: accepts unless a greater ballot was promised.
     ///
     /// # Errors
     /// A greater ballot was promised.
-    pub fn accept(&mut self, accept: Accept<V>) -> Result<Unwritten<Self, Accepted<V>>, Refused> {
+    pub fn accept(
+        &mut self,
+        accept: Accept<V>,
+    ) -> Result<PersistThenSend<Self, Accepted<V>>, Refused> {
         // Accepting a ballot implies promising it.
         self.promise(accept.ballot)?;
         let accepted = Accepted { ballot: accept.ballot, value: accept.value.clone() };
         self.accepted = Some(accept);
-        Ok(Unwritten::new(self.clone(), accepted))
+        Ok(PersistThenSend::new(self.clone(), accepted))
     }
 
     fn promise(&mut self, ballot: Ballot) -> Result<(), Refused> {

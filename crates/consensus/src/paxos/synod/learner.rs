@@ -36,7 +36,7 @@ impl<V: Clone, Q: Quorum> Learner<V, Q> {
         }
         self.latest.insert(from, accepted);
         let holds = |node| self.latest.get(&node).is_some_and(|latest| latest.ballot == ballot);
-        if ballot <= self.learned || !self.quorum.is_phase_two(&holds) {
+        if ballot <= self.learned || !self.quorum.is_phase_two_quorum(&holds) {
             return None;
         }
         self.learned = ballot;

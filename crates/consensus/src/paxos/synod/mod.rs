@@ -10,7 +10,7 @@
 //! | phase 1(b): promise, and report the highest accepted proposal | [`Acceptor::prepare`] |
 //! | P2c: propose the value of the highest reported proposal | [`Proposer::promised`] |
 //! | chosen: a quorum accepted the same ballot | [`Learner::accepted`] |
-//! | promises and acceptances are durable (section 2.5) | [`Unwritten`] |
+//! | promises and acceptances are durable (section 2.5) | [`PersistThenSend`] |
 //!
 //! There are two additions. First, a rejection includes the promised ballot, so the proposer can
 //! skip past it (section 2.2 of the paper permits this). Second, a proposal is a [`Change`] of the
@@ -28,14 +28,14 @@
 //! let mut proposer = Proposer::new(a, group.clone(), 0);
 //! let mut learner = Learner::new(group);
 //!
-//! // CandidatePhase one. Each response is sent once the state that it depends on is durable.
+//! // Phase one. Each response is sent once the state that it depends on is durable.
 //! let prepare = proposer.prepare(Decide("blue")).written();
 //! let mut accept = None;
 //! for (node, acceptor) in &mut acceptors {
 //!     let promise = acceptor.prepare(prepare).expect("no competing ballot").written();
 //!     accept = accept.or(proposer.promised(*node, promise).expect("Decide never fails"));
 //! }
-//! // CandidatePhase two.
+//! // Phase two.
 //! let accept = accept.expect("all promised");
 //! let mut chosen = None;
 //! for (node, acceptor) in &mut acceptors {
@@ -56,7 +56,7 @@ pub use change::{Change, Decide};
 pub use learner::Learner;
 pub use proposer::{Bug, Proposer};
 
-pub use althing_core::Unwritten;
+pub use althing_core::PersistThenSend;
 
 use althing_core::Ballot;
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use althing_core::{Ballot, NodeId, Quorum};
 
-use super::{Accept, Change, Prepare, Promise, Refused, Unwritten};
+use super::{Accept, Change, PersistThenSend, Prepare, Promise, Refused};
 
 /// Proposes changes to the group's value, one attempt at a time, each under a higher ballot.
 ///
@@ -57,7 +57,7 @@ impl<V: Clone, Q: Quorum, C: Change<V>> Proposer<V, Q, C> {
 
     /// Phase 1(a): starts an attempt and abandons any earlier one. Send the request to all
     /// acceptors once the round is durable.
-    pub fn prepare(&mut self, change: C) -> Unwritten<u64, Prepare> {
+    pub fn prepare(&mut self, change: C) -> PersistThenSend<u64, Prepare> {
         self.round += 1;
         let ballot = Ballot::new(self.round, self.node);
         let promises = BTreeMap::new();
@@ -66,7 +66,7 @@ impl<V: Clone, Q: Quorum, C: Change<V>> Proposer<V, Q, C> {
             _ => promises,
         };
         self.attempt = Some(Attempt { ballot, change, promises });
-        Unwritten::new(self.round, Prepare(ballot))
+        PersistThenSend::new(self.round, Prepare(ballot))
     }
 
     /// Records a promise. Once per attempt, when a phase 1 quorum has promised, returns the phase
@@ -88,7 +88,8 @@ impl<V: Clone, Q: Quorum, C: Change<V>> Proposer<V, Q, C> {
         let is_current = is_current || self.planted(Bug::MixesBallots);
         let Some(attempt) = self.attempt.as_mut().filter(|_| is_current) else { return Ok(None) };
         attempt.promises.insert(from, promise.accepted);
-        let has_quorum = self.quorum.is_phase_one(&|node| attempt.promises.contains_key(&node));
+        let has_quorum =
+            self.quorum.is_phase_one_quorum(&|node| attempt.promises.contains_key(&node));
         let has_quorum = has_quorum || self.planted(Bug::CountsNoQuorum);
         if !has_quorum {
             return Ok(None);

@@ -221,7 +221,9 @@ impl WatchStreamState {
     /// Checks the caller's permission to watch the range, against the local state.
     fn check_permission(&self, options: &WatchOptions) -> Result<(), Status> {
         let caller = self.caller.as_ref().map_err(Status::clone)?;
-        self.api.handle.with_view(caller, |view| view.may(AccessRequest::Watch(&options.range)))
+        self.api
+            .handle
+            .with_view(caller, |view| view.authorize(AccessRequest::Watch(&options.range)))
     }
 
     fn start_watch(&mut self, id: i64, start: i64, options: WatchOptions) {
